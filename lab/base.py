@@ -44,7 +44,7 @@ PACKAGES = words(
     # what our programs run on
     "fuse3 python3 python3-venv librrd8",
     # guests
-    "lxc lxc-templates uidmap busybox-static qemu-system-x86 qemu-utils",
+    "lxc lxc-templates uidmap busybox-static qemu-system-x86 qemu-utils ovmf",
 )
 
 MASKED = words(
