@@ -70,21 +70,23 @@ class Laboratories:
         cluster_links: int | None = None,
         token: int | None = TEST_TOKEN,
         name: str = "lab",
+        **options: Any,
     ) -> Iterator[Lab]:
         """Nodes that formed a cluster by pvecm, with a short totem token (None: the default one).
 
         ``members``: how many of them, from n1 on; ``cluster_links``: on how many links (None: on all). It may
-        have been formed for another test, and have been off since.
+        have been formed for another test, and have been off since. ``options``: those of `Lab`, such as
+        ``kernel``; such a cluster is always formed from scratch.
         """
         size, used = members or nodes, cluster_links or links
 
         @contextmanager
         def formed(nodes: int = size, links: int = used) -> Iterator[Lab]:
-            with self.lab(nodes=nodes, links=links) as lab:
+            with self.lab(nodes=nodes, links=links, **options) as lab:
                 form_cluster(lab, lab.record.node_names()[:size], cluster=name, links=used, token=token)
                 yield lab
 
-        if self._kept and (name, used, size) in KEPT:
+        if self._kept and not options and (name, used, size) in KEPT:
             disks = self._disks(f"{name}-{token}-on-{used}", size, formed)
             with self._started(disks, nodes=nodes, links=links) as lab:
                 wait_started(lab.nodes[:size])
