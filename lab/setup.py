@@ -66,6 +66,21 @@ TESTS = (
     "rrdtool",
     "rrdcached",
     "logrotate",
+    # VMs on this machine itself, with UEFI and a TPM; assembling test guests; tracing system calls
+    "qemu-system-x86",
+    "ovmf",
+    "swtpm",
+    "swtpm-tools",
+    "binutils",
+    "strace",
+    # file servers, and the mount helpers that a test guest borrows
+    "samba",
+    "nfs-ganesha",
+    "nfs-ganesha-vfs",
+    "nfs-common",
+    "cifs-utils",
+    # the benchmark compares commits
+    "git",
     # the compiled modules
     *COMPILERS,
 )
