@@ -4,12 +4,14 @@ A page begins with a comment that says where it starts: ``<!-- lab: nodes=3 link
 Fenced ``console`` blocks hold ``n1# COMMAND`` and, below it, what it prints: each line must appear in that
 order, ``...`` stands for anything. What a person does with a power button or a cable is a comment between the
 blocks (``<!-- lab: power_cut n3 -->``), as is ``<!-- lab: fails -->`` before a command that must fail.
+``<!-- lab: run n1 COMMAND -->`` is set-up that the reader does not see. Pages about guests begin with
+``<!-- lab: guests -->`` and share the lab of ``test_guest_guides.py``.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -19,8 +21,10 @@ from lab.base import ROOT_PASSWORD
 from lab.cluster import wait_api, wait_mounted
 from lab.laboratory import Lab
 from lab.waiting import wait_for
+from tests.conftest import STEPS
 from tests.lab.support_pvecm import JOIN_LIMIT, Terminal, let_in
 
+PAGES = Path(__file__).resolve().parents[2] / "docs/guide"
 SETTLE_SECONDS = 60.0
 """How long a look at the state may need to show what the page says: elections, restarts, propagation."""
 LOOKS = re.compile(
@@ -32,6 +36,8 @@ LOOKS = re.compile(
 _COMMENT = re.compile(r"<!-- lab: (.*?) -->")
 _COMMAND = re.compile(r"(n\d+)# (.+)")
 
+GUESTS = "guests"
+"""The setting of a page that runs in the shared lab for guests."""
 TOKEN = "QUORATE1."
 """How the line begins that a person copies from one node to another."""
 
@@ -72,7 +78,12 @@ def read_guide(file: Path) -> Guide | None:
     fails = False
     for number, line in enumerate(file.read_text().splitlines(), 1):
         comment = None if inside else _COMMENT.fullmatch(line.strip())
-        if comment and "=" in comment[1]:
+        if comment and comment[1] == GUESTS:
+            setting = {GUESTS: "yes"}
+        elif comment and comment[1].startswith("run "):
+            _, node, hidden = comment[1].split(maxsplit=2)
+            steps.append(Command(node, hidden, number))
+        elif comment and "=" in comment[1]:
             setting = dict(word.split("=", 1) for word in comment[1].split())
         elif comment and comment[1] == "fails":
             fails = True
@@ -83,7 +94,9 @@ def read_guide(file: Path) -> Guide | None:
             fails = fails and inside
         elif inside:
             command = _COMMAND.fullmatch(line)
-            if command:
+            if steps and isinstance(steps[-1], Command) and steps[-1].line.endswith("\\"):
+                steps[-1].line += f"\n{line}"
+            elif command:
                 steps.append(Command(command[1], command[2], number, fails))
                 fails = False
             elif line.strip():
@@ -95,6 +108,11 @@ def read_guide(file: Path) -> Guide | None:
             raise GuideError(f"{file.name}: console blocks, but no '<!-- lab: nodes=... -->' on top")
         return None
     return Guide(file.name, setting, steps)
+
+
+def read_guides() -> list[Guide]:
+    """The procedures of all pages that have one."""
+    return [guide for file in sorted(PAGES.glob("*.md")) if (guide := read_guide(file)) is not None]
 
 
 def matches(expected: list[str], output: str) -> bool:
@@ -124,6 +142,16 @@ def place(laboratories: Any, guide: Guide) -> Iterator[Lab]:
             wait_mounted(node)
             wait_api(node)
         yield lab
+
+
+def perform_and_count(lab: Lab, guide: Guide, record_property: Callable[[str, object], None]) -> None:
+    """Run the whole page, and record how many steps passed for pytest's summary."""
+    passed = 0
+    try:
+        for _ in perform(lab, guide):
+            passed += 1
+    finally:
+        record_property(STEPS, [passed, len(guide.steps)])
 
 
 def perform(lab: Lab, guide: Guide) -> Iterator[None]:

@@ -4,16 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from pathlib import Path
 
 import pytest
 
-from tests.conftest import STEPS
 from tests.lab.conftest import Laboratories
-from tests.lab.guide import Command, perform, place, read_guide
+from tests.lab.guide import GUESTS, PAGES, Command, perform_and_count, place, read_guides
 
-PAGES = Path(__file__).resolve().parents[2] / "docs/guide"
-PROCEDURES = [guide for file in sorted(PAGES.glob("*.md")) if (guide := read_guide(file)) is not None]
+PROCEDURES = read_guides()
 TOPICS = {
     "cluster-network.md",
     "change-the-network.md",
@@ -30,7 +27,7 @@ TOPICS = {
 
 
 def test_all_procedures_are_there_and_have_commands() -> None:
-    assert {guide.name for guide in PROCEDURES} == TOPICS
+    assert {guide.name for guide in PROCEDURES if GUESTS not in guide.setting} == TOPICS
     for guide in PROCEDURES:
         commands = [step for step in guide.steps if isinstance(step, Command)]
         assert len(commands) >= 3, guide.name
@@ -50,9 +47,4 @@ def test_procedure(
 ) -> None:
     guide = next(guide for guide in PROCEDURES if guide.name == name)
     with place(laboratories, guide) as lab:
-        passed = 0
-        try:
-            for _ in perform(lab, guide):
-                passed += 1
-        finally:
-            record_property(STEPS, [passed, len(guide.steps)])
+        perform_and_count(lab, guide, record_property)
