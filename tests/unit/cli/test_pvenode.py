@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from quorate import __version__
 from quorate.base.commands import NOT_FOUND, Result
 from quorate.base.settings import Settings
 from quorate.cli import pvenode, pvereport, pveversion
@@ -117,9 +118,9 @@ def test_the_version_is_one_line_that_programs_know(capsys: pytest.CaptureFixtur
     [
         (
             Result(1, "installed corosync 3.1.7-1\nnot-installed lxc \n"),
-            ["quorate: 0.1.0", "corosync: 3.1.7-1"],
+            [f"quorate: {__version__}", "corosync: 3.1.7-1"],
         ),
-        (Result(NOT_FOUND), ["quorate: 0.1.0"]),
+        (Result(NOT_FOUND), [f"quorate: {__version__}"]),
     ],
 )
 def test_all_versions(answer: Result, expected: list[str], capsys: pytest.CaptureFixture[str]) -> None:
