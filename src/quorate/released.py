@@ -12,7 +12,7 @@ import warnings
 from collections.abc import Sequence
 from importlib import import_module
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
-from types import ModuleType
+from types import CodeType, ModuleType
 from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
@@ -294,7 +294,9 @@ class _Finder:
         self, fullname: str, path: Sequence[str] | None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
         if fullname in MODULES:
-            return ModuleSpec(fullname, _OldModuleLoader(), is_package=True)
+            # Not every old module may pose as a package: `python -m` would look for its `__main__`.
+            is_package = any(old.startswith(f"{fullname}.") for old in MODULES)
+            return ModuleSpec(fullname, _OldModuleLoader(), is_package=is_package)
         if fullname not in _EXTENDED:
             return None
         spec = PathFinder.find_spec(fullname, path, target)
@@ -328,6 +330,11 @@ class _OldModuleLoader(Loader):
 
     def exec_module(self, module: ModuleType) -> None:
         """Nothing: every name is looked up when it is used."""
+
+    def get_code(self, fullname: str) -> CodeType:
+        """Return the code for ``python -m OLD_NAME``, which runs the module under its new name."""
+        source = f"import runpy; runpy.run_module({MODULES[fullname]!r}, run_name='__main__', alter_sys=True)"
+        return compile(source, fullname, "exec")
 
 
 class _ExtendingLoader(SourceFileLoader):

@@ -81,6 +81,9 @@ _USAGE_OPTIONS: Final[Parameters] = {
     "verbose": Boolean(optional=True, description="Verbose output format."),
 }
 
+RouterFactory = Callable[[str | None], Router]
+"""Returns a router with the operations at a path, or with all operations for None."""
+
 
 def entry() -> NoReturn:
     """The console script."""
@@ -115,11 +118,22 @@ def _completions(settings: Settings, router: Router, line: str, point: int) -> l
 class Shell:
     """The commands of one call."""
 
-    def __init__(self, settings: Settings, routes: Callable[[str | None], Router], node: str) -> None:
-        """``routes``: to the operations at a path, or to all."""
+    def __init__(
+        self,
+        settings: Settings,
+        router: Router | RouterFactory | None = None,
+        node: str | None = None,
+        *,
+        routes: RouterFactory | None = None,
+    ) -> None:
+        """``router`` is a router or a `RouterFactory`; ``routes`` is another released name for it.
+
+        By default, operations are loaded on demand, and ``node`` is the local node.
+        """
+        source = router or routes or make_router
         self._settings = settings
-        self._routes = routes
-        self._node = node
+        self._routes: RouterFactory = source if callable(source) else lambda _path: source
+        self._node = local_node() if node is None else node
 
     def run(self, argv: Sequence[str]) -> int:
         """Raises `CommandFailed` with what is to be shown."""

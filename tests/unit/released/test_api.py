@@ -2,16 +2,21 @@
 
 import gzip
 import json
-from pathlib import Path
+import operator
 
 import pytest
 
 from quorate.api.documents.openapi import openapi
 from quorate.api.operations.all import all_operations
+from tests.unit.released.releases import RELEASES
 
-_FILE = Path(__file__).parents[2] / "vectors/released/openapi.json.gz"
-RELEASED = json.loads(gzip.decompress(_FILE.read_bytes()))["paths"]
-OPERATIONS = [(path, method) for path, methods in RELEASED.items() for method in methods]
+RELEASED = {
+    commit: json.loads(gzip.decompress((directory / "openapi.json.gz").read_bytes()))["paths"]
+    for commit, directory in RELEASES.items()
+}
+OPERATIONS = [
+    (commit, path, method) for commit, paths in RELEASED.items() for path in paths for method in paths[path]
+]
 
 CORRECTED = {
     "GET /nodes/{node}/journal: data[]: object became string": "clients expect the journal's lines",
@@ -44,10 +49,10 @@ def narrower(then, now):
     if "enum" in now and not set(then.get("enum", ["anything"])) <= set(now["enum"]):
         return f"only {now['enum']}"
     for key, wrong in (
-        ("minimum", int.__gt__),
-        ("minLength", int.__gt__),
-        ("maximum", int.__lt__),
-        ("maxLength", int.__lt__),
+        ("minimum", operator.gt),
+        ("minLength", operator.gt),
+        ("maximum", operator.lt),
+        ("maxLength", operator.lt),
     ):
         if key in now and (key not in then or wrong(now[key], then[key])):
             return f"{key} {then.get(key)} became {now[key]}"
@@ -70,10 +75,10 @@ def lost(then, now, place="data"):
         yield from lost(then["items"], now.get("items", {}), f"{place}[]")
 
 
-@pytest.mark.parametrize(("path", "method"), OPERATIONS)
-def test_each_operation_takes_what_it_took(today, path, method):
+@pytest.mark.parametrize(("commit", "path", "method"), OPERATIONS)
+def test_each_operation_takes_what_it_took(today, commit, path, method):
     assert method in today.get(path, {}), "the operation is gone"
-    then, now = parameters(RELEASED[path][method]), parameters(today[path][method])
+    then, now = parameters(RELEASED[commit][path][method]), parameters(today[path][method])
     gone = then.keys() - now.keys()
     assert not gone
     assert {name: why for name in then if (why := narrower(then[name][0], now[name][0]))} == {}
@@ -81,11 +86,11 @@ def test_each_operation_takes_what_it_took(today, path, method):
     assert required <= {name for name, (_, needed) in then.items() if needed}
 
 
-@pytest.mark.parametrize(("path", "method"), OPERATIONS)
-def test_each_result_keeps_its_fields(today, path, method):
+@pytest.mark.parametrize(("commit", "path", "method"), OPERATIONS)
+def test_each_result_keeps_its_fields(today, commit, path, method):
     def result(paths):
         content = paths[path][method]["responses"]["200"]["content"]["application/json"]
         return content["schema"]["properties"]["data"]
 
-    found = list(lost(result(RELEASED), result(today)))
+    found = list(lost(result(RELEASED[commit]), result(today)))
     assert [each for each in found if f"{method.upper()} {path}: {each}" not in CORRECTED] == []

@@ -1,5 +1,6 @@
 """Scripts written for the released version call its commands with the options that they knew."""
 
+import gzip
 import re
 import subprocess
 import sys
@@ -8,34 +9,69 @@ from pathlib import Path
 import pytest
 
 from quorate.base.settings import Settings
-from quorate.cli import pvecm, pveum
+from quorate.cli import pvecm, pvenode, pvesm, pveum, qm
 from quorate.cli.options import collect
+from tests.unit.released.releases import RELEASES
 
-_TEXT = (Path(__file__).parents[2] / "vectors/released/command-help.txt").read_text()
-HELP = dict(zip(*[iter(re.split(r"^== (\S+)\n", _TEXT, flags=re.M)[1:])] * 2, strict=True))
-"""Program -> what its help said."""
+TREES = {module.PROGRAM: module.build_tree(Settings()) for module in (pvecm, pvenode, pvesm, pveum, qm)}
+INDEXES = {
+    "acmedomain": 6,
+    "ide": 4,
+    "ipconfig": 32,
+    "link": 8,
+    "net": 32,
+    "sata": 6,
+    "scsi": 31,
+    "serial": 4,
+    "unused": 256,
+    "virtio": 16,
+}
+"""How many options each ``--name[n]`` in the help stands for."""
 
-TREES = {"pvecm": pvecm.build_tree(Settings()), "pveum": pveum.build_tree(Settings())}
+
+def read_help(directory):
+    """Return each program's help text."""
+    plain = directory / "command-help.txt"
+    data = plain.read_bytes() if plain.exists() else gzip.decompress(Path(f"{plain}.gz").read_bytes())
+    parts = re.split(r"^== (\S+)\n", data.decode(), flags=re.M)[1:]
+    return dict(zip(parts[::2], parts[1::2], strict=True))
 
 
-def commands(program):
+HELP = {commit: read_help(directory) for commit, directory in RELEASES.items()}
+
+
+def commands(commit, program):
     """Name, usage and option names of each command in the help."""
-    for entry in re.split(r"^USAGE: ", HELP[program], flags=re.M)[1:]:
+    for entry in re.split(r"^USAGE: ", HELP[commit][program], flags=re.M)[1:]:
         usage, _, rest = entry.partition("\n")
         words = re.match(rf"{program} ((?:[a-z][\w-]*(?: |$))+)", usage)
         if words is None:
             continue  # the list of all commands
-        options = re.findall(r"^  --(\S+) ", rest, flags=re.M)
-        names = [name.replace("[n]", str(n)) for name in options for n in range(8 if "[n]" in name else 1)]
+        names = []
+        for option in re.findall(r"^  --(\S+)\s", rest, flags=re.M):
+            stem = option.removesuffix("[n]")
+            names += [option] if stem == option else [f"{stem}{n}" for n in range(INDEXES[stem])]
         yield words[1].strip(), usage, names
 
 
-CALLS = [(program, *each) for program in TREES for each in commands(program)]
+WITH_TREE = [(commit, program) for commit in HELP for program in HELP[commit] if program in TREES]
+WITHOUT_TREE = [(commit, program) for commit in HELP for program in HELP[commit] if program not in TREES]
+CALLS = [
+    pytest.param(program, name, usage, options, id=f"{commit} {program} {name}")
+    for commit, program in WITH_TREE
+    for name, usage, options in commands(commit, program)
+]
 
 
 def test_all_commands_are_looked_at():
-    assert {"create", "add", "qdevice setup"} <= {name for program, name, *_ in CALLS if program == "pvecm"}
-    assert {"user add", "acl modify"} <= {name for program, name, *_ in CALLS if program == "pveum"}
+    assert {
+        "2ca0d1c pvecm qdevice setup",
+        "2ca0d1c pveum acl modify",
+        "824094b pvecm create",
+        "824094b pvenode task log",
+        "824094b pvesm add",
+        "824094b qm disk move",
+    } <= {call.id for call in CALLS}
 
 
 @pytest.mark.parametrize(("program", "name", "usage", "options"), CALLS)
@@ -51,21 +87,20 @@ def test_a_command_takes_its_options(program, name, usage, options):
     assert needed <= {*positionals, *re.findall(r"--([\w-]+)", usage)}
 
 
-def test_abbreviations_mean_what_they_meant():
-    names = sorted(
-        {name for program, name, *_ in CALLS if program == "pvecm" and " " not in name} | {"qdevice"}
-    )
+@pytest.mark.parametrize(("commit", "program"), WITH_TREE)
+def test_abbreviations_mean_what_they_meant(commit, program):
+    names = [name.split() for name, *_ in commands(commit, program)]
     for name in names:
-        for length in range(1, len(name) + 1):
-            short = name[:length]
-            if [each for each in names if each.startswith(short)] == [name] and name != "qdevice":
-                assert TREES["pvecm"]._match([short])[0].name == name, short
-    assert TREES["pvecm"]._match(["q", "r"])[0].name == "qdevice remove"
-    assert TREES["pvecm"]._match(["link", "s", "0"])[0].name == "link set"
+        for position, word in enumerate(name):
+            siblings = {other[position] for other in names if other[:position] == name[:position]}
+            for short in (word[:length] for length in range(1, len(word))):
+                if [sibling for sibling in siblings if sibling.startswith(short)] == [word]:
+                    argv = [*name[:position], short, *name[position + 1 :]]
+                    assert TREES[program]._match(argv)[0].name == " ".join(name), argv
 
 
-@pytest.mark.parametrize("program", sorted(HELP.keys() - TREES.keys()))
-def test_other_programs_list_what_they_listed(program):
+@pytest.mark.parametrize(("commit", "program"), WITHOUT_TREE)
+def test_other_programs_list_what_they_listed(commit, program):
     module = f"quorate.cli.{program.replace('-', '_')}"
     asked = [sys.executable, "-c", f"from {module} import entry; entry()", "--help"]
     done = subprocess.run(asked, capture_output=True, text=True, check=False, timeout=60)
@@ -74,6 +109,6 @@ def test_other_programs_list_what_they_listed(program):
     pattern = r"^ {4}([a-z]+)(?: |$)|^ +pvesh ([a-z]+)|^  (?:-\w, )?(--[\w-]+)"
     then, now = (
         {word for found in re.findall(pattern, text, flags=re.M) for word in found}
-        for text in (HELP[program], told)
+        for text in (HELP[commit][program], told)
     )
     assert then <= now

@@ -6,17 +6,27 @@ import json
 import subprocess
 import sys
 import warnings
-from pathlib import Path
 
 import pytest
 
 from quorate import released
+from quorate.api.operations.all import make_router
+from quorate.base.settings import Settings
+from quorate.cli.commandtree import CommandFailed
+from quorate.cli.pvesh import Shell
+from tests.unit.released.releases import RELEASES
 
-RELEASED = json.loads((Path(__file__).parents[2] / "vectors/released/python-names.json").read_text())
-"""Module -> name -> how it is called: parameters, ``=`` after optional ones, ``*`` before keywords.
+RELEASED = {
+    commit: json.loads((directory / "python-names.json").read_text())
+    for commit, directory in RELEASES.items()
+}
+"""Commit -> module -> name -> how it is called: parameters, ``=`` after optional ones, ``*`` before keywords.
 
 Of a class the same for each public method, None for an attribute, and its own call under the empty name.
 """
+
+TWO_NAMES = {"quorate.cli.pvesh.Shell: parameter 'routes' has another place"}
+"""Parameters that the releases named differently; `test_pvesh_shell_accepts_...` calls them both ways."""
 
 
 def load(module, name):
@@ -42,6 +52,9 @@ def unfit(then, function, *, method=False):
         name = word.rstrip("=")
         if name.startswith("*"):
             keyword_only = True
+            variadic = inspect.Parameter.VAR_KEYWORD if name[:2] == "**" else inspect.Parameter.VAR_POSITIONAL
+            if name != "*" and variadic not in kinds:
+                return f"parameter '{name}' is gone"
             continue
         if name not in by_name:
             return f"parameter '{name}' is gone"
@@ -50,6 +63,10 @@ def unfit(then, function, *, method=False):
             return f"parameter '{name}' has to be given now"
         if not keyword_only and (position >= len(today) or today[position].name != name):
             return f"parameter '{name}' has another place"
+        if not keyword_only and by_name[name].kind is inspect.Parameter.KEYWORD_ONLY:
+            return f"parameter '{name}' is keyword-only now"
+        if by_name[name].kind is inspect.Parameter.POSITIONAL_ONLY:
+            return f"parameter '{name}' is positional-only now"
     optional = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
     for parameter in today:
         if (
@@ -89,9 +106,47 @@ def problems(module, name, then):
     return result
 
 
-@pytest.mark.parametrize("module", RELEASED)
-def test_offered_names_are_called_as_they_were(module):
-    assert [text for name, then in RELEASED[module].items() for text in problems(module, name, then)] == []
+@pytest.mark.parametrize("commit", RELEASED)
+def test_offered_names_are_called_as_they_were(commit):
+    broken = []
+    for module, names in RELEASED[commit].items():
+        load(module, "__name__")
+        broken += [text for name, then in names.items() for text in problems(module, name, then)]
+    assert [text for text in broken if text not in TWO_NAMES] == []
+
+
+@pytest.mark.parametrize(
+    ("then", "today", "reason"),
+    [
+        ("a b=", lambda a, b=1, c=2: None, None),
+        ("a * b", lambda a, c=1, b=2: None, None),
+        ("a b", lambda a, c: None, "parameter 'b' is gone"),
+        ("a b", lambda b, a: None, "parameter 'a' has another place"),
+        ("a b", lambda a, *, b: None, "parameter 'b' is keyword-only now"),
+        ("a", lambda a, /: None, "parameter 'a' is positional-only now"),
+        ("a=", lambda a: None, "parameter 'a' has to be given now"),
+        ("a", lambda a, b: None, "new parameter 'b' has to be given"),
+        ("a *rest", lambda a: None, "parameter '*rest' is gone"),
+        ("a **rest", lambda a, *rest: None, "parameter '**rest' is gone"),
+    ],
+)
+def test_incompatible_signatures_are_detected(then, today, reason):
+    assert unfit(then, today) == reason
+
+
+def test_pvesh_shell_accepts_a_router_or_a_factory_by_position_or_keyword(tmp_path, capsys):
+    settings, router = Settings(root=tmp_path), make_router("/version")
+    shells = [
+        Shell(settings, router, "n1"),
+        Shell(settings=settings, router=router, node="n1"),
+        Shell(settings, lambda _path: router, "n1"),
+        Shell(settings=settings, routes=lambda _path: router, node="n1"),
+    ]
+    for shell in shells:
+        assert shell.run(["usage", "/version"]) == 0
+        assert "pvesh get /version" in capsys.readouterr().out
+        with pytest.raises(CommandFailed):  # only the given router is used
+            shell.run(["usage", "/access/users"])
 
 
 @pytest.mark.parametrize("module", released.MODULES)

@@ -1,0 +1,6 @@
+"""The released commits, and the directories that record their interfaces."""
+
+from pathlib import Path
+
+_VECTORS = Path(__file__).parents[2] / "vectors/released"
+RELEASES = {"2ca0d1c": _VECTORS, "824094b": _VECTORS / "824094b"}

@@ -1,0 +1,54 @@
+"""Released programs stay installed, and released modules still run with ``python -m``."""
+
+import json
+import subprocess
+import sys
+import tomllib
+from importlib.util import find_spec
+from pathlib import Path
+
+import pytest
+
+import quorate
+from quorate import released
+
+ROOT = Path(__file__).parents[3]
+PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+
+_PROGRAMS = """
+create_pmxcfs_db pmxcfs pmxcfs-backup pmxcfs-check pvecm pvedaemon pvenode pveproxy pvereport pvesh pvesm
+pvestatd pveum pveupdate pveversion qm qmeventd quorate-setup
+"""
+PROGRAMS = _PROGRAMS.split()
+RUNNABLE = [
+    "quorate.api.openapi",
+    "quorate.api.documents.openapi",
+    "quorate.cli.corosync_conf_update",
+    "quorate.cli.manual",
+    "quorate.cli.reference",
+    "quorate.cli.startall_delay",
+    *(f"quorate.cli.{program.replace('-', '_')}" for program in PROGRAMS),
+]
+
+
+def test_released_programs_are_installed():
+    assert set(PROGRAMS) <= PROJECT["scripts"].keys()
+
+
+@pytest.mark.parametrize("module", RUNNABLE)
+def test_released_module_has_a_main_block(module):
+    """Most of them start a daemon or change the host, so they are not run here."""
+    assert find_spec(module).submodule_search_locations is None
+    source = Path(find_spec(released.MODULES.get(module, module)).origin).read_text()
+    assert '\nif __name__ == "__main__":\n' in source
+
+
+def test_openapi_module_runs_under_its_old_name():
+    argv = [sys.executable, "-m", "quorate.api.openapi"]
+    result = subprocess.run(argv, capture_output=True, text=True, check=False, timeout=120)
+    assert (result.returncode, result.stderr) == (0, "")
+    assert "/version" in json.loads(result.stdout)["paths"]
+
+
+def test_version_is_the_same_everywhere():
+    assert PROJECT["version"] == quorate.__version__
