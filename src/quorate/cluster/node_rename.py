@@ -21,7 +21,7 @@ from quorate.cluster.planned import PlannedChange
 from quorate.cluster.quorum import require_quorum
 from quorate.cluster.trace_files import change_files, read_files
 from quorate.cluster.undo import UndoList, taken_back
-from quorate.config.ha import RESOURCES_FILE, parse_resources, resource_id
+from quorate.config.ha import RESOURCES_FILE, managed_resources, resource_id
 from quorate.config.lines import decode, encode
 from quorate.corosync.conf import CorosyncConf, node_links
 from quorate.corosync.conf_edit import rename_node
@@ -199,7 +199,7 @@ def take_over(host: Host, old: str, new: str) -> None:
 def _refuse_ha(host: Host, guests: Mapping[int, str]) -> None:
     if not host.cfs.exists(RESOURCES_FILE):
         return
-    managed = parse_resources(decode(host.cfs.read(RESOURCES_FILE)))
+    managed = managed_resources(decode(host.cfs.read(RESOURCES_FILE)))
     mine = [name for vmid, kind in sorted(guests.items()) if (name := resource_id(kind, vmid)) in managed]
     if mine:
         raise ClusterError(

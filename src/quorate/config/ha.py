@@ -56,6 +56,19 @@ def parse_resources(text: str) -> dict[str, Mapping[str, object]]:
     return {f"{section.type}:{name}": _resource(section) for name, section in found.items()}
 
 
+def is_managed(state: object) -> bool:
+    """Return whether HA manages a guest with this resource state; None means that it has no resource.
+
+    This is the only definition of "managed". All commands act directly on an ``ignored`` guest.
+    """
+    return state not in (None, "ignored")
+
+
+def managed_resources(text: str) -> dict[str, Mapping[str, object]]:
+    """Parse ``resources.cfg`` like `parse_resources`, and return only the resources that HA manages."""
+    return {sid: resource for sid, resource in parse_resources(text).items() if is_managed(resource["state"])}
+
+
 def parse_rules(text: str) -> dict[str, tuple[str, Mapping[str, object]]]:
     """By name and in the file's order: type and values, lists as lists."""
     found, warnings = check_sections(SectionFile(text), _RULES, _rule_problem)
@@ -78,7 +91,8 @@ def states(resources: Mapping[str, Mapping[str, object]], manager: Mapping[str, 
     tracked, nodes = (_object(manager.get(key)) for key in ("service_status", "node_status"))
     found = {f"node:{name}": str(state) for name, state in nodes.items()}
     for sid, resource in resources.items():
-        found[sid] = str(_object(tracked.get(sid)).get("state", resource["state"]))
+        service = _object(tracked.get(sid)) if is_managed(resource["state"]) else {}
+        found[sid] = str(service.get("state", resource["state"]))
     return found
 
 

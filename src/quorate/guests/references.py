@@ -36,10 +36,8 @@ def purge(host: Host, vmid: int) -> None:
 
 
 def _is_managed(host: Host, vmid: int) -> bool:
-    return any(
-        section.type in _HA_TYPES and section.name == str(vmid)
-        for section in SectionFile(_text(host, ha.RESOURCES_FILE))
-    )
+    managed = ha.managed_resources(_text(host, ha.RESOURCES_FILE))
+    return any(ha.resource_id(kind, vmid) in managed for kind in _HA_TYPES)
 
 
 def _sections(host: Host, path: str) -> Iterator[str]:

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from quorate.config.ha import parse_resources
+from quorate.config.ha import managed_resources
 from quorate.schema import TRUE_WORDS
 from quorate.schema.properties import property_parts
 
@@ -77,7 +77,7 @@ def parse_managed(text: str, *, started: bool = False) -> set[int]:
     """Guests that the HA stack manages, from its ``resources.cfg``; ``started``: that it would start."""
     return {
         int(name.partition(":")[2])
-        for name, resource in parse_resources(text).items()
+        for name, resource in managed_resources(text).items()
         if not started or resource["state"] == "started"
     }
 

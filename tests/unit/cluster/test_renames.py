@@ -255,6 +255,13 @@ def test_guests_of_ha_keep_a_node_from_being_renamed(node: Node) -> None:
         node_rename.plan(node.host, "n2", "db")
 
 
+def test_ignored_ha_resource_does_not_block_a_rename(node: Node) -> None:
+    without_ha = node_rename.plan(node.host, "n2", "db")
+    (node.settings.mountpoint / "ha").mkdir()
+    (node.settings.mountpoint / "ha/resources.cfg").write_text("vm: 100\n\tstate ignored\n")
+    assert node_rename.plan(node.host, "n2", "db").steps == without_ha.steps
+
+
 def test_files_that_notepad_saved_are_seen_as_well(node: Node) -> None:
     mount = node.settings.mountpoint
     (mount / "storage.cfg").write_text("dir: a\r\n\tpath /a\r\n\tnodes n2\r\n", encoding="utf-16", newline="")

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from quorate.config.guest import GuestFile
-from quorate.config.ha import RESOURCES_FILE, parse_resources
+from quorate.config.ha import RESOURCES_FILE, managed_resources
 from quorate.config.lines import decode
 from quorate.config.storage import Storage
 from quorate.guests.migration.disks import (
@@ -94,7 +94,7 @@ def check_unmanaged(host: Host, vmid: int) -> None:
     """The HA manager would start it again where it was. Raises MigrationError."""
     try:
         with failing():
-            resources = parse_resources(decode(host.cfs.read(RESOURCES_FILE)))
+            resources = managed_resources(decode(host.cfs.read(RESOURCES_FILE)))
     except FileNotFoundError:
         return
     if f"vm:{vmid}" in resources:
