@@ -34,6 +34,8 @@ class Agent:
     def _serve(self):
         connection, _ = self._socket.accept()
         with connection:
+            sync = json.loads(connection.recv(4096).removeprefix(b"\xff"))
+            connection.sendall(b'\xff{"return": %d}\n' % sync["arguments"]["id"])
             command = json.loads(connection.recv(4096))
             self.asked.append(command["execute"])
             answer = {"return": FOUND}

@@ -11,6 +11,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import secrets
+import socket
 from collections.abc import Coroutine, Mapping
 from types import TracebackType
 from typing import Any, Final, Self, TypeVar
@@ -18,6 +20,7 @@ from typing import Any, Final, Self, TypeVar
 from qemu.qmp import ExecuteError, QMPClient, QMPError
 
 from quorate.base.settings import Settings
+from quorate.guests.qemu.agent_sync import AgentSync
 from quorate.guests.qemu.runtime import RuntimeFiles
 
 CONNECT_SECONDS: Final = 10.0
@@ -25,12 +28,32 @@ CONNECT_SECONDS: Final = 10.0
 ANSWER_SECONDS: Final = 60.0
 """Commands that flush disks take their time."""
 HUMAN_SECONDS: Final = 30.0
+RETRY_SECONDS: Final = 0.05
+"""Between attempts to connect while the socket's queue is full."""
+FLUSH_SECONDS: Final = 600.0
+"""For commands that wait for all pending writes of a disk."""
+REWRITE_SECONDS: Final = 3600.0
+"""For commands that walk all metadata of an image. They report no progress and cannot be cancelled."""
+SLOW_COMMANDS: Final = {
+    **dict.fromkeys(
+        ("stop", "drive-mirror", "blockdev-mirror", "block-job-cancel", "block-job-complete"), FLUSH_SECONDS
+    ),
+    **dict.fromkeys(
+        ("transaction", "blockdev-snapshot-delete-internal-sync", "block_resize"), REWRITE_SECONDS
+    ),
+}
+"""Default timeouts other than `ANSWER_SECONDS`."""
+READ_BYTES: Final = 1 << 16
 
 T = TypeVar("T")
 
 
 class MonitorError(Exception):
     """A VM's monitor could not be reached, or did not answer; the text says what was tried."""
+
+
+class MonitorTimeoutError(MonitorError):
+    """QEMU is busy or stalled, not gone. A command that was sent may still take effect."""
 
 
 class RefusedError(MonitorError):
@@ -41,28 +64,43 @@ class RefusedError(MonitorError):
         self.reason = reason
 
 
+class _Client(QMPClient):
+    """A client whose command IDs differ from those of earlier connections.
+
+    QEMU sends a late response to whichever client is connected by then; the library drops unknown IDs.
+    """
+
+    def _get_exec_id(self) -> str:
+        return f"quorate-{secrets.token_hex(8)}"
+
+
 class Monitor:
     """A connection, open inside a ``with`` block. Raises MonitorError."""
 
     def __init__(
         self, settings: Settings, vmid: int, *, agent: bool = False, connect_seconds: float = CONNECT_SECONDS
     ) -> None:
-        """``agent``: talk to the guest's agent instead, which speaks the same without a greeting."""
+        """``agent``: connect to the guest agent instead; that succeeds only if the agent responds.
+
+        ``connect_seconds``: how long to wait for a busy monitor, or for the agent.
+        """
         self._vmid = vmid
+        self._agent = agent
         files = RuntimeFiles(settings, vmid)
         self._path = files.agent if agent else files.monitor
         self._connect_seconds = connect_seconds
         self._runner = asyncio.Runner()
-        self._client = QMPClient(f"VM {vmid}")
-        self._client.await_greeting = self._client.negotiate = not agent
+        self._client = _Client(f"VM {vmid}")
+        self._client.await_greeting = not agent
+        self._client.negotiate = False  # the library would take a late response for that of its handshake
         # It logs what it raises as well.
         logging.getLogger("qemu.qmp").setLevel(logging.CRITICAL)
 
     def __enter__(self) -> Self:
         try:
-            self._run("connect", self._client.connect(str(self._path)), self._connect_seconds)
+            self._run("connect", self._connect(), self._connect_seconds)
         except BaseException:
-            self._runner.close()
+            self.__exit__(None, None, None)
             raise
         return self
 
@@ -75,11 +113,28 @@ class Monitor:
         self._runner.close()
 
     def execute(
-        self, command: str, arguments: Mapping[str, object] | None = None, *, seconds: float = ANSWER_SECONDS
+        self, command: str, arguments: Mapping[str, object] | None = None, *, seconds: float | None = None
     ) -> Any:
-        """What QEMU returns. Raises RefusedError for an error of its own, else MonitorError."""
+        """Run a command and return its result. ``seconds``: the timeout, by default that of the command.
+
+        Raises RefusedError for an error from QEMU, MonitorTimeoutError without a response, else MonitorError.
+        """
+        if seconds is None:
+            seconds = SLOW_COMMANDS.get(command, ANSWER_SECONDS)
         given = dict(arguments) if arguments is not None else None
         return self._run(command, self._client.execute(command, given), seconds)
+
+    async def _connect(self) -> None:
+        with contextlib.ExitStack() as undo:
+            connection = undo.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_STREAM))
+            connection.setblocking(False)
+            await _connect_when_free(connection, str(self._path))
+            if self._agent:
+                await _sync_agent(connection)
+            await self._client.connect(connection)
+            undo.pop_all()
+        if not self._agent:
+            await self._client.execute("qmp_capabilities")
 
     def _run(self, command: str, work: Coroutine[Any, Any, T], seconds: float) -> T:
         try:
@@ -88,10 +143,30 @@ class Monitor:
             raise RefusedError(self._vmid, command, str(err)) from err
         except TimeoutError as err:
             text = f"VM {self._vmid} qmp command '{command}' failed - got timeout ({seconds:g} s)"
-            raise MonitorError(text) from err
+            raise MonitorTimeoutError(text) from err
         except (QMPError, OSError, EOFError) as err:
             reason = str(err) or type(err).__name__
             raise MonitorError(f"VM {self._vmid} qmp command '{command}' failed - {reason}") from err
+
+
+async def _connect_when_free(connection: socket.socket, path: str) -> None:
+    """Retry while the socket's queue is full. asyncio mistakes that EAGAIN for a connection in progress."""
+    while True:
+        try:
+            connection.connect(path)
+            return
+        except BlockingIOError:
+            await asyncio.sleep(RETRY_SECONDS)
+
+
+async def _sync_agent(connection: socket.socket) -> None:
+    loop, sync = asyncio.get_running_loop(), AgentSync(secrets.randbits(52))
+    await loop.sock_sendall(connection, sync.request())
+    while data := await loop.sock_recv(connection, READ_BYTES):
+        if sync.received(data):
+            return
+        await asyncio.sleep(0)  # lets the timeout fire while a guest keeps sending
+    raise EOFError("the guest agent's channel was closed")
 
 
 async def _within(work: Coroutine[Any, Any, T], seconds: float) -> T:

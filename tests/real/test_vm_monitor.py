@@ -1,0 +1,85 @@
+"""The monitor of a real QEMU that is busy, and a real guest agent that answers late."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import signal
+import socket
+import threading
+
+import pytest
+
+from lab.waiting import wait_for
+from quorate.guests.qemu.launch import launch
+from quorate.guests.qemu.monitor import Monitor, MonitorError, MonitorTimeoutError, ask, state_of
+from quorate.guests.qemu.runtime import RuntimeFiles
+from tests.real.test_vm_memory import CONF, VMID, host as host, pytestmark as pytestmark
+
+IDLE = {**CONF, "freeze": "1"}
+
+
+@contextlib.contextmanager
+def stalled(host, pid, *, wake_after=None):
+    """Stop QEMU, as a slow disk would, and fill its monitor's queue with clients that gave up."""
+    os.kill(pid, signal.SIGSTOP)
+    wait_for(lambda: ") T " in host.settings.at(f"/proc/{pid}/stat").read_text(), what="SIGSTOP", timeout=30)
+
+    def connect():
+        with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as client:
+            return client.connect_ex(str(RuntimeFiles(host.settings, VMID).monitor))
+
+    assert [connect() for _ in range(8)][-1] == errno.EAGAIN
+
+    def wake():
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGCONT)
+
+    timer = threading.Timer(wake_after or threading.TIMEOUT_MAX, wake)
+    timer.start()
+    try:
+        yield
+    finally:
+        timer.cancel()
+        timer.join()
+        wake()
+
+
+def test_busy_monitor_is_waited_for(host):
+    with stalled(host, launch(host, VMID, IDLE), wake_after=0.3):
+        assert state_of(host.settings, VMID) == "prelaunch"
+
+
+def test_busy_monitor_times_out_but_dead_monitor_fails(host):
+    pid = launch(host, VMID, IDLE)
+    with (
+        stalled(host, pid),
+        pytest.raises(MonitorTimeoutError, match="got timeout"),
+        Monitor(host.settings, VMID, connect_seconds=0.2),
+    ):
+        pass
+    os.kill(pid, signal.SIGKILL)
+
+    def refused():
+        with pytest.raises(MonitorError) as error:
+            state_of(host.settings, VMID)
+        assert not isinstance(error.value, MonitorTimeoutError)
+        return "Connection refused" in str(error.value)
+
+    wait_for(refused, what="QEMU to exit", timeout=30)
+
+
+def test_late_response_to_previous_client_is_dropped(host):
+    """QEMU sends the response to a slow command to whichever client is connected by then."""
+    launch(host, VMID, IDLE)
+    disk = {"driver": "nbd", "node-name": "slow", "server": {"type": "unix", "path": "/run/slow"}}
+    with socket.socket(socket.AF_UNIX) as silent_server:
+        silent_server.bind("/run/slow")
+        silent_server.listen()
+        with Monitor(host.settings, VMID) as monitor, pytest.raises(MonitorTimeoutError):
+            monitor.execute("blockdev-add", disk, seconds=0.1)
+        hang_up = threading.Timer(0.5, silent_server.accept()[0].close)
+        hang_up.start()
+        assert ask(host.settings, VMID, "query-name") == {"name": "web"}
+        hang_up.join()
