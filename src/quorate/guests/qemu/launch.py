@@ -26,13 +26,13 @@ from quorate.guests.qemu.command import (
     without_effect,
 )
 from quorate.guests.qemu.devices import tap_name
-from quorate.guests.qemu.drives import Drive, Nic, nics
+from quorate.guests.qemu.drives import UNUSED, Drive, Nic, nics, volumes
 from quorate.guests.qemu.firmware import KEY, firmware_of
 from quorate.guests.qemu.kvm import kvm_works
 from quorate.guests.qemu.runtime import DIRECTORY, RuntimeFiles, running_pid
 from quorate.guests.qemu.whereabouts import tell
 from quorate.node.host import Host
-from quorate.storage.names import StorageError
+from quorate.storage.names import StorageError, parse_volume_id
 from quorate.storage.storages import Storages
 
 START_SECONDS: Final = 30.0
@@ -71,10 +71,11 @@ def launch(
     """Start QEMU with this configuration; its process. Raises GuestError, and then nothing runs.
 
     Hold the VM's lock. ``incoming``: ``unix:PATH``, ``defer``: it waits for the state of a VM that runs on
-    another node. ``seconds``: how long it may take, else by its size. Volumes are there already.
+    another node. ``seconds``: how long it may take, else by its size. Activates the VM's storages.
     """
     if running_pid(host.settings, vmid) is not None:
         raise GuestError(f"VM {vmid} already running")
+    activate_storages(host, conf)
     try:
         offered = machine_of(host, machine=machine, cpu=cpu)
         words = command_line(vmid, conf, offered, incoming=incoming)
@@ -110,6 +111,16 @@ def launch(
     return pid
 
 
+def activate_storages(host: Host, conf: Mapping[str, str]) -> None:
+    """Activate (mount) every storage with a volume that QEMU or the TPM opens. Raises GuestError."""
+    used = (volume for key, volume in volumes(conf) if key not in (*UNUSED, "vmstate"))
+    try:
+        for storage in dict.fromkeys(parse_volume_id(volume).storage for volume in used):
+            Storages(host).activate(storage)
+    except StorageError as err:
+        raise GuestError(str(err)) from err
+
+
 def _start_tpm(host: Host, vmid: int, conf: Mapping[str, str], *, is_new: bool) -> None:
     """``is_new``: no other process has had its state so far."""
     if tpm.KEY not in conf:
@@ -129,11 +140,18 @@ def _start_tpm(host: Host, vmid: int, conf: Mapping[str, str], *, is_new: bool) 
 
 def _end_tpm(host: Host, vmid: int) -> None:
     """It ends with its QEMU, but waits for ever for one that has not come."""
-    with suppress(OSError), socket.socket(socket.AF_UNIX) as control:
-        control.settimeout(TPM_SECONDS)
-        control.connect(str(RuntimeFiles(host.settings, vmid).path("swtpm")))
-        control.sendall(tpm.SHUTDOWN)
-        control.recv(len(tpm.SHUTDOWN))
+    path = str(RuntimeFiles(host.settings, vmid).path("swtpm"))
+    deadline = host.clock.monotonic() + TPM_SECONDS
+    # It confirms the command before it exits: repeat until its socket refuses connections.
+    with suppress(FileNotFoundError, ConnectionRefusedError):
+        while host.clock.monotonic() < deadline:
+            with socket.socket(socket.AF_UNIX) as control:
+                control.settimeout(TPM_SECONDS)
+                with suppress(BlockingIOError, BrokenPipeError, ConnectionResetError, TimeoutError):
+                    control.connect(path)
+                    control.sendall(tpm.SHUTDOWN)
+                    control.recv(len(tpm.SHUTDOWN))
+            host.clock.sleep(POLL_SECONDS)
 
 
 def processor_share(conf: Mapping[str, str]) -> list[str]:

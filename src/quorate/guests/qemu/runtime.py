@@ -16,7 +16,7 @@ from quorate.guests.usage import is_machine
 
 DIRECTORY: Final = "/var/run/qemu-server"
 MAX_COMMAND_LINE: Final = 1 << 22
-_ENDED: Final = ("mon", "qmp", "pid", "vnc", "qga", "migrate", "swtpm")
+_ENDED: Final = ("mon", "qmp", "pid", "vnc", "qga", "migrate", "swtpm", "activate", "saved")
 """What is left in the directory after a kill."""
 
 

@@ -1,0 +1,78 @@
+"""What QEMU's run states allow, and how to make a paused VM's disks usable after its memory was sent.
+
+Sending the memory, to a node or to a file, leaves a paused VM in ``postmigrate`` with inactive disks. A write
+to an inactive disk, such as deleting a snapshot, aborts QEMU. Only ``cont`` leaves that state.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final, Protocol
+
+from quorate.base.settings import Settings
+from quorate.guests.power import GuestError
+from quorate.guests.qemu.monitor import MonitorError, RefusedError
+from quorate.guests.qemu.runtime import RuntimeFiles
+
+MEMORY_SENT: Final = "postmigrate"
+_SENDABLE: Final = ("running", "paused", "prelaunch")
+_NOT_SENDABLE: Final = {
+    MEMORY_SENT: "has been paused since its memory was last saved or sent, and QEMU does that only once per"
+    " pause: resume it first",
+    "suspended": "is asleep, and QEMU would wake it: resume it first",
+    "io-error": "is paused after a disk error: check its storage, then resume it",
+    "shutdown": "has powered off: stop it first",
+}
+
+
+class Commands(Protocol):
+    """An open connection to a VM's monitor."""
+
+    def execute(self, command: str, arguments: Mapping[str, object] | None = None, /) -> Any:
+        """Run a command and return its result. Raises MonitorError."""
+
+
+def require_sendable(vmid: int, state: str) -> None:
+    """Raise GuestError unless the memory of a VM in this run state can be saved or migrated."""
+    if state not in _SENDABLE:
+        reason = _NOT_SENDABLE.get(state, f"is in state '{state}': resume, reset or stop it first")
+        raise GuestError(f"VM {vmid} {reason}")
+
+
+def reactivate_disks(monitor: Commands, settings: Settings, vmid: int) -> None:
+    """Make the disks of a VM in ``postmigrate`` writable again without running the guest.
+
+    Does nothing in other states. The caller must own the VM: no other node may use its disks. Raises
+    MonitorError.
+    """
+    if monitor.execute("query-status")["status"] != MEMORY_SENT:
+        return
+    drives = [drive for drive in monitor.execute("query-block") if "inserted" in drive]
+    # QEMU before 10.0 has no command for this, but it activates every node that it exports.
+    path = RuntimeFiles(settings, vmid).path("activate")
+    monitor.execute("nbd-server-start", {"addr": {"type": "unix", "data": {"path": str(path)}}})
+    try:
+        for number, drive in enumerate(drives):
+            name, node = f"activate{number}", drive["inserted"]["node-name"]
+            monitor.execute("block-export-add", {"type": "nbd", "id": name, "name": name, "node-name": node})
+    finally:
+        monitor.execute("nbd-server-stop")
+        path.unlink(missing_ok=True)
+    _require_writable(monitor, vmid, drives)
+
+
+def _require_writable(monitor: Commands, vmid: int, drives: list[Mapping[str, Any]]) -> None:
+    """QEMU 7.2 ignores a failed activation. A guest device has write permission only on an active disk."""
+    try:
+        graph = monitor.execute("x-debug-query-block-graph")
+    except RefusedError:
+        return  # a later QEMU without this command reports the failure itself, as 10.0 does
+    writers = {edge["parent"] for edge in graph["edges"] if "write" in edge["perm"]}
+    writable = {node["name"] for node in graph["nodes"] if node["id"] in writers}
+    for drive in drives:
+        name = drive["device"]
+        if name and "qdev" in drive and not drive["inserted"]["ro"] and name not in writable:
+            raise MonitorError(
+                f"unable to reactivate disk '{name.removeprefix('drive-')}' of VM {vmid}:"
+                " check its storage, and that no other process uses the disk"
+            )
