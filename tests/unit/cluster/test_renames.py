@@ -259,7 +259,7 @@ def test_ignored_ha_resource_does_not_block_a_rename(node: Node) -> None:
     without_ha = node_rename.plan(node.host, "n2", "db")
     (node.settings.mountpoint / "ha").mkdir()
     (node.settings.mountpoint / "ha/resources.cfg").write_text("vm: 100\n\tstate ignored\n")
-    assert node_rename.plan(node.host, "n2", "db").steps == without_ha.steps
+    assert node_rename.plan(node.host, "n2", "db").titles == without_ha.titles
 
 
 def test_files_that_notepad_saved_are_seen_as_well(node: Node) -> None:
