@@ -255,7 +255,7 @@ class PropertyString(Parameter):
             text = ("1" if value else "0") if isinstance(value, bool) else str(value)
             if "," in text:
                 raise PropertyStringError(f"illegal value with commas for {key}")
-            parts.append(text if key == self.default_key else f"{key}={text}")
+            parts.append(text if key == self.default_key and "=" not in text else f"{key}={text}")
         return ",".join(parts)
 
     print = to_text

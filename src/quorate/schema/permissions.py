@@ -107,7 +107,7 @@ class Check(Rule):
     every: bool = False
 
     def refusal(self, rights: Rights, values: Values) -> str | None:
-        path = _PLACEHOLDER.sub(lambda match: str(values.get(match[1], "")), self.path)
+        path = _filled(self.path, values)
         if self.every:
             missing = [name for name in self.privileges if not rights.may(path, name)]
             return f"{path}, {missing[0]}" if missing else None
@@ -145,7 +145,10 @@ class Self(Rule):
 
 @dataclass(frozen=True, slots=True)
 class Named(Rule):
-    """A rule that no other form can say: ``test`` decides; ``name`` and ``meaning`` are shown."""
+    """A rule that no other form can say: ``test`` decides; ``name`` and ``meaning`` are shown.
+
+    ``name`` may hold ``{parameter}`` for those in ``needs``.
+    """
 
     name: str
     meaning: str
@@ -153,7 +156,7 @@ class Named(Rule):
     needs: frozenset[str] = frozenset()
 
     def refusal(self, rights: Rights, values: Values) -> str | None:
-        return None if self.test(rights, values) else self.name
+        return None if self.test(rights, values) else _filled(self.name, values)
 
     def parameters(self) -> frozenset[str]:
         return self.needs
@@ -215,6 +218,10 @@ class Or(_Combined):
             if refusal is None:
                 return None
         return refusal
+
+
+def _filled(template: str, values: Values) -> str:
+    return _PLACEHOLDER.sub(lambda match: str(values.get(match[1], "")), template)
 
 
 WORLD: Final = World()

@@ -269,7 +269,7 @@ EXPECTED: Final[dict[str, Expected]] = {
     "POST /nodes/{node}/storage/{storage}/upload": needs("/storage/local", "Datastore.AllocateTemplate"),
     "POST /nodes/{node}/storage/{storage}/download-url": needs(
         "",
-        "/storage/local:Datastore.AllocateTemplate & /:Sys.Modify",
+        "/storage/local:Datastore.AllocateTemplate & /:Sys.Audit & /:Sys.Modify",
         "/storage/local:Datastore.AllocateTemplate & /nodes/n1:Sys.AccessNetwork",
     ),
     "GET /nodes/{node}/storage/{storage}/status": needs(

@@ -13,13 +13,12 @@ from quorate.config.guest import PENDING, GuestFile
 from quorate.config.keyvalue import KeyValues
 from quorate.guests.config import boot_devices
 from quorate.guests.qemu.command import memory_of
-from quorate.guests.qemu.drives import DRIVES, UNUSED, VOLUMES, Drive, free_unused, volumes
+from quorate.guests.qemu.drives import DRIVES, UNUSED, VOLUMES, Drive, free_unused, is_own_disk, volumes
 from quorate.guests.qemu.options import FAST, OPTIONS
 from quorate.guests.shown_config import HIDDEN
 from quorate.guests.startup import parse_startup
 from quorate.schema import ApiError
 from quorate.schema.formats import split_list
-from quorate.storage.names import guest_of
 
 SECTION = PENDING["qemu"]
 FORCED = "!"
@@ -173,7 +172,7 @@ def _released(file: GuestFile, vmid: int, key: str, old: str | None, *, forced: 
     drive = Drive.parse(old)
     if drive.volume is None or drive.volume in {volume for _, volume in _all(file)}:
         return []
-    if guest_of(drive.volume) != vmid or (drive.is_cdrom and not drive.is_cloud_init):
+    if not is_own_disk(vmid, drive.volume) or (drive.is_cdrom and not drive.is_cloud_init):
         return []
     if forced or drive.is_cloud_init or key in UNUSED:
         return [drive.volume]

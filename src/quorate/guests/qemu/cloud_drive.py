@@ -10,7 +10,7 @@ from typing import Final
 from quorate.guests.power import GuestError
 from quorate.guests.qemu.cloud_init import Surroundings, disc, documents
 from quorate.guests.qemu.disc_image import disc_image
-from quorate.guests.qemu.drives import Drive, drives
+from quorate.guests.qemu.drives import Drive, drives, is_own_disk
 from quorate.guests.qemu.monitor import MonitorError, ask
 from quorate.node.host import Host
 from quorate.node.names import parse_resolv_conf
@@ -26,7 +26,7 @@ MAX_CUSTOM: Final = 1 << 20
 
 def is_new(drive: Drive) -> bool:
     """Whether it is to be made."""
-    return drive.volume is not None and drive.file.partition(":")[2] == NEW
+    return drive.is_new_cloud_init
 
 
 def make(host: Host, vmid: int, drive: Drive) -> Drive:
@@ -38,9 +38,15 @@ def make(host: Host, vmid: int, drive: Drive) -> Drive:
 
 
 def write(host: Host, vmid: int, conf: Mapping[str, str]) -> list[str]:
-    """Put the data that fit the configuration on the VM's drives for it; which drives. Raises GuestError."""
+    """Put the data that fit the configuration on the VM's drives for it; which drives. Raises GuestError.
+
+    A volume that is not this VM's own is skipped with a warning.
+    """
     try:
-        found = {key: drive for key, drive in drives(conf) if drive.is_cloud_init}
+        foreign = _foreign_drives(vmid, conf)
+        for problem in foreign.values():
+            host.out.warning(problem)
+        found = {key: drive for key, drive in drives(conf) if drive.is_cloud_init and key not in foreign}
         if found:
             image = disc_image(*disc(conf, surroundings(host, vmid, conf)))
             if len(image) > SIZE:
@@ -54,6 +60,25 @@ def write(host: Host, vmid: int, conf: Mapping[str, str]) -> list[str]:
     except (StorageError, ValueError, OSError) as err:
         raise GuestError(f"unable to write the cloud-init data of VM {vmid}: {err}") from err
     return [*found]
+
+
+def check_ownership(vmid: int, conf: Mapping[str, str]) -> None:
+    """Raise GuestError if a cloud-init drive of the VM holds a volume that is not its own."""
+    try:
+        problems = _foreign_drives(vmid, conf).values()
+    except ValueError as err:
+        raise GuestError(str(err)) from err
+    if problems:
+        raise GuestError("; ".join(problems))
+
+
+def _foreign_drives(vmid: int, conf: Mapping[str, str]) -> dict[str, str]:
+    return {
+        key: f"'{key}': cloud-init data are not written to '{drive.file}', which does not belong to VM"
+        f" {vmid}: replace it with 'qm set {vmid} --{key} STORAGE:cloudinit'"
+        for key, drive in drives(conf)
+        if drive.is_cloud_init and not is_own_disk(vmid, drive.file)
+    }
 
 
 def update(host: Host, vmid: int, conf: Mapping[str, str]) -> None:

@@ -6,7 +6,6 @@ one gets it. Everything raises GuestError; then nothing is left over.
 
 from __future__ import annotations
 
-import re
 import secrets
 import uuid
 from collections.abc import Callable, Mapping
@@ -24,11 +23,14 @@ from quorate.guests.qemu.configuration import check_lock, config_lock, read_conf
 from quorate.guests.qemu.control import free_volumes
 from quorate.guests.qemu.drives import (
     DEFAULT_MAC_PREFIX,
+    DISKS,
     DRIVES,
     NICS,
     UNUSED,
     Drive,
     Nic,
+    format_problem,
+    is_own_disk,
     volumes,
 )
 from quorate.guests.qemu.firmware import KEY as EFI_DISK, firmware_of
@@ -36,13 +38,12 @@ from quorate.guests.qemu.runtime import RuntimeFiles, running_pid
 from quorate.guests.sizes import size_text
 from quorate.guests.startup import is_true
 from quorate.node.host import Host
-from quorate.storage.names import StorageError, VolumeInUseError, guest_of
+from quorate.storage.names import StorageError, VolumeInUseError
 from quorate.storage.storages import Storages
 
 NUMBER_SECONDS: Final = 5.0
 INTERRUPTED: Final = ("create", "clone", "destroyed")
 """Locks of VMs that are not complete: nothing but removing them makes sense."""
-_WITH_UNIT: Final = re.compile(r"(?i:\d+(\.\d+)?[kmgt](i?b)?)")
 CREATED_BY: Final = "7.2"
 """Version of QEMU that new VMs are made for."""
 
@@ -74,16 +75,18 @@ def create(host: Host, vmid: int, values: Mapping[str, str], *, storage: str | N
 def with_volumes(
     host: Host, vmid: int, values: Mapping[str, str], made: list[str], *, storage: str | None = None
 ) -> dict[str, str]:
-    """The options with volumes for disks that are to be made (``local:4``), and with MAC addresses. What is
-    made is added to ``made``."""
+    """The options with volumes for disks that are to be made (``local:4``), MAC addresses and a new
+    ``vmgenid`` for ``1``. What is made is added to ``made``."""
     storages, found = Storages(host), dict(values)
     try:
-        for key in (*DRIVES, EFI_DISK, tpm.KEY):
+        for key in DISKS:
             if key not in values:
                 continue
             drive = Drive.parse(values[key])
-            place, _, wanted = drive.file.rpartition(":")
-            if _WITH_UNIT.fullmatch(wanted):
+            if problem := format_problem(key, drive):
+                raise GuestError(f"'{key}': {problem}")
+            if drive.has_size_unit:
+                place = drive.file.rpartition(":")[0]
                 text = f"'{key}': the size of a new disk is a number of GiB without a unit, for example"
                 raise GuestError(f"{text} {place or 'local'}:32")
             if drive.new is not None and key == EFI_DISK:
@@ -92,7 +95,7 @@ def with_volumes(
             if drive.new is not None and key == tpm.KEY:
                 found[key] = _with_tpm_state(host, vmid, drive, made, storage).to_text()
                 continue
-            if cloud_drive.is_new(drive):
+            if key in DRIVES and drive.is_new_cloud_init:
                 drive = cloud_drive.make(host, vmid, drive)
                 made.append(drive.file)
             elif drive.new is not None and not drive.is_cdrom:
@@ -115,6 +118,8 @@ def with_volumes(
     for key in NICS:
         if key in values and (nic := Nic.parse(values[key])).mac is None:
             found[key] = Nic(nic.model, new_mac(host), nic.options).to_text()
+    if values.get("vmgenid") == "1":
+        found["vmgenid"] = str(uuid.uuid4())
     return found
 
 
@@ -237,7 +242,7 @@ def _owned_volumes(host: Host, vmid: int, file: GuestFile, *, unreferenced: bool
     """Volumes whose name says that they are the VM's, snapshots' included."""
     sections = (file.current, *(file[name] for name in file))
     named = {volume for section in sections for _, volume in volumes(section.values)}
-    found = [volume for volume in sorted(named) if guest_of(volume) == vmid]
+    found = [volume for volume in sorted(named) if is_own_disk(vmid, volume)]
     if unreferenced:
         storages = Storages(host)
         for name in storages.names():

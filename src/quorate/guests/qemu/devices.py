@@ -6,7 +6,18 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Final
 
 from quorate.guests.config import boot_devices
-from quorate.guests.qemu.drives import EMPTY, HOST_DRIVE, MODELS, Drive, Nic, drives, nics
+from quorate.guests.qemu.drives import (
+    DISKS,
+    EMPTY,
+    HOST_DRIVE,
+    MODELS,
+    Drive,
+    Nic,
+    drive_of,
+    drives,
+    format_problem,
+    nics,
+)
 from quorate.guests.startup import is_true
 
 FIRST_BOOT_INDEX: Final = 100
@@ -43,6 +54,7 @@ def drive_options(
     conf: Mapping[str, str], path_of: Callable[[str], str], order: Mapping[str, int], *, aio: str
 ) -> Iterator[str]:
     """Controllers, each before its first disk, and drives."""
+    _check_formats(conf)
     kind = conf.get("scsihw", DEFAULT_CONTROLLER)
     if kind not in CONTROLLERS:
         raise ValueError(f"'scsihw': unknown controller '{kind}'")
@@ -62,6 +74,16 @@ def drive_options(
         if "serial" in drive.options:
             words.append(f"serial={_escaped(drive.options['serial'])}")
         yield from ("-device", ",".join(words))
+
+
+def _check_formats(conf: Mapping[str, str]) -> None:
+    """Raise ValueError for a disk, EFI disk or TPM state with a wrong format; older versions stored those."""
+    for key in DISKS:
+        if key in conf and (problem := format_problem(key, drive_of(key, conf[key]))):
+            raise ValueError(
+                f"'{key}': {problem}. Have an administrator check with 'qemu-img info' that the image refers"
+                f" to no other file, then set '{key}' again without 'format', or delete it"
+            )
 
 
 def _place(bus: str, number: int, kind: str, drive: Drive) -> tuple[str, str, str]:

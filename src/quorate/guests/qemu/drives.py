@@ -14,9 +14,12 @@ from quorate.config.guest import DRIVES as DRIVES
 from quorate.guests.sizes import UNITS
 from quorate.guests.startup import is_true
 from quorate.schema.properties import properties, property_parts
+from quorate.storage.names import StorageError, VolumeName, guest_of, parse_name
 
 UNUSED: Final = tuple(f"unused{number}" for number in range(256))
-VOLUMES: Final = (*DRIVES, "efidisk0", "tpmstate0", *UNUSED, "vmstate")
+DISKS: Final = (*DRIVES, "efidisk0", "tpmstate0")
+"""The keys whose volumes a running VM uses."""
+VOLUMES: Final = (*DISKS, *UNUSED, "vmstate")
 """Every key that may hold a volume."""
 NICS: Final = tuple(f"net{number}" for number in range(32))
 EMPTY: Final = "none"
@@ -43,6 +46,8 @@ DEFAULT_MAC_PREFIX: Final = "BC:24:11"
 CLOUD_INIT: Final = re.compile(r".*[:/]vm-\d+-cloudinit(?:\.\w+)?")
 """Volumes with cloud-init data, which are made anew at each start."""
 _NEW: Final = re.compile(r"(?:([^/:\s]+):)?(\d+(?:\.\d+)?)")
+_WITH_UNIT: Final = re.compile(r"(?:[^/:\s]+:)?(?i:\d+(\.\d+)?[kmgt](i?b)?)")
+_IMAGE_FORMATS: Final = ("raw", "qcow2", "vmdk")
 
 T = TypeVar("T")
 
@@ -63,7 +68,8 @@ class Drive:
         return cls(values.pop("file"), values)
 
     def to_text(self) -> str:
-        return ",".join([self.file, *(f"{key}={value}" for key, value in sorted(self.options.items()))])
+        file = f"file={self.file}" if "=" in self.file else self.file
+        return ",".join([file, *(f"{key}={value}" for key, value in sorted(self.options.items()))])
 
     @property
     def is_cdrom(self) -> bool:
@@ -72,6 +78,28 @@ class Drive:
     @property
     def is_cloud_init(self) -> bool:
         return CLOUD_INIT.fullmatch(self.file) is not None
+
+    @property
+    def is_new_cloud_init(self) -> bool:
+        """Whether it is ``STORAGE:cloudinit``, a request to allocate a cloud-init drive."""
+        return self.volume is not None and self.file.partition(":")[2] == "cloudinit"
+
+    @property
+    def has_size_unit(self) -> bool:
+        """Whether it is a request for a new disk with a unit (``local:32G``), a common mistake."""
+        return _WITH_UNIT.fullmatch(self.file) is not None
+
+    @property
+    def content(self) -> str | None:
+        """The content type of its volume; None for paths and for names that the storage cannot parse."""
+        name = self._volume_name()
+        return None if name is None else name.content
+
+    def _volume_name(self) -> VolumeName | None:
+        try:
+            return None if self.volume is None else parse_name(self.file.partition(":")[2])
+        except StorageError:
+            return None
 
     @property
     def volume(self) -> str | None:
@@ -86,6 +114,13 @@ class Drive:
 
     @property
     def format(self) -> str:
+        """The image format. A volume's comes from its storage; the ``format`` option only counts for paths.
+
+        Opening content that a user controls in a format of that user's choice would let it refer to host
+        files, for example as a qcow2 backing file.
+        """
+        if (name := self._volume_name()) is not None:
+            return name.format if name.format in _IMAGE_FORMATS else "raw"
         extension = self.file.rpartition(".")[2]
         return self.options.get("format") or (extension if extension in ("qcow2", "vmdk") else "raw")
 
@@ -155,6 +190,23 @@ def volumes(conf: Mapping[str, str]) -> Iterator[tuple[str, str]]:
         # Also of a line that is wrong otherwise: it may be needed
         if key in conf and (volume := Drive(properties(conf[key], "file").get("file", "")).volume):
             yield key, volume
+
+
+def is_own_disk(vmid: int, volid: str) -> bool:
+    """Return whether the volume is a disk of this VM. Its backups carry its VMID too, but are not."""
+    return guest_of(volid) == vmid and Drive(volid).content != "backup"
+
+
+def format_problem(key: str, drive: Drive) -> str | None:
+    """Describe why the drive would be opened in another format than its volume has; None if it would not."""
+    if drive.content is None:
+        return None
+    if key == "tpmstate0" and drive.format != "raw":
+        return f"a TPM state must be raw, but volume '{drive.file}' is {drive.format}"
+    given = drive.options.get("format", drive.format)
+    if given != drive.format:
+        return f"'format={given}' does not match volume '{drive.file}', which is {drive.format}"
+    return None
 
 
 def free_unused(conf: Mapping[str, str]) -> str:

@@ -257,7 +257,7 @@ OPTIONS: Final[Mapping[str, Parameter]] = {
         format="pve-storage-id",
         optional=True,
     ),
-    "vmgenid": _text("Identity of this copy of the VM; 1: make one.", rf"{_UUID}|[01]"),
+    "vmgenid": _text("Identity of this copy of the VM; 1: generate a new one; 0: none.", rf"{_UUID}|[01]"),
     **{
         f"serial{number}": _text("Serial port: socket, or a device.", r"socket|/dev/.+")
         for number in range(4)

@@ -5,7 +5,7 @@ Everything raises GuestError; then nothing was changed.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Final
@@ -60,9 +60,16 @@ class Change:
         return " ".join([*words, *(f"-{name} {','.join(keys)}" for name, keys in lists if keys)])
 
 
-def change(host: Host, vmid: int, wanted: Change) -> None:
-    """Apply what can be applied now; the rest waits for the next start."""
+def change(
+    host: Host, vmid: int, wanted: Change, *, authorize: Callable[[GuestFile], None] | None = None
+) -> None:
+    """Apply what can be applied now; the rest waits for the next start.
+
+    ``authorize`` is called with the config under its lock, and raises to refuse the change.
+    """
     with opened(host, vmid, wanted.digest, skiplock=wanted.skiplock) as file:
+        if authorize is not None:
+            authorize(file)
         if is_true(file.current.values.get("protection")) and any(map(_drops_disk, wanted.delete)):
             raise GuestError(f"can't remove a disk of VM {vmid} - protection mode enabled")
         host.out.line(f"update VM {vmid}: {wanted.to_text()}")
@@ -106,7 +113,7 @@ def _change_media(host: Host, vmid: int, file: GuestFile) -> list[str]:
                 ask(host.settings, vmid, "eject", {"id": key, "force": True})
             else:
                 path = Storages(host).path(drive.volume) if drive.volume is not None else drive.file
-                medium = {"id": key, "filename": path, "format": "raw", "read-only-mode": "read-only"}
+                medium = {"id": key, "filename": path, "format": drive.format, "read-only-mode": "read-only"}
                 ask(host.settings, vmid, "blockdev-change-medium", {**medium, "force": True})
             done.append(key)
         except (MonitorError, StorageError) as err:
@@ -119,6 +126,7 @@ def update_cloud_init(host: Host, vmid: int) -> None:
     with opened(host, vmid, None, skiplock=False) as file:
         running = running_pid(host.settings, vmid) is not None
         doomed = apply_pending(file, vmid, running=running, done=CLOUD_INIT)
+        cloud_drive.check_ownership(vmid, file.current.values)
         if running:
             cloud_drive.update(host, vmid, file.current.values)
         else:

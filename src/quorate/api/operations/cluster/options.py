@@ -88,6 +88,25 @@ def allowed_tags(options: Mapping[str, object], existing: set[str], *, registere
     return sorted(tags | reserved if registered else tags - reserved)
 
 
+def require_tags(ctx: Context, tags: set[str]) -> None:
+    """Raise ApiError unless the datacenter's tag policy lets the caller add or remove these tags."""
+    if not tags or Caller.of(ctx).may("/", "Sys.Modify"):
+        return
+    options = options_of(ctx.settings)
+    access: Any = options.get("user-tag-access") or {}
+    mode = access.get("user-allow", "free")
+    existing = tags if mode == "free" else set()
+    if mode == "existing":
+        try:
+            existing = _visible_tags(ctx, cluster_state_of(ctx.settings).state())
+        except CfsError as err:
+            raise ApiError(500, f"cannot read the tags of the guests: {err}") from err
+    allowed = {tag.lower() for tag in allowed_tags(options, existing, registered=False)}
+    allowed -= set(split_list(str(options.get("registered-tags", "")).lower()))
+    if refused := sorted(tag for tag in tags if tag.lower() not in allowed):
+        raise ApiError(403, f"Permission check failed (/, Sys.Modify) for tag '{refused[0]}'")
+
+
 def _visible_tags(ctx: Context, state: State | None) -> set[str]:
     caller = Caller.of(ctx)
     tags: set[str] = set()

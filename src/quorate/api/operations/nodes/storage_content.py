@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final, cast
+from typing import Final
 
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.files import read_text
@@ -21,6 +21,7 @@ from quorate.schema import (
     String,
 )
 from quorate.schema.permissions import Rights
+from quorate.storage.access import Access, missing_privilege
 from quorate.storage.storages import Storages
 from quorate.storage.volumes import Volume
 
@@ -36,22 +37,23 @@ def _content(
         storage, content=content, vmid=int(vmid) if vmid is not None else None
     )
     return [
-        volume
-        for volume in listed
-        if may_read(caller, storage, str(volume["content"]), cast(int | None, volume.get("vmid")))
+        volume for volume in listed if missing_privilege(caller, str(volume["volid"]), Access.READ) is None
     ]
 
 
 def may_read(caller: Rights, storage: str, content: str, owner: int | None) -> bool:
-    """Whether a volume is shown to the caller. ``owner``: the guest to which it belongs."""
-    path, guest = f"/storage/{storage}", f"/vms/{owner}"
-    if caller.may(path, "Datastore.Allocate"):
-        return True
-    if content in ("images", "rootdir"):
-        return caller.may(path, "Datastore.Audit") and caller.may(guest, "VM.Config.Disk")
-    if content == "backup":
-        return caller.may(path, "Datastore.AllocateSpace") and caller.may(guest, "VM.Backup")
-    return caller.may(path, "Datastore.AllocateSpace", "Datastore.Audit")
+    """Return whether the caller may read volumes of this content type that belong to guest ``owner``."""
+    disk = f"{owner}/any.raw"
+    examples = {
+        "images": disk,
+        "rootdir": disk,
+        "backup": f"backup/vzdump-qemu-{owner}-1970_01_01-00_00_00.vma",
+        "iso": "iso/any.iso",
+        "vztmpl": "vztmpl/any.tar",
+        "import": "import/any.raw",
+    }
+    name = examples.get(content, f"{content}/any")
+    return missing_privilege(caller, f"{storage}:{name}", Access.READ) is None
 
 
 OPERATIONS: Final = [

@@ -70,7 +70,10 @@ OPERATIONS: Final = [
         # The node may reach servers that the caller cannot
         permission=And(
             Check("/storage/{storage}", ("Datastore.AllocateTemplate",)),
-            Or(Check("/", ("Sys.Modify",)), Check("/nodes/{node}", ("Sys.AccessNetwork",))),
+            Or(
+                Check("/", ("Sys.Audit", "Sys.Modify"), every=True),
+                Check("/nodes/{node}", ("Sys.AccessNetwork",)),
+            ),
         ),
         protected=True,
         proxyto_node=True,

@@ -7,7 +7,7 @@ import time
 from typing import Final
 
 from quorate.api.operations.nodes.nodes import NODE
-from quorate.api.operations.nodes.storage_content import may_read
+from quorate.api.operations.nodes.storage_access import VolumeRule
 from quorate.api.operations.storage_changes import STORAGE
 from quorate.cfs.client import Cfs
 from quorate.guests.local import user_of_disk
@@ -19,14 +19,13 @@ from quorate.schema import (
     Check,
     Context,
     Integer,
-    Named,
     Object,
     Operation,
     Parameter,
     String,
 )
-from quorate.schema.permissions import Rights, Values
-from quorate.storage.names import StorageError, VolumeName, parse_name
+from quorate.storage.access import Access
+from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 from quorate.tasks import TaskStore, start_worker, status_kind, task_status
 
@@ -128,41 +127,15 @@ def _volid(storage: str, volume: str) -> str:
 # -- declarations ---------------------------------------------------------------------------------------
 
 
-def _named(values: Values) -> VolumeName | None:
-    """None: there can be no such volume."""
-    try:
-        return parse_name(str(values.get("volume")).removeprefix(f"{values.get('storage')}:"))
-    except StorageError:
-        return None
-
-
-def _may_read(rights: Rights, values: Values) -> bool:
-    volume, path = _named(values), str(values.get("storage"))
-    if volume is None:
-        return rights.may(f"/storage/{path}", "Datastore.Allocate")
-    return may_read(rights, path, volume.content, volume.owner)
-
-
-def _may_change(rights: Rights, values: Values) -> bool:
-    volume, path = _named(values), f"/storage/{values.get('storage')}"
-    if volume is not None and volume.content == "backup":
-        return rights.may(path, "Datastore.AllocateSpace") and rights.may(f"/vms/{volume.owner}", "VM.Backup")
-    return rights.may(path, "Datastore.Allocate")
-
-
-_NEEDS: Final = frozenset({"storage", "volume"})
-_READ: Final = Named(
-    "/storage, Datastore.Allocate",
+_READ: Final = VolumeRule(
+    Access.READ,
     "Datastore.Allocate on /storage/ID; or for disks Datastore.Audit there and VM.Config.Disk on the guest,"
-    " for backups Datastore.AllocateSpace and VM.Backup, for others Datastore.AllocateSpace or Audit",
-    _may_read,
-    _NEEDS,
+    " for backups Datastore.AllocateSpace and VM.Backup, for ISO images, container templates and images to"
+    " import Datastore.AllocateSpace or Audit",
 )
-_CHANGE: Final = Named(
-    "/storage, Datastore.Allocate",
+_CHANGE: Final = VolumeRule(
+    Access.DELETE,  # also for the attributes: removing a backup's protection lets it be deleted
     "Datastore.Allocate on /storage/ID; for backups Datastore.AllocateSpace there and VM.Backup on the guest",
-    _may_change,
-    _NEEDS,
 )
 _ONE: Final[dict[str, Parameter]] = {
     "node": NODE,

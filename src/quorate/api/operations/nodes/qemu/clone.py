@@ -13,16 +13,15 @@ from quorate.api.operations.nodes.qemu.common import (
     add_to_pool,
     host_of,
     require_pool,
-    require_privilege,
     run_task,
 )
+from quorate.api.operations.nodes.qemu.rights import require_clone, require_disks
 from quorate.cfs.client import CfsError
 from quorate.guests.power import GuestError
 from quorate.guests.qemu import clone
 from quorate.guests.qemu.configuration import read_config, taken
-from quorate.guests.qemu.drives import DRIVES
+from quorate.guests.qemu.drives import DISKS, DRIVES
 from quorate.guests.qemu.options import OPTIONS
-from quorate.guests.qemu.snapshots import disks_of
 from quorate.node.host import Host
 from quorate.schema import And, ApiError, Boolean, Check, Context, Named, Operation, String
 from quorate.schema.permissions import Rights, Values
@@ -59,11 +58,12 @@ def _clone(
         why = taken(host, int(newid))
         if why is not None:
             raise GuestError(f"unable to create VM {newid} - {why}")
-        disks = disks_of(read_config(host, int(vmid)).current.values)
+        file = read_config(host, int(vmid))
+        if snapname is not None and snapname not in file:
+            raise GuestError(f"snapshot '{snapname}' does not exist")
     except (CfsError, GuestError) as err:
         raise ApiError(500, str(err)) from err
-    for each in {storage} if storage else {volume.partition(":")[0] for volume in disks.values()}:
-        require_privilege(ctx, f"/storage/{each}", "Datastore.AllocateSpace")
+    require_clone(ctx, vmid, (file.current if snapname is None else file[snapname]).values, storage)
 
     def work(host: Host, number: int) -> None:
         clone.clone(host, number, int(newid), wanted)
@@ -74,6 +74,7 @@ def _clone(
 
 
 def _make_template(ctx: Context, node: str, vmid: str, disk: str | None = None) -> str:
+    require_disks(ctx, vmid, DISKS if disk is None else [disk])
     return run_task(ctx, "qmtemplate", vmid, partial(clone.make_template, disk=disk), quorum=True)
 
 
@@ -129,7 +130,8 @@ OPERATIONS: Final = [
             Check("/vms/{vmid}", ("VM.Clone",)),
             Named(
                 "/vms/{newid}, VM.Allocate",
-                "VM.Allocate on /vms/NEWID or on the pool; Datastore.AllocateSpace on the storages",
+                "VM.Allocate on /vms/NEWID or on the pool; Datastore.AllocateSpace on the storages; SDN.Use"
+                " on the bridges",
                 _may_create,
                 frozenset({"newid", "pool"}),
             ),

@@ -7,14 +7,19 @@ from collections.abc import Mapping
 from typing import Final
 
 from quorate.access.crypt import CryptError, hash_password
+from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.nodes.qemu.common import ONE, PATH, host_of
+from quorate.api.operations.nodes.storage_access import authorize
 from quorate.cfs.client import CfsError
 from quorate.guests.power import GuestError
 from quorate.guests.qemu.cloud_drive import dump
 from quorate.guests.qemu.configuration import read_config
 from quorate.guests.qemu.options import to_text
 from quorate.guests.qemu.reconfigure import update_cloud_init
+from quorate.guests.shown_config import HIDDEN
 from quorate.schema import ApiError, Check, Context, Operation, String
+from quorate.schema.properties import properties
+from quorate.storage.access import Access
 
 _HASH: Final = re.compile(r"\$(?:[156]|2[ay])\$.+\$.+")
 """What a caller has hashed already."""
@@ -34,7 +39,17 @@ def texts_of(options: Mapping[str, object]) -> dict[str, str]:
 def _dump(ctx: Context, node: str, vmid: str, type: str) -> str:  # noqa: A002
     host, number = host_of(ctx), int(vmid)
     try:
-        return dump(host, number, read_config(host, number).current.values, type)
+        conf = dict(read_config(host, number).current.values)
+        if snippet := properties(conf.get("cicustom", ""), "").get(type):
+            authorize(ctx, snippet, Access.READ)
+        # Not for 'meta': it holds only a checksum of the user data, which must match the guest's.
+        if (
+            type == "user"
+            and "cipassword" in conf
+            and not Caller.of(ctx).may(f"/vms/{vmid}", "VM.Config.Cloudinit")
+        ):
+            conf["cipassword"] = HIDDEN
+        return dump(host, number, conf, type)
     except GuestError as err:
         raise ApiError(500, str(err)) from err
 
@@ -51,7 +66,8 @@ OPERATIONS: Final = [
         method="GET",
         path=f"{PATH}/cloudinit/dump",
         name="cloudinit_generated_config_dump",
-        description="Show the cloud-init data that the guest gets.",
+        description="Show the cloud-init data that the guest gets. The password is masked without"
+        " VM.Config.Cloudinit; a snippet needs Datastore.Allocate on its storage.",
         handler=_dump,
         parameters={
             **ONE,

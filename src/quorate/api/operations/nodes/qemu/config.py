@@ -15,13 +15,13 @@ from quorate.api.operations.nodes.qemu.common import (
     host_of,
     run_task,
 )
-from quorate.api.operations.nodes.qemu.rights import require_options
+from quorate.api.operations.nodes.qemu.rights import require_change, require_disks
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile
 from quorate.config.lines import decode
 from quorate.guests.power import GuestError
 from quorate.guests.qemu.changes import FORCED, check_keys, pending_entries
-from quorate.guests.qemu.configuration import read_content
+from quorate.guests.qemu.configuration import read_config, read_content
 from quorate.guests.qemu.drives import DRIVES
 from quorate.guests.qemu.options import OPTIONS
 from quorate.guests.qemu.reconfigure import Change, change, resize
@@ -41,8 +41,6 @@ NOTHING: Final = "no options specified"
 
 
 def _wanted(
-    ctx: Context,
-    vmid: str,
     delete: list[str] | None = None,
     revert: list[str] | None = None,
     force: bool = False,
@@ -55,17 +53,15 @@ def _wanted(
     if not (values or removed or undone):
         raise ApiError(400, NOTHING)
     check_keys(values, removed, undone)
-    names = [key.removeprefix(FORCED) for key in (*removed, *undone)]
-    require_options(ctx, vmid, {**values, **dict.fromkeys(names)})
     if force:
         removed = [f"{FORCED}{key.removeprefix(FORCED)}" for key in removed]
     return Change(values=values, delete=removed, revert=undone, digest=digest, skiplock=skiplock)
 
 
 def _set(ctx: Context, node: str, vmid: str, **given: object) -> None:
-    wanted = _wanted(ctx, vmid, **given)  # type: ignore[arg-type] # checked by the declaration
+    wanted = _wanted(**given)  # type: ignore[arg-type] # checked by the declaration
     try:
-        change(host_of(ctx), int(vmid), wanted)
+        change(host_of(ctx), int(vmid), wanted, authorize=partial(require_change, ctx, vmid, wanted))
     except (GuestError, CfsError) as err:
         raise ApiError(500, str(err)) from err
 
@@ -73,8 +69,14 @@ def _set(ctx: Context, node: str, vmid: str, **given: object) -> None:
 def _set_in_task(
     ctx: Context, node: str, vmid: str, background_delay: int | None = None, **given: object
 ) -> str:
-    wanted = _wanted(ctx, vmid, **given)  # type: ignore[arg-type] # checked by the declaration
-    return run_task(ctx, "qmconfig", vmid, partial(change, wanted=wanted), quorum=True)
+    wanted = _wanted(**given)  # type: ignore[arg-type] # checked by the declaration
+    authorize = partial(require_change, ctx, vmid, wanted)
+    try:
+        # Here for the 403; again in the task, because the config can change until it is locked.
+        authorize(read_config(host_of(ctx), int(vmid)))
+    except GuestError as err:
+        raise ApiError(500, str(err)) from err
+    return run_task(ctx, "qmconfig", vmid, partial(change, wanted=wanted, authorize=authorize), quorum=True)
 
 
 def _pending(ctx: Context, node: str, vmid: str) -> list[dict[str, object]]:
@@ -93,6 +95,7 @@ def _resize(
     digest: str | None = None,
     skiplock: bool = False,
 ) -> str:
+    require_disks(ctx, vmid, [disk], grow=True)
     work = partial(resize, disk=disk, text=size, digest=digest, skiplock=skiplock)
     return run_task(ctx, "resize", vmid, work, quorum=True)
 
@@ -180,7 +183,8 @@ OPERATIONS: Final = [
         method="PUT",
         path=f"{PATH}/resize",
         name="resize_vm",
-        description="Grow a disk. The guest has to use the new space itself.",
+        description="Grow a disk. The guest has to use the new space itself. Needs Datastore.AllocateSpace on"
+        " the disk's storage.",
         handler=_resize,
         parameters={
             **ONE,

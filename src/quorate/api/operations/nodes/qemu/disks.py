@@ -13,9 +13,12 @@ from quorate.api.operations.nodes.qemu.common import (
     UPID,
     run_task,
 )
+from quorate.api.operations.nodes.qemu.rights import require_disks
+from quorate.api.operations.nodes.storage_access import authorize
 from quorate.guests.migration.move_disk import move_disk
-from quorate.guests.qemu.drives import DRIVES
+from quorate.guests.qemu.drives import DISKS, UNUSED
 from quorate.schema import And, Boolean, Check, Context, Operation, String
+from quorate.storage.access import Access
 
 
 def _move(
@@ -29,6 +32,8 @@ def _move(
     digest: str | None = None,
     skiplock: bool = False,
 ) -> str:
+    authorize(ctx, storage, Access.ALLOCATE)
+    require_disks(ctx, vmid, [disk])
     work = partial(
         move_disk,
         disk=disk,
@@ -50,7 +55,11 @@ OPERATIONS: Final = [
         handler=_move,
         parameters={
             **ONE,
-            "disk": String(description="The disk.", enum=DRIVES),
+            "disk": String(
+                description="The disk: a drive, efidisk0, tpmstate0 or an unused disk.",
+                enum=(*DISKS, *UNUSED),
+                typetext="<ideN | sataN | scsiN | virtioN | efidisk0 | tpmstate0 | unusedN>",
+            ),
             "storage": String(description="Its new storage.", format="pve-storage-id"),
             "format": String(
                 description="Its new format. Default: as before.",

@@ -1,17 +1,31 @@
-"""Who may set which options of a VM, and use the storages and bridges that they name (guests 7.3)."""
+"""Authorizes VM options, and operations on the volumes in a VM's config (guests 7.3).
+
+Every function raises ApiError 403. Volumes, storages and host paths are decided by `authorize`.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
 
 from quorate.api.dispatch.caller import Caller
-from quorate.api.operations.nodes.qemu.common import require_privilege
-from quorate.guests.qemu.cloud_drive import is_new
-from quorate.guests.qemu.drives import DRIVES, HOST_DRIVE, NICS, Drive, Nic
+from quorate.api.operations.cluster.options import require_tags
+from quorate.api.operations.nodes.qemu.common import host_of, require_privilege
+from quorate.api.operations.nodes.storage_access import authorize
+from quorate.config.guest import GuestFile
+from quorate.guests.power import GuestError
+from quorate.guests.qemu.changes import FORCED, coming
+from quorate.guests.qemu.configuration import read_config
+from quorate.guests.qemu.drives import DISKS, DRIVES, NICS, UNUSED, Drive, Nic, drive_of, is_own_disk
 from quorate.guests.qemu.options import privilege_for
+from quorate.guests.qemu.reconfigure import Change
+from quorate.guests.qemu.resources import resources_of
+from quorate.guests.qemu.saved_state import _storage_for as storage_for
 from quorate.schema import ApiError, Context
+from quorate.schema.formats import split_list
 from quorate.schema.permissions import ROOT
-from quorate.schema.properties import properties
+from quorate.storage.access import Access
+from quorate.storage.names import StorageError
 
 
 def require_options(
@@ -21,44 +35,162 @@ def require_options(
     *,
     storage: str | None = None,
     pool: str | None = None,
+    before: Mapping[str, str] | None = None,
 ) -> None:
-    """Raises ApiError unless the caller may set (None: delete) these options, and use what they name.
+    """Authorize setting these options (None: deleting them) and using what they name.
 
-    ``storage``: for new disks that name none. ``pool``: of a new VM, whose rights are the VM's.
+    ``storage``: for new disks that name none. ``pool``: of a new VM; privileges on it count for the VM.
+    ``before``: the values that are replaced. Repeating one grants nothing new, so only the option's own
+    privilege is needed: clients send a VM's whole config with every update.
     """
     if ctx.user == ROOT:
         return
-    caller = Caller.of(ctx)
-    for key, value in values.items():
-        privilege = privilege_for(key, value)
-        if privilege is None:
-            raise ApiError(403, f"only root can set '{key}' config")
-        if not caller.may(f"/vms/{vmid}", privilege) and not (
-            pool and caller.may(f"/pool/{pool}", privilege)
-        ):
-            raise ApiError(403, f"Permission check failed (/vms/{vmid}, {privilege})")
-        if value is not None and key in DRIVES:
-            _require_drive(ctx, key, Drive.parse(value), storage)
-        if value is not None and key == "cicustom":
-            for volume in properties(value, "").values():
-                require_privilege(ctx, f"/storage/{volume.partition(':')[0]}", "Datastore.Audit")
-    for bridge in _bridges(values):
+    with _config_errors(400):
+        for key, value in values.items():
+            old = (before or {}).get(key)
+            _require_option(ctx, vmid, key, value, pool)
+            if old is not None and _is_same(key, old, value):
+                continue
+            _require_policy(ctx, key, old, value)
+            if value is not None:
+                _require_bridge(ctx, key, value)
+                for resource in resources_of(key, value, storage):
+                    authorize(ctx, *resource)
+
+
+def require_change(ctx: Context, vmid: str, wanted: Change, file: GuestFile) -> None:
+    """Authorize a change of the config ``file``: its new values, and those that it replaces or restores."""
+    if ctx.user == ROOT:
+        return
+    current, effective = file.current.values, coming(file)
+    deleted = [key.removeprefix(FORCED) for key in wanted.delete]
+    with _config_errors(500):
+        for key in (*wanted.values, *deleted, *wanted.revert):
+            old_values = [conf[key] for conf in (current, effective) if key in conf]
+            if not old_values and key not in wanted.values:
+                _require_option(ctx, vmid, key, None)
+            for old in old_values:
+                _require_option(ctx, vmid, key, old)
+        for key in (*deleted, *wanted.revert):
+            restored = current.get(key) if key in wanted.revert else None
+            if restored == effective.get(key):
+                continue
+            _require_policy(ctx, key, effective.get(key), restored)
+            if restored is not None:
+                _require_bridge(ctx, key, restored)
+                _require_foreign(ctx, vmid, key, restored)
+    require_options(ctx, vmid, wanted.values, before=effective)
+
+
+def require_clone(ctx: Context, vmid: str, conf: Mapping[str, str], storage: str | None) -> None:
+    """Authorize cloning the config ``conf``, with the new disks on ``storage`` (None: beside the old ones).
+
+    VM.Clone covers the VM's own disks, its ISO images and its other options. It does not cover volumes of
+    other guests or host devices, which the clone would copy or keep.
+    """
+    if ctx.user == ROOT:
+        return
+    if storage is not None:
+        authorize(ctx, storage, Access.ALLOCATE)
+    with _config_errors(500):
+        for key, value in conf.items():
+            _require_bridge(ctx, key, value)
+            if key.startswith("serial"):
+                _require_foreign(ctx, vmid, key, value)
+            if key not in DISKS:
+                continue
+            drive = drive_of(key, value)
+            is_kept = key in DRIVES and drive.is_cdrom and not drive.is_cloud_init
+            if drive.volume is not None and not is_kept:
+                authorize(ctx, storage or drive.volume.partition(":")[0], Access.ALLOCATE)
+                if not is_own_disk(int(vmid), drive.volume):
+                    authorize(ctx, drive.volume, Access.READ)
+            elif drive.content != "iso":
+                for resource in resources_of(key, value):
+                    authorize(ctx, *resource)
+
+
+def require_disks(ctx: Context, vmid: str, keys: Iterable[str], *, grow: bool = False) -> None:
+    """Authorize changing or copying the volumes of these disks. ``grow``: they will use more space.
+
+    The operation's own privilege covers the VM's own disks, but not other volumes that are attached to it.
+    """
+    if ctx.user == ROOT:
+        return
+    with _config_errors(500):
+        conf = read_config(host_of(ctx), int(vmid)).current.values
+        for key in keys:
+            if key not in conf:
+                continue
+            drive = drive_of(key, conf[key])
+            if drive.volume is None or (key not in UNUSED and drive.is_cdrom):
+                continue  # these operations skip or refuse CDs and host paths
+            _require_foreign(ctx, vmid, key, conf[key])
+            if grow:
+                authorize(ctx, drive.volume.partition(":")[0], Access.ALLOCATE)
+
+
+def require_state_storage(ctx: Context, vmid: str, storage: str | None = None) -> None:
+    """Authorize saving the VM's memory on ``storage`` (None: the storage that its config selects)."""
+    if ctx.user == ROOT:
+        return
+    if storage is None:
+        host = host_of(ctx)
+        with _config_errors(500):
+            storage = storage_for(host, read_config(host, int(vmid)).current.values)
+    authorize(ctx, storage, Access.ALLOCATE)
+
+
+def _require_option(ctx: Context, vmid: str, key: str, value: str | None, pool: str | None = None) -> None:
+    """Require the privileges on the VM that the option needs with this value."""
+    privilege = privilege_for(key, value)
+    if privilege is None:
+        raise ApiError(403, f"only root can set '{key}' config")
+    privileges = [privilege]
+    if key in DRIVES and value is not None:
+        drive = Drive.parse(value)
+        if drive.is_cloud_init or drive.is_new_cloud_init:
+            privileges.append("VM.Config.Cloudinit")  # the drive holds the password hash
+    for name in privileges:
+        if not (pool and Caller.of(ctx).may(f"/pool/{pool}", name)):
+            require_privilege(ctx, f"/vms/{vmid}", name)
+
+
+def _require_policy(ctx: Context, key: str, old: str | None, new: str | None) -> None:
+    """Require the datacenter-wide privileges for changing an option that affects other guests."""
+    if key == "startup":
+        require_privilege(ctx, "/", "Sys.Modify")
+    elif key == "tags":
+        require_tags(ctx, _tags(old) ^ _tags(new))
+
+
+def _require_bridge(ctx: Context, key: str, value: str) -> None:
+    if key in NICS and (bridge := Nic.parse(value).bridge) is not None:
         require_privilege(ctx, f"/sdn/zones/localnetwork/{bridge}", "SDN.Use")
 
 
-def _require_drive(ctx: Context, key: str, drive: Drive, storage: str | None) -> None:
-    if drive.file.startswith("/") or drive.file == HOST_DRIVE:
-        raise ApiError(403, f"only root can use devices and paths of the node as '{key}'")
-    if is_new(drive):
-        require_privilege(ctx, f"/storage/{drive.file.partition(':')[0]}", "Datastore.AllocateSpace")
-    elif drive.new is not None and not drive.is_cdrom:
-        require_privilege(ctx, f"/storage/{drive.new[0] or storage}", "Datastore.AllocateSpace")
-    elif drive.volume is not None:
-        right = ("Datastore.Audit", "Datastore.AllocateSpace") if drive.is_cdrom else ("Datastore.Allocate",)
-        require_privilege(ctx, f"/storage/{drive.volume.partition(':')[0]}", *right)
+def _require_foreign(ctx: Context, vmid: str, key: str, value: str) -> None:
+    """Authorize what a stored option names, except for the VM's own disks."""
+    for name, access in resources_of(key, value):
+        if access is Access.HOST or not is_own_disk(int(vmid), name):
+            authorize(ctx, name, access)
 
 
-def _bridges(values: Mapping[str, str | None]) -> Iterator[str]:
-    for key, value in values.items():
-        if key in NICS and value is not None and (bridge := Nic.parse(value).bridge) is not None:
-            yield bridge
+def _is_same(key: str, old: str, new: str | None) -> bool:
+    if key in DISKS and new is not None:
+        return Drive.parse(old).with_options(size=None) == Drive.parse(new).with_options(size=None)
+    return old == new
+
+
+def _tags(value: str | None) -> set[str]:
+    """The tags as they will be read back from the config file, which drops surrounding quotes."""
+    return {tag.strip('"').lower() for tag in split_list(value or "")}
+
+
+@contextmanager
+def _config_errors(status: int) -> Iterator[None]:
+    """Refuse a config that cannot be read or parsed: what it names is unknown."""
+    try:
+        yield
+    except (GuestError, StorageError, ValueError) as err:
+        raise ApiError(status, str(err)) from err

@@ -1,0 +1,70 @@
+"""The one decision on who may use a volume, a storage or a host path (storage A7.1). Pure.
+
+The decision depends on the content type and owner in the volume's name, never on how the caller says it
+will be used. Whatever is not a volume ID is treated as a host path.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+
+from quorate.schema.permissions import ROOT, Rights
+from quorate.storage.names import StorageError, VolumeName, parse_name, parse_volume_id
+
+
+class Access(Enum):
+    """What the caller wants to do with the name."""
+
+    READ = auto()
+    """List or read a volume, or attach it read-only."""
+    WRITE = auto()
+    """Change a volume, or attach it so that a guest can change or free it."""
+    DELETE = auto()
+    """Delete a volume directly from its storage."""
+    ALLOCATE = auto()
+    """Use space on a storage; the name is a storage ID."""
+    HOST = auto()
+    """Use a file, device or command of the host, whatever the name looks like."""
+
+
+def missing_privilege(caller: Rights, name: str, access: Access) -> str | None:
+    """Return None if the caller is authorized, else the text for ``Permission check failed (...)``."""
+    if caller.user == ROOT:
+        return None
+    if access is Access.ALLOCATE:
+        return _missing(caller, f"/storage/{name}", "Datastore.AllocateSpace")
+    root_only = f"only {ROOT} may use paths and devices of the host: '{name}'"
+    if access is Access.HOST:
+        return root_only
+    try:
+        volid = parse_volume_id(name)
+    except StorageError:
+        return root_only
+    storage = f"/storage/{volid.storage}"
+    not_admin = _missing(caller, storage, "Datastore.Allocate")
+    try:
+        volume = parse_name(volid.name)
+    except StorageError:
+        return not_admin
+    if (volume.content, access) == ("backup", Access.DELETE):
+        return _missing_for_reading(caller, storage, volume)
+    if not_admin is None:
+        return None
+    if access is Access.READ or (volume.content, access) == ("images", Access.WRITE):
+        return _missing_for_reading(caller, storage, volume)
+    return not_admin
+
+
+def _missing_for_reading(caller: Rights, storage: str, volume: VolumeName) -> str | None:
+    guest = f"/vms/{volume.owner}"
+    if volume.content == "images":
+        return _missing(caller, storage, "Datastore.Audit") or _missing(caller, guest, "VM.Config.Disk")
+    if volume.content == "backup":
+        return _missing(caller, storage, "Datastore.AllocateSpace") or _missing(caller, guest, "VM.Backup")
+    if volume.content in ("iso", "vztmpl", "import"):
+        return _missing(caller, storage, "Datastore.AllocateSpace", "Datastore.Audit")
+    return _missing(caller, storage, "Datastore.Allocate")
+
+
+def _missing(caller: Rights, path: str, *privileges: str) -> str | None:
+    return None if caller.may(path, *privileges) else f"{path}, {'|'.join(privileges)}"
