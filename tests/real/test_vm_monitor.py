@@ -83,3 +83,25 @@ def test_late_response_to_previous_client_is_dropped(host):
         hang_up.start()
         assert ask(host.settings, VMID, "query-name") == {"name": "web"}
         hang_up.join()
+
+
+def test_out_of_band_command_overtakes_a_hanging_command(host):
+    launch(host, VMID, IDLE)
+    disk = {"driver": "nbd", "node-name": "slow", "server": {"type": "unix", "path": "/run/slow"}}
+    with Monitor(host.settings, VMID) as monitor:
+        with socket.socket(socket.AF_UNIX) as silent_server:
+            silent_server.bind("/run/slow")
+            silent_server.listen()
+            with pytest.raises(MonitorTimeoutError):
+                monitor.execute("blockdev-add", disk, seconds=0.1)
+            assert {"type": "chardev", "id": "qmp"} in monitor.execute("query-yank", oob=True)
+        assert monitor.execute("query-name") == {"name": "web"}
+
+
+def test_waiting_for_an_event_ends_with_the_event_or_the_timeout(host):
+    launch(host, VMID, IDLE)
+    with Monitor(host.settings, VMID) as monitor:
+        monitor.wait_for_event(0.05)
+        monitor.execute("cont")
+        monitor.wait_for_event(24 * 3600)
+        assert monitor.execute("stop") == {}

@@ -113,16 +113,28 @@ class Monitor:
         self._runner.close()
 
     def execute(
-        self, command: str, arguments: Mapping[str, object] | None = None, *, seconds: float | None = None
+        self,
+        command: str,
+        arguments: Mapping[str, object] | None = None,
+        *,
+        seconds: float | None = None,
+        oob: bool = False,
     ) -> Any:
         """Run a command and return its result. ``seconds``: the timeout, by default that of the command.
 
+        ``oob``: run it out of band, which QEMU allows for a few commands even while its main loop hangs.
         Raises RefusedError for an error from QEMU, MonitorTimeoutError without a response, else MonitorError.
         """
         if seconds is None:
             seconds = SLOW_COMMANDS.get(command, ANSWER_SECONDS)
         given = dict(arguments) if arguments is not None else None
-        return self._run(command, self._client.execute(command, given), seconds)
+        return self._run(command, self._client.execute(command, given, oob=oob), seconds)
+
+    def wait_for_event(self, seconds: float) -> None:
+        """Return once QEMU has sent any event since the last call, or after ``seconds``."""
+        with contextlib.suppress(TimeoutError):
+            self._runner.run(_within(self._client.events.get(), seconds))
+        self._client.events.clear()
 
     async def _connect(self) -> None:
         with contextlib.ExitStack() as undo:
@@ -133,8 +145,9 @@ class Monitor:
                 await _sync_agent(connection)
             await self._client.connect(connection)
             undo.pop_all()
-        if not self._agent:
-            await self._client.execute("qmp_capabilities")
+        if (greeting := self._client.greeting) is not None:
+            enable = [name for name in greeting.QMP.capabilities if name == "oob"]
+            await self._client.execute("qmp_capabilities", {"enable": enable})
 
     def _run(self, command: str, work: Coroutine[Any, Any, T], seconds: float) -> T:
         try:

@@ -77,7 +77,7 @@ def save(
     ``paused`` is called when the guest's last change was made, and disks still belong to it. After an error
     the VM goes on, and the volume is gone.
     """
-    place = storage or _storage_for(host, conf)
+    place = storage or storage_for(host, conf)
     volume = _allocate(host, vmid, place, name)
     try:
         with Monitor(host.settings, vmid) as monitor:
@@ -201,8 +201,8 @@ def _cpu(host: Host, vmid: int) -> str:
         raise GuestError(f"VM {vmid} has ended") from err
 
 
-def _storage_for(host: Host, conf: Mapping[str, str]) -> str:
-    """Where the guest's disks are; rather one that all nodes see."""
+def storage_for(host: Host, conf: Mapping[str, str]) -> str:
+    """Choose the storage for a saved memory: ``vmstatestorage``, else a disk's, preferably a shared one."""
     if "vmstatestorage" in conf:
         return conf["vmstatestorage"]
     names = dict.fromkeys(volume.partition(":")[0] for _, volume in volumes(conf))
