@@ -20,7 +20,7 @@ from quorate.guests.qemu.drives import DISKS, DRIVES, NICS, UNUSED, Drive, Nic, 
 from quorate.guests.qemu.options import privilege_for
 from quorate.guests.qemu.reconfigure import Change
 from quorate.guests.qemu.resources import resources_of
-from quorate.guests.qemu.saved_state import _storage_for as storage_for
+from quorate.guests.qemu.saved_state import storage_for
 from quorate.schema import ApiError, Context
 from quorate.schema.formats import split_list
 from quorate.schema.permissions import ROOT
