@@ -12,17 +12,19 @@ import json
 import os
 import shutil
 import struct
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from quorate.base.commands import COMMAND_PATH, CommandError, Result
+from quorate.base.commands import COMMAND_PATH, CommandError
 from quorate.base.durable import write_file
 from quorate.base.prober import Prober, Question
 from quorate.config.storage import Storage, disk_formats
 from quorate.node.host import Host
-from quorate.storage import shares, space
+from quorate.storage import qemu_img, shares, space
+from quorate.storage.flushing import flush_directory, flush_volume
+from quorate.storage.images import check_self_contained
 from quorate.storage.names import (
     PLACES,
     StorageError,
@@ -33,6 +35,7 @@ from quorate.storage.names import (
     next_disk_name,
     parse_name,
 )
+from quorate.storage.stall import BackgroundSteps, StalledError
 from quorate.storage.usage import Directory as Place, local_storages, parse_mounts
 from quorate.storage.volumes import (
     KINDS,
@@ -44,8 +47,8 @@ from quorate.storage.volumes import (
     volumes,
 )
 
-IMAGE_SECONDS: Final = 24 * 3600.0
-"""For programs that write whole images."""
+ABANDON_TIMEOUT: Final = 10.0
+"""Seconds to delete an incomplete volume from a storage that has just stalled."""
 BLOCK: Final = 4096
 """Sizes are multiples of it: QEMU ends when it mirrors a disk of another size without the page cache."""
 
@@ -155,21 +158,34 @@ class DirectoryStorage:
             except FileExistsError as err:
                 raise VolumeExistsError(f"disk image '{path}' already exists") from err
 
-    def create(self, volume: VolumeName, size: int) -> None:
-        """Make the image whose name was taken."""
-        if volume.format == "subvol":
-            return
+    def create(self, volume: VolumeName, size: int, *, thin: bool = False) -> None:
+        """Create and flush the image whose name was taken. ``thin``: preallocate only if configured."""
         path = self.path(volume)
-        words = ["qemu-img", "create", "-q", "-f", volume.format]
+        if volume.format == "subvol":
+            self.flush(volume)
+            return
+        arguments = ["create", "-q", "-f", volume.format]
         if volume.format in _PREALLOCATION:
-            chosen = str(self.storage.options.get("preallocation", _PREALLOCATION[volume.format]))
+            default = "off" if thin else _PREALLOCATION[volume.format]
+            chosen = str(self.storage.options.get("preallocation", default))
             if (volume.format, chosen) == ("raw", "metadata"):
                 chosen = "off"
-            words += ["-o", f"preallocation={chosen}"]
+            arguments += ["-o", f"preallocation={chosen}"]
+        self._modify("unable to create image", volume, [*arguments, "--", str(path), str(_blocks(size))])
+
+    def flush(self, volume: VolumeName) -> None:
+        """Write the volume and its directory entry to stable storage."""
         try:
-            self._run([*words, "--", str(path), str(_blocks(size))])
-        except CommandError as err:
-            raise StorageError(f"unable to create image: {err}") from err
+            flush_volume(self.path(volume))
+        except OSError as err:
+            raise StorageError(f"unable to flush volume '{self.name}:{volume.id}': {err.strerror}") from err
+
+    def abandon(self, volume: VolumeName) -> None:
+        """Delete an incomplete image after a stall, without blocking on the storage; warn if that fails."""
+        try:
+            BackgroundSteps(map(os.unlink, [self.path(volume)])).wait("deleting", ABANDON_TIMEOUT)
+        except (OSError, StalledError):
+            self.host.out.error(f"incomplete volume '{self.name}:{volume.id}' may remain: use 'pvesm free'")
 
     def remove(self, volume: VolumeName) -> bool:
         """Whether there was something. Hold the storage's lock."""
@@ -205,20 +221,16 @@ class DirectoryStorage:
     def snapshot(self, volume: VolumeName, action: str, name: str) -> None:
         """``action``: one of `SNAPSHOTS`. Of an image that no guest uses: a running one's QEMU does it."""
         self.check_snapshots(volume)
-        try:
-            self._run(["qemu-img", "snapshot", SNAPSHOTS[action], name, "--", str(self.path(volume))])
-        except CommandError as err:
-            text = f"unable to {action} snapshot '{name}' of volume '{self.name}:{volume.id}'"
-            raise StorageError(f"{text}: {err}") from err
+        what = f"unable to {action} snapshot '{name}' of volume '{self.name}:{volume.id}'"
+        arguments = ["snapshot", SNAPSHOTS[action], name, "--", str(self.path(volume))]
+        self._modify(what, volume, arguments)
 
     def snapshots(self, volume: VolumeName) -> list[str]:
         """Their names, as often as the image has them; also while a guest uses it."""
         self.check_snapshots(volume)
-        words = ["qemu-img", "info", "--force-share", "--output=json", "-f", volume.format, "--"]
-        try:
-            found = json.loads(self._run([*words, str(self.path(volume))]).stdout)
-        except CommandError as err:
-            raise StorageError(f"unable to read volume '{self.name}:{volume.id}': {err}") from err
+        arguments = ["info", "--force-share", "--output=json", "-f", volume.format, "--"]
+        with self._running_qemu_img(f"unable to read volume '{self.name}:{volume.id}'"):
+            found = json.loads(qemu_img.query([*arguments, str(self.path(volume))]))
         return [str(each["name"]) for each in found.get("snapshots", [])]
 
     def check_snapshots(self, volume: VolumeName) -> None:
@@ -242,16 +254,15 @@ class DirectoryStorage:
             elif old.exists():
                 raise VolumeExistsError(f"disk image '{new}' already exists")
             # Else an earlier attempt got so far, and could not tell it to the guest's configuration
+        self.flush(base)
         self.host.run(["chattr", "+i", "--", str(new)], check=False)  # not all file systems know it
         return base
 
     def clone(self, base: VolumeName, clone: VolumeName) -> VolumeName:
         """Fill ``clone``, which was taken, with what it shares with ``base``."""
-        words = ["qemu-img", "create", "-q", "-f", "qcow2", "-F", base.format, "-b", f"../{base.file}", "--"]
-        try:
-            self._run([*words, str(self.path(clone))])
-        except CommandError as err:
-            raise StorageError(f"unable to clone volume '{self.name}:{base.id}': {err}") from err
+        arguments = ["create", "-q", "-f", "qcow2", "-F", base.format, "-b", f"../{base.file}", "--"]
+        what = f"unable to clone volume '{self.name}:{base.id}'"
+        self._modify(what, clone, [*arguments, str(self.path(clone))])
         return replace(clone, base=base.file)
 
     def is_open(self, volume: VolumeName) -> bool:
@@ -282,7 +293,7 @@ class DirectoryStorage:
                 file.unlink(missing_ok=True)
             mark = path.with_name(f"{path.name}.protected")
             if protected:
-                mark.touch()
+                write_file(mark, b"", mode=0o644)
             elif protected is not None:
                 mark.unlink(missing_ok=True)
 
@@ -301,28 +312,54 @@ class DirectoryStorage:
         """Of a disk that no guest uses: a running one's is changed by its QEMU."""
         if volume.content != "images" or volume.format == "subvol":
             raise StorageError(f"volume '{self.name}:{volume.id}' cannot be resized")
-        words = ["qemu-img", "resize", "-q", "-f", volume.format, "--"]
-        try:
-            self._run([*words, str(self.path(volume)), str(_blocks(size))])
-        except CommandError as err:
-            raise StorageError(f"unable to resize volume '{self.name}:{volume.id}': {err}") from err
+        arguments = ["resize", "-q", "-f", volume.format, "--", str(self.path(volume)), str(_blocks(size))]
+        self._modify(f"unable to resize volume '{self.name}:{volume.id}'", volume, arguments)
 
     def copy_from(
-        self, source: Path, form: str | None, volume: VolumeName, snapshot: str | None = None
+        self,
+        source: Path,
+        form: str | None,
+        volume: VolumeName,
+        snapshot: str | None = None,
+        *,
+        target_is_zero: bool = False,
+        name: str | None = None,
     ) -> None:
-        """Fill an image that is there. ``form``: the source's, None: as it looks. ``snapshot``: its state."""
-        words = ["qemu-img", "convert", "-n", *(["-f", form] if form else []), "-O", volume.format]
-        words += [*(["-l", f"snapshot.name={snapshot}"] if snapshot else []), "--"]
-        try:
-            self._run([*words, str(source), str(self.path(volume))])
-        except CommandError as err:
-            raise StorageError(f"unable to copy '{source}': {err}") from err
+        """Fill and flush an existing image. ``name``: the source, in messages.
 
-    def _run(self, words: list[str]) -> Result:
-        """One of QEMU's tools, for as long as a whole image takes."""
-        if shutil.which(words[0], path=COMMAND_PATH) is None:
-            raise StorageError(f"'{words[0]}' is missing on node '{self.host.node}': install qemu-utils")
-        return self.host.run(words, timeout=IMAGE_SECONDS)
+        ``form``: the format of a source that the caller trusts or has checked; None to detect it and to
+        require a self-contained image. The other arguments are those of `Storages.copy`.
+        """
+        name = name or str(source)
+        form = form or check_self_contained(source, None, name).format
+        arguments = ["convert", "-p", "-n", "-f", form, "-O", volume.format]
+        arguments += ["--target-is-zero"] if target_is_zero else []
+        arguments += ["-l", f"snapshot.name={snapshot}"] if snapshot else []
+        self._modify(
+            f"unable to copy '{name}'",
+            volume,
+            [*arguments, "--", str(source), str(self.path(volume))],
+            lambda percent: self.host.out.line(f"copied {percent}% of '{name}'"),
+        )
+
+    def _modify(
+        self, what: str, volume: VolumeName, arguments: list[str], report: Callable[[str], None] | None = None
+    ) -> None:
+        with self._running_qemu_img(what):
+            qemu_img.modify(arguments, self.path(volume), report)
+
+    @contextlib.contextmanager
+    def _running_qemu_img(self, what: str) -> Iterator[None]:
+        if shutil.which("qemu-img", path=COMMAND_PATH) is None:
+            raise StorageError(f"'qemu-img' is missing on node '{self.host.node}': install qemu-utils")
+        try:
+            yield
+        except StalledError as err:
+            raise StalledError(f"{what}: {err}") from err
+        except CommandError as err:
+            raise StorageError(f"{what}: {err}") from err
+        except OSError as err:
+            raise StorageError(f"{what}: {err.strerror}") from err
 
     def _check_mounted(self) -> None:
         found = local_storages({self.name: self.storage}, self.host.node)
@@ -356,7 +393,10 @@ class DirectoryStorage:
 
     def _make(self, directory: Path) -> None:
         with self._failing(f"unable to activate storage '{self.name}'"):
+            missing = [path for path in (directory, *directory.parents) if not path.exists()]
             directory.mkdir(parents=True, exist_ok=True)
+            for path in missing:
+                flush_directory(path.parent)
 
     def _inactive(self, why: str) -> StorageError:
         return StorageError(f"unable to activate storage '{self.name}' - {why}")

@@ -7,8 +7,9 @@ storages.path(volid)                                    # /var/lib/vz/images/106
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -18,7 +19,9 @@ from quorate.config.lines import decode
 from quorate.config.storage import FILE, Storage, parse_storages
 from quorate.node.host import Host
 from quorate.storage.directory import DirectoryStorage, VolumeInfo
+from quorate.storage.images import ImageInfo, check_self_contained, pinned
 from quorate.storage.names import (
+    PLACES,
     StorageError,
     VolumeExistsError,
     VolumeId,
@@ -27,9 +30,10 @@ from quorate.storage.names import (
     parse_name,
     parse_volume_id,
 )
+from quorate.storage.stall import StalledError
 from quorate.storage.streams import check_import, formats_of, receive, send
 from quorate.storage.usage import Directory, local_storages
-from quorate.storage.volumes import KINDS, Volume
+from quorate.storage.volumes import KINDS, Volume, place_of
 
 LOCK_SECONDS: Final = 60.0
 
@@ -93,8 +97,13 @@ class Storages:
         *,
         format: str | None = None,  # noqa: A002
         name: str | None = None,
+        thin: bool = False,
     ) -> str:
-        """A new disk of a guest; its volume ID. ``name``: None for the next free one."""
+        """Create a guest's disk and return its volume ID. The disk is flushed and reads as zeros.
+
+        ``name``: None for the next free one. ``thin``: preallocate nothing unless the storage is configured
+        to; for the target of a copy or mirror, whose cost should depend on the data and not on the size.
+        """
         place = self._directory(storage)
         given = None if name is None else parse_name(f"{vmid}/{name}")
         if given is not None and format not in (None, given.format):
@@ -105,13 +114,21 @@ class Storages:
         with self._lock(storage, place.storage):
             volume = given or place.next_disk(vmid, format)
             place.take(volume)
-        try:
-            place.create(volume, size)
-        except BaseException:
-            with self._lock(storage, place.storage):
-                place.remove(volume)
-            raise
+        with self._removed_on_error(place, volume):
+            place.create(volume, size, thin=thin)
         return str(VolumeId(storage, volume.id))
+
+    def flush(self, volid: str) -> None:
+        """Write a volume and its directory entry to stable storage.
+
+        Call this after another process filled the volume, before a config names it or its source is deleted.
+        """
+        storage, volume = self._volume(volid)
+        storage.flush(volume)
+
+    def supports_io_uring(self, volid: str) -> bool:
+        """Return whether io_uring is a safe default for QEMU's access to a volume."""
+        return self.storage(parse_volume_id(volid).storage).kind != "cifs"
 
     def free(self, volid: str) -> bool:
         """Remove a volume, whoever uses it; whether it was there."""
@@ -145,19 +162,30 @@ class Storages:
         storage.activate()
         storage.resize(volume, size)
 
-    def copy(self, source: str, target: str, *, snapshot: str | None = None) -> None:
-        """Fill a disk that is there, and no smaller, with the content of another volume or of a file.
+    def source_info(self, source: str) -> ImageInfo:
+        """Return format and size of a volume or an absolute path, as `copy` would read and check it."""
+        with self._source(source, None) as (_, info):
+            return info
 
-        ``snapshot``: with the volume's content at that time.
+    def copy(
+        self,
+        source: str,
+        target: str,
+        *,
+        snapshot: str | None = None,
+        format: str | None = None,  # noqa: A002
+        target_is_zero: bool = False,
+    ) -> None:
+        """Copy a volume or an absolute path into an existing disk that is no smaller, and flush that disk.
+
+        Every source but a guest's disk must be self-contained. ``snapshot``: copy the state at that snapshot.
+        ``format``: of a path, if the caller knows it. ``target_is_zero``: the target is fresh from
+        `allocate`, so only data needs to be written.
         """
         storage, volume = self._volume(target)
         storage.activate()
-        if source.startswith("/"):
-            storage.copy_from(Path(source), None, volume)
-        else:
-            origin, found = self._volume(source)
-            origin.activate()
-            storage.copy_from(origin.path(found), found.format, volume, snapshot)
+        with self._source(source, format) as (path, info):
+            storage.copy_from(path, info.format, volume, snapshot, target_is_zero=target_is_zero, name=source)
 
     def check_snapshots(self, volid: str) -> None:
         """Refuse a disk that cannot have any."""
@@ -192,12 +220,8 @@ class Storages:
         with self._lock(storage.name, storage.storage):
             taken = storage.next_disk(vmid, "qcow2")
             storage.take(taken)
-        try:
+        with self._removed_on_error(storage, taken):
             return str(VolumeId(storage.name, storage.clone(base, taken).id))
-        except BaseException:
-            with self._lock(storage.name, storage.storage):
-                storage.remove(taken)
-            raise
 
     def volumes(self, name: str, *, content: str | None = None, vmid: int | None = None) -> list[Volume]:
         """What lies on a storage, as the API tells it."""
@@ -248,13 +272,8 @@ class Storages:
                 volume = base_of(free) if volume.is_base else free
                 storage.take(volume)
         found = str(VolumeId(storage.name, volume.id))
-        try:
-            with _reading(found):
-                receive(source, storage.path(volume), volume, form)
-        except BaseException:
-            with self._lock(storage.name, storage.storage):
-                storage.remove(volume)
-            raise
+        with self._removed_on_error(storage, volume), _reading(found):
+            receive(source, storage.path(volume), volume, form)
         return found
 
     def attributes(self, volid: str) -> dict[str, object]:
@@ -286,6 +305,58 @@ class Storages:
         return DirectoryStorage(name, self.storage(name), self._host)
 
     @contextmanager
+    def _source(self, source: str, form: str | None) -> Iterator[tuple[Path, ImageInfo]]:
+        """Yield the path from which to copy a source, with its format and size."""
+        if source.startswith("/"):
+            path = Path(source)
+            form = form or self._format_by_name(path)
+        else:
+            storage, volume = self._volume(source)
+            storage.activate()
+            path, form, size = storage.path(volume), volume.format, storage.info(volume).size
+            if volume.content == "images":  # we wrote its header; a linked clone has a backing file
+                yield path, ImageInfo(form, size)
+                return
+        with pinned(path) as stable:
+            yield stable, check_self_contained(stable, form, source)
+
+    def _format_by_name(self, path: Path) -> str | None:
+        """Return the format of the volume that is stored at ``path``; None if its name does not tell.
+
+        Users and guests write the content of volumes, so the content must not choose the format.
+        """
+        for candidate in (Path(os.path.realpath(path)), Path(os.path.normpath(path))):
+            for content, directory in self._content_directories():
+                if content == "images" and candidate.is_relative_to(directory):
+                    return candidate.suffix[1:] if candidate.suffix in (".qcow2", ".vmdk") else "raw"
+                # Cloud images are qcow2 files named *.img, and clients store them as ISO images
+                if candidate.parent == directory and (content, candidate.suffix) != ("iso", ".img"):
+                    with suppress(StorageError):
+                        return parse_name(f"{content}/{candidate.name}").format
+        return None
+
+    def _content_directories(self) -> Iterator[tuple[str, Path]]:
+        for storage in self._all().values():
+            if storage.kind in KINDS and "path" in storage.options:
+                for content in PLACES:
+                    directory = self._host.settings.at(str(place_of(storage, content)))
+                    yield content, directory
+                    if storage.kind == "dir" and not storage.shared:  # resolving a dead share would block
+                        yield content, Path(os.path.realpath(directory))
+
+    @contextmanager
+    def _removed_on_error(self, storage: DirectoryStorage, volume: VolumeName) -> Iterator[None]:
+        try:
+            yield
+        except StalledError:
+            storage.abandon(volume)
+            raise
+        except BaseException:
+            with self._lock(storage.name, storage.storage):
+                storage.remove(volume)
+            raise
+
+    @contextmanager
     def _lock(self, name: str, storage: Storage) -> Iterator[None]:
         """Names are given and taken by one program at a time: of the cluster, where all see the storage."""
         path = self._host.settings.at(f"/var/lock/pve-manager/pve-storage-{name}")
@@ -308,6 +379,6 @@ def _reading(volid: str) -> Iterator[None]:
     try:
         yield
     except StorageError as err:
-        raise StorageError(f"volume '{volid}': {err}") from err
+        raise type(err)(f"volume '{volid}': {err}") from err
     except OSError as err:
         raise StorageError(f"volume '{volid}': {err.strerror}") from err

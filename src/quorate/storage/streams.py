@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from quorate.base.commands import CommandError, run_command, run_connected
+from quorate.storage.flushing import flush_open_file, flush_volume
 from quorate.storage.names import StorageError, VolumeName
 from quorate.storage.nbd import read_image
 
@@ -84,6 +85,7 @@ def receive(source: int, path: Path, volume: VolumeName, form: str) -> None:
     (size,) = _HEADER.unpack(header)
     if form == "tar+size":
         _run([*_TAR, "-C", str(path), "-xf", "-"], stdin=source)
+        flush_volume(path)
         return
     received = _fill(source, path)
     if form == "raw+size":
@@ -109,7 +111,7 @@ def _fill(source: int, path: Path) -> int:
             if filled < PIECE:
                 break
         file.truncate(offset)
-        os.fsync(file.fileno())
+        flush_open_file(file.fileno(), path)
     return offset
 
 

@@ -1,0 +1,103 @@
+"""Flushes volumes to stable storage in small steps, so that slow storage can be told from hanging storage.
+
+A single fsync of a large image can take an hour without any sign of life.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import errno
+import os
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+from quorate.base.durable import sync_directory
+from quorate.storage.stall import BackgroundSteps
+
+WINDOW: Final = 16 << 20
+"""Bytes per step: within the stall timeout, storage as slow as 60 KiB/s still shows progress."""
+SYNCFS_TIMEOUT: Final = 3600.0
+"""A directory tree is flushed by one call, which reports no progress."""
+
+_WAIT_BEFORE, _WRITE, _WAIT_AFTER = 1, 2, 4
+_libc = ctypes.CDLL(None, use_errno=True)
+_libc.sync_file_range.argtypes = (ctypes.c_int, ctypes.c_int64, ctypes.c_int64, ctypes.c_uint)
+
+
+def flush_volume(path: Path) -> None:
+    """Flush a file or directory tree, its directory entry, and the entry of that directory.
+
+    Raises OSError, StalledError.
+    """
+    fd = os.open(path, os.O_RDONLY)
+    try:
+        if path.is_dir():
+            BackgroundSteps(_sync_file_system(os.dup(fd))).wait(f"flushing '{path}'", SYNCFS_TIMEOUT)
+        else:
+            flush_open_file(fd, path)
+    finally:
+        os.close(fd)
+
+
+def flush_open_file(fd: int, path: Path) -> None:
+    """Like `flush_volume`, and also report every write error that occurred since ``fd`` was opened."""
+    BackgroundSteps(_flush(os.dup(fd), path)).wait(f"flushing '{path}'")
+
+
+def write_back_in_background(fd: int) -> BackgroundSteps:
+    """Start writing out a file's cached data, one step per window."""
+    return BackgroundSteps(_write_back_and_close(os.dup(fd)))
+
+
+def limit_dirty_data(fd: int) -> None:
+    """Wait for the write-back that the previous call started, and start the next. Raises OSError."""
+    _check(_libc.sync_file_range(fd, 0, 0, _WAIT_BEFORE | _WRITE))
+
+
+def flush_directory(directory: Path) -> None:
+    """Flush the entries of a directory. Raises OSError."""
+    try:
+        sync_directory(directory)
+    except OSError as err:
+        if err.errno != errno.EINVAL:  # some network file systems have no fsync for directories
+            raise
+
+
+def _flush(fd: int, path: Path) -> Iterator[None]:
+    try:
+        yield from _write_back(fd)
+        os.fsync(fd)
+    finally:
+        os.close(fd)
+    for directory in (path.parent, path.parent.parent):
+        yield
+        flush_directory(directory)
+
+
+def _write_back_and_close(fd: int) -> Iterator[None]:
+    try:
+        yield from _write_back(fd)
+    finally:
+        os.close(fd)
+
+
+def _write_back(fd: int) -> Iterator[None]:
+    # Neither fstat nor SEEK_DATA: on NFS, both first write out the whole file
+    for offset in range(0, os.lseek(fd, 0, os.SEEK_END), WINDOW):
+        _check(_libc.sync_file_range(fd, offset, WINDOW, _WAIT_BEFORE | _WRITE | _WAIT_AFTER))
+        yield
+
+
+def _sync_file_system(fd: int) -> Iterator[None]:
+    try:
+        _check(_libc.syncfs(fd))
+    finally:
+        os.close(fd)
+    yield
+
+
+def _check(result: int) -> None:
+    if result != 0:
+        code = ctypes.get_errno()
+        raise OSError(code, os.strerror(code))

@@ -1,0 +1,109 @@
+"""Checks that a disk image from an untrusted source is self-contained.
+
+An image can name a backing file, a data file or extents. QEMU opens those as root, so importing such an image
+would copy any file of the host into a guest's disk.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import stat
+import struct
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from quorate.base.commands import CommandError
+from quorate.storage import qemu_img
+from quorate.storage.names import StorageError
+
+HEAD_SIZE: Final = 1 << 16
+"""Covers the headers, and the 10 KiB after the first sector in which QEMU looks for the parent of a vmdk."""
+
+_QCOW: Final = struct.Struct(">4sIQ56xQ")
+"""Magic, version, offset of the backing file's name, incompatible features (version 3)."""
+_EXTERNAL_DATA_FILE: Final = 1 << 2
+_VMDK: Final = struct.Struct("<4s8xQ")
+"""Magic, capacity. With a capacity of 0, QEMU opens the extents that the embedded descriptor lists."""
+_VMDK_DESCRIPTOR: Final = re.compile(rb"(?:#[^\n]*\n| +\r?\n)*version=[0-9]")
+
+
+class ImageInfo(NamedTuple):
+    format: str
+    size: int
+    """Bytes, as a guest sees the disk."""
+
+
+def check_self_contained(path: Path, format: str | None, name: str | None = None) -> ImageInfo:  # noqa: A002
+    """Return format and size of an image; raise StorageError if it is invalid or refers to another file.
+
+    No file that the image names is opened. ``format``: None to detect it. ``name``: the file, in messages.
+    """
+    name = name or str(path)
+    with _reading(name), path.open("rb") as file:
+        head, size = file.read(HEAD_SIZE), file.seek(0, os.SEEK_END)
+    if format == "raw":
+        return ImageInfo("raw", size)
+    # Even "qemu-img info" opens extents and data files, so these are ruled out before it runs
+    if reference := _reference_in_header(head, format):
+        raise _not_self_contained(name, reference)
+    try:
+        output = qemu_img.query(
+            ["info", "--output=json", *(["-f", format] if format else []), "--", str(path)]
+        )
+    except CommandError as err:
+        reason = err.stderr.strip().replace(str(path), name) or str(err)
+        raise StorageError(f"'{name}' is not a valid {format or 'disk'} image: {reason}") from err
+    info = json.loads(output)
+    details = info.get("format-specific", {}).get("data", {})
+    extents = {extent["filename"] for extent in details.get("extents", [])}
+    if "backing-filename" in info or "data-file" in details or extents - {str(path)}:
+        raise _not_self_contained(name, "a backing file or external data")
+    return ImageInfo(info["format"], info["virtual-size"])
+
+
+@contextmanager
+def pinned(path: Path) -> Iterator[Path]:
+    """Yield a path that keeps leading to the same file, even if an upload replaces ``path`` after a check."""
+    with _reading(str(path)):
+        fd = os.open(path, os.O_PATH)
+    try:
+        mode = os.fstat(fd).st_mode
+        if not (stat.S_ISREG(mode) or stat.S_ISBLK(mode)):
+            raise StorageError(f"'{path}' is not a file")
+        yield Path(f"/proc/{Path('/proc/self').readlink()}/fd/{fd}")
+    finally:
+        os.close(fd)
+
+
+def _reference_in_header(head: bytes, format: str | None) -> str | None:  # noqa: A002
+    head = head.ljust(_QCOW.size, b"\0")
+    magic, version, backing_file, features = _QCOW.unpack_from(head)
+    if magic == b"QFI\xfb" and format != "vmdk":
+        if backing_file:
+            return "a backing file"
+        return "a data file" if version >= 3 and features & _EXTERNAL_DATA_FILE else None
+    if magic in (b"KDMV", b"COWD"):
+        if b"parentFileNameHint" in head:
+            return "a parent disk"
+        return "extents" if magic == b"KDMV" and _VMDK.unpack_from(head)[1] == 0 else None
+    # QEMU reads any other file as a descriptor if it is told that the format is vmdk
+    return "extents" if format == "vmdk" or _VMDK_DESCRIPTOR.match(head) else None
+
+
+def _not_self_contained(name: str, reference: str) -> StorageError:
+    return StorageError(
+        f"'{name}' refers to another file ({reference}): if you trust the image, make it self-contained"
+        " with 'qemu-img convert'"
+    )
+
+
+@contextmanager
+def _reading(name: str) -> Iterator[None]:
+    try:
+        yield
+    except OSError as err:
+        raise StorageError(f"unable to read '{name}': {err.strerror}") from err

@@ -1,0 +1,121 @@
+"""Runs ``qemu-img`` for as long as it makes progress, and flushes the image that it wrote."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import subprocess
+import time
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from tempfile import TemporaryFile
+from typing import IO, Final
+
+from quorate.base.commands import CommandError, Result, start
+from quorate.storage.flushing import flush_open_file, write_back_in_background
+from quorate.storage.stall import POLL_INTERVAL, BackgroundSteps, Watchdog, kill_process
+
+REPORT_INTERVAL: Final = 10.0
+"""Seconds between progress lines; a copy of ten hours logs 3,600 of them at most."""
+MAX_MESSAGE: Final = 4096
+"""Bytes of error output to keep; ``check`` prints a line for every bad cluster."""
+
+_PERCENT: Final = re.compile(r"\(([0-9.]+)/100%\)")
+
+
+def query(arguments: Sequence[str], *, accept: Sequence[int] = (0,)) -> str:
+    """Run a subcommand that only reads, and return its output. ``accept``: exit codes that mean success.
+
+    Raises CommandError, StalledError.
+    """
+    return _run(arguments, accept, None, None).stdout
+
+
+def modify(arguments: Sequence[str], image: Path, report: Callable[[str], None] | None = None) -> None:
+    """Run a subcommand that writes to the existing file ``image``, then flush the file.
+
+    ``report`` gets the percentage that the option ``-p`` prints. Raises CommandError, StalledError, OSError.
+    """
+    # Opened first: a descriptor is not told of write errors that another one has already seen
+    fd = os.open(image, os.O_RDONLY)
+    try:
+        result = _run(arguments, (0,), fd, report)
+        # If writing qcow2 metadata fails while the image is closed, qemu-img says so but exits with 0
+        if re.search(r"^qemu-img: Failed to ", result.stderr, re.MULTILINE):
+            raise CommandError(["qemu-img", *arguments], "the image is incomplete", result.stderr)
+        flush_open_file(fd, image)
+    finally:
+        os.close(fd)
+
+
+def _run(
+    arguments: Sequence[str], accept: Sequence[int], image: int | None, report: Callable[[str], None] | None
+) -> Result:
+    argv = ["qemu-img", *arguments]
+    with TemporaryFile() as stdout, TemporaryFile() as stderr:
+        process = start(argv, stdout=stdout, stderr=stderr)
+        try:
+            _watch(process, f"'qemu-img {arguments[0]}'", image, _reporter(stdout, report))
+        finally:
+            kill_process(process)
+        stdout.seek(0)
+        result = Result(process.returncode, stdout.read().decode("utf-8", "replace"), _tail(stderr))
+    if result.status not in accept:
+        reason = f"got signal {-result.status}" if result.status < 0 else f"exit code {result.status}"
+        raise CommandError(argv, reason, result.stderr)
+    return result
+
+
+def _watch(process: subprocess.Popen[bytes], what: str, image: int | None, tick: Callable[[], None]) -> None:
+    """Wait for the process to exit.
+
+    While it waits in fsync or close, its counters stand still. Then we follow the write-back of the image,
+    once for each such pause, and count that as progress.
+    """
+    watchdog = Watchdog(what)
+    write_back: BackgroundSteps | None = None
+    previous = followed = None
+    while True:
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            process.wait(POLL_INTERVAL)
+            break
+        counters = _counters(process.pid)
+        paused = counters == previous and counters != followed
+        if image is not None and paused and (write_back is None or write_back.is_finished()):
+            if write_back is not None:
+                write_back.wait(what)  # raises its write error, which fsync would not report again
+            write_back, followed = write_back_in_background(image), counters
+        previous = counters
+        watchdog.check((counters, write_back.completed if write_back is not None else 0))
+        tick()
+    if write_back is not None and process.returncode == 0:
+        write_back.wait(what)
+
+
+def _counters(pid: int) -> tuple[str, ...]:
+    """Return the CPU time and the I/O statistics of a process; some kernels have only the former."""
+    counters: list[str] = []
+    with contextlib.suppress(OSError):
+        counters += Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13]
+        counters.append(Path(f"/proc/{pid}/io").read_text())
+    return tuple(counters)
+
+
+def _reporter(stdout: IO[bytes], report: Callable[[str], None] | None) -> Callable[[], None]:
+    due = time.monotonic() + REPORT_INTERVAL
+
+    def tick() -> None:
+        nonlocal due
+        if report is not None and time.monotonic() >= due:
+            due = time.monotonic() + REPORT_INTERVAL
+            if percentages := _PERCENT.findall(_tail(stdout)):
+                report(percentages[-1])
+
+    return tick
+
+
+def _tail(file: IO[bytes]) -> str:
+    """Read the end of a file without moving the offset, which the writing process shares."""
+    size = os.fstat(file.fileno()).st_size
+    return os.pread(file.fileno(), MAX_MESSAGE, max(0, size - MAX_MESSAGE)).decode("utf-8", "replace")

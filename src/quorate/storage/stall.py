@@ -1,0 +1,81 @@
+"""Timeouts for long storage operations: they fail when they stop making progress, not after a total time."""
+
+from __future__ import annotations
+
+import subprocess
+import threading
+import time
+from collections.abc import Iterable
+from typing import Final
+
+from quorate.storage.names import StorageError
+
+STALL_TIMEOUT: Final = 300.0
+"""Seconds without progress; longer than the reboot of a file server plus the NFS grace period of 90 s."""
+KILL_TIMEOUT: Final = 5.0
+"""A process that is blocked in the kernel exits only when its storage responds again."""
+POLL_INTERVAL: Final = 0.1
+
+
+class StalledError(StorageError):
+    """An operation made no progress. Further access to the same storage is likely to block."""
+
+
+def kill_process(process: subprocess.Popen[bytes]) -> None:
+    """Kill a child and reap it, in the background if hanging storage keeps it from exiting."""
+    process.kill()
+    try:
+        process.wait(KILL_TIMEOUT)
+    except subprocess.TimeoutExpired:
+        threading.Thread(target=process.wait, name="storage-reaper", daemon=True).start()
+
+
+class Watchdog:
+    """Raises StalledError when a progress indicator keeps its value for too long."""
+
+    def __init__(self, what: str, timeout: float | None = None) -> None:
+        self._what = what
+        self._timeout = STALL_TIMEOUT if timeout is None else timeout
+        self._progress: object = None
+        self._changed = time.monotonic()
+
+    def check(self, progress: object) -> None:
+        now = time.monotonic()
+        if progress != self._progress:
+            self._progress, self._changed = progress, now
+        elif now - self._changed > self._timeout:
+            raise StalledError(
+                f"{self._what} made no progress for {self._timeout:g} s: check that the storage responds"
+            )
+
+
+class BackgroundSteps:
+    """Iterates over blocking system calls in a thread, which is abandoned if the storage hangs."""
+
+    def __init__(self, steps: Iterable[object]) -> None:
+        self.completed = 0
+        self._error: OSError | None = None
+        self._succeeded = False
+        self._thread = threading.Thread(target=self._run, args=(steps,), name="storage-io", daemon=True)
+        self._thread.start()
+
+    def is_finished(self) -> bool:
+        return not self._thread.is_alive()
+
+    def wait(self, what: str, timeout: float | None = None) -> None:
+        """Wait for the last step. Raises a step's OSError, or StalledError if one exceeds the timeout."""
+        watchdog = Watchdog(what, timeout)
+        while self._thread.is_alive():
+            watchdog.check(self.completed)
+            self._thread.join(POLL_INTERVAL)
+        if not self._succeeded:
+            raise self._error or StorageError(f"{what} failed unexpectedly")
+
+    def _run(self, steps: Iterable[object]) -> None:
+        try:
+            for _ in steps:
+                self.completed += 1
+        except OSError as err:
+            self._error = err
+        else:
+            self._succeeded = True
