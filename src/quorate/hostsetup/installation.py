@@ -32,6 +32,8 @@ RIVALS: Final = ("quorate", "pve-cluster", "pve-manager")
 """Debian packages that bring the same services."""
 RELOADED: Final = ("pvedaemon.service", "pveproxy.service")
 """They replace their workers without refusing anybody."""
+STARTED_ONLY: Final = ("pve-guests-stop.service",)
+"""Stopping or restarting these would shut down the guests."""
 
 
 class SetupError(ClusterError):
@@ -113,7 +115,7 @@ class Installation:
         host.run(["systemctl", "restart", "systemd-sysctl.service"], check=False)
         host.run(["systemctl", "enable", "--quiet", *enabled_units(files)])
         for unit in startable_units(files):
-            verb = "reload-or-restart" if unit in RELOADED else "restart"
+            verb = "start" if unit in STARTED_ONLY else "reload-or-restart" if unit in RELOADED else "restart"
             host.run(["systemctl", verb, unit], timeout=START_SECONDS)
 
     def remove(self) -> None:
@@ -123,7 +125,8 @@ class Installation:
         units = [Path(path).name for path in written if Path(path).parent == Path("etc/systemd/system")]
         if units:
             host.run(["systemctl", "disable", "--quiet", *units], check=False)
-            host.run(["systemctl", "stop", *units], timeout=START_SECONDS, check=False)
+            stopped = [unit for unit in units if unit not in STARTED_ONLY]
+            host.run(["systemctl", "stop", *stopped], timeout=START_SECONDS, check=False)
         for path in self._remove(written):
             host.out.error(f"'/{path}' was changed since: it stays")
         self._record.unlink(missing_ok=True)

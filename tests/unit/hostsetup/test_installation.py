@@ -165,3 +165,13 @@ def test_the_debian_package_takes_over(
     assert "are now this package's" in told.out
     assert "'/etc/systemd/system/pveproxy.service' was changed" in told.err
     assert "pvesh' is found before this package's '/usr/bin/pvesh': remove it" in told.err
+
+
+def test_setup_arms_the_shutdown_unit_and_never_stops_it(brought: Path, tmp_path: Path) -> None:
+    machine = Machine(tmp_path / "host")
+    machine.set_up()
+    machine.set_up()
+    assert machine.settings.at("/etc/systemd/system/qemu.slice.d/quorate.conf").is_file()
+    machine.installation.remove()
+    verbs = [argv[1] for argv in machine.asked if {"pve-guests-stop.service", "qemu.slice"} & set(argv)]
+    assert verbs == ["enable", "start", "enable", "start", "disable"]

@@ -7,8 +7,17 @@ from pathlib import Path
 
 import pytest
 
+from lab.packagetree import enabled_units
+
 DEBIAN = Path(__file__).resolve().parents[3] / "debian"
-PROGRAMS = ("deb-systemd-helper", "deb-systemd-invoke", "systemctl", "py3compile", "quorate-setup")
+PROGRAMS = (
+    "deb-systemd-helper",
+    "deb-systemd-invoke",
+    "systemctl",
+    "py3compile",
+    "py3clean",
+    "quorate-setup",
+)
 
 
 def run(tmp_path: Path, script: str, *words: str) -> list[str]:
@@ -20,7 +29,7 @@ def run(tmp_path: Path, script: str, *words: str) -> list[str]:
         (programs / name).chmod(0o755)
     (home / "bin").mkdir(parents=True)
     (home / "bin/python3").symlink_to("../../../bin/python3.11")
-    text = (DEBIAN / script).read_text().replace("@UNITS@", "pve-cluster.service pveproxy.service")
+    text = (DEBIAN / script).read_text().replace("@UNITS@", " ".join(enabled_units(DEBIAN)))
     text = text.replace(". /usr/share/debconf/confmodule\n", "").replace("/usr/lib/quorate", str(home))
     text = text.replace("/run/systemd/system", str(tmp_path)).replace(
         "PATH=/usr/sbin:/usr/bin:/sbin:/bin ", ""
@@ -46,3 +55,17 @@ def test_the_services_run_after_an_installation_and_a_removal_that_broke_off(
 
 def test_an_upgrade_that_broke_off_has_stopped_nothing(tmp_path: Path) -> None:
     assert run(tmp_path, "postinst", "abort-upgrade", "0.1.0") == []
+
+
+@pytest.mark.parametrize(
+    ("script", "words", "expected"),
+    [
+        ("postinst", ("configure", ""), ["start pve-guests-stop.service"]),
+        ("postinst", ("configure", "0.1.0"), ["start pve-guests-stop.service"]),
+        ("prerm", ("upgrade", "0.4.0"), []),
+        ("prerm", ("remove",), []),
+    ],
+)
+def test_scripts_arm_the_shutdown_unit_and_never_start_or_stop_guests(tmp_path, script, words, expected):
+    invoked = [line.partition(" ") for line in run(tmp_path, script, *words) if "pve-guests" in line]
+    assert [rest for program, _, rest in invoked if program != "deb-systemd-helper"] == expected

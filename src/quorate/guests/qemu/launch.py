@@ -39,6 +39,8 @@ START_SECONDS: Final = 30.0
 """More for much memory, and for each network card."""
 SCOPE_SECONDS: Final = 10.0
 """How long systemd may take to notice that the VM's last process has ended."""
+STOP_UNIT: Final = "pve-guests-stop.service"
+"""Shuts the guests down before the node, if it is active."""
 TPM_SECONDS: Final = 5.0
 POLL_SECONDS: Final = 0.1
 MAX_WEIGHT: Final = 10_000
@@ -91,6 +93,7 @@ def launch(
     for nic in bridges.values():
         _check_bridge(host, nic)
     _check_firmware(host, conf)
+    _arm_shutdown(host)
     _end_tpm(host, vmid)  # of a start that was killed
     RuntimeFiles(host.settings, vmid).remove()
     host.settings.at(DIRECTORY).mkdir(parents=True, exist_ok=True)
@@ -164,12 +167,26 @@ def processor_share(conf: Mapping[str, str]) -> list[str]:
     return found
 
 
+def _has_systemd(host: Host) -> bool:
+    return host.settings.at("/run/systemd/system").is_dir()
+
+
+def _arm_shutdown(host: Host) -> None:
+    """Activate `STOP_UNIT` now: during a slow boot it is still queued behind the units it is ordered after."""
+    if not _has_systemd(host):
+        return
+    try:
+        host.run(["systemctl", "start", "--job-mode=ignore-dependencies", STOP_UNIT], timeout=SCOPE_SECONDS)
+    except CommandError as err:
+        host.out.warning(f"the node's shutdown may kill this VM, check 'systemctl status {STOP_UNIT}': {err}")
+
+
 def _run(host: Host, unit: str, words: list[str], seconds: float, properties: Sequence[str] = ()) -> Result:
     scope = []
-    if host.settings.at("/run/systemd/system").is_dir():
+    if _has_systemd(host):
         scope = ["systemd-run", "--scope", "--quiet", "--collect", "--slice=qemu", f"--unit={unit}"]
-        # At the node's shutdown pve-guests ends the guests in their order, and then systemd what is left.
-        scope += ["--property=DefaultDependencies=no", "--property=Before=pve-guests.service"]
+        # At the node's shutdown STOP_UNIT shuts the guests down in their order, then stops the slice.
+        scope += ["--property=DefaultDependencies=no"]
         scope += [*properties, f"--description=VM {unit}", "--"]
     end = host.clock.monotonic() + SCOPE_SECONDS
     while True:

@@ -115,7 +115,7 @@ def _stop(
 
 
 def _tell_failed(verb: str, failed: Sequence[LocalGuest]) -> None:
-    """The task ends with a warning, not with an error: systemd would not stop the others at shutdown."""
+    """End the task with a warning, not with an error: the other guests were handled."""
     if failed:
         warn(f"{len(failed)} of the guests did not {verb}: {', '.join(guest.label for guest in failed)}")
 
