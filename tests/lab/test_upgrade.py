@@ -1,4 +1,4 @@
-"""A running cluster of the released version is upgraded node by node, while clients write and browse."""
+"""A running cluster of each released version is upgraded node by node, while clients write and browse."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ from lab.plain import ensure_archive
 from tests.lab.conftest import Laboratories
 from tests.lab.support_package import SEEN, apt
 from tests.lab.support_upgrade import Clients
+from tests.unit.released.releases import RELEASES
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 
-RELEASED = "2ca0d1c"
 ARCHIVES = "/srv/archives"
 
 
@@ -28,11 +28,11 @@ def package() -> Path:
     return ensure_package()
 
 
-@pytest.fixture(scope="module")
-def lab(laboratories: Laboratories, package: Path) -> Iterator[Lab]:
-    """Three nodes that run the released version, as its clone installs it."""
+@pytest.fixture(scope="module", params=list(RELEASES))
+def lab(laboratories: Laboratories, package: Path, request: pytest.FixtureRequest) -> Iterator[Lab]:
+    """Three nodes that run a released version, as its clone installs it."""
     seen = {str(package.parent): SEEN, str(ensure_archive("logrotate")): ARCHIVES}
-    with clone_of(RELEASED) as clone, laboratories.lab(nodes=3, clone=clone, seen=seen) as made:
+    with clone_of(request.param) as clone, laboratories.lab(nodes=3, clone=clone, seen=seen) as made:
         form_cluster(made)
         yield made
 
