@@ -277,7 +277,7 @@ COMMANDS: Final = (
         "ok-to-stop",
         2,
         "pvecm_status.ok_to_stop",
-        "Tell whether the cluster keeps its quorum while these nodes are off.",
+        "Check whether the cluster keeps its quorum while these nodes are off.",
         "nodes",
         parameters={
             "nodes": Array(
@@ -287,7 +287,7 @@ COMMANDS: Final = (
             )
         },
         mounted=False,
-        statuses={0: "it keeps it, or has none", 1: "it would lose it", 255: "that can't be said"},
+        statuses={0: "quorum is kept, or already lost", 1: "quorum would be lost", 255: "unknown"},
     ),
     _command(
         "status",

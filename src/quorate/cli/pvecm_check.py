@@ -1,4 +1,4 @@
-"""``pvecm check``: what speaks against creating a cluster on this node, or joining one."""
+"""``pvecm check``: check whether this node can create a cluster or join one."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ if TYPE_CHECKING:
 ERROR: Final = 2
 WARNING: Final = 1
 STATUSES: Final = {
-    0: "nothing speaks against it",
+    0: "all checks passed",
     WARNING: "there are warnings",
-    ERROR: "it would fail",
+    ERROR: "a check failed",
 }
 ONLY_JOINING: Final = {"AUTHKEY_EXISTS", "HAS_GUESTS"}
 
@@ -76,6 +76,6 @@ def _show(found: Sequence[tuple[str, str]]) -> int:
     for severity, text in found:
         print(f"{severity.upper()}: {text}")
     if not found:
-        print("OK: nothing speaks against it")
+        print("OK: all checks passed")
     severities = {severity for severity, _ in found}
     return ERROR if "error" in severities else WARNING if severities else 0

@@ -387,7 +387,7 @@ OPERATIONS: Final = [
             "path": String(description="Only show this path.", optional=True, max_length=256),
             "all-paths": Boolean(
                 description=(
-                    "Also show paths without privileges, where a rule takes away what applies above, and the "
+                    "Also show paths without privileges, where an ACL removes inherited privileges, and the "
                     "members of pools. Not available in Proxmox VE."
                 ),
                 default=False,
@@ -398,7 +398,7 @@ OPERATIONS: Final = [
         permission=Or(
             Named(
                 "user != userid",
-                "The user's own permissions and those of his API tokens",
+                "The user's own permissions and those of their API tokens",
                 _own,
                 frozenset({"userid"}),
             ),

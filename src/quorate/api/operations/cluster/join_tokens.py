@@ -117,9 +117,9 @@ CREATE: Final = Operation(
             maximum=MAX_SECONDS,
             default=DEFAULT_SECONDS,
             optional=True,
-            description="Seconds until it ends, if it is not used before.",
+            description="Seconds until the unused token expires.",
         ),
-        "comment": String(max_length=256, optional=True, description="What it is for."),
+        "comment": String(max_length=256, optional=True, description="Purpose of the token."),
     },
     returns=Object(
         properties={
@@ -142,7 +142,7 @@ LIST: Final = Operation(
                 **_ENTRY,
                 "created": Integer(description="When it was created.", unit="epoch"),
                 "user": String(description="Who created it."),
-                "comment": String(description="What it is for."),
+                "comment": String(description="Purpose of the token."),
             }
         ),
         link="{id}",
@@ -180,7 +180,7 @@ LOGIN: Final = Operation(
     path="/cluster/config/tokens/{token}",
     name="use_join_token",
     description=(
-        "Use a join token up: returns a ticket of root@pam, with which the new node requests to join. This "
+        "Redeem a join token: returns a ticket of root@pam, with which the new node requests to join. This "
         "call is for internal use. Not available in Proxmox VE."
     ),
     handler=_login,

@@ -34,7 +34,7 @@ LINKS: Final = Operation(
     path="/cluster/links",
     name="links",
     description=(
-        "All Corosync links, each as seen from both sides, and what is wrong with them. Asks the other nodes "
+        "All Corosync links, each as seen from both sides, with their problems. Queries the other nodes "
         "by SSH. Not available in Proxmox VE."
     ),
     handler=_all_links,

@@ -256,8 +256,8 @@ UNFINISHED: Final = Operation(
     path="/cluster/config/readdress",
     name="unfinished_readdress",
     description=(
-        "The change of a node's address that runs or has stopped midway; empty if there is none. It is "
-        "finished, or taken back, with PUT /cluster/config/nodes/{node}. Not available in Proxmox VE."
+        "The running or interrupted change of a node's address; empty if there is none. It is "
+        "completed or reverted with PUT /cluster/config/nodes/{node}. Not available in Proxmox VE."
     ),
     returns=Object(
         properties={

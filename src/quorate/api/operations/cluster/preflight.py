@@ -111,7 +111,7 @@ CHECK: Final = Operation(
                 ),
             ),
             "reports": Array(
-                description="What speaks against it.",
+                description="Failed checks and warnings.",
                 items=Object(
                     properties={
                         "code": String(description="Name of the problem, for programs."),
@@ -137,7 +137,7 @@ PROBE: Final = Operation(
     ),
     handler=_probe,
     parameters={
-        "mark": String(pattern="[0-9a-f]{16}", description="What the packets carry."),
+        "mark": String(pattern="[0-9a-f]{16}", description="Marker that identifies the probe packets."),
         **indexed(
             "link", LINK_COUNT, String(format="ip", optional=True, description="Its address on the link.")
         ),

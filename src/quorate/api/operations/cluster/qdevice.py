@@ -59,7 +59,7 @@ REQUEST: Final = Operation(
     method="POST",
     path="/cluster/config/qdevice/request",
     name="qdevice_request",
-    description="Make the script that the QDevice's server has to run. Not available in Proxmox VE.",
+    description="Generate the script that the QDevice's server has to run. Not available in Proxmox VE.",
     returns=Object(properties={"script": String(description="It writes a file, which completes the setup.")}),
     handler=_request,
     **_COMMON,
