@@ -23,13 +23,14 @@ MOMENT: Final = "lost for some seconds"
 
 @dataclass(frozen=True, slots=True)
 class Mistake:
-    """``raised``: by how much the file's version grows."""
+    """``raised``: by how much the file's version grows; ``unsafe``: it risks split brain or intrusion."""
 
     name: str
     edit: Callable[[str], str]
     outcome: str
     quorum: str = KEPT
     raised: int = 1
+    unsafe: bool = False
 
 
 def sub(pattern: str, new: str, count: int = 0) -> Callable[[str], str]:
@@ -66,12 +67,16 @@ MISTAKES: Final = [
     Mistake("`config_version` not raised", sub(r"(\btoken: \d+)", "token: 1500"), USED, raised=0),
     Mistake("a wrong address on an additional link", second_link, USED),
     Mistake("one node with three votes", sub(r"(nodeid: 3\n\s*quorum_votes:) 1", r"\1 3"), USED),
-    Mistake("`expected_votes: 1`", sub(r"(provider: \w+)", r"\1\n  expected_votes: 1"), USED),
-    Mistake("no encryption", sub(r"secauth: on", "secauth: off"), USED),
+    Mistake("`expected_votes: 1`", sub(r"(provider: \w+)", r"\1\n  expected_votes: 1"), USED, unsafe=True),
+    Mistake("no encryption", sub(r"secauth: on", "secauth: off"), USED, unsafe=True),
     Mistake("`expected_votes: 7`", sub(r"(provider: \w+)", r"\1\n  expected_votes: 7"), UNDONE, MOMENT),
 ]
 
 
 def rows() -> list[str]:
     """The table as the guide has it."""
-    return [f"| {each.name} | {each.outcome} | {each.quorum} |" for each in MISTAKES]
+    accepted = {False: "accepted", True: "accepted, unsafe"}
+    return [
+        f"| {each.name} | {accepted[each.unsafe] if each.outcome == USED else each.outcome} | {each.quorum} |"
+        for each in MISTAKES
+    ]
