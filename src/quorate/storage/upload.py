@@ -9,7 +9,6 @@ import contextlib
 import hashlib
 import os
 import re
-import struct
 import tempfile
 import time
 from dataclasses import dataclass
@@ -17,6 +16,7 @@ from pathlib import Path
 from typing import IO, Final
 
 from quorate.base.durable import sync_directory
+from quorate.storage.images import HEAD_SIZE, _reference_in_header as reference_in_header
 from quorate.storage.names import StorageError
 
 ALGORITHMS: Final = ("md5", "sha1", "sha224", "sha256", "sha384", "sha512")
@@ -31,9 +31,9 @@ KEPT_SECONDS: Final = 86400.0
 """A file on its way that has not changed for so long was left by a node that failed."""
 
 _PREFIX: Final = ".upload-"
-_QCOW2: Final = struct.Struct(">4sIQ56xQ")
-"""Magic number, version, where the name of the backing file is, incompatible features."""
-_DATA_ELSEWHERE: Final = 1 << 2
+_QCOW2_STARTS: Final = (b"QFI\xfb\0\0\0\2", b"QFI\xfb\0\0\0\3")
+"""Magic number and version."""
+_QCOW2_MIN_SIZE: Final = 80
 
 
 class UploadError(StorageError):
@@ -47,13 +47,15 @@ def clean_name(name: str) -> str:
 
 def qcow2_problem(head: bytes) -> str | None:
     """Why an image is not taken. One that refers to other files would show a guest those of the host."""
-    if len(head) < _QCOW2.size:
+    if len(head) < _QCOW2_MIN_SIZE or not head.startswith(_QCOW2_STARTS):
         return "is not a qcow2 image"
-    magic, version, backing_file, features = _QCOW2.unpack(head)
-    if magic != b"QFI\xfb" or version not in (2, 3):
-        return "is not a qcow2 image"
-    if backing_file != 0 or (version == 3 and features & _DATA_ELSEWHERE):
-        return "refers to another file: convert it to an image of its own with 'qemu-img convert'"
+    return _reference_problem(head)
+
+
+def _reference_problem(head: bytes) -> str | None:
+    """Checked under every file name: a tool that probes the format would follow the reference."""
+    if reference := reference_in_header(head, None):
+        return f"refers to another file ({reference}): make it self-contained with 'qemu-img convert'"
     return None
 
 
@@ -74,7 +76,8 @@ class Received:
             if checksum is not None and self.digest != checksum.lower():
                 raise UploadError(f"checksum mismatch: got '{self.digest}', expected '{checksum}'")
             with self.path.open("rb") as file:
-                if target.suffix == ".qcow2" and (problem := qcow2_problem(file.read(_QCOW2.size))):
+                check = qcow2_problem if target.suffix == ".qcow2" else _reference_problem
+                if problem := check(file.read(HEAD_SIZE)):
                     raise UploadError(f"'{target.name}' {problem}")
                 os.fsync(file.fileno())
             self.path.replace(target)

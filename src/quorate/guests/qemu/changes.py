@@ -13,12 +13,22 @@ from quorate.config.guest import PENDING, GuestFile
 from quorate.config.keyvalue import KeyValues
 from quorate.guests.config import boot_devices
 from quorate.guests.qemu.command import memory_of
-from quorate.guests.qemu.drives import DRIVES, UNUSED, VOLUMES, Drive, free_unused, is_own_disk, volumes
+from quorate.guests.qemu.drives import (
+    DRIVES,
+    UNUSED,
+    VOLUMES,
+    Drive,
+    free_unused,
+    image_id,
+    is_own_disk,
+    volumes,
+)
 from quorate.guests.qemu.options import FAST, OPTIONS
 from quorate.guests.shown_config import HIDDEN
 from quorate.guests.startup import parse_startup
 from quorate.schema import ApiError
 from quorate.schema.formats import split_list
+from quorate.schema.properties import properties
 
 SECTION = PENDING["qemu"]
 FORCED = "!"
@@ -101,6 +111,7 @@ def apply_pending(file: GuestFile, vmid: int, *, running: bool, done: Collection
         old = current.values.get(key)
         current.values[key] = value
         doomed += _released(file, vmid, key, old, forced=False)
+    _drop_attached_from_unused(current)
     _put_deleted(pending, removed)
     _clean(file)
     return doomed
@@ -170,7 +181,7 @@ def _released(file: GuestFile, vmid: int, key: str, old: str | None, *, forced: 
     if old is None or key not in VOLUMES:
         return []
     drive = Drive.parse(old)
-    if drive.volume is None or drive.volume in {volume for _, volume in _all(file)}:
+    if drive.volume is None or image_id(drive.volume) in {image_id(volume) for _, volume in _all(file)}:
         return []
     if not is_own_disk(vmid, drive.volume) or (drive.is_cdrom and not drive.is_cloud_init):
         return []
@@ -178,6 +189,19 @@ def _released(file: GuestFile, vmid: int, key: str, old: str | None, *, forced: 
         return [drive.volume]
     file.current.values[free_unused(file.current.values)] = drive.volume
     return []
+
+
+def _drop_attached_from_unused(current: KeyValues) -> None:
+    """Remove the ``unusedN`` entries of volumes that are disks again."""
+    named = dict(volumes(current.values))
+    attached = {
+        image_id(volume)
+        for key, volume in named.items()
+        if key not in UNUSED and properties(current.values[key], "file").get("media") != "cdrom"
+    }
+    for key, volume in named.items():
+        if key in UNUSED and image_id(volume) in attached:
+            del current.values[key]
 
 
 def _all(file: GuestFile) -> Iterable[tuple[str, str]]:

@@ -56,7 +56,7 @@ def write(host: Host, vmid: int, conf: Mapping[str, str]) -> list[str]:
             with tempfile.NamedTemporaryFile(prefix="cloudinit-") as file:
                 Path(file.name).write_bytes(image)
                 for drive in found.values():
-                    Storages(host).copy(file.name, drive.file)
+                    Storages(host).copy(file.name, drive.file, format="raw")
     except (StorageError, ValueError, OSError) as err:
         raise GuestError(f"unable to write the cloud-init data of VM {vmid}: {err}") from err
     return [*found]

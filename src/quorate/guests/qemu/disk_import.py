@@ -5,16 +5,13 @@ Everything raises GuestError.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator
-from pathlib import Path
 
-from quorate.base.commands import CommandError
 from quorate.config.guest import GuestFile
 from quorate.guests.power import GuestError
 from quorate.guests.qemu.configuration import write_config
 from quorate.guests.qemu.control import free_volumes
-from quorate.guests.qemu.drives import drives, free_unused, volumes
+from quorate.guests.qemu.drives import drives, free_unused, image_id, volumes
 from quorate.guests.qemu.reconfigure import opened
 from quorate.guests.sizes import size_text
 from quorate.node.host import Host
@@ -23,15 +20,18 @@ from quorate.storage.storages import Storages
 
 
 def import_disk(host: Host, vmid: int, source: str, storage: str, form: str | None = None) -> None:
-    """Copy a file or volume to a new disk of the VM, which becomes an unused one."""
+    """Copy a file or volume to a new disk of the VM, which becomes an unused one.
+
+    An image that refers to another file is refused.
+    """
     storages = Storages(host)
     with opened(host, vmid, None, skiplock=False) as file:
         made: list[str] = []
         try:
-            size = _size_of(host, source) if source.startswith("/") else storages.info(source).size
-            made.append(storages.allocate(storage, vmid, size, format=form))
+            size = storages.source_info(source).size
+            made.append(storages.allocate(storage, vmid, size, format=form, thin=True))
             host.out.line(f"importing disk '{source}' to VM {vmid} ...")
-            storages.copy(source, made[0])
+            storages.copy(source, made[0], target_is_zero=True)
             key = free_unused(file.current.values)
             file.current.values[key] = made[0]
             write_config(host, vmid, file)
@@ -70,7 +70,7 @@ def _correct_sizes(host: Host, file: GuestFile) -> Iterator[str]:
 def _add_volumes(host: Host, vmid: int, file: GuestFile) -> Iterator[str]:
     storages = Storages(host)
     named = {
-        volume
+        image_id(volume)
         for section in (file.current, *map(file.__getitem__, file))
         for _, volume in volumes(section.values)
     }
@@ -81,18 +81,7 @@ def _add_volumes(host: Host, vmid: int, file: GuestFile) -> Iterator[str]:
             host.out.warning(str(err))
             continue
         for volume in sorted(str(entry["volid"]) for entry in entries):
-            if volume not in named:
+            if image_id(volume) not in named:
                 key = free_unused(file.current.values)
                 file.current.values[key] = volume
                 yield f"add unreferenced volume '{volume}' as '{key}' to config"
-
-
-def _size_of(host: Host, path: str) -> int:
-    """Of a disk image, as a guest would see it."""
-    if not Path(path).is_file():
-        raise StorageError(f"'{path}' is not a file")
-    try:
-        told = host.run(["qemu-img", "info", "--output=json", "--", path]).stdout
-    except CommandError as err:
-        raise StorageError(f"unable to read '{path}': {err}") from err
-    return int(json.loads(told)["virtual-size"])

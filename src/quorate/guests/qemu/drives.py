@@ -197,6 +197,12 @@ def is_own_disk(vmid: int, volid: str) -> bool:
     return guest_of(volid) == vmid and Drive(volid).content != "backup"
 
 
+def image_id(volid: str) -> str:
+    """Return the volume ID without a linked clone's base: with and without it, it names the same image."""
+    storage, _, name = volid.partition(":")
+    return f"{storage}:{'/'.join(name.split('/')[-2:])}" if Drive(volid).content == "images" else volid
+
+
 def format_problem(key: str, drive: Drive) -> str | None:
     """Describe why the drive would be opened in another format than its volume has; None if it would not."""
     if drive.content is None:
