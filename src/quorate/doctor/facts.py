@@ -7,6 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import Final
+
+ACCEPTED_VOLUMES: Final = "/etc/pve/accepted-volumes"
+"""Findings that an administrator has reviewed: one `VmFinding.acceptance` per line."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -92,6 +96,22 @@ class Certificate:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class VmFinding:
+    """A volume or path in a VM's config that needs review. ``section``: None for the current config."""
+
+    vmid: int
+    section: str | None
+    key: str
+    name: str
+    problem: str
+
+    @property
+    def acceptance(self) -> str:
+        """The line in `ACCEPTED_VOLUMES` that silences the finding."""
+        return f"{self.vmid} {self.key} {self.name}"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Facts:
     node: str
     now: float
@@ -128,4 +148,5 @@ class Facts:
     disks: Sequence[Disk] = ()
     stuck: Sequence[str] = ()
     certificates: Sequence[Certificate] = ()
+    vm_findings: Sequence[VmFinding] = ()
     unchecked: Sequence[str] = ()

@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import datetime
 import re
+import shlex
 from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import Final
 
 from quorate.base.findings import Severity
 from quorate.corosync.member_name import NAMELESS
-from quorate.doctor.facts import Answer, Facts, Other, Quorum
+from quorate.doctor.facts import ACCEPTED_VOLUMES, Answer, Facts, Other, Quorum
 from quorate.doctor.troubles import Kind, Trouble
 from quorate.schema.formats import is_ip
 
@@ -185,7 +186,7 @@ def _quorum(facts: Facts) -> Iterator[Trouble]:
         commands = ["pvecm status", fewer]
     else:
         names = names or "the missing nodes"
-        evidence += f".\nStart {names}, or mend the network to them"
+        evidence += f".\nStart {names}, or fix the network to them"
         commands = ["pvecm links", f"{fewer}  # only if {names} are off and stay off"]
     yield Trouble(Kind.NO_QUORUM, evidence, tuple(commands))
 
@@ -369,6 +370,21 @@ def _leaves_us_out(facts: Facts, other: Other) -> bool:
     return answer is not None and not answer.lists_us and answer.version > facts.version > 0
 
 
+def _vm_volumes(facts: Facts) -> Iterator[Trouble]:
+    for vmid in sorted({finding.vmid for finding in facts.vm_findings}):
+        findings = [finding for finding in facts.vm_findings if finding.vmid == vmid]
+        evidence = []
+        for finding in findings:
+            section = f" in [{finding.section}]" if finding.section else ""
+            evidence.append(f"VM {vmid}, {finding.key}{section}: {finding.problem}")
+        accept = [
+            f"echo {shlex.quote(finding.acceptance)} >> {ACCEPTED_VOLUMES}  # only if it is intended"
+            for finding in findings
+        ]
+        show = f"cat /etc/pve/qemu-server/{vmid}.conf"
+        yield Trouble(Kind.VM_VOLUME_REVIEW, "\n".join(evidence), (show, *dict.fromkeys(accept)))
+
+
 def _answers(facts: Facts) -> dict[str, Answer]:
     return {name: other.answer for name, other in facts.others.items() if other.answer is not None}
 
@@ -398,4 +414,5 @@ RULES: Final[tuple[Rule, ...]] = (
     _removed_nodes,
     _versions,
     _certificates,
+    _vm_volumes,
 )

@@ -149,8 +149,16 @@ class Kind(Enum):
     )
     CERTIFICATE_ENDS = (
         _WARNING,
-        "a certificate expires soon, or has",
+        "a certificate has expired or expires soon",
         "Browsers and other nodes refuse it then.",
+    )
+    VM_VOLUME_REVIEW = (
+        _WARNING,
+        "a VM has a volume or host path that needs review",
+        (
+            "The guest can read or write it. Before version 0.3.0, users without the privileges for it could"
+            " attach it. If no administrator did, treat its content as disclosed and possibly changed."
+        ),
     )
 
     def __init__(self, severity: Severity, title: str, meaning: str) -> None:

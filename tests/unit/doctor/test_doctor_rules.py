@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.doctor.facts import Answer, Certificate, Device, Disk, Facts, Link, Other, Quorum
+from quorate.doctor.facts import Answer, Certificate, Device, Disk, Facts, Link, Other, Quorum, VmFinding
 from quorate.doctor.rules import troubles
 from quorate.doctor.troubles import Kind
 
@@ -64,6 +64,12 @@ NO_QUORUM = Quorum(votes=1, expected=3, needed=2, quorate=False)
 DOWN = Link(node="n2", number=1, connected=False, address="10.1.0.2", local_address="10.1.0.1")
 
 TABLE = {
+    "a host path in a snapshot": (
+        changed(vm_findings=[VmFinding(vmid=201, section="old", key="efidisk0", name="/x", problem="path")]),
+        Kind.VM_VOLUME_REVIEW,
+        "VM 201, efidisk0 in [old]: path",
+        "cat /etc/pve/qemu-server/201.conf",
+    ),
     "the expected_votes message": (
         changed(stopped="it failed", quorum=None, unresolvable=["storage2"]),
         Kind.UNRESOLVABLE_ADDRESS,
@@ -151,7 +157,7 @@ TABLE = {
     "no quorum, in votes": (
         changed(quorum=NO_QUORUM, others={"n2": replace(GONE), "n3": GONE}),
         Kind.NO_QUORUM,
-        "1 of 3 votes are present, 2 are needed; offline: n2, n3.\nStart n2, n3, or mend the network to them",
+        "1 of 3 votes are present, 2 are needed; offline: n2, n3.\nStart n2, n3, or fix the network to them",
         "pvecm expected 1  # only if n2, n3 are off and stay off",
     ),
     "expected_votes of one node": (

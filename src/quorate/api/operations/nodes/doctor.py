@@ -5,6 +5,9 @@ An addition of ours. `pvecm doctor` calls it on its own node, also where nothing
 
 from __future__ import annotations
 
+import time
+from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from quorate.api.operations.cluster.config import NODE, host_of
@@ -13,10 +16,22 @@ from quorate.schema import Array, Check, Context, Object, Operation, String
 
 def _doctor(ctx: Context, node: str) -> dict[str, object]:
     from quorate.base.findings import Severity
-    from quorate.doctor.gather import gather
+    from quorate.doctor.gather import LOCAL_SECONDS, gather
+    from quorate.doctor.look import Look
     from quorate.doctor.rules import troubles
+    from quorate.guests.qemu.review import review_configs, review_images
 
-    facts = gather(host_of(ctx))
+    # Started here because `doctor` may not import `guests`. Separately, because a storage may hang.
+    host, deadline = host_of(ctx), time.monotonic() + LOCAL_SECONDS
+    reviews = {
+        "the VMs' configs": Look(partial(review_configs, host)),
+        "the VMs' disk images": Look(partial(review_images, host)),
+    }
+    facts = gather(host)
+    if facts.mounted:
+        findings = [finding for review in reviews.values() for finding in review.result(deadline) or ()]
+        failed = [f"{name}: {review.failure}" for name, review in reviews.items() if review.failure]
+        facts = replace(facts, vm_findings=findings, unchecked=[*facts.unchecked, *failed])
     found = troubles(facts)
     severities = {trouble.kind.severity for trouble in found}
     return {
@@ -41,7 +56,7 @@ DOCTOR: Final = Operation(
     path="/nodes/{node}/doctor",
     name="doctor",
     description=(
-        "Find known troubles of this node and its cluster, and explain them. Asks the other nodes by SSH, "
+        "Find known problems of this node and its cluster, and explain them. Asks the other nodes by SSH, "
         "and changes nothing. Not available in Proxmox VE."
     ),
     handler=_doctor,

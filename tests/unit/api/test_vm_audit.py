@@ -1,0 +1,126 @@
+"""Images that refer to host files are not imported; the doctor reports what older versions stored."""
+
+import subprocess
+
+import pytest
+
+from quorate.config.guest import GuestFile
+from quorate.doctor import gather
+from quorate.doctor.facts import Facts
+from quorate.guests.power import GuestError
+from quorate.guests.qemu.audit import audit_config
+from quorate.guests.qemu.disk_import import import_disk
+from quorate.node.host import Host
+from quorate.storage.upload import UploadError, receive
+from tests.unit.api import tenant_world, test_vm_operations
+from tests.unit.api.tenant_world import (
+    ISO,
+    MARKER,
+    OTHER_CLOUD_INIT,
+    OTHER_DISK,
+    OWN_BACKUP,
+    OWN_DISK,
+    SNIPPET,
+    config_text,
+    store,
+)
+
+api, tenants = test_vm_operations.api, tenant_world.tenants  # fixtures
+
+REFERENCES = ("backing file", "data file", "extents")
+
+
+def write_image(api, path, reference):
+    """Write an image that shows the marker's content to whoever follows its reference."""
+    marker, file = api.settings.at(MARKER), api.settings.at(path)
+    file.parent.mkdir(parents=True, exist_ok=True)
+    if reference == "extents":
+        file.write_text(f'version=1\nCID=1\ncreateType="monolithicFlat"\nRW 8 FLAT "{marker}" 0\n')
+        return file
+    option = f"data_file={marker}" if reference == "data file" else f"backing_file={marker},backing_fmt=raw"
+    subprocess.run(["qemu-img", "create", "-q", "-f", "qcow2", "-o", option, file, "4096"], check=True)
+    return file
+
+
+@pytest.mark.parametrize("reference", REFERENCES)
+def test_import_refuses_image_that_refers_to_another_file(tenants, reference):
+    image, before = write_image(tenants, "/root/b.raw", reference), config_text(tenants)
+    with pytest.raises(GuestError, match=f"refers to another file .*{reference}"):
+        import_disk(Host(settings=tenants.settings, node="n1"), 201, str(image), "private")
+    assert config_text(tenants) == before
+    assert list(tenants.settings.at("/private").glob("images/*/*")) == []
+
+
+@pytest.mark.parametrize("reference", REFERENCES)
+@pytest.mark.parametrize("name", ["b.iso", "b.raw"])
+def test_upload_refuses_such_an_image_under_any_name(tenants, tmp_path, reference, name):
+    with write_image(tenants, "/root/image", reference).open("rb") as source:
+        received = receive(source, tmp_path, 1 << 20)
+    with pytest.raises(UploadError, match=f"refers to another file .*{reference}"):
+        received.put(tmp_path / name, None)
+    assert not (tmp_path / name).exists()
+
+
+@pytest.mark.parametrize(
+    ("line", "problem"),
+    [
+        (f"efidisk0: {MARKER}", "path or device of the host"),
+        ("efidisk0: etc/shadow", "path or device of the host"),
+        (f"scsi1: file={MARKER}", "path or device of the host"),
+        (f"unused0: {OTHER_DISK}", "belongs to guest 200"),
+        ("tpmstate0: data:201/base-201-disk-0.raw/200/vm-200-disk-0.raw", "belongs to guest 200"),
+        (f"ide2: {OTHER_CLOUD_INIT},media=cdrom", "belongs to guest 200"),
+        (f"ide2: {OWN_BACKUP},media=cdrom", "not an ISO image"),
+        (f"ide2: {SNIPPET},media=cdrom,media=disk", "not an ISO image"),
+        (f"efidisk0: {ISO}", "not a disk image of this VM"),
+        (f"ide2: {ISO},media=cdrom,format=qcow2", "'format=qcow2' does not match"),
+    ],
+)
+@pytest.mark.parametrize("section", [None, "pending", "old"])
+def test_audit_reports_entry_in_every_section(line, problem, section):
+    (finding,) = audit_config(201, GuestFile(f"[{section}]\n{line}\n" if section else line, 201))
+    assert (finding.section, finding.key) == (section, line.partition(":")[0])
+    assert problem in finding.problem
+
+
+def test_audit_accepts_an_ordinary_vm():
+    text = (
+        f"scsi0: {OWN_DISK},format=raw\nscsi1: data:200/base-200-disk-0.raw/201/vm-201-disk-1.qcow2\n"
+        f"scsi2: lvm:vm-201-disk-0\nide0: none,media=cdrom\nide1: {ISO},media=cdrom\n"
+        "ide2: data:201/vm-201-cloudinit.qcow2,media=cdrom\n[old]\nvmstate: data:201/vm-201-state-old.raw\n"
+    )
+    assert audit_config(201, GuestFile(text, 201)) == []
+
+
+@pytest.fixture
+def doctor(tenants, monkeypatch):
+    monkeypatch.setattr(gather, "gather", lambda _: Facts(node="n1", now=0.0))
+    return lambda: tenants("GET", "/nodes/n1/doctor")
+
+
+def test_doctor_reports_entry_until_its_command_accepts_it(tenants, doctor):
+    store(tenants, "efidisk0: /srv/it's;$(false)")
+    (trouble,) = doctor()["troubles"]
+    assert (trouble["code"], trouble["severity"]) == ("VM_VOLUME_REVIEW", "warning")
+    assert trouble["evidence"] == "VM 201, efidisk0: '/srv/it's;$(false)' is a path or device of the host"
+    command = trouble["commands"][1].replace("/etc/pve", str(tenants.settings.mountpoint))
+    subprocess.run(["bash", "-c", command], check=True)
+    assert doctor() == {"status": "ok", "troubles": [], "unchecked": []}
+    store(tenants, f"efidisk0: {MARKER}")
+    assert doctor()["status"] == "warning"
+
+
+@pytest.mark.parametrize("reference", REFERENCES)
+def test_doctor_reports_disk_whose_header_refers_to_another_file(tenants, doctor, reference):
+    name = f"201/vm-201-disk-2.{'vmdk' if reference == 'extents' else 'qcow2'}"
+    write_image(tenants, f"/data/images/{name}", reference)
+    store(tenants, f"scsi1: data:{name}")
+    (trouble,) = doctor()["troubles"]
+    assert reference in trouble["evidence"]
+
+
+def test_doctor_accepts_linked_clone_and_new_images(tenants, doctor):
+    tenants("POST", "/nodes/n1/qemu/200/template")
+    tenants("POST", "/nodes/n1/qemu/200/clone", newid="300")
+    tenants("PUT", "/nodes/n1/qemu/300/config", scsi1="data:0.001,format=vmdk", ide2="data:cloudinit")
+    assert doctor() == {"status": "ok", "troubles": [], "unchecked": []}
