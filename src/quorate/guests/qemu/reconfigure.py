@@ -29,7 +29,8 @@ from quorate.guests.qemu.configuration import check_lock, config_lock, read_cont
 from quorate.guests.qemu.control import SUSPENDED, free_volumes
 from quorate.guests.qemu.creation import with_volumes
 from quorate.guests.qemu.drives import DRIVES, EMPTY, Drive
-from quorate.guests.qemu.monitor import MonitorError, ask
+from quorate.guests.qemu.monitor import Monitor, MonitorError, ask
+from quorate.guests.qemu.run_state import reactivate_disks
 from quorate.guests.qemu.runtime import running_pid
 from quorate.guests.sizes import parse_size, size_text
 from quorate.guests.startup import is_true
@@ -190,7 +191,9 @@ def _grow(host: Host, vmid: int, disk: str, volume: str, size: int) -> None:
     if running_pid(host.settings, vmid) is None:
         Storages(host).resize(volume, size)
     else:
-        ask(host.settings, vmid, "block_resize", {"device": f"drive-{disk}", "size": size})
+        with Monitor(host.settings, vmid) as monitor:
+            reactivate_disks(monitor, host.settings, vmid)
+            monitor.execute("block_resize", {"device": f"drive-{disk}", "size": size})
 
 
 @contextmanager
