@@ -19,7 +19,7 @@ def disk_commands(settings: Settings) -> Iterator[Command]:
         yield own_command(
             settings,
             name,
-            "Make a disk of a VM from an image. It is an unused one until 'qm set' attaches it.",
+            "Import an image as an unused disk of a VM. Attach it with 'qm set'.",
             _import,
             positionals=("vmid", "source", "storage"),
             source=String(description="Path of the image, or a volume ID.", min_length=1),

@@ -63,7 +63,7 @@ _DRIVE_KEYS: Final[Mapping[str, Parameter]] = {
     ),
     "media": _word("Kind of the drive.", "cdrom", "disk", default="disk"),
     "size": _text("Size of the volume; set by the program.", _SIZE),
-    "format": _word("Format of the image.", "raw", "qcow2", "vmdk"),
+    "format": _word("Format of a new disk or a path; for a volume, only its own.", "raw", "qcow2", "vmdk"),
     "cache": _word("Cache mode.", "none", "writethrough", "writeback", "unsafe", "directsync"),
     "aio": _word("How QEMU reads and writes.", "native", "threads", "io_uring"),
     "discard": _word("Whether the guest can free space.", "ignore", "on"),
@@ -109,7 +109,7 @@ _DRIVE: Final = PropertyString(
     optional=True,
 )
 _NIC: Final = PropertyString(
-    description="A network card.",
+    description="Network interface (NIC).",
     keys=_NIC_KEYS,
     default_key="model",
     typetext="[model=]<card>[=<MAC>] [,bridge=<bridge>] [,key=value ...]",
@@ -145,7 +145,7 @@ _TPM_STATE: Final = PropertyString(
 FIRMWARES: Final = ("seabios", "ovmf")
 
 _ADDRESS: Final = PropertyString(
-    description="Addresses that cloud-init gives to the network card of this number.",
+    description="IP configuration that cloud-init applies to the NIC with this index.",
     keys={
         "ip": _formed("IPv4 address with prefix length, or dhcp.", "pve-ipv4-config"),
         "gw": _formed("Gateway for IPv4.", "ipv4"),
@@ -195,7 +195,7 @@ OPTIONS: Final[Mapping[str, Parameter]] = {
     ),
     "args": _text("Further arguments for QEMU, for experts."),
     "autostart": _switch("Without effect."),
-    "balloon": _count("Least memory in MiB; 0: no balloon device.", minimum=0),
+    "balloon": _count("Minimum memory in MiB; 0: no balloon device.", minimum=0),
     "bios": _word("Firmware; ovmf is UEFI, and needs Debian's package ovmf.", *FIRMWARES, default="seabios"),
     "boot": _text(
         "Devices to boot from, for example order=scsi0;net0.",
@@ -204,23 +204,23 @@ OPTIONS: Final[Mapping[str, Parameter]] = {
     "bootdisk": _text("Disk to boot from. Use 'boot' instead.", r"(ide|sata|scsi|virtio)\d+"),
     "cores": _count("Cores per socket.", default=1, maximum=1024),
     "cpu": _text(
-        "Processor model, and flags: x86-64-v2-AES,flags=+aes;-pcid.", r"[^\s,]+(,[\w-]+=[^\s,]+)*", 1024
+        "CPU model and flags, e.g. x86-64-v2-AES,flags=+aes;-pcid.", r"[^\s,]+(,[\w-]+=[^\s,]+)*", 1024
     ),
     "cpulimit": Number(
-        description="Processors whose time it may use, for example 1.5; 0: no limit.",
+        description="CPU time limit in CPUs, e.g. 1.5; 0: no limit.",
         minimum=0,
         maximum=128,
         default=0,
         optional=True,
     ),
-    "cpuunits": _count("Share of processor time when others need it too.", default=100, maximum=262144),
+    "cpuunits": _count("Relative CPU weight.", default=100, maximum=262144),
     "description": _text("Notes.", longest=8192),
     EFI_DISK: _EFI_DISK,
     tpm.KEY: _TPM_STATE,
-    "freeze": _switch("Start with stopped processors."),
+    "freeze": _switch("Start with the vCPUs paused."),
     "hookscript": _text("Without effect: no scripts are run."),
     "hotplug": _text("Without effect: devices change at the next start."),
-    "kvm": _switch("Use KVM. Without it the processor is emulated, which is slow.", True),
+    "kvm": _switch("Use KVM. Without it the CPU is emulated, which is slow.", True),
     "localtime": _switch("The guest's clock shows local time. Default: with Windows."),
     "lock": _text("Lock of an operation under way.", r"[a-z-]+"),
     "machine": MACHINE,
@@ -246,18 +246,18 @@ OPTIONS: Final[Mapping[str, Parameter]] = {
         default="lsi",
     ),
     "smbios1": _text("SMBIOS fields, for example uuid=...", longest=512),
-    "sockets": _count("Processor sockets.", default=1, maximum=64),
+    "sockets": _count("CPU sockets.", default=1, maximum=64),
     "startup": _text("Order and delays at the node's start: order=1,up=30,down=60.", r"[\w=,]+"),
     "tablet": _switch("Pointer device with absolute positions.", True),
     "tags": String(description="Tags.", format="string-list", optional=True),
-    "vcpus": _count("Processors that are started.", maximum=1024),
+    "vcpus": _count("Number of vCPUs at start.", maximum=1024),
     "vga": _text("Display: std, cirrus, vmware, virtio, serial0 to serial3, none.", r"[\w=,.-]+", 128),
     "vmstatestorage": String(
         description="Storage for the memory of snapshots, and of a VM that is suspended to disk.",
         format="pve-storage-id",
         optional=True,
     ),
-    "vmgenid": _text("Identity of this copy of the VM; 1: generate a new one; 0: none.", rf"{_UUID}|[01]"),
+    "vmgenid": _text("VM generation ID; 1 generates one, 0 disables it.", rf"{_UUID}|[01]"),
     **{
         f"serial{number}": _text("Serial port: socket, or a device.", r"socket|/dev/.+")
         for number in range(4)

@@ -140,7 +140,7 @@ _CHANGE: Final = VolumeRule(
 _ONE: Final[dict[str, Parameter]] = {
     "node": NODE,
     "storage": STORAGE,
-    "volume": String(description="Volume ID, or the part of it behind the storage.", max_length=1024),
+    "volume": String(description="Volume ID, or the volume name without the storage.", max_length=1024),
 }
 _PATH: Final = "/nodes/{node}/storage/{storage}/content"
 
@@ -149,7 +149,7 @@ OPERATIONS: Final = [
         method="POST",
         path=_PATH,
         name="create",
-        description="Make a disk for a guest.",
+        description="Allocate a disk image for a guest.",
         handler=_allocate,
         parameters={
             "node": NODE,

@@ -92,8 +92,8 @@ OPERATIONS: Final = [
         method="POST",
         path=f"{PATH}/clone",
         name="clone_vm",
-        description="Make a new VM like this one. Clones of a template share its disks, unless they are full"
-        " ones. A VM may run while it is copied.",
+        description="Clone a VM, also while it runs. Clones of a template are linked clones unless 'full' is"
+        " set.",
         handler=_clone,
         parameters={
             **ONE,

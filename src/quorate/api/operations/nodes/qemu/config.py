@@ -135,7 +135,8 @@ OPERATIONS: Final = [
         method="PUT",
         path=f"{PATH}/config",
         name="update_vm",
-        description="Change the configuration. What a running VM cannot take waits for its next start.",
+        description="Change the configuration. Changes that a running VM cannot apply stay pending until its"
+        " next start.",
         handler=_set,
         parameters=_CHANGE,
         permission=_CONFIG,

@@ -145,7 +145,9 @@ OPERATIONS: Final = [
             "ha-managed": Boolean(description="Refused: there is no HA manager.", optional=True),
             "archive": String(description="Refused: backups cannot be restored.", optional=True),
             "force": Boolean(description="Refused: no VM is overwritten.", optional=True),
-            "unique": Boolean(description="Without effect: new VMs always are.", optional=True),
+            "unique": Boolean(
+                description="Without effect: generated MAC addresses are always unique.", optional=True
+            ),
             "bwlimit": Integer(description="Without effect.", minimum=0, optional=True),
             **OPTIONS,
         },
