@@ -23,7 +23,7 @@ from cryptography.hazmat.primitives.serialization import (
 from quorate.access.clocks import is_clock_agreed, other_clocks
 from quorate.access.tickets import GRACE, KEY_LIFETIME, LIFETIME
 from quorate.base.settings import Settings
-from quorate.cfs.client import Cfs, CfsError, HeldLock
+from quorate.cfs.client import Cfs, CfsError, HeldLock, is_outage
 
 LOCK: Final = "authkey"
 PUBLIC: Final = "authkey.pub"
@@ -54,14 +54,23 @@ def needs_rotation(
 
 
 def rotate_if_due(settings: Settings, clock: Callable[[], float] = time.time) -> bool:
-    """Make a new key when one is due; whether it did. Does nothing without quorum. Raises `CfsError`."""
+    """Create a new key when one is due; return whether it did. Raises `CfsError`.
+
+    Losing the file system or quorum, before or during the check, is no error: pmxcfs reports that itself, and
+    the next call completes an interrupted rotation.
+    """
     cfs = Cfs(settings)
-    if not _is_due(cfs, settings, clock()) or not cfs.quorate():
-        return False
-    with cfs.lock(LOCK) as held:
-        if not _is_due(cfs, settings, clock()):
+    try:
+        if not cfs.quorate() or not _is_due(cfs, settings, clock()):
             return False
-        _rotate(cfs, held)
+        with cfs.lock(LOCK) as held:
+            if not _is_due(cfs, settings, clock()):
+                return False
+            _rotate(cfs, held)
+    except CfsError as err:
+        if is_outage(cfs, err):
+            return False
+        raise
     return True
 
 

@@ -6,6 +6,7 @@ here knows how the daemon works, and nothing of pmxcfs/ is imported.
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 import sys
@@ -31,6 +32,9 @@ LOCK_MESSAGE_SECONDS: Final = 1.0
 MAX_FILE_SIZE: Final = 1024 * 1024
 """Largest file of the cluster file system."""
 OWNER_WRITE: Final = 0o200
+
+DISCONNECTED: Final = frozenset({errno.ENOTCONN, errno.ECONNABORTED})
+"""What calls on the mount fail with when its daemon exits."""
 
 T = TypeVar("T")
 
@@ -96,9 +100,20 @@ class HeldLock:
         return left
 
     def renew(self, hold: float = LOCK_HOLD_SECONDS) -> None:
-        """Start the time anew, here and in the file system."""
+        """Restart the lock's timeout, here and in the file system. Raises LockError if the lock is lost."""
         self.remaining()
-        os.utime(self._path)
+        failure = f"unable to renew cfs-lock '{self.lock_id}'"
+        try:
+            # By descriptor: the path may lead to the lock of a later holder on this node at any moment
+            fd = os.open(self._path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+            try:
+                if os.fstat(fd).st_ino != self.inode:
+                    raise LockError(f"{failure} - it has expired and has another holder")
+                os.utime(fd)
+            finally:
+                os.close(fd)
+        except OSError as e:
+            raise LockError(f"{failure} - {e.strerror}") from e
         self._until = self._clock.monotonic() + hold
 
 
@@ -319,6 +334,8 @@ class Cfs:
     def _acquire(self, lock_id: str, path: Path, timeout: float, waiting: Callable[[str], None]) -> None:
         end = self._clock.monotonic() + timeout
         next_message = 0.0
+        if not self.quorate():  # or not mounted: the directories would be created below the mount point
+            raise LockError(f"cfs-lock '{lock_id}' error: no quorum!")
         try:
             path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         except OSError as e:
@@ -358,6 +375,21 @@ def _guests(found: dict[str, Any]) -> dict[int, Guest]:
         int(vmid): Guest(str(entry["node"]), str(entry["type"]), int(entry.get("version", 0)))
         for vmid, entry in (found.get("ids") or {}).items()
     }
+
+
+def is_outage(cfs: Cfs, error: BaseException) -> bool:
+    """Return whether an error comes from a file system that was stopped, restarted or lost quorum.
+
+    The error's causes count as well as the present state: the daemon may be back already.
+    """
+    cause: BaseException | None = error
+    while cause is not None:
+        if isinstance(cause, CfsUnavailableError | NoQuorumError):
+            return True
+        if isinstance(cause, OSError) and cause.errno in DISCONNECTED:
+            return True
+        cause = cause.__cause__
+    return not cfs.quorate()
 
 
 def file_lock_id(path: str) -> str:

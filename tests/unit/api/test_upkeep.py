@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import logging
 import os
 from pathlib import Path
@@ -56,6 +57,24 @@ def test_a_failure_is_logged_once(
             upkeep.run_due()
             now[0] += CYCLE_SECONDS
     assert caplog.messages == ["unable to renew the key that signs tickets: no luck"]
+
+
+@pytest.mark.parametrize("outage", ["unmounted", "restarted"])
+def test_file_system_that_stops_during_the_key_check_causes_no_warning(
+    settings: Settings, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, outage: str
+) -> None:
+    def read(*_: object) -> bytes:
+        if outage == "unmounted":
+            (settings.mountpoint / "local").unlink()
+        code = errno.EIO if outage == "unmounted" else errno.ECONNABORTED
+        raise CfsError("unable to read") from OSError(code, os.strerror(code))
+
+    (settings.mountpoint / "authkey.pub").write_text("old")
+    monkeypatch.setattr("quorate.cfs.client.Cfs.read", read)
+    with caplog.at_level(logging.WARNING):
+        Upkeep(settings).run_due()
+    assert caplog.messages == []
+    assert (settings.mountpoint / "authkey.pub").read_text() == "old"
 
 
 def test_a_clock_that_is_set_back_ends_the_locks_it_made(tmp_path: Path) -> None:

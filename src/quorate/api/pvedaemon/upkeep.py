@@ -16,7 +16,7 @@ from quorate.access.rotation import rotate_if_due
 from quorate.access.second_factor import CLOCK_TOLERANCE
 from quorate.base.clock import Clock
 from quorate.base.settings import Settings
-from quorate.cfs.client import CfsError
+from quorate.cfs.client import Cfs, CfsError, is_outage
 
 _log = logging.getLogger(__name__)
 
@@ -29,6 +29,7 @@ class Upkeep:
     def __init__(self, settings: Settings, clock: Clock | None = None) -> None:
         clock = clock or Clock()
         set_back = _SetBack(clock)
+        self._cfs = Cfs(settings)
         self._monotonic = clock.monotonic
         self._jobs: list[tuple[str, float, Callable[[], object]]] = [
             ("renew the key that signs tickets", CYCLE_SECONDS, lambda: rotate_if_due(settings, clock.now)),
@@ -42,7 +43,10 @@ class Upkeep:
         self._failed: dict[str, str] = {}
 
     def run_due(self) -> None:
-        """Do what is due. A failure is logged once, and again when it changes; the job is tried next time."""
+        """Run the jobs that are due; a failed one runs again in the next cycle.
+
+        A failure is logged once, and again when it changes. It is no warning if the file system was away.
+        """
         for what, seconds, job in self._jobs:
             now = self._monotonic()
             if now < self._next[what]:
@@ -52,7 +56,8 @@ class Upkeep:
                 done = job()
             except (CfsError, FactorError, OSError) as err:
                 if self._failed.get(what) != str(err):
-                    _log.warning("unable to %s: %s", what, err)
+                    level = logging.INFO if is_outage(self._cfs, err) else logging.WARNING
+                    _log.log(level, "unable to %s: %s", what, err)
                 self._failed[what] = str(err)
             else:
                 self._failed.pop(what, None)
