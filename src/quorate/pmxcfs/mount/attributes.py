@@ -48,13 +48,18 @@ class Attributes:
 
     def getattr(self, request: r.Request, body: r.GetattrIn) -> Reply:
         target = self._space.target(request.nodeid)
-        return errno.ESTALE if target is None else self._space.attr_reply(target)
+        return errno.ESTALE if target is None else self._space.attr_reply(target, request.pid)
 
     def setattr(self, request: r.Request, body: r.SetattrIn) -> Reply:
         target = self._space.target(request.nodeid)
         if target is None:
             return errno.ESTALE
         valid = body.valid
+        if isinstance(target, Inode) and target.entry is None:
+            current = self._current(target, request, body)
+            if isinstance(current, int):
+                return current
+            target = current
         if valid & Fattr.MODE:
             private = isinstance(target, Inode) and is_private(self._space.path_of(target) or b"")
             if body.mode & 0o7777 != (0o600 if private else 0o640):
@@ -71,10 +76,12 @@ class Attributes:
                 return refused
             if not valid & Fattr.FH:  # truncate(2): no flush will follow
                 file = target
-                self._files.answer_stored(request, file, lambda: self._space.setattr_reply(file))
+                self._files.answer_stored(request, file, lambda: self._changed(request, file))
                 return None
         elif valid & (Fattr.MTIME | Fattr.ATIME):
             return self._set_time(target, request, body)
+        if target.nodeid != request.nodeid:
+            return self._changed(request, target)
         return self._space.attr_reply(target)
 
     def statfs(self, request: r.Request, body: r.NoBody) -> Reply:
@@ -88,6 +95,24 @@ class Attributes:
             files=MAX_ENTRIES,
             files_free=max(0, MAX_ENTRIES - len(tree)),
         )
+
+    def _current(self, inode: Inode, request: r.Request, body: r.SetattrIn) -> Inode | int:
+        """Return what a SETATTR for an inode outside the tree applies to, or an errno."""
+        opened = self._files.opened(body.fh) if body.valid & Fattr.FH else None
+        if opened is not None:  # may be the file that had replaced this one when it was opened
+            return opened
+        if not inode.removed:
+            return inode
+        if not isinstance(inode, File) and is_lock_path(inode.name):
+            # A lock of the same name has another holder, perhaps on this node: never renew that one
+            return self._space.gone(request.pid, inode.nodeid)
+        return self._space.successor(request.pid, inode)
+
+    def _changed(self, request: r.Request, inode: Inode) -> Reply:
+        """Build the reply; if the request named the inode's predecessor, also invalidate the inode."""
+        if inode.nodeid != request.nodeid:
+            self._notices.content(inode)
+        return self._space.setattr_reply(inode)
 
     def _set_virtual(self, target: VirtualEntry, valid: int) -> Reply:
         if valid & Fattr.SIZE and not target.writable:
@@ -108,13 +133,13 @@ class Attributes:
             if inode.unlinked_content is not None:
                 return self._space.attr_reply(inode)
         if not body.valid & Fattr.MTIME:
-            return self._space.attr_reply(inode)
+            return self._space.setattr_reply(inode)
         refused = self._submitter.refusal()
         if refused:
             return refused
         path, entry = self._space.path_of(inode), inode.entry
         if path is None or entry is None:
-            return errno.ESTALE
+            return errno.ENOENT
         if isinstance(inode, File):
             self._write_back.push(inode)
         now = self._write_back.time()
@@ -126,9 +151,11 @@ class Attributes:
             mtime = entry.mtime
 
         def then() -> Reply:
+            if is_lock and self._space.tree.by_inode.get(entry.inode) is None:
+                return errno.ENOENT  # the message names a path: the caller's own lock was gone on delivery
             self._notices.acknowledge(ChangeOp.MTIME, entry.inode)
             inode.attr = None
-            return self._space.setattr_reply(inode)
+            return self._changed(request, inode)
 
         if mtime == 0 and is_lock:
 
@@ -136,7 +163,7 @@ class Attributes:
                 if result < 0:
                     self._answers.answer(request, -result)
                 elif self._answers.waits(request):
-                    self._answers.answer_safe(request, self._space.attr_reply(inode), (request.nodeid,))
+                    self._answers.answer_safe(request, self._space.setattr_reply(inode), (request.nodeid,))
 
             if self._submitter.unlock(path, unlocked):
                 return None

@@ -71,11 +71,11 @@ class Files:
         if target.entry is None and not target.making:
             # Another node replaced the file since the kernel looked its name up: the name decides, as in the
             # original. The kernel's pages are of the old file, so they are not used.
-            successor = self._space.file_at(target.name)
-            if successor is not None:
-                target, direct = self._space.inodes.for_file(successor), True
-            elif target.removed:
-                return errno.ESTALE
+            successor = self._space.successor(request.pid, target, target.name)
+            if isinstance(successor, File):
+                target, direct = successor, True
+            elif isinstance(successor, int) and target.removed:
+                return successor
         file, flags = target, body.flags
         return self._truncated(
             request, file, flags, lambda: open_out(*self._open(file, flags, direct=direct))
@@ -84,7 +84,7 @@ class Files:
     def create(self, request: r.Request, body: r.CreateIn) -> Reply:
         parent = self._space.inodes.directory(request.nodeid)
         if parent is None:
-            return errno.ESTALE
+            return self._space.gone(request.pid, request.nodeid)
         found = self._space.child(parent, body.name)
         if found is not None:
             return self._open_existing(request, found, body.flags)
@@ -120,7 +120,7 @@ class Files:
         """mknod of a regular file works as create (core 1.11)."""
         path = self._space.path_in(parent, name)
         if path is None:
-            return errno.ESTALE
+            return errno.ENOENT
         fault = send_checks.precheck_create(self._space.tree, path)
         if fault:
             return -fault
@@ -207,6 +207,12 @@ class Files:
     def release(self, request: r.Request, body: r.ReleaseIn) -> Reply:
         self._close(body.fh)
         return b""
+
+    def opened(self, number: int) -> File | None:
+        """Return the regular file behind a handle."""
+        handle = self._handles.by_number.get(number)
+        target = None if handle is None else handle.target
+        return target if isinstance(target, File) else None
 
     def answer_stored(self, request: r.Request, file: File, reply: Callable[[], Reply]) -> None:
         """Send what is kept back for a file; answer when it was delivered, or with its error."""

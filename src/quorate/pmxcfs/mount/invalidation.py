@@ -154,6 +154,11 @@ class Invalidation:
             self._notices.attributes(inode)
             if inode.lookups:
                 self._notices.name(old_parent, change.old_name, inode)
+            if isinstance(inode, Directory) and not inode.making and not entry.children:
+                # It gets a new node id. The kernel allows a directory one name, and fails a call with ESTALE
+                # if it finds a known one under another name while it cannot take the locks to move it.
+                old_path = _path_in(self._space.tree, change.old_parent) if change.old_parent.inode else b""
+                self._inodes.detach(entry, (old_path + b"/" + change.old_name).lstrip(b"/"))
         known_absent = parent is not None and parent.absent is not None and change.name in parent.absent
         if known_absent or (replaced is not None and replaced.lookups):
             self._notices.name(parent, change.name, replaced)

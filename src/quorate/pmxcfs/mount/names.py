@@ -2,7 +2,7 @@
 
 What the kernel knows but the tree has no more is answered with ESTALE: the kernel then walks the path anew,
 asking for every name, and so finds what another node has put there meanwhile (a file replaced as a whole was
-never absent). ENOENT is the answer to names alone.
+never absent). The kernel retries a call only once, so the retry gets ENOENT instead (see ``retries``).
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from quorate.fuse import requests as r
 from quorate.fuse.operations import Handler, Reply
-from quorate.fuse.replies import DAY, negative_entry
+from quorate.fuse.replies import DAY, entry_out, negative_entry
 from quorate.pmxcfs.base.wire import FsMessage, FsOp
 from quorate.pmxcfs.mount.answers import Answers
 from quorate.pmxcfs.mount.files import Files
@@ -50,11 +50,16 @@ class Names:
         self._files = files
 
     def lookup(self, request: r.Request, body: r.LookupIn) -> Reply:
-        parent = self._directory(request.nodeid)
-        if isinstance(parent, int):
-            return parent
+        parent = self._space.inodes.by_nodeid.get(request.nodeid)
+        if not isinstance(parent, Directory):
+            return errno.ESTALE if parent is None else errno.ENOTDIR
+        if parent.entry is None:
+            return self._lookup_in_removed(request, parent, body.name)
         found = self._space.child(parent, body.name)
         if found is not None:
+            retries = self._space.retries
+            if request.pid in retries.by_thread:
+                retries.record(request.pid, found.nodeid, self._space.path_in(parent, body.name) or b"")
             return self._space.entry_reply(found)
         if parent.absent is None:
             parent.absent = set()
@@ -75,7 +80,7 @@ class Names:
         return entry.target if entry is not None and entry.target is not None else errno.EINVAL
 
     def mkdir(self, request: r.Request, body: r.MkdirIn) -> Reply:
-        parent = self._directory(request.nodeid, body.name)
+        parent = self._directory(request, request.nodeid, body.name)
         if isinstance(parent, int):
             return parent
         if self._waits_for_create(parent, body.name, self.mkdir, request, body):
@@ -103,7 +108,7 @@ class Names:
     def mknod(self, request: r.Request, body: r.MknodIn) -> Reply:
         if not stat.S_ISREG(body.mode):
             return errno.ENOSYS
-        parent = self._directory(request.nodeid, body.name)
+        parent = self._directory(request, request.nodeid, body.name)
         if isinstance(parent, int):
             return parent
         if self._waits_for_create(parent, body.name, self.mknod, request, body):
@@ -117,10 +122,10 @@ class Names:
         return self._remove(self.rmdir, request, body)
 
     def rename(self, request: r.Request, body: r.RenameIn) -> Reply:
-        parent = self._directory(request.nodeid, body.oldname)
+        parent = self._directory(request, request.nodeid, body.oldname)
         if isinstance(parent, int):
             return parent
-        target = self._directory(body.newdir, body.newname)
+        target = self._directory(request, body.newdir, body.newname)
         if isinstance(target, int):
             return target
         for directory, name in ((parent, body.oldname), (target, body.newname)):
@@ -165,8 +170,23 @@ class Names:
 
     # Helpers
 
+    def _lookup_in_removed(self, request: r.Request, parent: Directory, name: bytes) -> Reply:
+        """Look the name up at the path that the directory had; the kernel must not cache the result.
+
+        ESTALE is no option: the kernel does not retry the last lookup of a mkdir or mknod.
+        """
+        path = parent.name + b"/" + name
+        entry = self._space.tree.lookup(path)
+        if entry is None:
+            return errno.ENOENT
+        inode = self._space.inodes.for_entry(entry)
+        if request.pid in self._space.retries.by_thread:
+            self._space.retries.record(request.pid, inode.nodeid, path)
+        inode.lookups += 1
+        return entry_out(inode.nodeid, self._space.attributes(inode)[0], 0, 0)
+
     def _remove(self, handler: Handler, request: r.Request, body: r.UnlinkIn) -> Reply:
-        parent = self._directory(request.nodeid, body.name)
+        parent = self._directory(request, request.nodeid, body.name)
         if isinstance(parent, int):
             return parent
         if self._waits_for_create(parent, body.name, handler, request, body):
@@ -197,11 +217,11 @@ class Names:
         self._answers.send(FsMessage(FsOp.DELETE, path), request, then, *locks, back=back)
         return None
 
-    def _directory(self, nodeid: int, name: bytes | None = None) -> Directory | int:
+    def _directory(self, request: r.Request, nodeid: int, name: bytes | None = None) -> Directory | int:
         """The directory of that node id, or the errno of the refusal. ``name`` is to be changed there."""
         found = self._space.inodes.by_nodeid.get(nodeid)
         if found is None or found.entry is None:
-            return errno.ESTALE
+            return self._space.gone(request.pid, nodeid)
         if not isinstance(found, Directory):
             return errno.ENOTDIR
         if name is not None and found is self._space.inodes.root and name in self._space.virtual.by_name:

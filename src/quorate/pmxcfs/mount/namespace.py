@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
-from errno import ESTALE
+from errno import ENOENT, ESTALE
 
 from quorate.fuse.operations import Reply
 from quorate.fuse.replies import DAY, attr_out, entry_out, pack_attr
 from quorate.pmxcfs.mount.inodes import (
+    PROVISIONAL_INO,
     Directory,
     File,
     Inode,
     InodeTable,
     entry_attributes,
     loose_attributes,
+    mode_of,
 )
+from quorate.pmxcfs.mount.retries import Retries
 from quorate.pmxcfs.mount.submitter import Submitter
 from quorate.pmxcfs.mount.virtual import VirtualEntries, VirtualEntry
 from quorate.pmxcfs.tree.entry import Entry
@@ -32,6 +35,7 @@ class Namespace:
         self.gid = gid
         self.links_known = False
         """The kernel was told the modes of the virtual links."""
+        self.retries = Retries()
         self._submitter = submitter
 
     def target(self, nodeid: int) -> Target | None:
@@ -69,6 +73,26 @@ class Namespace:
             return None
         directory = self.tree.path_of(parent.entry)
         return directory + b"/" + name if directory else name
+
+    # Inodes that another node removed after the kernel looked them up
+
+    def gone(self, thread: int, nodeid: int) -> int:
+        """Return ESTALE, which makes the kernel retry the call, or ENOENT if this is the retry."""
+        if self.retries.path_of(thread, nodeid) is not None:
+            return ENOENT
+        self.retries.begin(thread)
+        return ESTALE
+
+    def successor(self, thread: int, removed: Inode, path: bytes | None = None) -> Inode | int:
+        """Return what replaced a removed inode at the path of a retried call, or else the errno of ``gone``.
+
+        ``path``: where to look if the call is no retry.
+        """
+        path = self.retries.path_of(thread, removed.nodeid) or path
+        entry = None if path is None else self.tree.lookup(path)
+        if entry is None or (entry.children is None) != isinstance(removed, File):
+            return self.gone(thread, removed.nodeid)
+        return self.inodes.for_entry(entry)
 
     # Attributes
 
@@ -121,19 +145,20 @@ class Namespace:
             target.lookups += 1
         return entry_out(target.nodeid, attr, DAY, valid)
 
-    def attr_reply(self, target: Target) -> Reply:
+    def attr_reply(self, target: Target, thread: int = 0) -> Reply:
         """The answer to GETATTR."""
         if isinstance(target, VirtualEntry):
             return attr_out(*self.virtual_attributes(target))
         if target.removed:
-            successor = self.file_at(target.name)  # the name decides, as when it is opened
-            if successor is None:
-                return ESTALE
-            return attr_out(self.attributes(self.inodes.for_entry(successor))[0], 0)
+            # For a file the name decides, as when it is opened
+            successor = self.successor(thread, target, target.name if isinstance(target, File) else None)
+            return successor if isinstance(successor, int) else attr_out(self.attributes(successor)[0], 0)
         return attr_out(*self.attributes(target))
 
     def setattr_reply(self, inode: Inode) -> Reply:
         """The kernel takes these without asking whether it was told of a change since: not to be kept."""
-        if inode.entry is None:
-            return self.attr_reply(inode)
+        if inode.entry is None and not isinstance(inode, File):
+            # Removed since the change, which took effect: an error would make the kernel repeat it
+            mode = mode_of(inode.name, directory=True, quorate=self._submitter.writable)
+            return attr_out(pack_attr(PROVISIONAL_INO + inode.nodeid, mode, nlink=2, gid=self.gid), 0)
         return attr_out(self.attributes(inode)[0], 0)

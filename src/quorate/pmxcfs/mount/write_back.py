@@ -106,7 +106,7 @@ class WriteBack:
             return 0
         path = self._space.path_of(file)
         if path is None:
-            return errno.ESTALE
+            return errno.ENOENT
         fault = send_checks.precheck_truncate(self._space.tree, path, size)
         if fault:
             return -fault
@@ -255,6 +255,7 @@ class WriteBack:
                 self.failed(file, -result if result not in (0, -errno.EEXIST) else errno.EBUSY)
                 file.pending = None
             self._notices.name(parent, name)
+            file.name = path  # as for any removed file: a stale open follows it to the successor
         if file.provisional:
             file.provisional = file.told = False
             self._notices.node(file.nodeid)
