@@ -378,18 +378,20 @@ def _guests(found: dict[str, Any]) -> dict[int, Guest]:
 
 
 def is_outage(cfs: Cfs, error: BaseException) -> bool:
-    """Return whether an error comes from a file system that was stopped, restarted or lost quorum.
+    """Return whether an error comes from a file system that was stopped, restarted or lost quorum."""
+    return is_disconnect(error) or isinstance(error, NoQuorumError) or not cfs.quorate()
 
-    The error's causes count as well as the present state: the daemon may be back already.
-    """
+
+def is_disconnect(error: BaseException) -> bool:
+    """Return whether an error or its cause says that the daemon had exited; it may be back already."""
     cause: BaseException | None = error
     while cause is not None:
-        if isinstance(cause, CfsUnavailableError | NoQuorumError):
+        if isinstance(cause, CfsUnavailableError):
             return True
         if isinstance(cause, OSError) and cause.errno in DISCONNECTED:
             return True
         cause = cause.__cause__
-    return not cfs.quorate()
+    return False
 
 
 def file_lock_id(path: str) -> str:
