@@ -6,6 +6,7 @@ import json
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from itertools import product
 
 from lab.laboratory import Lab
 from lab.layer import DAEMONS, GUESTS
@@ -17,6 +18,10 @@ SPOKEN = re.compile(r"(WARNING|ERROR|CRITICAL): ")
 """How the API's processes name a severity on standard error, where the journal knows none."""
 TRACEBACK = "Traceback (most recent call last)"
 TRACEBACK_LINES = 40
+SLOW_MACHINE = r"pvestatd\S*: .*(a round took \d+ s|unable to show the space of storage 'local': '\w+' )"
+"""Expected in every test: failing on these would be an assertion on elapsed time."""
+UNRELATED = ("WARNING: 0 xyzzy", f"{TRACEBACK}:\nXyzzy")
+"""Messages that no test expects."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,6 +34,40 @@ class Complaint:
 
     def __str__(self) -> str:
         return f"{self.node} {self.source}: {self.text}"
+
+    @property
+    def is_traceback(self) -> bool:
+        return TRACEBACK in self.text
+
+
+class Announcements:
+    """The warnings and tracebacks that a test expects. Patterns are searched in ``NODE UNIT: TEXT``."""
+
+    def __init__(self) -> None:
+        self._warnings = [re.compile(SLOW_MACHINE)]
+        self._tracebacks: list[re.Pattern[str]] = []
+
+    def allow_warnings(self, pattern: str) -> None:
+        """Expect matching warnings, but no tracebacks. Raises ValueError for a blanket pattern."""
+        self._warnings.append(_specific(pattern))
+
+    def allow_tracebacks(self, pattern: str) -> None:
+        """Expect matching tracebacks. Raises ValueError for a blanket pattern."""
+        self._tracebacks.append(_specific(pattern))
+
+    def covers(self, complaint: Complaint) -> bool:
+        patterns = self._tracebacks if complaint.is_traceback else self._warnings
+        return any(pattern.search(str(complaint)) for pattern in patterns)
+
+
+def _specific(pattern: str) -> re.Pattern[str]:
+    """Compile the pattern, unless it matches any message of some daemon."""
+    compiled = re.compile(pattern)
+    for node, unit, text in product(("n1", "n2", "n3"), DAEMONS, UNRELATED):
+        unrelated = str(Complaint(node, f"{unit}.service", text))
+        if compiled.search(unrelated):
+            raise ValueError(f"{pattern!r} also matches {unrelated!r}: name the expected messages instead")
+    return compiled
 
 
 class JournalWatch:
@@ -64,14 +103,16 @@ def find_complaints(node: str, entries: Iterable[Mapping[str, object]]) -> Itera
     for entry in entries:
         message = _message(entry)
         now = str(entry.get("_SYSTEMD_UNIT") or entry.get("UNIT") or entry.get("SYSLOG_IDENTIFIER") or "?")
-        if traceback:
-            if now == source and len(traceback) < TRACEBACK_LINES:
+        if traceback and now == source:
+            if len(traceback) < TRACEBACK_LINES:
                 traceback.append(message)
-            if now == source and not message.startswith(" "):
+            if not message.startswith(" "):
                 yield Complaint(node, source, "\n".join(traceback))
                 traceback = []
             continue
         if message.startswith(TRACEBACK):
+            if traceback:
+                yield Complaint(node, source, "\n".join(traceback))
             traceback, source = [message], now
         elif int(str(entry.get("PRIORITY", 6))) <= WARNING or SPOKEN.match(message):
             yield Complaint(node, now, message)

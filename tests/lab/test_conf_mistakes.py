@@ -16,6 +16,7 @@ from lab.handmade import wait_quorate
 from quorate.corosync.conf_changes import mark_of
 from tests.lab.conftest import Laboratories
 from tests.lab.support_corosync import CONF, running_version, version_of
+from tests.lab.support_warnings import COROSYNC_CONF_CHANGE, COROSYNC_CONF_MISTAKE, MEMBERSHIP_CHANGE
 from tests.support.conf_mistakes import KEPT, MISTAKES, MOMENT, UNDONE, USED, Mistake
 
 OUTCOME_SECONDS: Final = 60
@@ -75,7 +76,9 @@ def table(request: pytest.FixtureRequest) -> Iterator[list[tuple[str, ...]]]:
 def test_mistake(
     cluster: Lab, table: list[tuple[str, ...]], mistake: Mistake, allow_warnings: Callable[[str], None]
 ) -> None:
-    allow_warnings(".")  # each mistake is told in words of its own
+    allow_warnings(MEMBERSHIP_CHANGE)
+    allow_warnings(COROSYNC_CONF_CHANGE)
+    allow_warnings(COROSYNC_CONF_MISTAKE)
     n1 = cluster.node("n1")
     before = n1.read_file(CONF)
     lost = losses(cluster)

@@ -14,19 +14,21 @@ import pytest
 
 from tests.history.figures import table
 from tests.history.run import ARTIFACTS, run
+from tests.lab.support_warnings import COROSYNC_CONF_CHANGE, FULL_DISK, KILLED_PMXCFS, MEMBERSHIP_CHANGE
 from tests.support.seeds import seed_of_run
 
 SECONDS = float(os.environ.get("QUORATE_TEST_HISTORY_SECONDS", "120"))
 SEED = int(os.environ.get("QUORATE_TEST_HISTORY_SEED") or seed_of_run(1))
-NO_TRACEBACK = r"\A(?!.*Traceback)"
-"""Daemons under the nemesis complain all the time; but none of them fails by an error of its own."""
 
 
 @pytest.mark.timeout(SECONDS + 600)
 def test_a_history_under_faults_keeps_every_promise(
     laboratories: Any, allow_warnings: Callable[[str], None], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    allow_warnings(NO_TRACEBACK)
+    allow_warnings(MEMBERSHIP_CHANGE)
+    allow_warnings(COROSYNC_CONF_CHANGE)
+    allow_warnings(KILLED_PMXCFS)
+    allow_warnings(FULL_DISK)
     keep: Path = ARTIFACTS / "test"
     replay = f"QUORATE_TEST_HISTORY_SEED={SEED} (or: ./dev history --minutes {SECONDS / 60:g} --seed {SEED})"
     with capsys.disabled():

@@ -11,6 +11,7 @@ from lab import Lab, Node, wait_for
 from lab.cluster import form_cluster, is_writable, wait_api, wait_mounted
 from tests.lab.conftest import Laboratories
 from tests.lab.support_pvecm import add, configured, let_in
+from tests.lab.support_warnings import FAILED_JOIN, SERVICE_RESTART
 
 SETUP_SECONDS = 240
 VOTES = "Total votes:      {}\n"
@@ -125,7 +126,8 @@ def test_a_machine_that_is_called_like_a_member_does_not_take_its_place(
     lab: Lab, allow_warnings: Callable[[str], None]
 ) -> None:
     """Installers give every machine the same name; the member that is asked is not the namesake."""
-    allow_warnings(".")  # n3's daemons meet another name
+    allow_warnings(SERVICE_RESTART)
+    allow_warnings(FAILED_JOIN)
     n1, n2, stranger, _ = lab.nodes
     before = n1.read_file("/etc/pve/corosync.conf")
     hosts = stranger.read_file("/etc/hosts")

@@ -16,6 +16,13 @@ from playwright.sync_api import Browser, Locator, Response, expect
 from lab import Lab, Node
 from lab.base import ROOT_PASSWORD
 from lab.record import address
+from tests.lab.support_warnings import (
+    COROSYNC_CONF_CHANGE,
+    FAILED_JOIN,
+    MEMBERSHIP_CHANGE,
+    REPLACED_KEYS,
+    SERVICE_RESTART,
+)
 from tests.lab.support_web import DESK, JOIN_MS, PATIENCE, SMALL_PHONE, Person, browser_in
 
 CLUSTER = "weblab"
@@ -39,7 +46,11 @@ def browser(lab: Lab, tmp_path: Path) -> Iterator[Browser]:
 def test_a_person_makes_a_cluster_and_lives_with_it(
     lab: Lab, browser: Browser, allow_warnings: Callable[[str], None]
 ) -> None:
-    allow_warnings(r".")  # joins, a cut and a dead node; the daemons' words are other tests' business
+    allow_warnings(MEMBERSHIP_CHANGE)
+    allow_warnings(SERVICE_RESTART)
+    allow_warnings(REPLACED_KEYS)
+    allow_warnings(FAILED_JOIN)
+    allow_warnings(COROSYNC_CONF_CHANGE)
     n1, n2, n3 = lab.nodes
     admin = Person(browser, n1)
     first_visit(admin)

@@ -20,6 +20,13 @@ from lab.cluster import create, fingerprint, join, set_token, wait_api, wait_mou
 from lab.handmade import TEST_TOKEN, members_seen, wait_quorate
 from lab.waiting import wait_for
 from tests.lab.conftest import Laboratories
+from tests.lab.support_warnings import (
+    COROSYNC_CONF_CHANGE,
+    FAILED_JOIN,
+    MEMBERSHIP_CHANGE,
+    REPLACED_KEYS,
+    SERVICE_RESTART,
+)
 from tests.lab.support_web import JOIN_MS, PHONE, Person, browser_in, tab_to
 
 CLUSTER = "pages"
@@ -220,7 +227,11 @@ def test_every_page_fits_a_phone_and_keeps_nobody_out(dark: bool, visit: Callabl
 def test_joining_by_hand_says_at_the_fields_what_is_wrong(
     lab: Lab, visit: Callable[..., Person], allow_warnings: Callable[[str], None]
 ) -> None:
-    allow_warnings(r".")  # two joins that fail and one that restarts everything: other tests' business
+    allow_warnings(MEMBERSHIP_CHANGE)
+    allow_warnings(SERVICE_RESTART)
+    allow_warnings(REPLACED_KEYS)
+    allow_warnings(FAILED_JOIN)
+    allow_warnings(COROSYNC_CONF_CHANGE)
     n1, n2 = lab.node("n1"), lab.node("n2")
     wait_mounted(n2)
     wait_api(n2)
@@ -280,7 +291,9 @@ def test_a_quorum_device_is_shown_as_every_node_sees_it(
     lab: Lab, visit: Callable[..., Person], allow_warnings: Callable[[str], None]
 ) -> None:
     """A real one, on n3: set up, its server gone, a daemon stopped, removed. Nobody presses reload."""
-    allow_warnings(r".")  # Corosync's configuration changes twice, n2 may have just joined
+    allow_warnings(MEMBERSHIP_CHANGE)
+    allow_warnings(SERVICE_RESTART)
+    allow_warnings(COROSYNC_CONF_CHANGE)
     n1, n2, outside = lab.nodes
     ensure_joined(n2, n1)
     person = visit("n1", "#/datacenter/cluster")

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from lab.journals import find_complaints
+import pytest
+
+from lab.journals import Announcements, Complaint, find_complaints
 
 
 def entry(message: object, priority: int = 6, unit: str = "pvedaemon.service") -> dict[str, object]:
@@ -40,3 +42,20 @@ def test_a_traceback_at_the_end_is_not_lost() -> None:
 
 def test_bytes_that_are_not_text_are_shown() -> None:
     assert next(find_complaints("n1", [entry([0x61, 0xFF], 3)])).text == "a\ufffd"
+
+
+@pytest.mark.parametrize("pattern", [".", "", ".*", r"\A(?!.*Traceback)", r"\w+: ", "n2", "quorum|cluster"])
+def test_blanket_pattern_is_refused(pattern: str) -> None:
+    for allow in (Announcements().allow_warnings, Announcements().allow_tracebacks):
+        with pytest.raises(ValueError, match="name the expected messages"):
+            allow(pattern)
+
+
+def test_traceback_needs_its_own_announcement() -> None:
+    crash = Complaint("n1", "pvedaemon.service", "Traceback (most recent call last):\nOSError: no quorum")
+    announced = Announcements()
+    announced.allow_warnings("no quorum")
+    assert announced.covers(Complaint("n1", "pvedaemon.service", "no quorum"))
+    assert not announced.covers(crash)
+    announced.allow_tracebacks("OSError: no quorum")
+    assert announced.covers(crash)
