@@ -28,11 +28,15 @@ SERVICES = {
     "corosync": "corosync.service",
     "openssh-server": "ssh.service",
     "rrdcached": "rrdcached.service",
+    "samba": "smbd.service nmbd.service samba-ad-dc.service",
+    "nfs-ganesha": "nfs-ganesha.service nfs-ganesha-lock.service",
+    "nfs-common": "nfs-client.target",
+    "rpcbind": "rpcbind.service rpcbind.socket",
 }
-"""Packages that bring a service; where we install them it is neither started nor enabled."""
+"""Packages that bring services; where we install them these are neither started nor enabled."""
 LOCK_SECONDS = 600
 """How long apt waits for another one: a machine that was just switched on may be updating itself."""
-ROOM_MIB = {"chromium-headless-shell": 400, "npm": 200, "rrdtool": 50}
+ROOM_MIB = {"chromium-headless-shell": 400, "npm": 200, "rrdtool": 50, "samba": 100, "qemu-system-x86": 120}
 ROOM_MIB_ELSE = 15
 """Room for a package with what it depends on, archives included."""
 ADVICE = (
@@ -88,7 +92,8 @@ def _install(missing: Sequence[str]) -> None:
         )
     for package in missing:
         if package in SERVICES and shutil.which("systemctl"):
-            subprocess.run(["systemctl", "disable", SERVICES[package]], capture_output=True, check=False)
+            units = SERVICES[package].split()
+            subprocess.run(["systemctl", "disable", *units], capture_output=True, check=False)
 
 
 @contextmanager

@@ -78,6 +78,7 @@ TESTS = (
     "nfs-ganesha",
     "nfs-ganesha-vfs",
     "nfs-common",
+    "rpcbind",
     "cifs-utils",
     # the benchmark compares commits
     "git",
