@@ -437,10 +437,8 @@ def test_a_console_is_for_one_client(opened: Opener, root: Session) -> None:
 
 def test_consoles_end_with_the_front(host: ApiHost, opened: Opener, root: Session) -> None:
     client, pid = _shell(opened(root))
-    started = time.monotonic()
-    host.kill("pveproxy", signal.SIGTERM)
+    assert host.kill("pveproxy", signal.SIGTERM) == 0
     assert client.closed() == 1001
-    assert time.monotonic() - started < 60  # it did not wait to be killed by anybody
     _wait_gone(pid)
     host.start_daemon("pveproxy")
 

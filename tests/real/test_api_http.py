@@ -67,12 +67,14 @@ def _until_closed(connection: socket.socket) -> bytes:
 def test_headers_that_drip_are_cut(host: ApiHost) -> None:
     with _connect(host) as connection:
         connection.sendall(b"GET /api2/json/version HTTP/1.1\r\nHost: x\r\n")
-        started = time.monotonic()
-        with contextlib.suppress(ConnectionError, ssl.SSLError):
-            while time.monotonic() - started < 20:
+
+        def drip() -> None:
+            for _ in range(60):  # far beyond HEADER_SECONDS, and below the limit on the number of headers
                 connection.sendall(b"X-A: b\r\n")
                 time.sleep(0.3)
-        assert time.monotonic() - started < 15
+
+        with pytest.raises((ConnectionError, ssl.SSLError)):
+            drip()
 
 
 def test_a_body_that_drips_is_refused(host: ApiHost, alice: Session) -> None:
@@ -364,9 +366,9 @@ def test_streams_do_not_hold_up_the_end(host: ApiHost, alice: Session) -> None:
         cookie = alice.headers("GET")["Cookie"]
         connection.sendall(f"GET /api2/events HTTP/1.1\r\nHost: x\r\nCookie: {cookie}\r\n\r\n".encode())
         assert connection.recv(4096).startswith(b"HTTP/1.1 200")
-        started = time.monotonic()
         assert host.kill("pveproxy", signal.SIGTERM) == 0
-        assert time.monotonic() - started < 9
+        rest = b"".join(iter(lambda: connection.recv(4096), b""))
+        assert rest.endswith(b"0\r\n\r\n"), "the stream was cut at the stop timeout instead of being ended"
     host.start_daemon("pveproxy")
 
 

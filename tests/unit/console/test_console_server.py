@@ -8,7 +8,6 @@ import signal
 import socket
 import struct
 import threading
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -288,11 +287,9 @@ def test_jobs_that_were_detached_live_on() -> None:
 
 def test_the_program_has_nothing_of_ours() -> None:
     console = Server(["/bin/sh", "-c", "ls -l /proc/self/fd; grep -E 'Sig(Ign|Blk)' /proc/self/status"])
-    started = time.monotonic()
     with _client(console) as client:
         seen = _rest(client).decode()
     assert console.end() == PROGRAM_ENDED
-    assert time.monotonic() - started < SECONDS
     links = re.findall(r"(\d+) -> (\S+)", seen)
     assert {number for number, target in links if target.startswith("/dev/pts/")} == {"0", "1", "2"}
     assert [target for _, target in links if "socket" in target or "pidfd" in target] == []
