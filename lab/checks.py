@@ -7,11 +7,12 @@ import os
 import secrets
 import subprocess
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 from typing import IO
 
+from lab import budget
 from lab.progress import Step
 from lab.setup import ROOT, VENV
 
@@ -57,7 +58,7 @@ SLOW = (
     (
         REAL,
         (
-            *("pytest", "-v", "--durations", "25", "-m", "not long"),
+            *("pytest", "-v", "--durations", "25", "-m", "not long", f"--report={budget.LAST_RUN}"),
             *("-n", str(SIDE_BY_SIDE), "--dist", "loadfile", "--no-loadscope-reorder"),
             *("tests/lab", "tests/real", YEARS),
         ),
@@ -65,12 +66,17 @@ SLOW = (
 )
 SEED = "QUORATE_TEST_SEED"
 """What is set in the environment by ``./dev test --long``; without it every run has the same seeds."""
+STRICT = "QUORATE_TEST_STRICT"
+"""Set in the environment of a full run: a skip fails unless tests/support/ci_rules.py lists its reason."""
+TESTS_FAILED = 1
+"""pytest's exit status when it ran to the end and some tests failed."""
 LONG = (
     (
         "simulation at length",
         ("pytest", "-q", "-n", "2", "-m", "long", "tests/unit", "tests/simulation"),
     ),
     ("long tests on several nodes", ("pytest", "-v", "-m", "long", "tests/lab")),
+    ("long tests on this machine", ("pytest", "-v", "-m", "long", "tests/real")),
     ("history check and kills", ("python", "-m", "lab.cli", "history")),
 )
 
@@ -82,32 +88,6 @@ SILENT = ("types",)
 """Parts that print nothing until they have finished: somebody else has to show that they are at work."""
 SHOWN_FROM_SECONDS = 2.0
 LOGS = ROOT / "artifacts/check"
-
-RETRIED = {REAL: ("tests/real/", "tests/lab/", YEARS)}
-"""What depends on the machine's load, and where its tests lie: real-time Corosync and several systems share
-its cores."""
-
-MAX_RETRIED = 4
-"""More failures than this are no bad luck; then nothing is tried again."""
-
-NEVER_RETRIED = (
-    f"{YEARS}::test_every_day_of_eleven_years",
-    "tests/lab/test_history.py::test_a_history_under_faults_keeps_every_promise",
-    "tests/lab/test_fs_locks.py::test_concurrent_writers_converge",
-    "tests/lab/test_fs_replication.py::test_private_files_are_never_open_to_the_api_user",
-    "tests/lab/test_fs_locks.py::test_exactly_one_of_three_takes_a_lock",
-    "tests/lab/test_fs_locks.py::test_what_is_changed_under_a_lock_is_never_lost",
-    "tests/lab/test_fs_restart.py::test_a_daemon_killed_while_it_writes_loses_nothing_acknowledged",
-    "tests/lab/test_fs_kills.py::test_nothing_acknowledged_is_lost_and_no_lock_given_twice",
-    "tests/real/test_pmxcfs_crashes.py::test_killed_and_powerless_at_any_instant",
-    "tests/real/test_pmxcfs_content.py::test_exactly_one_of_many_gets_the_lock",
-    "tests/real/test_pmxcfs_content.py::test_a_file_moved_to_a_private_place_is_private",
-    "tests/real/test_store_crashes.py::test_killed_at_any_instant",
-    "tests/real/test_store_crashes.py::test_power_lost_at_any_moment",
-    "tests/real/test_store_crashes.py::test_power_lost_with_the_end_of_the_log_not_on_disk",
-)
-"""What these find is a broken promise, which shows once in many runs: a second run that shows nothing proves
-nothing."""
 
 
 def write_reference() -> int:
@@ -123,14 +103,18 @@ def check() -> int:
 
 def test(pytest_arguments: Sequence[str]) -> int:
     """All tests, or pytest with these arguments alone; the exit status. ``--long``: an hour of it, with seeds
-    that nobody has tried yet."""
-    if list(pytest_arguments) == ["--long"]:
+    that nobody has tried yet. ``--record-times``: copy the last run's times to tests/durations.json."""
+    arguments = list(pytest_arguments)
+    if arguments == ["--record-times"]:
+        budget.refresh_record()
+        return 0
+    if arguments not in ([], ["--long"]):
+        return _run(("pytest", *arguments))
+    os.environ[STRICT] = "1"
+    if arguments:
         seed = os.environ.setdefault(SEED, str(1 + secrets.randbelow(1_000_000)))
         print(f"Seed of this run: {SEED}={seed}", flush=True)
-        return _run_all((*QUICK, *COMPILED, *SLOW, *LONG))
-    if pytest_arguments:
-        return _run(("pytest", *pytest_arguments))
-    return _run_all((*QUICK, *COMPILED, *SLOW))
+    return _run_all((*QUICK, *COMPILED, *SLOW, *(LONG if arguments else ())))
 
 
 def _run_all(parts: Sequence[tuple[str, Sequence[str]]]) -> int:
@@ -142,45 +126,41 @@ def _run_all(parts: Sequence[tuple[str, Sequence[str]]]) -> int:
         for title, argv in parts:
             print(f"\n== {title}: {' '.join(argv)}", flush=True)
             started = time.monotonic()
+            if title == REAL:
+                budget.LAST_RUN.unlink(missing_ok=True)
             if title in beside:
                 code, took = _await(title, beside[title])
             else:
                 code = _run_silent(title, argv) if title in SILENT else _run(argv)
-                if code and title in RETRIED:
-                    code = _try_again(title, code)
+                if code == TESTS_FAILED and title == REAL:
+                    code = _retry_marked()
                 took = time.monotonic() - started
             results.append((title, code, took))
     finally:
         pool.shutdown(cancel_futures=True)
+    if any(title == REAL for title, _ in parts):
+        _print_budget({title: took for title, _, took in results})
     print("\n== summary")
     for title, code, took in results:
         print(f"{'failed' if code else 'passed':8}{took:7.1f} s  {title}")
     return 1 if any(code for _, code, _ in results) else 0
 
 
-def _try_again(title: str, code: int) -> int:
-    """Run the few tests that failed once more; what passes then is named, for somebody to look at."""
-    cache = ROOT / ".pytest_cache/v/cache/lastfailed"
-    noted = sorted(json.loads(cache.read_text())) if code == 1 and cache.exists() else []
-    # The cache keeps what failed in other parts, or long ago
-    failed = [test for test in noted if test.startswith(RETRIED[title]) and _file_of(test).is_file()]
-    if not 0 < len(failed) <= MAX_RETRIED:
-        return code
-    final = [test for test in failed if test.partition("[")[0] in NEVER_RETRIED]
-    if final:
-        print(f"\n== {title}: not tried again, since a promise was broken:")
-        print("".join(f"  {test}\n" for test in final), end="", flush=True)
-        return code
-    print(f"\n== {title}: once more, what failed", flush=True)
-    code = _run(("pytest", "-v", *failed))
-    if code == 0:
-        print("\nUNSTEADY: failed once and passed the second time; find out why:")
-        print("".join(f"  {test}\n" for test in failed), end="", flush=True)
-    return code
+def _retry_marked() -> int:
+    """Run the failed tests again if every one of them is marked ``retry``; return the exit status."""
+    failed = json.loads(budget.LAST_RUN.read_text())["failed"] if budget.LAST_RUN.exists() else {}
+    if not failed or not all(failed.values()):
+        return TESTS_FAILED
+    print("\n== RETRIED, since they are marked so:")
+    print("".join(f"  {test}: {reason}\n" for test, reason in failed.items()), end="", flush=True)
+    return _run(("pytest", "-v", *failed))
 
 
-def _file_of(test: str) -> Path:
-    return ROOT / test.partition("::")[0]
+def _print_budget(seconds: Mapping[str, float]) -> None:
+    """Print the minutes of a full run against the budget; ``seconds``: of each part."""
+    quick = sum(seconds.get(title, 0.0) for title, _ in (*QUICK, *COMPILED) if title not in BESIDE)
+    print(f"\n== budget (times per file: {budget.LAST_RUN})")
+    print("\n".join(budget.budget_table(quick, seconds[REAL], budget.last_walls())))
 
 
 def _run(argv: Sequence[str], output: IO[bytes] | None = None) -> int:

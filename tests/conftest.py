@@ -4,12 +4,16 @@ same values in every run; ``./dev test --long`` looks at new ones. The longest f
 from __future__ import annotations
 
 import os
+from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
 
+from lab.budget import recorded_walls
 from lab.readable import UMASK
 from quorate.base import compiled
+from tests.support import ci_rules
+from tests.support.run_report import RunReport
 from tests.support.seeds import FRESH
 
 settings.register_profile(
@@ -24,13 +28,19 @@ os.umask(UMASK)
 
 STEPS = "steps of a procedure"
 """Property of a test that carries out a page of the guide: how many passed, and how many there are."""
+RETRIED_SETUP = "retried set-up"
+"""Property of a test whose lab was started a second time: the first error."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--compiled", action="store_true", help="with the compiled modules (./dev compile)")
+    parser.addoption("--report", type=Path, help="write the times per file and the failed tests to this file")
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    config.pluginmanager.register(ci_rules)
+    if config.getoption("report"):
+        config.pluginmanager.register(RunReport(config.getoption("report")))
     if config.getoption("compiled"):
         reason = compiled.use()
         if reason:
@@ -38,7 +48,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Tell how much of the guide was carried out, also by other processes."""
+    """Report how much of the guide was run and which lab set-ups were retried, in all workers."""
     found = [
         value
         for outcome in ("passed", "failed")
@@ -47,27 +57,29 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
         for name, value in report.user_properties
         if name == STEPS
     ]
+    for outcome in ("passed", "failed"):
+        for report in terminalreporter.getreports(outcome):
+            for name, value in report.user_properties if report.when == "call" else ():
+                if name == RETRIED_SETUP:
+                    terminalreporter.write_line(f"RETRIED lab set-up for {report.nodeid}: {value}")
     if found:
         passed, steps = (sum(numbers) for numbers in zip(*found, strict=True))
         terminalreporter.write_line(f"guide: {len(found)} procedures, {steps} steps, {passed} passed")
 
 
-LONGEST = (
-    "test_manual_guide.py",
-    "test_fs_restart.py",
-    "test_join_failures.py",
-    "test_history.py",
-    "test_web_cluster.py",
-    "test_api_schemathesis.py",
-    "test_web_page.py",
-    "test_web_mistakes.py",
-    "test_web_cluster_network.py",
-    "test_eleven_years.py",
-)
-"""Minutes each: a worker that began one of them last would be alone with it at the end."""
+UNRECORDED_SECONDS = {"lab": 120, "real": 20}
+"""Assumed for a file of these directories that is not in tests/durations.json yet."""
 
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    places = {name: place for place, name in enumerate(LONGEST)}
-    items.sort(key=lambda item: places.get(item.path.name, len(LONGEST)))
+    """Start the longest files first: a worker that began one of them last would finish alone."""
+    walls = recorded_walls()
+
+    def seconds(item: pytest.Item) -> int:
+        return walls.get(item.nodeid.partition("::")[0], UNRECORDED_SECONDS.get(slow_directory(item), 0))
+
+    def slow_directory(item: pytest.Item) -> str:
+        return item.path.parent.name if item.path.parents[1].name == "tests" else ""
+
+    items.sort(key=seconds, reverse=True)

@@ -24,8 +24,11 @@ from lab import Lab
 from lab.alone import alone
 from lab.cluster import form_cluster, wait_api, wait_mounted, wait_started
 from lab.disks import keep_disks, put_disks
+from lab.errors import LabError
 from lab.handmade import TEST_TOKEN
-from lab.journals import Complaint, JournalWatch
+from lab.journals import Announcements, Complaint, JournalWatch
+from tests.conftest import RETRIED_SETUP
+from tests.support.run_report import USED
 
 ARTIFACTS = Path(__file__).resolve().parents[2] / "artifacts/lab"
 MOST_NODES = 5
@@ -33,6 +36,11 @@ KEPT = {("lab", 1, 2), ("lab", 1, 3), ("demo", 1, 3)}
 """Clusters (name, links, size) from which several modules start. Keeping one costs a boot of its nodes."""
 TEST_SECONDS = 600
 """Limit for a test with its fixtures: joins on a busy machine take their time."""
+STEADY_TOKEN = 3000
+"""ms, Corosync's default: for tests that lose no node. A busy machine can miss the shorter TEST_TOKEN."""
+
+_retried: list[str] = []
+"""Errors of lab set-ups that were retried and are not reported yet."""
 
 
 class Laboratories:
@@ -97,7 +105,13 @@ class Laboratories:
 
     @contextmanager
     def _lab(self, **options: Any) -> Iterator[Lab]:
-        with Lab(**options) as lab:
+        with ExitStack() as stack:
+            try:
+                lab = stack.enter_context(Lab(**options))
+            except LabError as error:
+                # Only namespaces, mounts and the boot: forming a cluster runs the product and is not retried
+                _retried.append(str(error))
+                lab = stack.enter_context(Lab(**options))
             watch = JournalWatch(lab)
             self._watches.append(watch)
             try:
@@ -107,6 +121,7 @@ class Laboratories:
                 raise
             finally:
                 self._stop_watching(lab)
+                USED["node_cpu"] += _cpu_seconds(lab)
 
     @contextmanager
     def _started(self, disks: Path, *, nodes: int, links: int) -> Iterator[Lab]:
@@ -185,8 +200,13 @@ def new_cluster(laboratories: Laboratories, request: pytest.FixtureRequest) -> I
 @pytest.fixture
 def allow_warnings(request: pytest.FixtureRequest) -> Callable[[str], None]:
     """``allow_warnings(regex)``: announce that this test makes a daemon log such a warning."""
-    allowed: list[str] = request.node.stash.setdefault(ALLOWED, [])
-    return allowed.append
+    return request.node.stash.setdefault(ALLOWED, Announcements()).allow_warnings
+
+
+@pytest.fixture
+def allow_tracebacks(request: pytest.FixtureRequest) -> Callable[[str], None]:
+    """``allow_tracebacks(regex)``: announce that this test makes a daemon log such a traceback."""
+    return request.node.stash.setdefault(ALLOWED, Announcements()).allow_tracebacks
 
 
 @pytest.fixture(autouse=True)
@@ -195,19 +215,19 @@ def quiet_journals(laboratories: Laboratories, request: pytest.FixtureRequest) -
     shutil.rmtree(_directory(request.node), ignore_errors=True)  # of an earlier run
     yield
     keep_journals_if_failed(laboratories, request.node)
-    allowed = [re.compile(pattern) for pattern in request.node.stash.get(ALLOWED, [])]
-    unannounced = [
-        str(complaint)
-        for complaint in laboratories.complaints()
-        if not any(pattern.search(str(complaint)) for pattern in allowed)
-    ]
+    allowed = request.node.stash.get(ALLOWED, Announcements())
+    complaints = laboratories.complaints()
+    if complaints:
+        _directory(request.node).mkdir(parents=True, exist_ok=True)
+        (_directory(request.node) / "warnings.txt").write_text("".join(f"{line}\n" for line in complaints))
+    unannounced = [str(complaint) for complaint in complaints if not allowed.covers(complaint)]
     if unannounced:
         laboratories.keep_journals(_directory(request.node))
         text = "\n".join(unannounced)
         pytest.fail(f"Daemons logged warnings that the test did not announce:\n{text}", pytrace=False)
 
 
-ALLOWED = pytest.StashKey[list[str]]()
+ALLOWED = pytest.StashKey[Announcements]()
 FAILED = pytest.StashKey[bool]()
 
 
@@ -216,6 +236,9 @@ def pytest_runtest_makereport(
     item: pytest.Item,
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
     report = yield
+    if report.when == "call":
+        report.user_properties += [(RETRIED_SETUP, error) for error in _retried]
+        _retried.clear()
     item.stash[FAILED] = item.stash.get(FAILED, False) or report.failed
     return report
 
@@ -232,6 +255,13 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 def keep_journals_if_failed(laboratories: Laboratories, item: pytest.Item) -> None:
     if item.stash.get(FAILED, False):
         laboratories.keep_journals(_directory(item))
+
+
+def _cpu_seconds(lab: Lab) -> float:
+    if not lab.is_started:
+        return 0.0
+    lines = (lab.record.cgroup / "cpu.stat").read_text().splitlines()
+    return int(dict(line.split() for line in lines)["usage_usec"]) / 1e6
 
 
 def _directory(item: pytest.Item) -> Path:

@@ -11,68 +11,52 @@ from typing import IO
 
 import pytest
 
-from lab import checks
-from lab.setup import ROOT
+from lab import budget, checks
+from lab.errors import LabError
 
-OTHER = "tests/lab/test_statd.py::test_lists_of_tasks_are_told"
 PART = ("pytest", "-v", "somewhere")
 
 
-class Runs:
-    """Programs that end as the test wants it; what pytest remembers of its failures."""
+@pytest.mark.parametrize(
+    ("failed", "codes", "status"),
+    [
+        ({"a.py::test_a": None}, [1], 1),
+        ({"a.py::test_a": "slow browser", "b.py::test_b": None}, [1], 1),
+        ({}, [1], 1),
+        ({"a.py::test_a": "slow browser"}, [2], 1),
+        ({"a.py::test_a": "slow browser"}, [1, 1], 1),
+        ({"a.py::test_a": "slow browser"}, [1, 0], 0),
+    ],
+    ids=["unmarked", "one unmarked", "no test named", "interrupted", "fails twice", "marked"],
+)
+def test_only_marked_tests_are_retried(monkeypatch, tmp_path, failed, codes, status) -> None:
+    remaining = list(codes)
 
-    def __init__(self, root: Path, failed: Sequence[str], codes: Sequence[int]) -> None:
-        self.calls: list[Sequence[str]] = []
-        self._codes = list(codes)
-        cache = root / ".pytest_cache/v/cache"
-        cache.mkdir(parents=True)
-        (cache / "lastfailed").write_text(json.dumps(dict.fromkeys(failed, True)))
-        for test in failed:
-            if "::" in test:
-                file = root / test.partition("::")[0]
-                file.parent.mkdir(parents=True, exist_ok=True)
-                file.touch()
+    def run(argv: Sequence[str]) -> int:
+        budget.LAST_RUN.write_text(json.dumps({"files": {}, "failed": failed}))
+        return remaining.pop(0)
 
-    def __call__(self, argv: Sequence[str], output: IO[bytes] | None = None) -> int:
-        self.calls.append(argv)
-        return self._codes[len(self.calls) - 1]
-
-
-def run(monkeypatch: pytest.MonkeyPatch, root: Path, failed: Sequence[str], *codes: int) -> tuple[int, int]:
-    """The exit status, and how often something was run."""
-    runs = Runs(root, failed, codes)
-    monkeypatch.setattr(checks, "ROOT", root)
-    monkeypatch.setattr(checks, "_run", runs)
-    return checks._run_all([(checks.REAL, PART)]), len(runs.calls)
+    monkeypatch.setattr(budget, "LAST_RUN", tmp_path / "report.json")
+    monkeypatch.setattr(checks, "_run", run)
+    assert checks._run_all([(checks.REAL, PART)]) == status
+    assert remaining == []
 
 
-def test_what_depends_on_load_is_tried_again(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    assert run(monkeypatch, tmp_path, [OTHER], 1, 0) == (0, 2)
+def test_budget_charges_each_area_its_share() -> None:
+    walls = {"tests/lab/test_ha_failover.py": 100.0, "tests/lab/test_fs_replication.py": 300.0}
+    table = [" ".join(row.split()) for row in budget.budget_table(180, 1200, walls)]
+    assert table[:2] == ["3.0 of 4 min quick part", "over 5.0 of 4 min HA"]
+    assert table[-1].startswith("15.0 of 25 min")
 
 
-def test_and_fails_when_it_fails_again(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    assert run(monkeypatch, tmp_path, [OTHER], 1, 1) == (1, 2)
-
-
-def test_only_what_is_of_this_part_is_tried_again(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """pytest also remembers what failed in other parts, and a worker that died."""
-    stale = ["gw0", "tests/unit/test_documents.py::test_x"]
-    assert run(monkeypatch, tmp_path, [OTHER, *stale], 1, 0) == (0, 2)
-
-
-def test_without_anything_to_try_again_it_has_failed(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    assert run(monkeypatch, tmp_path, ["gw0"], 1) == (1, 1)
-
-
-@pytest.mark.parametrize("test", checks.NEVER_RETRIED)
-def test_a_broken_promise_is_final(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, test: str) -> None:
-    assert run(monkeypatch, tmp_path, [OTHER, f"{test}[1]"], 1) == (1, 1)
-
-
-@pytest.mark.parametrize("test", checks.NEVER_RETRIED)
-def test_these_tests_exist(test: str) -> None:
-    file, _, name = test.partition("::")
-    assert f"def {name}(" in (ROOT / file).read_text()
+def test_record_is_refreshed_from_the_last_run(monkeypatch, tmp_path) -> None:
+    monkeypatch.setattr(budget, "LAST_RUN", tmp_path / "report.json")
+    monkeypatch.setattr(budget, "RECORD", tmp_path / "durations.json")
+    with pytest.raises(LabError, match=r"Run \./dev test first"):
+        checks.test(["--record-times"])
+    budget.LAST_RUN.write_text(json.dumps({"files": {"a.py": {"wall": 11.7}}}))
+    assert checks.test(["--record-times"]) == 0
+    assert budget.recorded_walls() == {"a.py": 12}
 
 
 def test_only_a_long_run_has_a_seed_of_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -85,9 +69,11 @@ def test_only_a_long_run_has_a_seed_of_its_own(monkeypatch: pytest.MonkeyPatch) 
 
     monkeypatch.setenv(checks.SEED, "")  # so that it is taken away again
     monkeypatch.delenv(checks.SEED)
+    monkeypatch.setenv(checks.STRICT, "")
     monkeypatch.setattr(checks, "_run_all", run_all)
     short, long = checks.test([]), checks.test(["--long"])
     assert seeds[0] is None
+    assert os.environ[checks.STRICT]
     assert int(seeds[1] or 0) > 0
     assert long == short + len(checks.LONG)
 
