@@ -17,9 +17,10 @@ from proxmoxer.tools import Tasks
 from lab import Lab, Node, wait_for
 from lab.cluster import wait_api
 from quorate.access.totp import TotpKey
-from tests.lab.conftest import Laboratories
+from tests.lab.conftest import STEADY_TOKEN, Laboratories
 from tests.lab.support_keys import keys_of, renew_on, sees
 from tests.lab.support_network import Answer, ask, open_connection, outside, proxmoxer_of
+from tests.support.seeds import FRESH
 
 pytestmark = [
     pytest.mark.timeout(1200),
@@ -33,7 +34,7 @@ CAROL = "a password of carol's"
 
 @pytest.fixture(scope="module")
 def lab(laboratories: Laboratories) -> Iterator[Lab]:
-    with laboratories.cluster(nodes=3, links=2) as made:
+    with laboratories.cluster(nodes=3, links=2, token=STEADY_TOKEN) as made:
         for node in made.nodes:
             wait_api(node)
         yield made
@@ -265,7 +266,7 @@ import http.client, json, socket, ssl, sys
 context = ssl.create_default_context()
 context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
 connection = http.client.HTTPSConnection("localhost", 8006, context=context)
-for _ in range(100):
+for _ in range(int(sys.argv[2])):
     connection.request("GET", "/api2/json/cluster/nextid", headers={"Authorization": sys.argv[1]})
     vmid = json.loads(connection.getresponse().read())["data"]
     with open(f"/etc/pve/nodes/{socket.gethostname()}/qemu-server/{vmid}.conf", "x") as file:
@@ -274,14 +275,15 @@ for _ in range(100):
 
 
 def test_eight_clients_make_guests_with_free_ids(lab: Lab, token: dict[str, str]) -> None:
-    """Each asks for a free ID and makes its guest, 100 times: the file system refuses an ID that is taken."""
-    words = ["python3", "-c", MAKES_GUESTS, token["Authorization"]]
+    """Each asks for free IDs and creates guests: the file system refuses an ID that is taken."""
+    rounds = 100 if FRESH else 25
+    words = ["python3", "-c", MAKES_GUESTS, token["Authorization"], str(rounds)]
     try:
         with ExitStack() as stack:
             clients = [stack.enter_context(lab.nodes[n % 3].start_process(words)) for n in range(8)]
             assert [client.wait(300) for client in clients] == [0] * 8
         made = json.loads(lab.nodes[0].read_file("/etc/pve/.vmlist"))["ids"]
-        assert sorted(map(int, made)) == [*range(100, 900)]
+        assert sorted(map(int, made)) == [*range(100, 100 + 8 * rounds)]
     finally:
         for node in lab.nodes:
             node.run(["sh", "-c", "rm -f /etc/pve/local/qemu-server/*.conf"])

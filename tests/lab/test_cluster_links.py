@@ -120,6 +120,7 @@ def test_without_the_better_link_the_other_one_carries_on(lab: Lab) -> None:
     wait_for(lambda: {(2, 1), (3, 1)} <= connected_links(n1), timeout=30, what="link 1 to be back")
 
 
+@pytest.mark.long
 def test_two_clusters_in_one_network_do_not_touch_each_other(laboratories: Laboratories) -> None:
     """Even with one name: each has its own key."""
     with laboratories.lab(nodes=4) as lab:

@@ -24,6 +24,9 @@ from lab.handmade import TEST_TOKEN
 from lab.record import node_number
 from tests.lab.conftest import Laboratories
 from tests.lab.support_pvecm import JOIN_LIMIT, configured, wait_members
+from tests.lab.support_warnings import COROSYNC_CONF_CHANGE, MEMBERSHIP_CHANGE, REPLACED_KEYS, SERVICE_RESTART
+
+pytestmark = pytest.mark.long
 
 SIZE = 5
 AUTHKEY = "/etc/corosync/authkey"
@@ -120,7 +123,10 @@ def test_lowered_expected_votes_end_by_themselves(lab: Lab, allow_warnings: Call
 
 def test_a_removed_node_does_not_come_back(lab: Lab, allow_warnings: Callable[[str], None]) -> None:
     """It starts with all its old files, but nobody hears it."""
-    allow_warnings(".")  # those who stay restart their API, and n5 complains of what it has lost
+    allow_warnings(MEMBERSHIP_CHANGE)
+    allow_warnings(SERVICE_RESTART)
+    allow_warnings(REPLACED_KEYS)
+    allow_warnings(COROSYNC_CONF_CHANGE)
     n1, *_, n5 = lab.nodes
     staying = [node.name for node in lab.nodes[:-1]]
     n1.run(["pvecm", "delnode", "n5", "--cleanup", "--renew-secrets"], timeout=CHANGE_SECONDS)

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from lab import Lab, Node, wait_for
+from tests.lab.conftest import STEADY_TOKEN
 from tests.lab.support_corosync import RELOAD_SECONDS, running_version, version_of
 from tests.lab.support_fs import PVE, agents, file_system_cluster, wait_converged, wait_ready
 
@@ -17,7 +18,7 @@ HOST_COPY = "/etc/corosync/corosync.conf"
 
 @pytest.fixture(scope="module")
 def cluster(laboratories: Any) -> Iterator[Lab]:
-    with file_system_cluster(laboratories) as lab:
+    with file_system_cluster(laboratories, token=STEADY_TOKEN) as lab:
         yield lab
 
 

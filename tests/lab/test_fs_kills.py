@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from tests.lab.conftest import STEADY_TOKEN
 from tests.lab.support_fs import (
     PVE,
     agents,
@@ -32,7 +33,7 @@ LOCKS = f"{PVE}/priv/lock"
 
 @pytest.fixture(scope="module", params=[1, 3], ids=["one", "three"])
 def cluster(laboratories, request):
-    with file_system_cluster(laboratories, nodes=request.param) as lab:
+    with file_system_cluster(laboratories, nodes=request.param, token=STEADY_TOKEN) as lab:
         yield lab
 
 

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from lab import Lab, wait_for
+from tests.lab.conftest import STEADY_TOKEN
 from tests.lab.support_fs import (
     PVE,
     Agent,
@@ -33,7 +34,7 @@ PRIVATE = (f"{PVE}/priv", f"{PVE}/nodes/n9/priv")
 
 @pytest.fixture(scope="module")
 def cluster(laboratories: Any) -> Iterator[Lab]:
-    with file_system_cluster(laboratories) as lab:
+    with file_system_cluster(laboratories, token=STEADY_TOKEN) as lab:
         yield lab
 
 

@@ -176,7 +176,7 @@ def test_a_node_that_lost_its_database_gets_the_clusters_state(whole: Lab) -> No
 # Daemons that die
 
 
-@pytest.mark.parametrize("victim", ["n1", "n2", "n3"])
+@pytest.mark.parametrize("victim", ["n1", pytest.param("n2", marks=pytest.mark.long), "n3"])
 def test_a_daemon_killed_while_it_writes_loses_nothing_acknowledged(
     whole: Lab, victim: str, allow_warnings: Callable[[str], None]
 ) -> None:
@@ -287,7 +287,14 @@ def test_corosync_restarts_everywhere_at_once(whole: Lab, allow_warnings: Callab
 # The whole cluster
 
 
-@pytest.mark.parametrize("order", ["n3 n1 n2", "n2 n3 n1", "n1 n2 n3"])
+@pytest.mark.parametrize(
+    "order",
+    [
+        "n3 n1 n2",
+        pytest.param("n2 n3 n1", marks=pytest.mark.long),
+        pytest.param("n1 n2 n3", marks=pytest.mark.long),
+    ],
+)
 def test_a_cold_start_in_any_order_keeps_the_newest_state(whole: Lab, order: str) -> None:
     """The first of the order was cut from power first, so its database is the oldest; the last comes when
     the others are a cluster already."""

@@ -266,6 +266,7 @@ def test_no_quorum_within_the_limit(lab: Lab) -> None:
     assert "except for" not in output
 
 
+@pytest.mark.long
 def test_a_peer_that_dies_before_it_answers(lab: Lab) -> None:
     """It holds the request while another change of the configuration goes on; then its plug is pulled."""
     n1, n2, n3 = lab.nodes

@@ -113,6 +113,7 @@ def test_a_join_whose_corosync_does_not_start_is_taken_back_from_a_cluster_of_on
     )
 
 
+@pytest.mark.long
 def test_nodes_join_over_the_api_and_over_ssh_and_one_leaves(lab: Lab) -> None:
     n1, n2, n3 = (lab.node(name) for name in ("n1", "n2", "n3"))
     output = join(n2, n1, links=1)

@@ -16,6 +16,7 @@ from tests.lab.support_corosync import CONF, running_version, version_of
 from tests.lab.support_fs import LOST_QUORUM, wait_ready
 from tests.lab.support_ledger import writing
 from tests.lab.support_pvecm import wait_members
+from tests.lab.support_warnings import COROSYNC_CONF_CHANGE, MEMBERSHIP_CHANGE
 
 CHANGE_SECONDS = 240
 UNDO_SECONDS = 120
@@ -45,6 +46,8 @@ def test_addresses_that_cut_all_nodes_off_are_undone(
 ) -> None:
     """Corosync takes them, since they are those of another link; then nobody reaches anybody."""
     allow_warnings(LOST_QUORUM)
+    allow_warnings(MEMBERSHIP_CHANGE)
+    allow_warnings(COROSYNC_CONF_CHANGE)
     allow_warnings(r"is undone|has not gone back|corosync-cfgtool|config_version")
     n1 = cluster.node("n1")
     before = parse(n1.read_file(CONF).encode())
@@ -73,6 +76,7 @@ def test_addresses_that_cut_all_nodes_off_are_undone(
         )
 
 
+@pytest.mark.long
 def test_a_node_gets_another_name_while_files_are_written(cluster: Lab) -> None:
     """With its guests and all that refers to it, from another node; and its old one back after a reboot."""
     n1, n2, n3 = cluster.nodes
@@ -103,6 +107,7 @@ def test_a_node_gets_another_name_while_files_are_written(cluster: Lab) -> None:
     assert n1.run(["ls", "/etc/pve/nodes"]).stdout.split() == ["n1", "n2", "n3"]
 
 
+@pytest.mark.long
 def test_the_cluster_gets_another_name_while_files_are_written(cluster: Lab) -> None:
     """A node that was off meanwhile, and knows the old name only, comes back."""
     n1, n2, n3 = cluster.nodes
@@ -117,6 +122,7 @@ def test_the_cluster_gets_another_name_while_files_are_written(cluster: Lab) -> 
     assert "cluster_name: lab" in n3.read_file("/etc/corosync/corosync.conf")
 
 
+@pytest.mark.long
 def test_a_node_gets_another_address_while_files_are_written(cluster: Lab) -> None:
     """No write fails or gets lost, and no node loses quorum for a moment. The last test: a reboot of n3 would
     forget the address."""

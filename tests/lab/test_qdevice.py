@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+import pytest
+
 from lab import Lab, Node, wait_for
 from lab.cluster import form_cluster, is_writable, wait_mounted
 
 SETUP_SECONDS = 240
 
 
+@pytest.mark.long
 def test_the_vote_stays_with_the_node_that_stays(
     new_lab: Callable[..., Lab], allow_warnings: Callable[[str], None]
 ) -> None:

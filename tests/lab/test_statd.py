@@ -19,7 +19,7 @@ ROUNDS_SECONDS = 60.0
 
 @pytest.fixture(scope="module")
 def pair(laboratories: Any) -> Iterator[Lab]:
-    with laboratories.cluster(nodes=2) as lab:
+    with laboratories.cluster(nodes=2, token=None) as lab:
         yield lab
 
 

@@ -24,7 +24,7 @@ END_SECONDS = 30.0
 
 @pytest.fixture
 def lab(new_cluster: Callable[..., Lab]) -> Lab:
-    return new_cluster(nodes=2)
+    return new_cluster(nodes=2, token=None)
 
 
 @pytest.fixture

@@ -12,6 +12,7 @@ import pytest
 from playwright.sync_api import Browser, Locator, expect
 
 from lab import Lab
+from tests.lab.support_warnings import COROSYNC_CONF_CHANGE, MEMBERSHIP_CHANGE, SERVICE_RESTART
 from tests.lab.support_web import JOIN_MS, PHONE, Person, browser_in
 
 
@@ -26,10 +27,13 @@ def browser(lab: Lab, tmp_path: Path) -> Iterator[Browser]:
         yield found
 
 
+@pytest.mark.long
 def test_links_and_names_are_changed_in_the_page(
     lab: Lab, browser: Browser, allow_warnings: Callable[[str], None]
 ) -> None:
-    allow_warnings(r".")  # the file system of n2 restarts; that it keeps working is another test's business
+    allow_warnings(MEMBERSHIP_CHANGE)
+    allow_warnings(SERVICE_RESTART)
+    allow_warnings(COROSYNC_CONF_CHANGE)
     n1, n2 = lab.nodes
     admin = Person(browser, n1)
     admin.open()

@@ -18,6 +18,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
+from zlib import crc32
 
 import pytest
 
@@ -50,11 +51,14 @@ pytestmark = [
 
 EXAMPLES = int(os.environ.get("QUORATE_API_EXAMPLES", "2"))
 """Per operation and kind of values; with 2 a run takes one to four minutes on two cores, with 25 ten."""
+GENERATED_IN_CI = 50
+"""So many operations get generated values unless the run is `long`; all that can succeed are always called
+with valid values. A count and not a time limit, so that every run makes the same calls."""
 UNEXPLAINED = re.compile(r"internal error|Traceback|^\s*$")
 LAST_RUN = Path(__file__).resolve().parents[2] / "artifacts/api/schemathesis.json"
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def host() -> Iterator[WorldHost]:
     with an_api_on_pmxcfs() as found:
         yield found
@@ -114,12 +118,15 @@ def _names(operations: list[Operation]) -> list[str]:
     return [f"{operation.method} {operation.path}" for operation in operations]
 
 
-def test_every_operation_with_generated_values(host: WorldHost) -> None:
+@pytest.mark.parametrize("limit", [GENERATED_IN_CI, pytest.param(None, id="all", marks=pytest.mark.long)])
+def test_every_operation_with_generated_values(host: WorldHost, limit: int | None) -> None:
     begun = time.monotonic()
-    host.within(lambda: _everything(host, begun))
+    # Sorted by checksum: a sample from all areas, which a new operation changes by one at most
+    chosen = sorted(_names(all_operations()), key=lambda name: crc32(name.encode()))[:limit]
+    host.within(lambda: _everything(host, begun, set(chosen)))
 
 
-def _everything(host: WorldHost, begun: float) -> None:
+def _everything(host: WorldHost, begun: float, chosen: set[str]) -> None:
     run = Run(host)
     ticket = TicketKeys(host.settings).console_ticket("admin@pve", f"/nodes/{NODE}")
     changes = right_calls(ADMIN_PASSWORD, ticket, host.running)
@@ -129,7 +136,7 @@ def _everything(host: WorldHost, begun: float) -> None:
     for name in _names(all_operations()):
         if name.startswith("GET ") and name not in called:
             run.right(name, {}, QUERIES.get(name, {}))
-    harmful, not_generated = _generated(run)
+    harmful, not_generated = _generated(run, chosen)
     names = _names(all_operations())
     succeeded = {name for name, answers in run.answers.items() if answers[200]}
     summary = {
@@ -149,7 +156,7 @@ def _everything(host: WorldHost, begun: float) -> None:
     LAST_RUN.parent.mkdir(parents=True, exist_ok=True)
     LAST_RUN.write_text(json.dumps(summary, indent=2) + "\n")
     assert not run.problems, json.dumps(run.problems, indent=2)
-    assert sorted(run.answers) == sorted(names)
+    assert set(names) - WITHOUT_SUCCESS.keys() | chosen <= run.answers.keys() <= set(names)
     assert sorted(set(names) - succeeded - WITHOUT_SUCCESS.keys()) == []
     assert WITHOUT_SUCCESS.keys() <= set(names)
     for name in harmful:
@@ -158,7 +165,7 @@ def _everything(host: WorldHost, begun: float) -> None:
         assert run.refusals[name][403] > 0 or name in SELDOM_VALID, (name, run.refusals[name])
 
 
-def _generated(run: Run) -> tuple[list[str], list[str]]:
+def _generated(run: Run, chosen: set[str]) -> tuple[list[str], list[str]]:
     """Call with values from the schemas; the harmful operations, and those that are not called so."""
     import requests
     import schemathesis
@@ -207,7 +214,7 @@ def _generated(run: Run) -> tuple[list[str], list[str]]:
         operation = found.ok()
         method = operation.method.upper()
         name = f"{method} {operation.path}"
-        if method != "GET" and SLOW.fullmatch(operation.path):
+        if name not in chosen or (method != "GET" and SLOW.fullmatch(operation.path)):
             left_out.append(name)
             continue
         who = run.sessions["admin"]
