@@ -202,6 +202,12 @@ def test_one_guest(guests, world):
     assert {"subdir": "current"} in guests("GET", "/nodes/n1/qemu/100/status")
 
 
+def test_ignored_ha_resource_is_reported_as_unmanaged(guests, world):
+    world.files["ha/resources.cfg"] = b"vm: 100\n\tstate ignored\n"
+    world.ha += 1
+    assert guests("GET", "/nodes/n1/qemu/100/status/current")["ha"] == {"managed": 0}
+
+
 def test_one_container(guests):
     container = guests("GET", "/nodes/n2/lxc/101/status/current")
     assert (container["status"], container["name"]) == ("stopped", "db")

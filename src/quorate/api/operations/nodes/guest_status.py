@@ -13,7 +13,7 @@ from quorate.api.operations.nodes.nodes import NODE
 from quorate.cfs.client import Cfs, CfsError
 from quorate.cfs.state import State, cluster_state_of, number
 from quorate.config.guest import GuestFile, path_of
-from quorate.config.ha import resource_id
+from quorate.config.ha import is_managed, resource_id
 from quorate.config.lines import decode
 from quorate.guests.config import container, virtual_machine
 from quorate.guests.qemu.command import agent_enabled
@@ -70,7 +70,7 @@ def _current(kind: str, ctx: Context, node: str, vmid: str) -> dict[str, object]
     if kind == "qemu" and agent_enabled(GuestFile(decode(content)).current.values):
         entry["agent"] = 1
     in_ha = state.ha.get(resource_id(kind, int(vmid)))
-    return {**entry, "ha": {"managed": 0} if in_ha is None else {"managed": 1, "state": in_ha}}
+    return {**entry, "ha": {"managed": 1, "state": in_ha} if is_managed(in_ha) else {"managed": 0}}
 
 
 def _status(ctx: Context, state: State, vmid: int, kind: str = "") -> Iterator[tuple[str, object]]:
