@@ -13,7 +13,7 @@ from typing import Final
 from quorate.base.prober import Answer, Question
 from quorate.node.usage import Space
 
-_STAT: Final = ("/usr/bin/stat", "--file-system", "--format=%b %f %S", "--")
+_STAT: Final = ("/usr/bin/stat", "--file-system", "--format=%b %f %S %a", "--")
 _LVM: Final = ("--reportformat", "json", "--units", "b", "--nosuffix")
 VOLUME_GROUPS: Final = Question("vgs", ("vgs", "--readonly", *_LVM, "--options", "vg_name,vg_size,vg_free"))
 THIN_POOLS: Final = Question(
@@ -48,10 +48,19 @@ def dataset(name: str) -> Question:
 def directory_space(answer: Answer) -> Space:
     """Raises SpaceError, as all of these do."""
     words = _text(answer).split()
-    if len(words) != 3 or not all(map(_is_number, words)):
+    if len(words) not in (3, 4) or not all(map(_is_number, words)):
         raise SpaceError(f"'stat' answered {answer.text[:60]!r}")
-    blocks, free, size = map(int, words)
-    return Space(blocks * size, max(0, blocks - free) * size)
+    blocks, free, size, *available = map(int, words)
+    return file_system_space(blocks, free, available[0] if available else free, size)
+
+
+def file_system_space(blocks: int, free: int, available: int, block_size: int) -> Space:
+    """Convert the counts of statvfs. Reserved blocks are left out of the total.
+
+    Nodes publish only total and used; this way used, available and the percentage all agree with ``df``.
+    """
+    used = max(0, blocks - free)
+    return Space((used + available) * block_size, used * block_size)
 
 
 def dataset_space(answer: Answer) -> Space:

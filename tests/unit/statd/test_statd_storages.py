@@ -213,7 +213,7 @@ def test_thin_pools_whose_use_is_not_known(pool: str, reason: str) -> None:
         space.pool_space(Answer(text=POOLS), "pve", pool)
 
 
-@pytest.mark.parametrize("text", ["", "10 4", "10 4 5 6", "10 4 -512", "a b c", f"1 1 {'9' * 30}"])
+@pytest.mark.parametrize("text", ["", "10 4", "10 4 5 6 7", "10 4 -512", "a b c", f"1 1 {'9' * 30}"])
 def test_answers_of_stat_and_zfs_that_make_no_sense(text: str) -> None:
     with pytest.raises(SpaceError, match="'stat' answered"):
         space.directory_space(Answer(text=text))

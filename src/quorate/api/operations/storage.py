@@ -33,6 +33,7 @@ from quorate.schema import (
     Operation,
     String,
 )
+from quorate.storage.space import file_system_space
 from quorate.storage.usage import Directory, local_storages
 
 FRESH_SECONDS: Final = 120
@@ -135,7 +136,7 @@ def _new_space(ctx: Context, name: str, storage: Storage) -> Space | None:
         told = os.statvfs(ctx.settings.at(place.path))
     except OSError:
         return None
-    return Space(told.f_blocks * told.f_frsize, (told.f_blocks - told.f_bfree) * told.f_frsize)
+    return file_system_space(told.f_blocks, told.f_bfree, told.f_bavail, told.f_frsize)
 
 
 def _formats(storage: Storage) -> dict[str, object]:
