@@ -6,10 +6,11 @@ from pathlib import Path
 
 import pytest
 
+from quorate.base.prober import Answer
 from quorate.base.settings import Settings
 from quorate.config.storage import parse_storages
 from quorate.node.host import Host
-from quorate.storage import directory, flushing, qemu_img, stall, upload
+from quorate.storage import directory, flushing, qemu_img, space, stall, upload
 from quorate.storage.names import StorageError
 from quorate.storage.stall import StalledError
 from quorate.storage.storages import Storages
@@ -82,7 +83,7 @@ def test_snapshot_base_image_and_linked_clone_are_flushed(storages, disk):
     assert disk.unflushed() == []
 
 
-@pytest.mark.parametrize("form", ["raw+size"])
+@pytest.mark.parametrize("form", ["raw+size", "raw+sparse"])
 def test_received_stream_is_flushed(storages, disk, source, tmp_path, form):
     with (tmp_path / "stream").open("w+b", buffering=0) as stream:
         storages.send(source, form, stream.fileno())
@@ -90,6 +91,20 @@ def test_received_stream_is_flushed(storages, disk, source, tmp_path, form):
         storages.receive("bad:106/vm-106-disk-0.raw", form, stream.fileno())
     assert disk.written() == 8 * MIB
     assert disk.unflushed() == []
+
+
+def test_space_agrees_with_df_on_a_file_system_with_reserved_blocks(tmp_path, disk):
+    image, mountpoint = tmp_path / "ext4", tmp_path / "reserved"
+    mountpoint.mkdir()
+    subprocess.run(["mkfs.ext4", "-q", "-m", "40", image, "32M"], check=True, capture_output=True)
+    subprocess.run(["mount", "-o", "loop", image, mountpoint], check=True)
+    try:
+        answer = subprocess.check_output(space.directory(mountpoint).argv, text=True)
+        df = subprocess.check_output(["df", "-B1", "--output=used,avail", mountpoint], text=True)
+    finally:
+        subprocess.run(["umount", mountpoint], check=True)
+    total, used = space.directory_space(Answer(text=answer))
+    assert [str(used), str(total - used)] == df.split()[2:]
 
 
 def test_upload_is_flushed(storages, disk):

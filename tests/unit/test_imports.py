@@ -67,6 +67,7 @@ tree.send_checks tree.takeover tree.tree tree.vmlist
 PURE = [
     *(f"quorate.pmxcfs.{name}" for name in _RULES.split()),
     "quorate.supervisor.supervision",
+    "quorate.storage.sparse_stream",
     "quorate.schema.permissions",
     "quorate.schema",
     "quorate.doctor.rules",

@@ -6,7 +6,6 @@ prints in a form of its own, and what only makes sense on the node itself: paths
 
 from __future__ import annotations
 
-import os
 import re
 import socket
 import sys
@@ -33,6 +32,7 @@ from quorate.config.storage import FILE, parse_storages
 from quorate.node.host import Host
 from quorate.node.usage import Space
 from quorate.schema import Boolean, Parameters, String
+from quorate.storage.flushing import flush_open_file
 from quorate.storage.names import StorageError, parse_volume_id
 from quorate.storage.storages import Storages
 from quorate.storage.streams import FORMATS
@@ -135,7 +135,9 @@ def _own_commands(settings: Settings) -> Iterator[Command]:
     text = "Make a volume from a stream of 'pvesm export'."
     taken: Parameters = {"filename": source, "allow-rename": rename, "base": _BASE}
     yield command(2, "import", _import, text, {**_STREAM, **taken}, streams)
-    yield command(3, "apiinfo", _api_info, "Show the version of the storage interface.", {}, ())
+    formats = Boolean(description="Also list the stream formats that this node can import.", optional=True)
+    text = "Show the version of the storage interface."
+    yield command(3, "apiinfo", _api_info, text, {"formats": formats}, ())
 
 
 def _failing(
@@ -256,8 +258,11 @@ def _export(settings: Settings, params: dict[str, Any]) -> int:
     try:
         with file:
             send(file.fileno())
-            file.flush()
-            os.fsync(file.fileno())
+            if target.is_file():
+                try:
+                    flush_open_file(file.fileno(), target.resolve())
+                except OSError as err:
+                    raise StorageError(f"unable to write '{target}': {err.strerror}") from err
     except BaseException:
         if target.is_file():
             target.unlink()
@@ -318,6 +323,8 @@ def _opening(path: Path) -> Iterator[None]:
 def _api_info(settings: Settings, params: dict[str, Any]) -> int:
     version, age = API_VERSION
     print(f"APIVER {version}\nAPIAGE {age}")
+    if params.get("formats"):
+        print("FORMATS", *FORMATS)
     return 0
 
 

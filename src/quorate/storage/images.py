@@ -31,6 +31,10 @@ _VMDK: Final = struct.Struct("<4s8xQ")
 _VMDK_DESCRIPTOR: Final = re.compile(rb"(?:#[^\n]*\n| +\r?\n)*version=[0-9]")
 
 
+class InvalidImageError(StorageError):
+    """QEMU cannot open the file in the expected format."""
+
+
 class ImageInfo(NamedTuple):
     format: str
     size: int
@@ -56,7 +60,7 @@ def check_self_contained(path: Path, format: str | None, name: str | None = None
         )
     except CommandError as err:
         reason = err.stderr.strip().replace(str(path), name) or str(err)
-        raise StorageError(f"'{name}' is not a valid {format or 'disk'} image: {reason}") from err
+        raise InvalidImageError(f"'{name}' is not a valid {format or 'disk'} image: {reason}") from err
     info = json.loads(output)
     details = info.get("format-specific", {}).get("data", {})
     extents = {extent["filename"] for extent in details.get("extents", [])}

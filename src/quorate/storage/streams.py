@@ -1,33 +1,42 @@
 """Volumes as streams between nodes, in the formats of ``pvesm export`` and ``import`` (guests 4.3).
 
-Eight bytes say the size as the guest sees it; behind them come the disk's bytes (``raw+size``), the image
-file with its snapshots (``qcow2+size``, ``vmdk+size``) or an archive of a directory (``tar+size``). A stream
-that ends too early is an error.
+A format is named KIND+FRAMING. The kind is the disk's bytes (``raw``), the image file with its snapshots
+(``qcow2``, ``vmdk``) or an archive of a directory (``tar``). With ``+size``, eight bytes give the size as the
+guest sees it, and all the content follows. ``+sparse`` leaves out zeros: see `sparse_stream`.
 """
 
 from __future__ import annotations
 
-import json
+import errno
 import os
 import struct
 import subprocess
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import Final
+from typing import IO, Final
 
-from quorate.base.commands import CommandError, run_command, run_connected
-from quorate.storage.flushing import flush_open_file, flush_volume
+from quorate.base.commands import CommandError, run_connected
+from quorate.storage import qemu_img
+from quorate.storage.flushing import WINDOW, flush_open_file, flush_volume, limit_dirty_data
+from quorate.storage.images import InvalidImageError, check_self_contained
 from quorate.storage.names import StorageError, VolumeName
 from quorate.storage.nbd import read_image
+from quorate.storage.sparse_stream import MAGIC, MAX_RECORD, Decoder, encode, nonzero_runs
 
-FORMATS: Final = ("raw+size", "tar+size", "qcow2+size", "vmdk+size")
-PIECE: Final = 1 << 20
-BLOCK: Final = 1 << 16
-"""Blocks of zeros of this size become holes."""
-CHECK_SECONDS: Final = 3600.0
+FORMATS: Final = (
+    "raw+size",
+    "tar+size",
+    "qcow2+size",
+    "vmdk+size",
+    "raw+sparse",
+    "qcow2+sparse",
+    "vmdk+sparse",
+)
+PIECE: Final = MAX_RECORD
 
 _HEADER: Final = struct.Struct("<Q")
-_ZEROS: Final = bytes(BLOCK)
+_ONLY_LEAKS: Final = 3
+"""Exit code of ``qemu-img check`` for clusters that are allocated but unused, as a crash can leave them."""
 _TAR: Final = (
     *("tar", "--numeric-owner", "--one-file-system", "--sparse", "--acls", "--xattrs"),
     *("--xattrs-include=user.*", "--xattrs-include=security.capability"),
@@ -39,10 +48,10 @@ def formats_of(volume: VolumeName, *, with_snapshots: bool) -> tuple[str, ...]:
     if volume.content == "backup":
         return ()
     if volume.content == "images" and volume.format in ("qcow2", "vmdk") and with_snapshots:
-        return (f"{volume.format}+size",)
+        return (f"{volume.format}+sparse", f"{volume.format}+size")
     if with_snapshots:
         return ()
-    return ("tar+size",) if volume.format == "subvol" else ("raw+size",)
+    return ("tar+size",) if volume.format == "subvol" else ("raw+sparse", "raw+size")
 
 
 def check_import(volume: VolumeName, form: str, *, with_snapshots: bool) -> None:
@@ -51,7 +60,7 @@ def check_import(volume: VolumeName, form: str, *, with_snapshots: bool) -> None
         raise StorageError(f"format {form} cannot be imported without snapshots")
     if form.startswith(("raw", "tar")) and with_snapshots:
         raise StorageError(f"format {form} cannot be imported with snapshots")
-    fits = {"raw+size": "raw", "tar+size": "subvol"}.get(form, form.removesuffix("+size"))
+    fits = "subvol" if form == "tar+size" else form.partition("+")[0]
     if volume.format != fits and volume.content == "images":
         raise StorageError(f"cannot import format {form} into a file of format {volume.format}")
 
@@ -59,90 +68,147 @@ def check_import(volume: VolumeName, form: str, *, with_snapshots: bool) -> None
 def send(path: Path, volume: VolumeName, size: int, form: str, out: int, snapshot: str | None = None) -> None:
     """Write the stream to the descriptor ``out``. ``snapshot``: as the volume was. Raises StorageError,
     OSError."""
-    if snapshot is not None and (form, volume.format) != ("raw+size", "qcow2"):
-        raise StorageError("a single snapshot can only be exported from 'qcow2', in format 'raw+size'")
-    _write(out, _HEADER.pack(0 if form == "tar+size" else size))
+    converted = form.startswith("raw+") and volume.content == "images" and volume.format != "raw"
+    if snapshot is not None and not (converted and volume.format == "qcow2"):
+        raise StorageError(
+            "a single snapshot can only be exported from 'qcow2', in format 'raw+size' or 'raw+sparse'"
+        )
     if form == "tar+size":
+        _write(out, _HEADER.pack(0))
         _run([*_TAR, "-C", str(path), "-cf", "-", "."], stdout=out)
-    elif form == "raw+size" and volume.content == "images" and volume.format != "raw":
-        for piece in read_image(path, volume.format, snapshot):
+    elif converted:
+        pieces = read_image(path, volume.format, snapshot)
+        if form == "raw+sparse":
+            pieces = encode(size, size, _with_offsets(pieces, size))
+        else:
+            _write(out, _HEADER.pack(size))
+        for piece in pieces:
             _write(out, piece)
     else:
         with path.open("rb") as file:
-            offset = 0
-            while sent := os.sendfile(out, file.fileno(), offset, PIECE):
-                offset += sent
+            _send_file(file.fileno(), size, form, out)
 
 
 def receive(source: int, path: Path, volume: VolumeName, form: str) -> None:
-    """Fill the file or directory ``path``, which is there already and empty, from a stream. The caller
-    removes it after an error. Raises StorageError, OSError."""
+    """Fill the existing, empty file or directory ``path`` from a stream, and flush it.
+
+    The caller removes it after an error. Raises StorageError, OSError.
+    """
+    kind, _, framing = form.partition("+")
+    if kind == "tar":
+        _read_size(source)
+        _run([*_TAR, "-C", str(path), "-xf", "-"], stdin=source)
+        flush_volume(path)
+        return
+    with os.fdopen(source, "rb", closefd=False) as stream, path.open("r+b", buffering=0) as file:
+        if framing == "sparse":
+            decoder = Decoder(stream.read)
+            size, length = decoder.size, decoder.length
+            _write_records(file.fileno(), decoder.records())
+        else:
+            size = _read_size(source)
+            length = _write_records(file.fileno(), _dense_records(stream))
+        if kind == "raw" and length != size:
+            raise StorageError(f"incomplete stream: {length} of {size} bytes")
+        file.truncate(length)
+        flush_open_file(file.fileno(), path)
+    if kind != "raw":
+        _check_image(path, kind, size, verified=framing == "sparse")
+
+
+def _send_file(fd: int, size: int, form: str, out: int) -> None:
+    length = os.lseek(fd, 0, os.SEEK_END)
+    if form.startswith("raw+"):
+        size = length  # differs for an image among the files to import, which is sent as it is
+    if form.endswith("+sparse"):
+        for chunk in encode(size, length, _allocated_pieces(fd, length)):
+            _write(out, chunk)
+        return
+    _write(out, _HEADER.pack(size))
+    offset = 0
+    while sent := os.sendfile(out, fd, offset, PIECE):
+        offset += sent
+
+
+def _allocated_pieces(fd: int, length: int) -> Iterator[tuple[int, bytes]]:
+    """Yield (offset, data) of everything but the holes that the file system reports."""
+    end = 0
+    while end < length:
+        try:
+            start = os.lseek(fd, end, os.SEEK_DATA)
+        except OSError as err:
+            if err.errno != errno.ENXIO:
+                raise
+            break
+        end = min(length, os.lseek(fd, start, os.SEEK_HOLE))
+        while start < end and (data := os.pread(fd, min(PIECE, end - start), start)):
+            yield start, data
+            start += len(data)
+        if start != end:
+            raise StorageError("the file changed during the export: stop the guest that uses it")
+    if os.lseek(fd, 0, os.SEEK_END) != length:
+        raise StorageError("the file changed during the export: stop the guest that uses it")
+
+
+def _with_offsets(pieces: Iterable[bytes], size: int) -> Iterator[tuple[int, bytes]]:
+    offset = 0
+    for piece in pieces:
+        yield offset, piece
+        offset += len(piece)
+    if offset != size:
+        raise StorageError(f"read {offset} bytes from a disk of {size}: was it resized after the snapshot?")
+
+
+def _read_size(source: int) -> int:
+    """Read the header of a ``+size`` stream, and not a byte more."""
     header = b""
     while len(header) < _HEADER.size and (data := os.read(source, _HEADER.size - len(header))):
         header += data
     if len(header) < _HEADER.size:
         raise StorageError("import: no size found in export header, aborting.")
-    (size,) = _HEADER.unpack(header)
-    if form == "tar+size":
-        _run([*_TAR, "-C", str(path), "-xf", "-"], stdin=source)
-        flush_volume(path)
-        return
-    received = _fill(source, path)
-    if form == "raw+size":
-        if received != size:
-            raise StorageError(f"incomplete stream: {received} of {size} bytes")
-    else:
-        _check_image(path, volume.format, size)
+    if header == MAGIC:
+        raise StorageError("this is a sparse stream: import it in the format in which it was exported")
+    return int(_HEADER.unpack(header)[0])
 
 
-def _fill(source: int, path: Path) -> int:
-    """Copy up to the end of the stream, holes for zeros; how many bytes."""
-    buffer = bytearray(PIECE)
-    view = memoryview(buffer)
+def _dense_records(stream: IO[bytes]) -> Iterator[tuple[int, bytes]]:
+    """Yield (offset, data) of the non-zero blocks, then an empty record at the end of the stream."""
     offset = 0
-    with path.open("r+b", buffering=0) as file:
-        while True:
-            filled = 0
-            while filled < PIECE and (count := os.readv(source, [view[filled:]])):
-                filled += count
-            for start, end in _used(view[:filled]):
-                _write_at(file.fileno(), view[start:end], offset + start)
-            offset += filled
-            if filled < PIECE:
-                break
-        file.truncate(offset)
-        flush_open_file(file.fileno(), path)
-    return offset
+    while piece := stream.read(PIECE):
+        for start, end in nonzero_runs(piece):
+            yield offset + start, piece[start:end]
+        offset += len(piece)
+    yield offset, b""
 
 
-def _used(data: memoryview) -> Iterable[tuple[int, int]]:
-    """Where the blocks are that hold more than zeros; neighbours together."""
-    begin = None
-    for start in range(0, len(data), BLOCK):
-        block = bytes(data[start : start + BLOCK])  # views are compared byte by byte
-        if block == _ZEROS[: len(block)]:
-            if begin is not None:
-                yield begin, start
-            begin = None
-        elif begin is None:
-            begin = start
-    if begin is not None:
-        yield begin, len(data)
+def _write_records(fd: int, records: Iterable[tuple[int, bytes]]) -> int:
+    """Write each (offset, data); return where the last one ends.
+
+    Little data stays in the page cache, so the sender sees the pace of the storage and the flush is short.
+    """
+    end = unflushed = 0
+    for offset, data in records:
+        _write_at(fd, memoryview(data), offset)
+        end, unflushed = offset + len(data), unflushed + len(data)
+        if unflushed >= WINDOW:
+            limit_dirty_data(fd)
+            unflushed = 0
+    return end
 
 
-def _check_image(path: Path, form: str, size: int) -> None:
-    """The end of the stream alone does not say that all of it came."""
+def _check_image(path: Path, form: str, size: int, *, verified: bool) -> None:
+    """``verified``: by checksums. Otherwise only the image's structure can show that a part is missing."""
     try:
-        told = run_command(["qemu-img", "info", "--output=json", "-f", form, "--", str(path)]).stdout
-        found = json.loads(told)
-        if found["virtual-size"] != size:
-            raise StorageError(f"incomplete stream: the image has {found['virtual-size']} of {size} bytes")
-        if "backing-filename" in found or "data-file" in found.get("format-specific", {}).get("data", {}):
-            raise StorageError("the image refers to another file: it cannot be imported by itself")
-        if form == "qcow2":
-            run_command(["qemu-img", "check", "-q", "-f", form, "--", str(path)], timeout=CHECK_SECONDS)
-    except CommandError as err:
-        raise StorageError(f"incomplete stream: {err}") from err
+        actual = check_self_contained(path, form, path.name).size
+    except InvalidImageError as err:
+        raise StorageError(str(err) if verified else f"incomplete stream: {err}") from err
+    if actual != size:
+        raise StorageError(f"incomplete stream: the image has {actual} of {size} bytes")
+    if form == "qcow2" and not verified:
+        try:
+            qemu_img.query(["check", "-q", "-f", form, "--", str(path)], accept=(0, _ONLY_LEAKS))
+        except CommandError as err:
+            raise StorageError(f"incomplete stream or corrupt image: {err}") from err
 
 
 def _run(words: list[str], *, stdin: int = subprocess.DEVNULL, stdout: int = subprocess.DEVNULL) -> None:

@@ -132,6 +132,7 @@ def test_wrong_words(pvesm):
     assert "unable to parse volume ID" in pvesm("path", "gone", status=255)
     assert "value does not match the regex pattern" in pvesm("alloc", "local", "106", "", "4X", status=255)
     assert pvesm("apiinfo") == "APIVER 15\nAPIAGE 6\n"
+    assert {"FORMATS", "raw+size", "qcow2+sparse"} <= {*pvesm("apiinfo", "--formats", "1").split()}
 
 
 def test_one_snapshot_is_exported_as_it_was(pvesm, tmp_path):

@@ -15,6 +15,7 @@ from quorate.storage.nbd import read_image
 from tests.unit.storage.conftest import MIB, told
 
 DATA = 3 * MIB + 4096
+FRAMINGS = pytest.mark.parametrize("framing", ["size", "sparse"])
 
 
 def images(path, form, size):
@@ -55,35 +56,94 @@ def passed_on(storages, source, target, form, **options):
     return found[0]
 
 
-def test_raw_disks_keep_their_holes(world, tmp_path):
+@FRAMINGS
+def test_raw_disks_keep_their_holes(world, tmp_path, framing):
     _, storages = world
     volid = storages.allocate("files", 106, DATA)
     images(storages.path(volid), "raw", DATA)
-    copy = passed_on(storages, volid, "all:106/vm-106-disk-0.raw", "raw+size")
+    copy = passed_on(storages, volid, "all:106/vm-106-disk-0.raw", f"raw+{framing}")
     assert copy == "all:106/vm-106-disk-0.raw"
     assert Path(storages.path(copy)).read_bytes() == Path(storages.path(volid)).read_bytes()
     assert storages.info(copy).used < MIB
 
 
-def test_a_qcow2_disk_becomes_a_raw_one(world, tmp_path):
+@FRAMINGS
+def test_a_qcow2_disk_becomes_a_raw_one(world, tmp_path, framing):
     _, storages = world
     volid = storages.allocate("files", 106, DATA, format="qcow2")
     images(storages.path(volid), "qcow2", DATA)
-    copy = passed_on(storages, volid, "all:106/vm-106-disk-0.raw", "raw+size")
+    copy = passed_on(storages, volid, "all:106/vm-106-disk-0.raw", f"raw+{framing}")
     assert Path(storages.path(copy)).read_bytes() == raw_content(storages.path(volid), "qcow2", tmp_path)
 
 
-def test_qcow2_disks_keep_their_snapshots(world, tmp_path):
+@FRAMINGS
+def test_qcow2_disks_keep_their_snapshots(world, tmp_path, framing):
     _, storages = world
     volid = storages.allocate("files", 106, DATA, format="qcow2")
     images(storages.path(volid), "qcow2", DATA)
     subprocess.run(["qemu-img", "snapshot", "-c", "before", storages.path(volid)], check=True)
     options = {"with_snapshots": True, "allow_rename": True}
-    copies = [passed_on(storages, volid, volid, "qcow2+size", **options) for _ in range(2)]
+    copies = [passed_on(storages, volid, volid, f"qcow2+{framing}", **options) for _ in range(2)]
     assert copies == ["files:106/vm-106-disk-1.qcow2", "files:106/vm-106-disk-2.qcow2"]
     assert [each["name"] for each in told(storages.path(copies[1]))["snapshots"]] == ["before"]
     content = raw_content(storages.path(volid), "qcow2", tmp_path)
     assert raw_content(storages.path(copies[1]), "qcow2", tmp_path) == content
+
+
+@FRAMINGS
+def test_vmdk_image_arrives_unchanged(world, framing):
+    _, storages = world
+    volid = storages.allocate("files", 106, DATA, format="vmdk")
+    images(storages.path(volid), "vmdk", DATA)
+    copy = passed_on(storages, volid, "all:106/vm-106-disk-0.vmdk", f"vmdk+{framing}", with_snapshots=True)
+    assert Path(storages.path(copy)).read_bytes() == Path(storages.path(volid)).read_bytes()
+
+
+@FRAMINGS
+def test_qcow2_image_with_a_leaked_cluster_is_imported(world, framing):
+    _, storages = world
+    volid = storages.allocate("files", 106, DATA, format="qcow2", thin=True)
+    path = Path(storages.path(volid))
+    images(path, "qcow2", DATA)
+    image = bytearray(path.read_bytes())
+    l1_table = int.from_bytes(image[40:48])
+    entry = int.from_bytes(image[l1_table + 1 : l1_table + 8]) + 8 * (MIB >> 16)
+    image[entry : entry + 8] = bytes(8)  # as if the crash came between the refcount and the L2 entry
+    path.write_bytes(image)
+    assert subprocess.run(["qemu-img", "check", path], capture_output=True, check=False).returncode == 3
+    copy = passed_on(storages, volid, "all:106/vm-106-disk-0.qcow2", f"qcow2+{framing}", with_snapshots=True)
+    assert Path(storages.path(copy)).read_bytes() == image
+
+
+@FRAMINGS
+def test_stream_of_an_image_with_a_backing_file_is_refused(world, framing):
+    _, storages = world
+    base = storages.make_base(storages.allocate("files", 106, MIB))
+    subprocess.run(["chattr", "-i", storages.path(base)], check=False, capture_output=True)
+    clone = storages.clone(base, 107)
+    with pytest.raises(StorageError, match="refers to another file"):
+        passed_on(storages, clone, "all:107/vm-107-disk-0.qcow2", f"qcow2+{framing}", with_snapshots=True)
+    assert storages.volumes("all") == []
+
+
+def test_truncated_damaged_or_mislabelled_sparse_stream_leaves_no_volume(world):
+    root, storages = world
+    volid = storages.allocate("all", 100, DATA, format="raw")
+    images(storages.path(volid), "raw", DATA)
+    with (root / "stream").open("wb") as file:
+        storages.send(volid, "raw+sparse", file.fileno())
+    stream = (root / "stream").read_bytes()
+    for data, form, message in (
+        (stream[:-16], "raw+sparse", "incomplete stream"),
+        (stream[:5000] + b"?" + stream[5001:], "raw+sparse", "checksum mismatch"),
+        (stream + b"\0", "raw+sparse", "data follows the end marker"),
+        (bytes(MIB), "raw+sparse", "not a sparse stream"),
+        (stream, "raw+size", "this is a sparse stream"),
+    ):
+        (root / "stream").write_bytes(data)
+        with (root / "stream").open("rb") as file, pytest.raises(StorageError, match=message):
+            storages.receive("files:106/vm-106-disk-0.raw", form, file.fileno())
+        assert list((root / "files/images").iterdir()) == []
 
 
 def test_a_node_without_the_tool_for_images(tmp_path, monkeypatch):
@@ -166,7 +226,7 @@ def test_a_volume_that_is_not_there_or_not_in_this_format(world):
     _, storages = world
     volid = storages.allocate("files", 106, MIB)
     for name, form, why in (
-        (volid, "qcow2+size", "possible without snapshots: raw\\+size"),
+        (volid, "qcow2+size", "possible without snapshots: raw\\+sparse, raw\\+size"),
         ("files:106/gone.raw", "raw+size", "does not exist"),
     ):
         with pytest.raises(StorageError, match=why):
