@@ -23,3 +23,13 @@ def size_text(size: int) -> str:
         if size and size % UNITS[unit] == 0:
             return f"{size // UNITS[unit]}{unit}"
     return str(size)
+
+
+def render_bytes(number: float) -> str:
+    """With one decimal, never rounded up to the next unit."""
+    units = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
+    place = 0
+    while number >= 1024 and place < len(units) - 1:
+        number /= 1024
+        place += 1
+    return f"{number:.1f} {units[place]}"

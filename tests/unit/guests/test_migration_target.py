@@ -29,7 +29,7 @@ from quorate.node.host import Host
 )
 def test_complete(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, states: list[str], complete: bool) -> None:
     left, now = list(states), [0.0]
-    said = SimpleNamespace(execute=lambda *_: {"status": left.pop(0) if len(left) > 1 else left[0]})
+    said = SimpleNamespace(execute=lambda *_, **__: {"status": left.pop(0) if len(left) > 1 else left[0]})
 
     def sleep(_seconds: float) -> None:
         now[0] += 10

@@ -3,48 +3,17 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, Final
 
 from quorate.cfs.client import CfsError
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.power import GuestError
-from quorate.guests.qemu.monitor import Monitor, MonitorError
+from quorate.guests.qemu.kept_monitor import OTHERS_SECONDS as OTHERS_SECONDS, KeptMonitor as KeptMonitor
+from quorate.guests.qemu.monitor import MonitorError
 from quorate.guests.qemu.runtime import RuntimeFiles
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
-
-OTHERS_SECONDS: Final = 30.0
-"""For which another client may have the monitor."""
-
-
-class KeptMonitor:
-    """A guest's QEMU for many orders over one connection: another one takes time, in which the guest waits.
-
-    Consoles and the status daemon cannot use the monitor meanwhile: close it where there is time.
-    """
-
-    def __init__(self, host: Host, vmid: int) -> None:
-        self._host, self._vmid = host, vmid
-        self._monitor: Monitor | None = None
-
-    def open(self) -> Monitor:
-        """The same until it is closed. Raises MonitorError."""
-        if self._monitor is None:
-            monitor = Monitor(self._host.settings, self._vmid, connect_seconds=OTHERS_SECONDS)
-            self._monitor = monitor.__enter__()
-        return self._monitor
-
-    def execute(self, command: str, arguments: Mapping[str, object] | None = None) -> Any:
-        """What QEMU returns. Raises RefusedError for an error of its own, else MonitorError."""
-        return self.open().execute(command, arguments)
-
-    def close(self) -> None:
-        """Leave the monitor to others. The next order opens a new connection."""
-        if self._monitor is not None:
-            self._monitor.__exit__(None, None, None)
-            self._monitor = None
 
 
 def nbd_socket(host: Host, vmid: int) -> Path:

@@ -10,6 +10,8 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from quorate.guests.sizes import render_bytes as render_bytes
+
 MIB: Final = 1 << 20
 UNLIMITED: Final = 16 << 30
 """Bytes a second."""
@@ -23,6 +25,8 @@ FULL_THROTTLE: Final = 95
 PATIENCE: Final = 8
 """Passes over the memory at full throttle without progress before it is given up."""
 REPORT_SECONDS: Final = 1.0
+STALL_SECONDS: Final = 60.0
+"""A transfer that sends nothing for this long fails."""
 NEAR_SECONDS: Final = 3.0
 TLS_OBJECT: Final = "migration-tls"
 """The certificates, as QEMU knows them."""
@@ -101,6 +105,8 @@ class Progress:
     _passes: int = 0
     _hopeless: int = 0
     _least: int | None = None
+    _position: tuple[object, int] | None = None
+    _moved: float = 0.0
 
     def look(self, answer: Mapping[str, Any], now: float) -> str | None:
         """A line for the log, at most one a second."""
@@ -124,6 +130,13 @@ class Progress:
         if downtime := answer.get("expected-downtime"):
             text += f", expected downtime {downtime} ms"
         return text
+
+    def is_stalled(self, answer: Mapping[str, Any], now: float) -> bool:
+        """Check whether neither the status nor the bytes sent have changed for `STALL_SECONDS`."""
+        position = answer.get("status"), answer.get("ram", {}).get("transferred", 0)
+        if position != self._position:
+            self._position, self._moved = position, now
+        return now - self._moved >= STALL_SECONDS
 
     def is_hopeless(self, answer: Mapping[str, Any]) -> bool:
         """Whether many passes at full throttle have brought the end no nearer."""
@@ -158,16 +171,6 @@ def summary(answer: Mapping[str, Any], seconds: float) -> list[str]:
         f"average migration speed: {speed}/s - downtime {answer.get('downtime', 0)} ms",
         f"migration completed, transferred {render_bytes(ram['transferred'])} VM-state",
     ]
-
-
-def render_bytes(number: float) -> str:
-    """With one decimal, never rounded up to the next unit."""
-    units = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
-    place = 0
-    while number >= 1024 and place < len(units) - 1:
-        number /= 1024
-        place += 1
-    return f"{number:.1f} {units[place]}"
 
 
 def _number(text: str | None) -> int:

@@ -1,0 +1,97 @@
+"""Destinations of a disk mirror as QEMU block options, opened so that a thin disk stays thin.
+
+A mirror copies holes as "write zeroes" requests. These allocate space unless the destination may unmap.
+QEMU before 10.1 even reads the holes of a preallocated qcow2 image as data, so zeroes are detected too.
+"""
+
+from __future__ import annotations
+
+import json
+import secrets
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from quorate.guests.qemu.drives import Drive
+from quorate.guests.qemu.kept_monitor import KeptMonitor
+from quorate.guests.startup import is_true
+from quorate.node.host import Host
+from quorate.storage.storages import Storages
+
+NODE_PREFIX: Final = "mirror-"
+"""Of the QEMU block nodes that mirrors write to."""
+_UNMAP: Final = {"discard": "unmap", "detect-zeroes": "unmap"}
+
+
+def new_node_name() -> str:
+    """Return a unique name: the destination of a disk move lives on as the guest's disk."""
+    return f"{NODE_PREFIX}{secrets.token_hex(6)}"
+
+
+@dataclass(frozen=True, kw_only=True)
+class MirrorTarget:
+    """A newly allocated volume. It must read as zeroes: what the source never allocated is not copied."""
+
+    driver: str
+    options: Mapping[str, object]
+    node: str = field(default_factory=new_node_name)
+
+    @property
+    def filename(self) -> str:
+        """For ``drive-mirror``, which closes the destination with the job even if this process is gone."""
+        return f"json:{json.dumps({'driver': self.driver, **self.options})}"
+
+
+def local_target(host: Host, volume: str, node: str | None = None) -> MirrorTarget:
+    """Describe a new volume on this node. Raises StorageError."""
+    storages, node = Storages(host), node or new_node_name()
+    file = {"driver": "file", "filename": storages.path(volume), "node-name": f"{node}-file"}
+    if not storages.supports_io_uring(volume):
+        file["aio"] = "threads"  # otherwise inherited from the source
+    zeroes = _UNMAP if may_unmap(host, volume) else {"detect-zeroes": "on"}
+    return MirrorTarget(driver=storages.info(volume).format, options={"file": file, **zeroes}, node=node)
+
+
+def nbd_target(server: Mapping[str, object], export: str, tls: Mapping[str, str] | None) -> MirrorTarget:
+    """Describe an export of another QEMU. ``server``: a QMP socket address; ``tls``: the client's options."""
+    return MirrorTarget(driver="nbd", options={"server": server, "export": export, **_UNMAP, **(tls or {})})
+
+
+def apply_drive_options(monitor: KeptMonitor, image: Mapping[str, Any], drive: Drive) -> None:
+    """Give a `local_target` that has become the guest's disk the drive's own handling of zeroes.
+
+    ``image``: as ``query-block`` shows it. Raises MonitorError.
+    """
+    discards = drive.options.get("discard") == "on"
+    zeroes = "unmap" if discards else "on"
+    options = {
+        "driver": image["drv"],
+        "node-name": image["node-name"],
+        "file": f"{image['node-name']}-file",
+        "read-only": image["ro"],
+        "cache": {name: image["cache"][name] for name in ("direct", "no-flush")},
+        "discard": "unmap" if discards else "ignore",
+        "detect-zeroes": zeroes if is_true(drive.options.get("detect_zeroes", "1")) else "off",
+    }
+    monitor.execute("blockdev-reopen", {"options": [options]})
+
+
+def may_unmap(host: Host, volume: str) -> bool:
+    """Check whether zeroes should become holes in a new, still empty volume. Raises StorageError.
+
+    A volume that its storage preallocated keeps its space. Warns if a thin volume cannot stay thin.
+    """
+    storages = Storages(host)
+    info = storages.info(volume)
+    if info.used >= info.size:
+        return False
+    if info.format != "raw":
+        return True
+    probe = ["fallocate", "--punch-hole", "--length", "4096", "--", storages.path(volume)]
+    if host.run(probe, check=False).status == 0:
+        return True
+    host.out.warning(
+        f"the file system of '{volume}' cannot punch holes, so the copy of a running VM's disk may take its"
+        " full size there. To keep it thin, use format qcow2 or copy it while the VM is stopped"
+    )
+    return False

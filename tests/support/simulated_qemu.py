@@ -1,0 +1,159 @@
+"""QEMU's mirror job and migration as seen through QMP, with the ways in which the real one fails.
+
+As in QEMU, a failed job vanishes from the list unless it was started with ``auto-dismiss: false``, a ready
+copy lags unless it is ``write-blocking``, and a job on a hanging storage neither advances nor ends.
+tests/real/test_block_jobs.py shows the same on the real thing.
+"""
+
+from __future__ import annotations
+
+from quorate.base.clock import Clock
+from quorate.guests.qemu.monitor import MonitorError, RefusedError
+
+FULL = "No space left on device"
+TICK = 5.0
+"""Seconds that pass at every wait, so that timeouts take few steps."""
+
+
+class SimulatedQemu:
+    """A monitor of a VM with one disk. ``written``, ``copied``: the writes on the disk and on its copy."""
+
+    def __init__(self, key="scsi0"):
+        self.device, self.node = f"drive-{key}", "old"
+        self.written = self.copied = 0
+        self.job = None
+        self.migration = None
+        self.full = self.hangs = self.gone = False
+        self.commands = []
+        self.now = 0.0
+        self.clock = Clock(monotonic=lambda: self.now, sleep=self.wait_for_event)
+
+    def write(self):
+        """The guest writes and flushes a block."""
+        if self.job and self.job["status"] == "pending":
+            return  # held
+        self.written += 1
+        if self.node != "old":
+            self.copied = self.written
+        elif self.job and self.job["status"] != "concluded" and self.job["copy-mode"] == "write-blocking":
+            self._copy()
+
+    def execute(self, command, arguments=None, *, seconds=None, oob=False):
+        self.commands.append(command)
+        if self.gone:
+            raise MonitorError("connection refused")
+        return getattr(self, f"_{command.replace('-', '_')}")(**{"given": arguments} if arguments else {})
+
+    def wait_for_event(self, seconds):
+        self.now += TICK if seconds else 0
+
+    def close(self):
+        pass
+
+    # Block jobs
+
+    def _query_block(self):
+        cache = {"direct": True, "no-flush": False}
+        image = {"node-name": self.node, "backing_file_depth": 0, "drv": "raw", "ro": False, "cache": cache}
+        return [{"device": "drive-ide2"}, {"device": self.device, "inserted": image}]
+
+    def _drive_mirror(self, given):
+        defaults = {"auto-dismiss": True, "auto-finalize": True, "copy-mode": "background", "speed": 0}
+        self.job = defaults | given | {"status": "running", "ready": False, "goal": None}
+        self.copied = -1
+
+    def _query_block_jobs(self):
+        job = self.job
+        if job and job["status"] in ("running", "ready") and (job["goal"] or not job["ready"]):
+            self._advance()
+        return [self.job | {"offset": self.copied + 1, "len": self.written + 1}] if self.job else []
+
+    def _advance(self):
+        if self.job["goal"] == "abort":
+            if not self.hangs:
+                self._conclude("Operation canceled")
+        elif self._copy() and not self.hangs:  # the flush hangs even if nothing is left to copy
+            if not self.job["goal"]:
+                self.job |= {"status": "ready", "ready": True}
+            elif self.job["auto-finalize"]:
+                self._job_finalize({})
+            else:
+                self.job["status"] = "pending"
+
+    def _copy(self):
+        if self.copied < self.written and self.full:
+            self._conclude(FULL)
+            return False
+        if not self.hangs:
+            self.copied = self.written
+        return True
+
+    def _conclude(self, error=None):
+        self.job |= {"status": "concluded", "ready": False} | ({"error": error} if error else {})
+        if self.job["auto-dismiss"]:
+            self.job = None
+
+    def _set_goal(self, verb, goal):
+        if not self.job or self.job["status"] == "concluded":
+            raise RefusedError(100, verb, f"Job '{self.device}' cannot accept command verb '{verb}'")
+        self.job["goal"] = goal
+        if self.job["status"] == "pending":
+            self._conclude("Operation canceled")
+
+    def _block_job_cancel(self, given):
+        is_soft = self.job and self.job["ready"] and not given.get("force")
+        self._set_goal("cancel", "finish" if is_soft else "abort")
+
+    def _block_job_complete(self, given):
+        self._set_goal("complete", "switch")
+
+    def _job_finalize(self, given):
+        if self.job["goal"] == "switch":
+            self.node = self.job["node-name"]
+        self._conclude()
+
+    def _job_dismiss(self, given):
+        assert self.job["status"] == "concluded"
+        self.job = None
+
+    def _blockdev_reopen(self, given):
+        pass
+
+    def _query_yank(self):
+        is_connected = self.job and self.job["status"] != "concluded" and self.job["format"] == "nbd"
+        return [{"type": "block-node", "node-name": self.job["node-name"]}] if is_connected else []
+
+    def _yank(self, given):
+        if self.job and self.job["status"] != "concluded":
+            self._conclude("Input/output error")
+
+    # Migration
+
+    def _query_status(self):
+        return {"status": "running", "running": True}
+
+    def _query_kvm(self):
+        return {"enabled": True}
+
+    def _query_migrate_capabilities(self):
+        return []
+
+    def _migrate_set_capabilities(self, given):
+        pass
+
+    def _migrate_set_parameters(self, given):
+        pass
+
+    def _migrate(self, given):
+        self.migration = "setup"
+
+    def _query_migrate(self):
+        self.migration = {"setup": "active", "active": "pre-switchover"}.get(self.migration, self.migration)
+        return {"status": self.migration, "ram": {"transferred": 1, "total": 1, "remaining": 0}}
+
+    def _migrate_continue(self, given):
+        self.migration = "completed"
+
+    def _migrate_cancel(self):
+        if self.migration not in (None, "completed"):
+            self.migration = "cancelled"
