@@ -3,6 +3,8 @@
 Every effect is a moment at which a fault may strike: before it, or after it but before its answer. What must
 hold at any moment is checked at each; what must hold in the end after all has healed and both nodes have
 settled what they recorded.
+
+The real `transfer` and block job runner drive a simulated QEMU, whose guest keeps writing to its disk.
 """
 
 from __future__ import annotations
@@ -12,7 +14,10 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 
+from quorate.guests.migration import transfer
+from quorate.guests.migration.edges import failing
 from quorate.guests.migration.incoming import Incoming, Stage
+from quorate.guests.migration.memory import Limits
 from quorate.guests.migration.protocol import (
     Answer,
     MigrationError,
@@ -23,6 +28,7 @@ from quorate.guests.migration.protocol import (
     migrate,
     settle,
 )
+from tests.support.simulated_qemu import SimulatedQemu
 
 SOURCE, TARGET = "source", "target"
 DISK = {SOURCE: "old disk", TARGET: "new disk"}
@@ -41,6 +47,8 @@ FAULTS = (
     "move unclear",
     "move lost",
 )
+STORAGE_FAULTS = ("target storage hangs", "mirror cancelled")
+"""Not in the guide's table."""
 PATIENCE = 60
 """How often the source looks for a decision before it gives up."""
 
@@ -100,6 +108,7 @@ class World:
     phases: list[Phase] = field(default_factory=list)
 
     def __post_init__(self) -> None:
+        self.qemu = SourceQemu(self)
         if self.running:
             self.processes[SOURCE] = Process(running=True, memory=0)
 
@@ -121,6 +130,9 @@ class World:
         for process in self.processes.values():
             if process.running:
                 process.memory += 1
+        if SOURCE in self.processes and self.processes[SOURCE].running:
+            self.qemu.write()
+        self.qemu.hangs = not self.is_whole("storage")
         fault = self.faults.pop(self.now, None)
         self.log.append(f"{self.now:3} {what}{f' <- {fault}' if fault else ''}")
         if fault:
@@ -136,7 +148,13 @@ class World:
         elif fault.endswith("without quorum"):
             self.until[f"quorum {fault.split()[0]}"] = end
         elif fault == "target full":
-            self.full = True
+            self.full = self.qemu.full = True
+        elif fault == "target storage hangs":
+            self.until["storage"] = end
+            self.qemu.hangs = True
+        elif fault == "mirror cancelled":  # by somebody on the monitor: it ends without an error
+            if self.qemu.job and self.qemu.job["ready"]:
+                self.qemu._conclude()
         elif fault.startswith("move"):
             self.move = fault
         elif fault == "abort":
@@ -188,13 +206,21 @@ class World:
             raise WrongError(f"{node} continues a guest with old memory")
         if DISK[node] not in self.disks[node]:
             raise WrongError(f"{node} continues a guest without its disk")
+        if node == TARGET:
+            self.check_copy()
         process.running = True
+
+    def check_copy(self) -> None:
+        if self.running and self.qemu.copied != self.qemu.written:
+            raise WrongError("the disk on the target lacks writes that the guest has flushed")
 
     def free(self, node: str, disk: str) -> None:
         if node in self.processes:
             raise WrongError(f"{node} frees the disk of a process")
         if self.file == node and self.text == disk:
             raise WrongError(f"{node} frees the guest's only disk")
+        if node == SOURCE:
+            self.check_copy()
         self.disks[node].discard(disk)
 
     def alone(self) -> None:
@@ -202,6 +228,36 @@ class World:
         if self.is_whole("power target") and TARGET in self.records:
             with suppress(MigrationError):
                 Incoming(Agent(self), running=self.running).decide()
+
+
+class SourceQemu(SimulatedQemu):
+    """The source's monitor: a moment passes at each command that polls or changes a transfer."""
+
+    MOMENTS = ("query-block-jobs", "query-migrate", "block-job-cancel", "migrate-continue")
+
+    def __init__(self, world: World) -> None:
+        super().__init__()
+        self.world = world
+        self.step: Callable[[str], None] = world.moment
+
+    def execute(self, command, arguments=None, **options):
+        world = self.world
+        if command in self.MOMENTS:
+            self.step(command)
+        self.gone = SOURCE not in world.processes
+        if not world.connected or TARGET not in world.processes:
+            self._yank({})
+            if self.migration not in (None, "completed", "cancelled"):
+                self.migration = "failed"
+        if command == "migrate-continue" and self.migration == "failed":
+            raise MigrationError("broken pipe")
+        response = super().execute(command, arguments, **options)
+        if self.migration == "pre-switchover":
+            world.processes[SOURCE].running = False
+        if command == "query-migrate" and self.migration == "completed" and TARGET in world.processes:
+            target = world.processes[TARGET]
+            target.memory, target.complete = world.processes[SOURCE].memory, True
+        return response
 
 
 class Agent:
@@ -282,6 +338,8 @@ class Agent:
 
     def free_disks(self) -> None:
         self._do("free disks")
+        if not self.world.is_whole("storage"):
+            raise MigrationError("the storage does not respond")
         self.world.free(TARGET, "new disk")
 
 
@@ -335,6 +393,8 @@ class NearSource:
     def __init__(self, world: World) -> None:
         self.world = world
         self.looks = 0
+        self.qemu = world.qemu
+        self.qemu.step = self._do
         self.may_have_moved = world.records.get(SOURCE) == "moving"
 
     def _do(self, what: str) -> None:
@@ -368,23 +428,27 @@ class NearSource:
 
     def mirror_disks(self) -> None:
         self._do("mirror disks")
-        if self.world.full:
-            raise MigrationError("no space left on device")
-        self._transfer()
+        transfer.mirror(
+            self.qemu, ["scsi0"], "/nbd", speed=0, say=self.world.log.append, clock=self.qemu.clock
+        )
         self._do("mirrored disks")
 
     def transfer_memory(self) -> None:
         self.world.records[SOURCE] = "moving"
         self._do("transfer memory")
-        self._transfer()
-        source, target = self.world.processes[SOURCE], self.world.processes[TARGET]
-        source.running = False
-        target.memory, target.complete = source.memory, True
+        with failing():
+            transfer.send_memory(
+                self.qemu,
+                "unix:/memory",
+                Limits(),
+                target=[],
+                tls=None,
+                mirrored=["scsi0"],
+                check=lambda: None,
+                say=self.world.log.append,
+                clock=self.qemu.clock,
+            )
         self._do("transferred memory")
-
-    def _transfer(self) -> None:
-        if not self.world.connected or len(self.world.processes) < 2:
-            raise MigrationError("broken pipe")
 
     def shield(self) -> None:
         self.world.shielded = True
@@ -424,10 +488,17 @@ class NearSource:
         self._do("cancel")
         if self.world.struck % 2:
             raise MigrationError("the monitor does not answer")
+        if SOURCE in self.world.processes:
+            with failing():
+                transfer.cancel(self.qemu)
 
     def proceed(self) -> None:
         self._do("proceed")
+        with failing():
+            if SOURCE in self.world.processes:
+                transfer.wait_until_cancelled(self.qemu, self.qemu.clock)
         if SOURCE in self.world.processes:
+            self.qemu.migration = None
             self.world.cont(SOURCE)
 
     def unlock(self) -> None:
@@ -497,7 +568,7 @@ def _judge(world: World) -> str:
 def random_world(seed: int) -> World:
     """One to four faults, anywhere in the course of a migration."""
     dice = random.Random(seed)
-    faults = {dice.randrange(1, 60): dice.choice(FAULTS) for _ in range(dice.randint(1, 4))}
+    faults = {dice.randrange(1, 75): dice.choice(FAULTS + STORAGE_FAULTS) for _ in range(dice.randint(1, 4))}
     return World(faults=faults, running=dice.random() < 0.85, lasts=dice.randrange(2, 90))
 
 

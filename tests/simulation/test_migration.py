@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
 from quorate.guests.migration.incoming import Incoming, Stage
-from quorate.guests.migration.protocol import Answer, Phase
+from quorate.guests.migration.protocol import Answer, MigrationError, Phase, migrate
+from quorate.guests.qemu.block_jobs import BlockJobError, BlockJobs
+from quorate.guests.qemu.monitor import RefusedError
 from tests.simulation.migration_world import (
     FAULTS,
+    FarTarget,
     NearSource,
     World,
     WrongError,
@@ -83,6 +87,35 @@ def run_seeds(first: int, count: int) -> None:
             log = "\n".join(world.log)
             pytest.fail(f"seed {seed}, {faults}, lasting {world.lasts}: {error}\n{log}")
     assert len(ends) == 6, "runs, off and stopped, on either node"
+
+
+def test_guest_runs_on_while_the_target_cannot_clean_up() -> None:
+    """Its storage hangs for longer than anybody would leave a guest paused."""
+    failed = 0
+    for moment in range(1, len(phases()) + 1):
+        world = World(faults={moment: "target storage hangs"}, lasts=10_000)
+        try:
+            migrate(NearSource(world), FarTarget(world), running=True, begin=world.begin)
+        except MigrationError:
+            failed += 1
+        assert world.processes[world.file].running, moment
+        assert not world.locked, moment
+    assert failed
+
+
+def test_unread_job_result_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The runner takes a job that has left the list, or has ended, for a successful one."""
+    for name in ("poll", "finish", "release"):
+        real = getattr(BlockJobs, name)
+
+        def trusting(jobs, real=real):
+            with suppress(BlockJobError, RefusedError):
+                return real(jobs)
+            return []
+
+        monkeypatch.setattr(BlockJobs, name, trusting)
+    with pytest.raises(pytest.fail.Exception, match="lacks writes"):
+        run_seeds(0, 1000)
 
 
 class Hasty(NearSource):

@@ -106,7 +106,7 @@ def test_moves_that_fail_leave_the_old_disk(
     api, host = vm
     before = text_of(api)
 
-    def fail(*_: object) -> None:
+    def fail(*_: object, **__: object) -> None:
         raise StorageError("no space left")
 
     monkeypatch.setattr(Storages, "copy", fail)
@@ -117,7 +117,7 @@ def test_moves_that_fail_leave_the_old_disk(
     assert text_of(api) == before
     assert Storages(host).volumes("other") == []
     file = api.settings.mountpoint / "nodes/n1/qemu-server/100.conf"
-    file.write_text(f"{before}\n[snap1]\nmemory: 16\n")
+    file.write_text(f"{before}\n[snap1]\n{before}")
     assert "snapshots, which would stay on the old disk" in refusal(api, *move, disk="scsi0", storage="other")
 
 

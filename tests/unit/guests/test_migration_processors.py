@@ -78,7 +78,7 @@ def test_the_target_is_asked_before_anything_is_begun(
         def __init__(self, host: Host, node: str, *_: object) -> None:
             self.node = node
 
-        def ask(self, order: str, values: dict[str, object]) -> dict[str, list[str]]:
+        def ask(self, order: str, values: dict[str, object], *_: float) -> dict[str, list[str]]:
             asked.append((self.node, order))
             return {"missing": ["avx2"], "flags": flags[self.node]}
 

@@ -23,9 +23,9 @@ class Qemu:
         self.passes = 0
         self.told: list[str] = []
         self.closed = 0
-        self.jobs = [{"device": "drive-scsi0"}]
+        self.jobs = [{"device": "drive-scsi0", "status": "ready", "ready": True, "offset": 1, "len": 1}]
 
-    def execute(self, command: str, arguments: Mapping[str, Any] | None = None) -> Any:
+    def execute(self, command: str, arguments: Mapping[str, Any] | None = None, **_: object) -> Any:
         self.told.append(command)
         if command == "query-migrate":
             self.passes += 1
@@ -34,9 +34,14 @@ class Qemu:
         if command == "query-block-jobs":
             return self.jobs
         if command == "block-job-cancel":
+            self.jobs[0]["status"] = "concluded"
+        if command == "job-dismiss":
             self.jobs = []
         answers = {"query-migrate-capabilities": [], "query-kvm": {"enabled": self.kvm}}
         return answers.get(command, {"running": True})
+
+    def wait_for_event(self, seconds: float) -> None:
+        pass
 
     def close(self) -> None:
         self.closed += 1
@@ -47,7 +52,7 @@ def send(qemu: Qemu, check: Callable[[], None] = lambda: None) -> list[str]:
     now = [0.0]
 
     def sleep(seconds: float) -> None:
-        now[0] += seconds
+        now[0] += seconds or 0.1
 
     send_memory(
         qemu,  # type: ignore[arg-type]
@@ -120,6 +125,19 @@ def test_it_ends_when_the_target_is_gone_and_qemu_has_not_noticed() -> None:
 
     with pytest.raises(UnreachableError):
         send(Qemu(lambda _: {"status": "active"}), gone)
+
+
+def test_transfer_without_progress_fails() -> None:
+    with pytest.raises(MigrationError, match="no memory was transferred for 60 s"):
+        send(Qemu(lambda _: {"status": "active"}))
+
+
+def test_memory_is_not_completed_after_a_mirror_failed() -> None:
+    qemu = Qemu(lambda _: {"status": "pre-switchover"})
+    qemu.jobs[0] |= {"error": "No space left on device"}
+    with pytest.raises(MigrationError, match="drive-scsi0: mirroring error: No space left"):
+        send(qemu)
+    assert "migrate-continue" not in qemu.told
 
 
 def test_qemus_own_reason_is_told() -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -12,7 +12,7 @@ from quorate.config.keyvalue import KeyValues
 from quorate.config.lines import decode
 from quorate.config.storage import FILE, Storage, parse_storages
 from quorate.guests.migration.protocol import MigrationError
-from quorate.guests.qemu.drives import DRIVES, EMPTY, HOST_DRIVE, VOLUMES, Drive, drive_of
+from quorate.guests.qemu.drives import DRIVES, EMPTY, HOST_DRIVE, UNUSED, VOLUMES, Drive, drive_of
 from quorate.guests.startup import is_true
 from quorate.node.host import Host
 from quorate.schema.formats import split_list
@@ -38,10 +38,18 @@ class Disk:
     """Declared so, or on a shared storage."""
     temporary: bool = False
     """What the guest writes is in a file of this node, until the VM ends."""
+    read_only: bool = False
+    """Attached with ``ro=1``."""
+    saved_memory: bool = False
 
     @property
     def is_attached(self) -> bool:
         return any(key in DRIVES for key in self.keys)
+
+    @property
+    def is_written(self) -> bool:
+        """Whether a running guest writes to it, so that it has to be mirrored."""
+        return self.is_attached and not (self.cdrom or self.read_only)
 
     @property
     def storage(self) -> str:
@@ -112,11 +120,13 @@ def _disks_of(file: GuestFile, storages: Mapping[str, Storage]) -> list[Disk]:
             disk = found.setdefault(drive.file, Disk(file=drive.file))
             if name == "":
                 disk.keys.append(key)
+                disk.read_only |= is_true(drive.options.get("ro"))
             elif name == "pending":
                 disk.pending = True
             else:
                 disk.snapshots.append(name)
             disk.cdrom |= drive.is_cdrom
+            disk.saved_memory |= key == "vmstate"
             disk.shared |= is_true(drive.options.get("shared"))
             disk.temporary |= is_true(drive.options.get("snapshot"))
             if drive.volume is not None and disk.storage in storages:
@@ -136,7 +146,7 @@ def plan(disks: Iterable[Disk], vmid: int, *, running: bool, with_local_disks: b
         elif reason is not None:
             refused.append(f"can't migrate local disk '{disk.file}': {reason}")
         elif not disk.shared:
-            (mirrored if running and disk.is_attached and not disk.cdrom else copied).append(disk)
+            (mirrored if running and disk.is_written else copied).append(disk)
     return Plan(mirrored=tuple(mirrored), copied=tuple(copied), refused=tuple(refused))
 
 
@@ -159,9 +169,10 @@ def _refusal(disk: Disk, vmid: int, *, running: bool, with_local_disks: bool) ->
         return f"owned by other VM (owner = VM {name.owner})"
     if name.base is not None:
         return f"it is a clone of '{name.base}'"
-    if disk.snapshots and running:
+    has_snapshots = bool(disk.snapshots) and not (disk.saved_memory or disk.cdrom)
+    if has_snapshots and running and any(key not in UNUSED for key in disk.keys):
         return "online storage migration not possible if non-replicated snapshot exists"
-    if disk.snapshots and name.format != "qcow2":
+    if has_snapshots and name.format != "qcow2":
         return "non-migratable snapshot exists"
     if running and disk.is_attached and not disk.cdrom and not with_local_disks:
         return "can't live migrate attached local disks without with-local-disks option"
@@ -237,8 +248,11 @@ def target_of(storage: str, mapping: Mapping[str, str]) -> str:
 
 
 def rename_volumes(file: GuestFile, renamed: Mapping[str, str]) -> None:
-    """Put the new names in the place of the old ones, wherever the guest's file has them."""
-    for section in _sections(file):
+    """Put the new names in the place of the old ones, wherever the guest's file has them.
+
+    Apply it once, to the original text: a disk's new name may be another disk's old one.
+    """
+    for section in _sections(file).values():
         for key in VOLUMES:
             if key in section.values:
                 drive = Drive.parse(section.values[key])
@@ -246,10 +260,27 @@ def rename_volumes(file: GuestFile, renamed: Mapping[str, str]) -> None:
                     section.values[key] = Drive(renamed[drive.file], drive.options).to_text()
 
 
-def _sections(file: GuestFile) -> Iterator[KeyValues]:
-    yield file.current
-    for name in file:
-        yield file[name]
+def entries_of(file: GuestFile, volumes: Collection[str]) -> dict[str, dict[str, str]]:
+    """Return the values that name these volumes, by section and key, for `restore_entries`."""
+    return {
+        name: {
+            key: section.values[key]
+            for key in VOLUMES
+            if key in section.values and Drive.parse(section.values[key]).file in volumes
+        }
+        for name, section in _sections(file).items()
+    }
+
+
+def restore_entries(file: GuestFile, entries: Mapping[str, Mapping[str, str]]) -> None:
+    """Undo `rename_volumes`. Inverting its map cannot: a new name may be another disk's old one."""
+    for name, section in _sections(file).items():
+        for key, value in entries.get(name, {}).items():
+            section.values[key] = value
+
+
+def _sections(file: GuestFile) -> dict[str, KeyValues]:
+    return {"": file.current, **{name: file[name] for name in file}}
 
 
 def check(refused: Iterable[str]) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from enum import IntEnum
 from typing import Protocol
 
-from quorate.guests.migration.protocol import Answer, MigrationError, Place
+from quorate.guests.migration.protocol import Answer, CleanupError, MigrationError, Place
 
 
 class Stage(IntEnum):
@@ -116,7 +116,10 @@ class Incoming:
         if stage is Stage.OWNED:
             raise MigrationError("the guest belongs to the target")
         if stage is not Stage.NONE:
-            self._clear()
+            try:
+                self._clear()
+            except MigrationError as err:
+                raise CleanupError(str(err)) from err
 
     def decide(self) -> bool:
         """Without the source: do what follows from the place of the file. False: ask again later."""

@@ -1,33 +1,49 @@
-"""Moves a disk of a VM to another storage of its node, also while the VM runs."""
+"""Moves a disk of a VM to another storage of its node, also while the VM runs.
+
+The config decides which volume is the disk. It names the copy only when that is complete and flushed, and a
+running guest's I/O waits from then until QEMU has switched. So after a crash at any moment, the volume in the
+config has every write that the guest saw flushed.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from contextlib import closing, suppress
-from typing import Final
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, closing, contextmanager, suppress
+from dataclasses import dataclass, field
+from typing import Any, Final
 
+from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile
-from quorate.guests.migration.edges import KeptMonitor
 from quorate.guests.migration.protocol import MigrationError
-from quorate.guests.migration.transfer import DISK_SECONDS, wait_until_equal
 from quorate.guests.power import GuestError
+from quorate.guests.qemu import firmware, tpm
+from quorate.guests.qemu.block_jobs import BlockJobError, BlockJobs, device_of, inserted_image
 from quorate.guests.qemu.changes import SECTION
-from quorate.guests.qemu.configuration import write_config
+from quorate.guests.qemu.configuration import read_config, write_config
 from quorate.guests.qemu.control import free_volumes
-from quorate.guests.qemu.drives import DRIVES, Drive, free_unused, volumes
-from quorate.guests.qemu.monitor import MonitorError
+from quorate.guests.qemu.drives import DRIVES, UNUSED, Drive, free_unused, is_own_disk, volumes
+from quorate.guests.qemu.kept_monitor import KeptMonitor
+from quorate.guests.qemu.mirror_target import apply_drive_options, local_target, new_node_name
+from quorate.guests.qemu.monitor import MonitorError, MonitorTimeoutError, RefusedError
 from quorate.guests.qemu.reconfigure import opened
-from quorate.guests.qemu.runtime import running_pid
+from quorate.guests.qemu.run_state import reactivate_disks
+from quorate.guests.qemu.runtime import running_pid, wait_for_end
 from quorate.guests.sizes import size_text
+from quorate.guests.watcher import watched
 from quorate.node.host import Host
-from quorate.storage.names import StorageError, guest_of
+from quorate.storage.names import StorageError, parse_name, parse_volume_id
 from quorate.storage.storages import Storages
 
-SWITCH_SECONDS: Final = 60.0
+MOVABLE: Final = (*DRIVES, firmware.KEY, tpm.KEY, *UNUSED)
+SWITCH_SECONDS: Final = 600.0
+"""How long to wait for a stalled QEMU once the config names the copy."""
+EXIT_SECONDS: Final = 2.0
+"""From the moment in which a dying QEMU closes its monitor until its process is gone."""
+_FAILURES: Final = (GuestError, StorageError, MonitorError, CfsError, ValueError)
 
 
 class InDoubtError(MigrationError):
-    """QEMU was told to go on with the copy, and does not answer any more."""
+    """QEMU was told to switch to the copy, and does not respond."""
 
 
 def move_disk(
@@ -42,112 +58,217 @@ def move_disk(
     skiplock: bool = False,
 ) -> None:
     """``form``: of the new disk, else as before. ``delete``: the old one goes, else it stays as an unused
-    one. Raises GuestError; then the VM has its old disk and nothing is left over."""
+    one. Raises GuestError; then the VM has its old disk, unless the message says otherwise."""
     with opened(host, vmid, digest, skiplock=skiplock) as file:
-        if disk not in DRIVES or disk not in file.current.values:
-            raise GuestError(f"disk '{disk}' does not exist")
-        drive = Drive.parse(file.current.values[disk])
-        if drive.volume is None or drive.is_cdrom:
-            raise GuestError(f"disk '{disk}' is no volume on a storage: it cannot be moved")
-        if any(name != SECTION and not name.startswith("special:") for name in file):
-            raise GuestError("the VM has snapshots, which would stay on the old disk: remove them first")
-        old = drive.volume
-        is_own = guest_of(old) == vmid
-        storages = Storages(host)
         try:
-            if running_pid(host.settings, vmid) is not None:
-                drive.require_lasting(disk)
-            size = storages.info(old).size
-            new = storages.allocate(storage, vmid, size, format=form or drive.format)
+            drive = _movable_drive(host, vmid, file, disk, form)
+            storages = Storages(host)
+            size = storages.info(drive.file).size
+            new = storages.allocate(storage, vmid, size, format=form or drive.format, thin=True)
         except (StorageError, ValueError) as err:
             raise GuestError(str(err)) from err
-        host.out.line(f"create full clone of drive {disk} ({old})")
-
-        def name_new() -> None:
-            host.cfs.require_quorate()  # lost during the copy: then it is certain that nothing was written
-            moved = drive.with_options(new, format=None, size=size_text(size))
-            file.current.values[disk] = moved.to_text()
-            # Changes of the drive that wait for the next start would bring the old disk back with it
-            pending = file[SECTION].values if SECTION in file else {}
-            for key in [key for key, volume in volumes(pending) if volume == old]:
-                changed = Drive.parse(pending[key]).with_options(new, format=None, size=size_text(size))
-                pending[key] = changed.to_text()
-            if is_own and not delete:
-                file.current.values[free_unused(file.current.values)] = old
-            write_config(host, vmid, file)
-
-        before = file.to_text()
+        host.out.line(f"create full clone of drive {disk} ({drive.file})")
+        move = _Move(host, vmid, disk, drive, new, size, file.to_text())
         try:
-            if running_pid(host.settings, vmid) is None:
-                storages.copy(old, new)
-                name_new()
-            else:
-                _switch(host, vmid, disk, storages.path(new), Drive(new).format, name_new)
+            with watched(move.recover, handled=(InDoubtError, *_FAILURES), log=host.out.line):
+                move.run()
         except InDoubtError as err:
-            if is_own and delete:
-                file.current.values[free_unused(file.current.values)] = old
-                write_config(host, vmid, file)
-            raise GuestError(
-                f"QEMU does not say whether VM {vmid} uses its new disk by now: {err}. Both are kept, the"
-                f" configuration names '{new}'. Before the VM ends, look which one it uses: 'info block' in"
-                f" 'qm monitor {vmid}'"
-            ) from err
-        except BaseException as err:
-            if file.to_text() != before:
-                write_config(host, vmid, GuestFile(before))
-            free_volumes(host, [new])
-            if isinstance(err, StorageError | MonitorError | MigrationError | ValueError):
-                raise GuestError(f"storage migration failed: {err}") from err
-            raise
-        if is_own and delete:
-            free_volumes(host, [old])
-        elif delete:
-            host.out.warning(f"'{old}' is not removed: it does not belong to VM {vmid}")
+            raise GuestError(str(err)) from err
+        except _FAILURES as err:
+            raise GuestError(f"storage migration failed: {err}") from err
+        if delete:
+            _delete_old(host, vmid, drive.file)
 
 
-def _switch(host: Host, vmid: int, disk: str, path: str, form: str, name_new: Callable[[], None]) -> None:
-    """Let a running VM copy its disk, and go on with the copy.
+def _movable_drive(host: Host, vmid: int, file: GuestFile, disk: str, form: str | None) -> Drive:
+    """Return the drive. Raises GuestError or ValueError if it cannot be moved now."""
+    values = file.current.values
+    if disk not in MOVABLE or disk not in values:
+        raise GuestError(f"disk '{disk}' does not exist")
+    drive = Drive.parse(values[disk])
+    if drive.volume is None or drive.is_cdrom:
+        raise GuestError(f"disk '{disk}' is no volume on a storage: it cannot be moved")
+    sections = [name for name in file if name != SECTION and not name.startswith("special:")]
+    if any(volume == drive.volume for name in sections for _, volume in volumes(file[name].values)):
+        raise GuestError("the VM has snapshots, which would stay on the old disk: remove them first")
+    if disk == tpm.KEY and form not in (None, "raw"):
+        raise GuestError(f"'{disk}' must stay in format 'raw'")
+    if running_pid(host.settings, vmid) is not None:
+        if disk == tpm.KEY:
+            raise GuestError(f"'{disk}' cannot be moved while the VM is running: shut it down first")
+        drive.require_lasting(disk)
+    free_unused(values)  # the old volume needs a key
+    return drive
 
-    The configuration names the new disk while both are equal: neither an error nor a power failure can leave
-    the VM with a disk that lacks what it wrote.
-    """
-    name = f"drive-{disk}"
-    with closing(KeptMonitor(host, vmid)) as monitor:
-        old = _file_of(monitor, name)
-        order = {"device": name, "target": path, "format": form, "mode": "existing", "sync": "full"}
-        monitor.execute("drive-mirror", order)
-        is_ordered = False
+
+def _delete_old(host: Host, vmid: int, old: str) -> None:
+    if not is_own_disk(vmid, old):
+        host.out.warning(f"'{old}' is not removed: it does not belong to VM {vmid}")
+        return
+    file = read_config(host, vmid)
+    keys = [key for key, volume in volumes(file.current.values) if volume == old]
+    try:
+        if used := [key for key in keys if key not in UNUSED]:
+            raise StorageError(f"'{used[0]}' uses it too")
+        Storages(host).free(old)
+    except StorageError as err:
+        host.out.warning(f"the disk was moved, but '{old}' is not removed: {err}")
+        return
+    for key in keys:
+        del file.current.values[key]
+    write_config(host, vmid, file)
+
+
+@dataclass
+class _Move:
+    """One move, under the VM's config lock. ``before``: the config's text at its start."""
+
+    host: Host
+    vmid: int
+    key: str
+    drive: Drive
+    new: str
+    size: int
+    before: str
+    node: str = field(default_factory=new_node_name)
+    """QEMU's name for the copy."""
+    config_touched: bool = False
+
+    def run(self) -> None:
+        """Copy the disk and switch to the copy; roll back if that fails before the config names it."""
+        with closing(KeptMonitor(self.host, self.vmid)) as monitor, ExitStack() as held:
+            with ExitStack() as undo:
+                undo.callback(self._roll_back, monitor)
+                if is_live := self._is_in_use(monitor):
+                    self._mirror(monitor, held)
+                else:
+                    monitor.close()
+                    self._copy()
+                self._name_new()
+                undo.pop_all()
+            if is_live:
+                self._switch(monitor)
+
+    def recover(self) -> None:
+        """Finish or roll back a move whose process was killed, depending on what the config names."""
+        named = dict(volumes(read_config(self.host, self.vmid).current.values)).get(self.key)
+        with closing(KeptMonitor(self.host, self.vmid)) as monitor:
+            if named == self.drive.file:
+                self._roll_back(monitor)
+            elif self._is_in_use(monitor):
+                self._switch(monitor)
+
+    def _copy(self) -> None:
+        storages = Storages(self.host)
+        storages.copy(self.drive.file, self.new, target_is_zero=True)
+        if parse_name(parse_volume_id(self.drive.file).name).is_base:
+            self.new = storages.make_base(self.new)
+
+    def _mirror(self, monitor: KeptMonitor, held: ExitStack) -> None:
+        """Return with the copy flushed and the guest's I/O to this disk waiting."""
+        reactivate_disks(monitor, self.host.settings, self.vmid)
+        jobs = BlockJobs(monitor, self.host.clock, self.host.out.line)
+        jobs.mirror(self.key, local_target(self.host, self.new, self.node), hold=True)
+        jobs.wait_ready()
+        if self.drive.options.get("cache") == "unsafe":  # QEMU ignores flushes then
+            Storages(self.host).flush(self.new)
+        if self.key == firmware.KEY:
+            held.enter_context(_paused(monitor))
+        jobs.finish(switch=True)
+
+    def _name_new(self) -> None:
+        """Write the config with the copy as the disk, and the old volume as an unused one."""
+        file, old = GuestFile(self.before, self.vmid), self.drive.file
+        size = None if self.key in UNUSED else size_text(self.size)
+        file.current.values[self.key] = self.drive.with_options(self.new, format=None, size=size).to_text()
+        # Pending changes of the drive would bring the old volume back at the next start.
+        pending = file[SECTION].values if SECTION in file else {}
+        for key in [key for key, volume in volumes(pending) if volume == old]:
+            changed = Drive.parse(pending[key]).with_options(self.new, format=None, size=size_text(self.size))
+            pending[key] = changed.to_text()
+        if is_own_disk(self.vmid, old) and old not in dict(volumes(file.current.values)).values():
+            file.current.values[free_unused(file.current.values)] = old
+        self.host.cfs.require_quorate()  # if it was lost during the copy, certainly nothing is written
+        self.config_touched = True
+        write_config(self.host, self.vmid, file)
+
+    def _switch(self, monitor: KeptMonitor) -> None:
+        """Let QEMU continue on the copy. Only QEMU's word that it uses the old volume undoes the move."""
         try:
-            wait_until_equal(monitor, name, host.out.line, host.clock)
-            name_new()
-            is_ordered = True
-            monitor.execute("block-job-complete", {"device": name})
-            _wait_for_end(host, monitor, name)
-            if _file_of(monitor, name) == old:
-                raise MigrationError(f"{name}: the copy ended with an error (target full?)")
-        except BaseException:
-            with suppress(MonitorError):  # it has ended
-                monitor.execute("block-job-cancel", {"device": name, "force": True})
+            image = self._release(monitor)
+        except (MonitorError, BlockJobError) as err:
+            pid = running_pid(self.host.settings, self.vmid)
+            if pid is None or wait_for_end(pid, EXIT_SECONDS):
+                self.host.out.warning(f"VM {self.vmid} stopped during the switch; '{self.new}' is complete")
+                return
+            raise InDoubtError(
+                f"QEMU did not confirm that VM {self.vmid} switched to '{self.new}': {err}. Both volumes are"
+                f" kept, and the configuration names the new one. Check with 'info block' in 'qm monitor"
+                f" {self.vmid}' that the VM uses it; if the guest's disk I/O hangs, stop and start the VM"
+            ) from err
+        if image.get("node-name") != self.node:
+            self.config_touched = True
+            self._roll_back(monitor)
+            raise BlockJobError(f"{device_of(self.key)}: QEMU did not switch to the copy")
+        try:
+            apply_drive_options(monitor, image, self.drive)
+        except RefusedError as err:
+            self.host.out.warning(f"'discard' and 'detect_zeroes' may differ until the next start: {err}")
+
+    def _release(self, monitor: KeptMonitor) -> Mapping[str, Any]:
+        """End the job, and return the image that the drive has then."""
+        deadline = self.host.clock.monotonic() + SWITCH_SECONDS
+        while True:
             try:
-                _wait_for_end(host, monitor, name)
-                has_switched = is_ordered and _file_of(monitor, name) != old
-            except (MonitorError, MigrationError) as err:
-                if is_ordered and running_pid(host.settings, vmid) is not None:
-                    raise InDoubtError(str(err)) from err
-                raise
-            if not has_switched:
-                raise
+                with suppress(BlockJobError):  # the image in use says how the job ended
+                    self._jobs(monitor).release()
+                self._jobs(monitor).abort()
+                return inserted_image(monitor, self.key) or {}
+            except MonitorTimeoutError:
+                if self.host.clock.monotonic() >= deadline:
+                    raise
+
+    def _roll_back(self, monitor: KeptMonitor) -> None:
+        """Leave the VM with its old disk. The job cannot switch by itself, so the copy may always go."""
+        try:
+            if self.config_touched:
+                write_config(self.host, self.vmid, GuestFile(self.before, self.vmid))
+        except GuestError as err:
+            raise InDoubtError(
+                f"the configuration of VM {self.vmid} could not be written: {err}. The VM keeps using"
+                f" '{self.drive.file}'. Before its next start, check that '{self.key}' names that volume and"
+                f" not '{self.new}', then free the latter"
+            ) from err
+        finally:
+            self._abort(monitor)
+        free_volumes(self.host, [self.new])
+
+    def _abort(self, monitor: KeptMonitor) -> None:
+        try:
+            if running_pid(self.host.settings, self.vmid) is not None:
+                self._jobs(monitor).abort()
+        except (BlockJobError, MonitorTimeoutError) as err:
+            self.host.out.warning(str(err))
+        except MonitorError:
+            pass  # QEMU has exited, and its job with it
+
+    def _jobs(self, monitor: KeptMonitor) -> BlockJobs:
+        return BlockJobs(monitor, self.host.clock, self.host.out.line, [device_of(self.key)])
+
+    def _is_in_use(self, monitor: KeptMonitor) -> bool:
+        if self.key in UNUSED or running_pid(self.host.settings, self.vmid) is None:
+            return False
+        return inserted_image(monitor, self.key) is not None
 
 
-def _file_of(monitor: KeptMonitor, name: str) -> object:
-    """The file that the VM uses for a drive."""
-    blocks = monitor.execute("query-block")
-    return next((block["inserted"]["file"] for block in blocks if block["device"] == name), None)
-
-
-def _wait_for_end(host: Host, monitor: KeptMonitor, name: str) -> None:
-    end = host.clock.monotonic() + SWITCH_SECONDS
-    while any(job["device"] == name for job in monitor.execute("query-block-jobs")):
-        if host.clock.monotonic() >= end:
-            raise MigrationError(f"{name}: the copy does not end")
-        host.clock.sleep(DISK_SECONDS)
+@contextmanager
+def _paused(monitor: KeptMonitor) -> Iterator[None]:
+    """Keep the guest from running in the block."""
+    was_running = monitor.execute("query-status")["running"]
+    if was_running:
+        monitor.execute("stop")
+    try:
+        yield
+    finally:
+        if was_running:
+            monitor.execute("cont")

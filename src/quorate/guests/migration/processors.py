@@ -17,6 +17,7 @@ from quorate.node.host import Host
 from quorate.node.machine import parse_cpuinfo
 
 LEVELS: Final[Mapping[str, frozenset[str]]] = {
+    "x86-64-v4": frozenset(["avx512f", "avx512bw", "avx512cd", "avx512dq", "avx512vl"]),
     "x86-64-v3": frozenset(["avx", "avx2", "bmi1", "bmi2", "f16c", "fma", "abm", "movbe", "xsave"]),
     "x86-64-v2-AES": frozenset(["aes"]),
     "x86-64-v2": frozenset(["cx16", "lahf_lm", "popcnt", "pni", "sse4_1", "sse4_2", "ssse3"]),

@@ -31,6 +31,10 @@ class UnreachableError(MigrationError):
     """The target does not answer: what it does now is not known."""
 
 
+class CleanupError(MigrationError):
+    """The target will never run the guest, but could not remove its copy yet; it keeps trying."""
+
+
 class UndecidedError(MigrationError):
     """Where the guest's file lies could not be found out in time: nothing more may be done."""
 
@@ -130,7 +134,8 @@ class Target(Protocol):
         not answer for as long as the decision may take."""
 
     def drop(self) -> None:
-        """Kill the process and free the disks. Refused once the guest belongs to the target."""
+        """Kill the process and free the disks. Refused once the guest belongs to the target; raises
+        CleanupError if it only cannot finish now."""
 
 
 def migrate(source: Source, target: Target, *, running: bool, begin: Callable[[Phase], None]) -> None:
@@ -175,9 +180,8 @@ def settle(source: Source, target: Target) -> Place:
     if place is Place.SOURCE:
         with suppress(MigrationError):  # QEMU may hear nothing before the target is gone
             source.cancel()
-        with suppress(
-            UnreachableError
-        ):  # it drops everything by itself, and runs nothing that is not its own
+        # The target cleans up by itself, and runs nothing that is not its own: the guest need not wait.
+        with suppress(UnreachableError, CleanupError):
             target.drop()
         source.proceed()
         source.unlock()

@@ -12,15 +12,17 @@ import signal
 import sys
 import syslog
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import closing, contextmanager
 from types import FrameType
 from typing import Any, Final
 
+from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.guests.migration.edges import failing
+from quorate.guests.migration.hardware import offered_hardware
 from quorate.guests.migration.incoming import Incoming
 from quorate.guests.migration.processors import missing, own_flags
-from quorate.guests.migration.protocol import MigrationError
-from quorate.guests.migration.target import Destination, Start
+from quorate.guests.migration.protocol import CleanupError, MigrationError
+from quorate.guests.migration.target import EXTENSIONS, Destination, Start
 from quorate.guests.migration.tunnel import GREETING, SILENCE_SECONDS
 from quorate.guests.qemu.control import resume
 from quorate.node.host import Host
@@ -28,6 +30,8 @@ from quorate.node.host import Host
 UNDECIDED_SECONDS: Final = 3600.0
 """For a complete guest whose source is silent; later it is settled at this node's next start."""
 POLL_SECONDS: Final = 0.2
+LOCK: Final = "/var/lock/pve-manager/pve-migrate-incoming-{}"
+LOCK_SECONDS: Final = 5.0
 SEEN_SECONDS: Final = 5.0
 """Until this node knows of the move that the source has just made."""
 
@@ -47,6 +51,8 @@ def serve(host: Host, vmid: int | None) -> int:
             answer = {"success": 1, "value": agent.obey(order.pop("cmd"), order)}
         except MigrationError as err:
             answer = {"success": 0, "msg": str(err)}
+        except BrokenPipeError:  # a line of progress found the source gone
+            break
         except (ValueError, TypeError, AttributeError, KeyError) as err:
             answer = {"success": 0, "msg": f"unknown order: {err}"}
         try:
@@ -101,7 +107,7 @@ class _Agent:
     """Carries out orders."""
 
     def __init__(self, host: Host, vmid: int) -> None:
-        self._host = host
+        self._host, self._vmid = host, vmid
         self._node = Destination(host, vmid)
 
     def close(self) -> None:
@@ -109,12 +115,14 @@ class _Agent:
 
     def obey(self, name: str, values: dict[str, Any]) -> object:
         orders: dict[str, Callable[..., object]] = {
+            "describe": lambda: {"features": EXTENSIONS, **offered_hardware(self._host)},
             "processor": self.processor,
             "receive": self.receive,
             "start": self.start,
+            "flush": self._node.flush,
             "hold": lambda: self._incoming.hold(),
             "resume": self.resume,
-            "drop": lambda: self._incoming.drop(),
+            "drop": self.drop,
         }
         if name not in orders:
             raise MigrationError(f"unknown order '{name}': is node '{self._host.node}' of another version?")
@@ -127,15 +135,26 @@ class _Agent:
     def receive(self, source: str, *, running: bool, was_paused: bool) -> None:
         if not self._host.cfs.quorate():
             raise MigrationError("no quorum on target node")
-        if self._node.stage() and not self._incoming.decide():
-            raise MigrationError("an earlier migration of this guest to the node is not settled yet")
-        self._node.expect(source, running=running, was_paused=was_paused)
-        self._incoming.receive()
+        with self._exclusive():
+            if self._node.stage() and not self._incoming.decide():
+                raise MigrationError("an earlier migration of this guest to the node is not settled yet")
+            self._node.expect(source, running=running, was_paused=was_paused)
+            self._incoming.receive()
 
     def start(self, wanted: dict[str, Any]) -> dict[str, Any]:
         self._node.wanted = Start(**wanted)
-        self._incoming.start()
+        with self._exclusive():
+            self._incoming.start()
         return self._node.started
+
+    def drop(self) -> str | None:
+        """Return why something is left, if so. `decide` removes it when the source has disconnected."""
+        try:
+            with self._exclusive():
+                self._incoming.drop()
+        except CleanupError as err:
+            return str(err)
+        return None
 
     def resume(self) -> dict[str, object]:
         """The move of the file may take a moment to arrive. ``ago``: for how long the guest has run here."""
@@ -147,6 +166,17 @@ class _Agent:
                 ago = self._host.clock.monotonic() - resumed if resumed is not None else None
                 return {"answer": answer.value, "ago": ago}
             self._host.clock.sleep(0.002)
+
+    @contextmanager
+    def _exclusive(self) -> Iterator[None]:
+        """An agent that has lost its source may still be allocating disks or starting QEMU."""
+        try:
+            with file_lock(self._host.settings.at(LOCK.format(self._vmid)), LOCK_SECONDS):
+                yield
+        except LockTimeoutError as err:
+            raise CleanupError(
+                f"node '{self._host.node}' is still busy with an interrupted migration of VM {self._vmid}"
+            ) from err
 
     @property
     def _incoming(self) -> Incoming:

@@ -11,25 +11,28 @@ from typing import Any, Final
 from quorate.cfs.client import CfsError
 from quorate.config.guest import path_of
 from quorate.guests.migration.copy import copy_disk
-from quorate.guests.migration.disks import Plan, rename_volumes, target_of
+from quorate.guests.migration.disks import Plan, entries_of, rename_volumes, restore_entries, target_of
 from quorate.guests.migration.edges import KeptMonitor, failing, nbd_socket, remove_sockets
+from quorate.guests.migration.hardware import Hardware, check_hardware
 from quorate.guests.migration.memory import Limits
 from quorate.guests.migration.processors import own_flags, refusal
 from quorate.guests.migration.protocol import (
     Answer,
+    CleanupError,
     MigrationError,
     Place,
     UndecidedError,
     UnreachableError,
 )
 from quorate.guests.migration.records import Outgoing
-from quorate.guests.migration.target import Start
-from quorate.guests.migration.tls import add_credentials
+from quorate.guests.migration.target import EXTENSIONS, Start
+from quorate.guests.migration.tls import add_credentials, client_options
 from quorate.guests.migration.transfer import cancel, mirror, proceed, send_memory, wait_until_cancelled
-from quorate.guests.migration.tunnel import Tunnel
+from quorate.guests.migration.tunnel import ANSWER_SECONDS, Tunnel
 from quorate.guests.qemu.configuration import check_lock, config_lock, owner_of, read_config, write_config
 from quorate.guests.qemu.control import end_process
 from quorate.guests.qemu.monitor import Monitor
+from quorate.guests.qemu.run_state import reactivate_disks
 from quorate.guests.qemu.runtime import RuntimeFiles, running_pid
 from quorate.node.host import ClusterError, Host
 from quorate.storage.directory import BLOCK
@@ -39,6 +42,8 @@ from quorate.storage.storages import Storages
 DECISION_SECONDS: Final = 600.0
 """How long it may take to find out whose the guest is: both copies stand still meanwhile."""
 POLL_SECONDS: Final = 0.5
+STORAGE_SECONDS: Final = 360.0
+"""How long the target may be silent while it allocates or flushes disks; its own limit is shorter."""
 UNTOUCHED: Final = (errno.EACCES, errno.EROFS, errno.ENOENT)
 """Of a move: the file system refused it before it asked the cluster."""
 
@@ -59,6 +64,8 @@ class Way:
     machine: str | None = None
     processor: str | None = None
     """The guest's model, where the real processor matters: with KVM."""
+    hardware: Hardware | None = None
+    """Of a running guest."""
 
 
 class Journey:
@@ -75,6 +82,8 @@ class Journey:
         self.shielded = False
         self.tunnel: Tunnel | None = None
         self.renamed: dict[str, str] = {}
+        self.features: list[str] = []
+        """Extensions of the protocol that the target knows."""
         self.started: dict[str, Any] = {}
         self.deadline: float | None = None
         self.arrived: float | None = None
@@ -141,21 +150,28 @@ class Here:
     def mirror_disks(self) -> None:
         journey = self._journey
         disks = journey.way.plan.mirrored
+        if journey.way.type == "tls":
+            with failing():
+                add_credentials(self._host, self._qmp, "client")
         if disks:
             journey.say("starting storage migration")
             for disk in disks:
                 new = journey.started["drives"][disk.keys[0]].partition(",")[0]
                 journey.say(f"volume '{disk.file}' is '{new}' on the target")
                 journey.renamed[disk.file] = new
-            with failing():
-                mirror(
-                    self._qmp,
-                    [disk.keys[0] for disk in disks],
-                    str(nbd_socket(self._host, self._vmid)),
-                    speed=journey.way.copy_speed,
-                    say=journey.say,
-                    clock=self._host.clock,
-                )
+            port = journey.started.get("nbd_port")
+            mirror(
+                self._qmp,
+                [disk.keys[0] for disk in disks],
+                (journey.record.address, port) if port else str(nbd_socket(self._host, self._vmid)),
+                speed=journey.way.copy_speed,
+                say=journey.say,
+                clock=self._host.clock,
+                tls=client_options(journey.record.target) if port else None,
+                check=journey.check,
+            )
+            if journey.started.get("needs_flush") and journey.tunnel is not None:
+                journey.tunnel.ask("flush", {}, STORAGE_SECONDS)
         self._rename()
 
     def transfer_memory(self) -> None:
@@ -163,8 +179,6 @@ class Here:
         journey.say(f"starting online/live migration on {uri}")
         self._expect_move()  # now: the guest would wait for it later
         with failing():
-            if journey.way.type == "tls":
-                add_credentials(self._host, self._qmp, "client")
             send_memory(
                 self._qmp,
                 uri,
@@ -226,7 +240,9 @@ class Here:
             return
         with failing():
             wait_until_cancelled(self._qmp, self._host.clock)
-            if not self._journey.record.was_paused:
+            if self._journey.record.was_paused:
+                reactivate_disks(self._qmp, self._host.settings, self._vmid)
+            else:
                 proceed(self._qmp, self._host.clock)
         self._qmp.close()
 
@@ -238,7 +254,11 @@ class Here:
             file = read_config(self._host, self._vmid)
             if file.current.values.get("lock") == "migrate":
                 del file.current.values["lock"]
-                rename_volumes(file, {new: old for old, new in self._journey.record.renamed.items()})
+                record = self._journey.record
+                if record.original:
+                    restore_entries(file, record.original)
+                else:
+                    rename_volumes(file, {new: old for old, new in record.renamed.items()})
                 write_config(self._host, self._vmid, file)
 
     def leave(self, place: Place) -> None:
@@ -279,10 +299,12 @@ class Here:
         journey = self._journey
         if all(old == new for old, new in journey.renamed.items()):
             return
-        journey.record.renamed = journey.renamed
-        journey.record.save(self._host.settings)
+        record = journey.record
         with failing(), config_lock(self._host, self._vmid):
             file = read_config(self._host, self._vmid)
+            restore_entries(file, record.original)
+            record.renamed, record.original = dict(journey.renamed), entries_of(file, journey.renamed)
+            record.save(self._host.settings)
             rename_volumes(file, journey.renamed)
             write_config(self._host, self._vmid, file)
 
@@ -305,9 +327,22 @@ class There:
             remove_sockets(host, vmid)
             forwards = [(socket, socket) for socket in sockets]
         journey.tunnel = Tunnel(host, record.target, record.address, vmid, forwards)
+        if journey.way.hardware is not None:
+            self._check_hardware(journey.way.hardware)
         if journey.way.processor is not None:
             self._check_processor(journey.way.processor)
         self._ask("receive", source=host.node, running=record.running, was_paused=record.was_paused)
+
+    def _check_hardware(self, hardware: Hardware) -> None:
+        journey = self._journey
+        try:
+            offer = self._ask("describe")
+        except MigrationError as err:
+            if not str(err).startswith("unknown order"):
+                raise
+            return  # version 0.1.0
+        journey.features = offer["features"]
+        check_hardware(journey.record.vmid, hardware, journey.record.target, offer)
 
     def _check_processor(self, model: str) -> None:
         journey, target = self._journey, self._journey.record.target
@@ -348,14 +383,26 @@ class There:
                 )
             storage = target_of(disk.storage, way.mapping)
             drives[disk.keys[0]] = {"storage": storage, "format": info.format, "size": str(info.size)}
+        with failing():
+            conf = dict(read_config(journey.host, journey.record.vmid).current.values)
+        if way.hardware is not None and not way.hardware.kvm:
+            conf["kvm"] = "0"  # also where the target has KVM: the guest would see another CPU
         wanted = Start(
             type=way.type,
             address=journey.record.address,
             machine=way.machine,
+            cpu=way.hardware.cpu if way.hardware is not None else None,
             capabilities=known,
             drives=drives,
+            config=conf,
+            nbd_tls=way.type == "tls",
         )
-        journey.started = self._ask("start", wanted=vars_of(wanted))
+        values = {
+            name: value
+            for name, value in vars_of(wanted).items()
+            if name not in EXTENSIONS or name in journey.features
+        }
+        journey.started = self._ask("start", seconds=STORAGE_SECONDS, wanted=values)
 
     def hold(self) -> None:
         self._ask("hold")
@@ -375,19 +422,27 @@ class There:
                 self._journey.wait(f"node '{self._journey.record.target}' has not answered")
 
     def drop(self) -> None:
-        self._ask("drop", again=True)
+        left = self._ask("drop", again=True)
+        if left is not None:
+            target = self._journey.record.target
+            self._journey.host.out.warning(
+                f"node '{target}' has not removed its copy yet, and retries: {left}"
+            )
+            raise CleanupError(left)
 
     def close(self) -> None:
         if self._journey.tunnel is not None:
             self._journey.tunnel.close()
             self._journey.tunnel = None
 
-    def _ask(self, order: str, *, again: bool = False, **values: object) -> Any:
+    def _ask(
+        self, order: str, *, again: bool = False, seconds: float = ANSWER_SECONDS, **values: object
+    ) -> Any:
         """``again``: over a new connection, if the old one is broken."""
         journey = self._journey
         try:
             if journey.tunnel is not None:
-                return journey.tunnel.ask(order, values)
+                return journey.tunnel.ask(order, values, seconds)
         except UnreachableError:
             self.close()
             if not again:
@@ -397,7 +452,7 @@ class There:
         journey.tunnel = Tunnel(
             journey.host, journey.record.target, journey.record.address, journey.record.vmid
         )
-        return journey.tunnel.ask(order, values)
+        return journey.tunnel.ask(order, values, seconds)
 
 
 def vars_of(wanted: Start) -> dict[str, object]:

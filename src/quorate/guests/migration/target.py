@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import contextlib
 import signal
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
 from quorate.cfs.client import CfsError
 from quorate.config.guest import path_of
+from quorate.guests.migration.allocation import reporting_growth
 from quorate.guests.migration.disks import disks_of, local_storages, storages_of
 from quorate.guests.migration.edges import KeptMonitor, failing, nbd_socket, remove_sockets
 from quorate.guests.migration.incoming import Stage
-from quorate.guests.migration.memory import capabilities, parameters_of_target
+from quorate.guests.migration.memory import TLS_OBJECT, capabilities, parameters_of_target
 from quorate.guests.migration.protocol import MigrationError, Place
 from quorate.guests.migration.records import Arriving
 from quorate.guests.migration.tls import add_credentials
@@ -22,6 +23,7 @@ from quorate.guests.qemu.announce import announce
 from quorate.guests.qemu.configuration import config_lock, owner_of, read_config, write_config
 from quorate.guests.qemu.drives import Drive
 from quorate.guests.qemu.launch import launch
+from quorate.guests.qemu.mirror_target import may_unmap
 from quorate.guests.qemu.monitor import Monitor, MonitorError, RefusedError
 from quorate.guests.qemu.runtime import RuntimeFiles, running_pid, send_signal, wait_for_end
 from quorate.guests.qemu.whereabouts import tell
@@ -30,11 +32,13 @@ from quorate.storage.names import StorageError, guest_of
 from quorate.storage.storages import Storages
 
 PORTS: Final = range(60000, 60050)
-"""Where memory is awaited, if it does not come through SSH."""
+"""Where memory and disks are awaited, if they do not come through SSH."""
 LOADED_SECONDS: Final = 60.0
 """From the last byte until the process has digested everything."""
 KILL_SECONDS: Final = 10.0
 POLL_SECONDS: Final = 0.005
+EXTENSIONS: Final = ("config", "nbd_tls")
+"""Fields of `Start` that version 0.1.0 refuses: a source sends them only if the target lists them."""
 ARRIVED: Final = ("paused", "prelaunch", "postmigrate", "running", "shutdown", "suspended", "io-error")
 
 
@@ -50,6 +54,10 @@ class Start:
     """Those that the source's QEMU knows."""
     drives: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     """To be mirrored, by key: ``storage``, ``format`` and ``size`` in bytes."""
+    config: Mapping[str, str] | None = None
+    """The guest's options. This node may not yet see the disks that the source has just renamed."""
+    nbd_tls: bool = False
+    """Disks arrive over TLS, not through SSH."""
 
 
 class Destination:
@@ -98,15 +106,21 @@ class Destination:
         if wanted is None:
             raise MigrationError("the source did not say what to start")
         with failing():
-            file = read_config(host, vmid, self._known.source)
-            conf = dict(file.current.values)
+            conf = dict(wanted.config or read_config(host, vmid, self._known.source).current.values)
             conf.pop("lock", None)
             drives = self._allocate(conf, wanted.drives)
             conf |= drives
             with config_lock(host, vmid):
                 launch(host, vmid, conf, incoming="defer", machine=wanted.machine, cpu=wanted.cpu)
             self.started = {"drives": drives, "uri": self._listen(wanted), "capabilities": self._capabilities}
-            self._export(drives)
+            if drives:
+                self.started |= self._export(wanted, drives)
+
+    def flush(self) -> None:
+        """Write the mirrored disks to stable storage, which QEMU does not do with ``cache=unsafe``."""
+        with failing():
+            for text in self.started["drives"].values():
+                Storages(self._host).flush(Drive.parse(text).file)
 
     def is_complete(self) -> bool:
         end = self._host.clock.monotonic() + LOADED_SECONDS
@@ -249,7 +263,10 @@ class Destination:
         found = {}
         for key, disk in wanted.items():
             size = int(disk["size"])
-            volume = storages.allocate(disk["storage"], self._vmid, size, format=disk["format"])
+            with reporting_growth(self._host, disk["storage"], self._vmid, f"{key}: allocating"):
+                volume = storages.allocate(
+                    disk["storage"], self._vmid, size, format=disk["format"], thin=True
+                )
             found[key] = Drive(volume, Drive.parse(conf[key]).options).to_text()
         return found
 
@@ -266,28 +283,37 @@ class Destination:
             monitor.execute("migrate-incoming", {"uri": uri})
             return uri
         name = f"[{wanted.address}]" if ":" in wanted.address else wanted.address
-        for port in PORTS:
-            uri = f"tcp:{name}:{port}"
-            try:
-                monitor.execute("migrate-incoming", {"uri": uri})
-                return uri
-            except RefusedError as err:
-                if "in use" not in err.reason:
-                    raise
-        raise MigrationError(f"no free port from {PORTS[0]} to {PORTS[-1]} for the migration")
+        port = _on_free_port(lambda port: monitor.execute("migrate-incoming", {"uri": f"tcp:{name}:{port}"}))
+        return f"tcp:{name}:{port}"
 
-    def _export(self, drives: Mapping[str, str]) -> None:
-        """Open the disks to be written to by the source, through a socket that only SSH leads to."""
-        if not drives:
-            return
-        path = str(nbd_socket(self._host, self._vmid))
+    def _export(self, wanted: Start, drives: Mapping[str, str]) -> dict[str, object]:
+        """Open the disks for the source to write to; return what it needs to know of that.
+
+        The server is reached through SSH, or by TLS with a certificate of this cluster.
+        """
         monitor = self._qmp.open()
-        monitor.execute("nbd-server-start", {"addr": {"type": "unix", "data": {"path": path}}})
-        nodes = block_nodes(monitor)
-        for key in drives:
-            name = f"drive-{key}"
-            export = {"type": "nbd", "id": name, "name": name, "node-name": nodes[key], "writable": True}
+        options = {key: Drive.parse(text) for key, text in drives.items()}
+        found: dict[str, object] = {
+            "needs_flush": any(drive.options.get("cache") == "unsafe" for drive in options.values())
+        }
+        if wanted.nbd_tls:
+
+            def serve(port: int) -> None:
+                address = {"type": "inet", "data": {"host": wanted.address, "port": str(port)}}
+                monitor.execute("nbd-server-start", {"addr": address, "tls-creds": TLS_OBJECT})
+
+            found["nbd_port"] = _on_free_port(serve)
+        else:
+            path = str(nbd_socket(self._host, self._vmid))
+            monitor.execute("nbd-server-start", {"addr": {"type": "unix", "data": {"path": path}}})
+        nodes, files = block_nodes(monitor), _file_nodes(monitor)
+        for key, drive in options.items():
+            # Without discard=on, a raw drive allocates the zeroes written to it. The file below it does not.
+            is_sparse = drive.format == "raw" and may_unmap(self._host, drive.file)
+            name, node = f"drive-{key}", files[key] if is_sparse else nodes[key]
+            export = {"type": "nbd", "id": name, "name": name, "node-name": node, "writable": True}
             monitor.execute("block-export-add", export)
+        return found
 
     def close(self) -> None:
         """Leave the monitor to others."""
@@ -301,3 +327,24 @@ def block_nodes(monitor: Monitor) -> dict[str, str]:
         for block in monitor.execute("query-block")
         if "inserted" in block
     }
+
+
+def _file_nodes(monitor: Monitor) -> dict[str, str]:
+    """Return the block nodes of the disks' image files, by the guest's keys."""
+    return {
+        block["device"].removeprefix("drive-"): block["parent"]["node-name"]
+        for block in monitor.execute("query-blockstats")
+        if "parent" in block
+    }
+
+
+def _on_free_port(listen: Callable[[int], object]) -> int:
+    """Call ``listen`` with one port after the other until it is not in use; return that port."""
+    for port in PORTS:
+        try:
+            listen(port)
+            return port
+        except RefusedError as err:
+            if "in use" not in err.reason:
+                raise
+    raise MigrationError(f"no free port from {PORTS[0]} to {PORTS[-1]} for the migration")

@@ -6,13 +6,10 @@ the record on disk.
 
 from __future__ import annotations
 
-import os
 import signal
-import sys
 import time
-import traceback
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
 from types import FrameType
 from typing import Final
@@ -21,6 +18,7 @@ from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.guests.migration import disks
 from quorate.guests.migration.addresses import Usual, check_connection, target_address
 from quorate.guests.migration.edges import failing
+from quorate.guests.migration.hardware import running_hardware
 from quorate.guests.migration.memory import allowed_speed, limits
 from quorate.guests.migration.processors import model_of
 from quorate.guests.migration.protocol import MigrationError, Phase, Place, migrate, settle
@@ -28,6 +26,8 @@ from quorate.guests.migration.records import Outgoing
 from quorate.guests.migration.situation import Situation
 from quorate.guests.migration.source import DECISION_SECONDS, Here, Journey, There, Way
 from quorate.guests.qemu.monitor import Monitor
+from quorate.guests.qemu.run_state import require_sendable
+from quorate.guests.watcher import watched
 from quorate.node.host import Host
 
 LOCK: Final = "/var/lock/pve-manager/pve-migrate-{}"
@@ -138,6 +138,7 @@ def _prepare(host: Host, vmid: int, wishes: Wishes, say: Callable[[str], None]) 
         * allowed_speed(wishes.bwlimit, _speeds(plan, situation, wishes), usual.speeds, free=wishes.free),
         machine=machine,
         processor=model_of(conf) if kvm else None,
+        hardware=running_hardware(host, vmid, machine) if machine is not None else None,
     )
     return Journey(host, record, way, say)
 
@@ -153,10 +154,11 @@ def _speeds(plan: disks.Plan, situation: Situation, wishes: Wishes) -> list[dict
 def _state(host: Host, vmid: int) -> tuple[bool, str, bool]:
     """Whether the guest is paused, the machine type that it runs with, and whether on KVM."""
     with failing(), Monitor(host.settings, vmid) as monitor:
-        paused = monitor.execute("query-status")["status"] in ("paused", "prelaunch")
+        state = monitor.execute("query-status")["status"]
+        require_sendable(vmid, state)
         machine = monitor.execute("qom-get", {"path": "/machine", "property": "type"})
         kvm = monitor.execute("query-kvm")["enabled"]
-    return paused, str(machine).removesuffix("-machine"), bool(kvm)
+    return state != "running", str(machine).removesuffix("-machine"), bool(kvm)
 
 
 def _go(journey: Journey, begin: Begin) -> None:
@@ -182,47 +184,9 @@ def migration_lock(host: Host, vmid: int) -> Iterator[None]:
         yield
 
 
-@contextmanager
-def _watched(host: Host, vmid: int, say: Callable[[str], None]) -> Iterator[None]:
-    """In the block a process waits for our end, and settles what we leave if we are killed, or end with an
-    error that nobody expected.
-
-    It holds the migration's lock as long as it lives, since it has it from us.
-    """
-    watched, alive = os.pipe()
-    pid = os.fork()
-    if pid == 0:
-        status = 1
-        try:
-            os.setsid()  # whoever ends the task ends its process group
-            for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-                signal.signal(number, signal.SIG_IGN)
-            os.close(alive)
-            if not os.read(watched, 1):
-                settle_record(host, vmid, say)
-            status = 0
-        except MigrationError as err:
-            say(f"ERROR: {err}")
-        except BaseException:  # noqa: BLE001 - nobody else would hear of it
-            traceback.print_exc()
-        finally:
-            sys.stdout.flush()
-            os._exit(status)
-    os.close(watched)
-    is_settled = False
-    try:
-        try:
-            yield
-        except MigrationError:
-            is_settled = True
-            raise
-        is_settled = True
-    finally:
-        with suppress(BrokenPipeError):
-            if is_settled:
-                os.write(alive, b".")
-        os.close(alive)
-        os.waitpid(pid, 0)
+def _watched(host: Host, vmid: int, say: Callable[[str], None]) -> AbstractContextManager[None]:
+    """Have a second process settle the migration if this one is killed or fails unexpectedly."""
+    return watched(lambda: settle_record(host, vmid, say), handled=MigrationError, log=say)
 
 
 class _Interrupts:

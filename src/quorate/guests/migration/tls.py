@@ -35,6 +35,11 @@ def add_credentials(host: Host, monitor: KeptMonitor, endpoint: Literal["server"
         ) from err
 
 
+def client_options(node: str) -> dict[str, str]:
+    """Return the options with which QEMU's NBD client uses these credentials and verifies ``node``."""
+    return {"tls-creds": TLS_OBJECT, "tls-hostname": node}
+
+
 def remove_credentials(monitor: KeptMonitor) -> None:
     """Harmless if there are none."""
     try:

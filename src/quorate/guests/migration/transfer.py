@@ -7,26 +7,34 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 
 from quorate.base.clock import Clock
-from quorate.guests.migration.edges import KeptMonitor
+from quorate.guests.migration.edges import failing
 from quorate.guests.migration.memory import (
+    STALL_SECONDS,
     Limits,
     Progress,
     capabilities,
     has_time,
     parameters,
-    render_bytes,
     summary,
 )
 from quorate.guests.migration.protocol import MigrationError
-from quorate.guests.qemu.monitor import MonitorError, RefusedError
+from quorate.guests.qemu import block_jobs
+from quorate.guests.qemu.block_jobs import BlockJobError, BlockJobs, device_of
+from quorate.guests.qemu.kept_monitor import KeptMonitor
+from quorate.guests.qemu.mirror_target import NODE_PREFIX, nbd_target
+from quorate.guests.qemu.monitor import MonitorError, MonitorTimeoutError, RefusedError
+from quorate.guests.sizes import render_bytes
 
 POLL_SECONDS: Final = 0.02
-"""While memory travels: between its end and our noticing the guest stands still."""
+EVENT_SECONDS: Final = 0.1
+"""Between polls near the end of the transfer. QEMU's events end the wait, so this adds no downtime."""
 REST_SECONDS: Final = 0.5
 """While its end is far away."""
-DISK_SECONDS: Final = 0.2
-REPORT_SECONDS: Final = 10.0
+DISK_SECONDS: Final = block_jobs.POLL_SECONDS
+REPORT_SECONDS: Final = block_jobs.REPORT_SECONDS
 CANCEL_SECONDS: Final = 60.0
+UNBLOCK_SECONDS: Final = 5.0
+"""A QEMU that takes longer to accept a cancellation is blocked writing to the target."""
 
 ENDED: Final = (None, "none", "completed", "failed", "cancelled")
 
@@ -34,41 +42,39 @@ Say = Callable[[str], None]
 
 
 def mirror(
-    monitor: KeptMonitor, keys: Iterable[str], socket: str, *, speed: int, say: Say, clock: Clock
+    monitor: KeptMonitor,
+    keys: Iterable[str],
+    socket: str | tuple[str, int],
+    *,
+    speed: int,
+    say: Say,
+    clock: Clock,
+    tls: Mapping[str, str] | None = None,
+    check: Callable[[], None] = lambda: None,
 ) -> None:
-    """Copy disks to the target's exports, one after the other; all stay equal from then on."""
-    for key in keys:
-        name = f"drive-{key}"
-        uri = f"nbd:unix:{socket}:exportname={name}"
-        say(f"{key}: start migration to {uri}")
-        order = {"device": name, "target": uri, "mode": "existing", "format": "nbd", "sync": "full"}
-        monitor.execute("drive-mirror", {**order, "speed": speed})
-        wait_until_equal(monitor, name, say, clock)
+    """Copy disks to the target's new volumes, one after the other; all stay equal from then on.
+
+    ``socket``: of the target's NBD server, a path or an address and port. ``tls``: the client's options.
+    ``check`` raises when the target is gone. Raises MigrationError.
+    """
+    if isinstance(socket, str):
+        server, uri = {"type": "unix", "path": socket}, f"nbd:unix:{socket}"
+    else:
+        server = {"type": "inet", "host": socket[0], "port": str(socket[1])}
+        uri = f"nbd:{socket[0]}:{socket[1]}"
+    jobs = BlockJobs(monitor, clock, say)
+    with failing():
+        for key in keys:
+            say(f"{key}: start migration to {uri}:exportname={device_of(key)}{' (TLS)' if tls else ''}")
+            jobs.mirror(key, nbd_target(server, device_of(key), tls), speed=speed)
+            jobs.wait_ready(check)
     say("all 'mirror' jobs are ready")
 
 
 def wait_until_equal(monitor: KeptMonitor, name: str, say: Say, clock: Clock) -> None:
-    """Until the copy of a drive has all that the drive has, and gets all writes as well."""
-    started = reported = clock.monotonic()
-    while True:
-        job = next((each for each in monitor.execute("query-block-jobs") if each["device"] == name), None)
-        if job is None:
-            raise MigrationError(
-                f"{name}: mirroring error: the job has ended (target full, or its process gone?)"
-            )
-        if job.get("io-status", "ok") != "ok":
-            raise MigrationError(f"{name}: mirroring error: {job['io-status']}")
-        now = clock.monotonic()
-        if job["ready"] or now - reported >= REPORT_SECONDS:
-            reported = now
-            done, total = job["offset"], job["len"]
-            part = f"({100 * done / total if total else 100:.2f}%) in {now - started:.0f}s"
-            sizes = f"{render_bytes(done)} of {render_bytes(total)}"
-            say(f"{name}: transferred {sizes} {part}{', ready' if job['ready'] else ''}")
-        if job["ready"]:
-            return
-        monitor.close()
-        clock.sleep(DISK_SECONDS)
+    """Wait until the mirror job ``name`` is ready. Raises MigrationError."""
+    with failing():
+        BlockJobs(monitor, clock, say, [name]).wait_ready()
 
 
 def send_memory(
@@ -101,18 +107,22 @@ def send_memory(
     say(f"start migrate command to {uri}")
     started = clock.monotonic()
     monitor.execute("migrate", {"uri": uri})
-    answer = _follow(monitor, [*mirrored], check, say, clock)
+    try:
+        answer = _follow(monitor, BlockJobs(monitor, clock, say, map(device_of, mirrored)), check, say, clock)
+    except BlockJobError as err:
+        raise MigrationError(str(err)) from err
     for line in summary(answer, clock.monotonic() - started):
         say(line)
     say("migration status: completed")
 
 
 def _follow(
-    monitor: KeptMonitor, mirrored: list[str], check: Callable[[], None], say: Say, clock: Clock
+    monitor: KeptMonitor, jobs: BlockJobs, check: Callable[[], None], say: Say, clock: Clock
 ) -> Mapping[str, Any]:
     progress, continued = Progress(started=clock.monotonic()), False
     while True:
-        answer: Mapping[str, Any] = monitor.execute("query-migrate")
+        # QEMU does not respond while it pauses the guest and flushes its disks and their copies.
+        answer: Mapping[str, Any] = monitor.execute("query-migrate", seconds=block_jobs.STALL_SECONDS)
         status = answer.get("status")
         if status == "completed":
             return answer
@@ -121,8 +131,10 @@ def _follow(
             raise MigrationError(f"migration status error: {status}{reason}")
         if status == "pre-switchover" and not continued:  # it says so for a moment after the order
             continued = True
-            _finish_mirrors(monitor, mirrored, say, clock)
+            jobs.finish()
+            jobs.release()
             monitor.execute("migrate-continue", {"state": "pre-switchover"})
+        jobs.poll()
         if line := progress.look(answer, clock.monotonic()):
             say(line)
         if progress.is_hopeless(answer):
@@ -131,41 +143,48 @@ def _follow(
                 " slowed down to the utmost: stopped, it runs on here. Try again when it is less busy, over a"
                 " faster network ('migration_network'), or allow a longer pause ('migrate_downtime')"
             )
+        if progress.is_stalled(answer, clock.monotonic()):
+            raise MigrationError(
+                f"no memory was transferred for {STALL_SECONDS:g} s: check the network and the target node"
+            )
         check()
         if has_time(answer):
             monitor.close()
             clock.sleep(REST_SECONDS)
         else:
-            clock.sleep(POLL_SECONDS)
-
-
-def _finish_mirrors(monitor: KeptMonitor, keys: list[str], say: Say, clock: Clock) -> None:
-    """The guest stands still: what is equal now stays equal."""
-    for key in keys:
-        monitor.execute("block-job-cancel", {"device": f"drive-{key}"})  # of one that is ready: finish it
-    names = {f"drive-{key}" for key in keys}
-    while names & {job["device"] for job in monitor.execute("query-block-jobs")}:
-        clock.sleep(POLL_SECONDS)
-    for key in keys:
-        say(f"drive-{key}: mirror-job finished")
+            monitor.wait_for_event(EVENT_SECONDS)
+            clock.sleep(0)  # where a request to stop is noticed
 
 
 def cancel(monitor: KeptMonitor) -> None:
-    """Tell QEMU to give up what is under way. It may not be able to before the target is gone."""
-    monitor.execute("migrate_cancel")
-    for job in monitor.execute("query-block-jobs"):
-        with contextlib.suppress(RefusedError):  # it has just ended by itself
-            monitor.execute("block-job-cancel", {"device": job["device"], "force": True})
+    """Tell QEMU to give up the migration and its mirrors, also if it is blocked on a dead connection."""
+    _disconnect(monitor, lambda instance: instance.get("node-name", "").startswith(NODE_PREFIX))
+    try:
+        monitor.execute("migrate_cancel", seconds=UNBLOCK_SECONDS)
+    except MonitorTimeoutError:
+        _disconnect(monitor, lambda instance: instance["type"] == "migration")
+        monitor.execute("migrate_cancel")
+    _all_jobs(monitor, Clock()).cancel()
 
 
 def wait_until_cancelled(monitor: KeptMonitor, clock: Clock) -> None:
-    """Until nothing is under way any more, but not for ever."""
+    """Wait, but not for ever, until the migration has ended, and remove its mirror jobs."""
     end = clock.monotonic() + CANCEL_SECONDS
-    while clock.monotonic() < end:
-        ended = monitor.execute("query-migrate").get("status") in ENDED
-        if ended and not monitor.execute("query-block-jobs"):
-            return
+    while monitor.execute("query-migrate").get("status") not in ENDED and clock.monotonic() < end:
         clock.sleep(POLL_SECONDS)
+    with contextlib.suppress(BlockJobError):  # the guest must continue; the next mirror removes the job
+        _all_jobs(monitor, clock).abort()
+
+
+def _all_jobs(monitor: KeptMonitor, clock: Clock) -> BlockJobs:
+    return BlockJobs(monitor, clock, print, [job["device"] for job in monitor.execute("query-block-jobs")])
+
+
+def _disconnect(monitor: KeptMonitor, selects: Callable[[Mapping[str, str]], bool]) -> None:
+    """Shut down connections to the target, so that requests waiting on them fail at once."""
+    for instance in filter(selects, monitor.execute("query-yank", oob=True)):
+        with contextlib.suppress(RefusedError):  # it has just been closed
+            monitor.execute("yank", {"instances": [instance]}, oob=True)
 
 
 def proceed(monitor: KeptMonitor, clock: Clock) -> None:

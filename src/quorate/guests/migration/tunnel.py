@@ -27,6 +27,8 @@ GREETING: Final = "tunnel online"
 GREETING_SECONDS: Final = 60.0
 ANSWER_SECONDS: Final = 60.0
 END_SECONDS: Final = 10.0
+SLICE_SECONDS: Final = 0.5
+"""A request to stop is noticed after this at the latest."""
 ALIVE: Final = ("-o", "ServerAliveInterval=3", "-o", "ServerAliveCountMax=3", "-o", "ConnectTimeout=10")
 """A target that does not answer for 10 s is taken for gone."""
 WITH_US: Final = ("setpriv", "--pdeathsig", "TERM", "--")
@@ -73,10 +75,18 @@ class Tunnel:
         threading.Thread(target=self._beat, daemon=True).start()
 
     def ask(self, order: str, values: Mapping[str, object], seconds: float = ANSWER_SECONDS) -> Any:
-        """The answer's value. Raises MigrationError with the target's own words when it refuses."""
+        """The answer's value. Raises MigrationError with the target's own words when it refuses.
+
+        ``seconds``: how long the target may be silent; every line of progress restarts the wait.
+        """
         self._write(json.dumps({"cmd": order, **values}).encode() + b"\n")
         while True:
-            line = self._line(seconds, f"no reply to command '{order}'")
+            try:
+                line = self._line(seconds, f"no reply to command '{order}'")
+            except MigrationError:
+                self._process.terminate()  # a late answer must not be taken for that of the next order
+                self.close()
+                raise
             try:
                 answer = json.loads(line)
             except ValueError:
@@ -143,9 +153,12 @@ class Tunnel:
             raise UnreachableError("the tunnel is closed")
         end = time.monotonic() + seconds
         while b"\n" not in self._buffer:
-            ready, _, _ = select.select([stream], [], [], max(0.0, end - time.monotonic()))
+            ready, _, _ = select.select([stream], [], [], min(seconds, SLICE_SECONDS))
             if not ready:
-                raise UnreachableError(f"{failure}: got timeout ({seconds:g} s)")
+                if time.monotonic() >= end:
+                    raise UnreachableError(f"{failure}: got timeout ({seconds:g} s)")
+                self._host.clock.sleep(0)  # where a request to stop is noticed
+                continue
             data = os.read(stream.fileno(), 65536)
             if not data or len(self._buffer) > MAX_LINE:
                 raise UnreachableError(

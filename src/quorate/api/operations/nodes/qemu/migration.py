@@ -14,8 +14,8 @@ from quorate.api.operations.nodes.qemu.common import (
     PATH,
     UPID,
     host_of,
-    require_privilege,
 )
+from quorate.api.operations.nodes.storage_access import authorize
 from quorate.base.clock import Clock
 from quorate.cfs.client import Cfs
 from quorate.guests.local import local_guests
@@ -42,6 +42,7 @@ from quorate.schema import (
     String,
 )
 from quorate.schema.permissions import Rights, Values
+from quorate.storage.access import Access
 from quorate.tasks import Steps, TaskError, TaskStore, Upid, start_worker, task_status, warn
 
 
@@ -118,7 +119,7 @@ def _migrate(
     except ValueError as err:
         raise _wrong({"targetstorage": f"failed to parse storage map: {err}"}) from err
     for storage in mapping.values():
-        require_privilege(ctx, f"/storage/{storage}", "Datastore.AllocateSpace")
+        authorize(ctx, storage, Access.ALLOCATE)
     with _refusing():
         check_target(host, target)
         situation = Situation.of(host, int(vmid))
@@ -319,7 +320,7 @@ OPERATIONS: Final = [
                 description=(
                     "How memory is transferred: through SSH (secure), unencrypted (insecure), or "
                     "encrypted by QEMU with the certificates of the nodes (tls), which is faster than SSH. "
-                    "Disks are always encrypted."
+                    "Disks use TLS with that type, and SSH otherwise."
                 ),
                 root_only=True,
                 enum=TYPES,
