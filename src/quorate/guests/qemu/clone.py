@@ -7,31 +7,34 @@ from __future__ import annotations
 
 import contextlib
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
 from quorate.config.guest import GuestFile, path_of
 from quorate.guests.power import GuestError
-from quorate.guests.qemu import cloud_drive, tpm
+from quorate.guests.qemu import cloud_drive, firmware, tpm
+from quorate.guests.qemu.block_jobs import BlockJobError, BlockJobs, device_of, inserted_image
 from quorate.guests.qemu.configuration import check_lock, config_lock, read_config, write_config
 from quorate.guests.qemu.control import free_volumes, with_pending
 from quorate.guests.qemu.creation import identity, new_mac, take_number
-from quorate.guests.qemu.drives import UNUSED, Drive, Nic, drives, nics
-from quorate.guests.qemu.monitor import MonitorError, ask
+from quorate.guests.qemu.drives import DRIVES, UNUSED, Drive, Nic, drive_of, drives, nics
+from quorate.guests.qemu.kept_monitor import KeptMonitor
+from quorate.guests.qemu.mirror_target import local_target
+from quorate.guests.qemu.monitor import MonitorError
 from quorate.guests.qemu.reconfigure import opened
+from quorate.guests.qemu.run_state import reactivate_disks
 from quorate.guests.qemu.runtime import running_pid
 from quorate.guests.qemu.saved_state import KEYS as STATE
 from quorate.guests.qemu.snapshots import disks_of, failing, frozen
 from quorate.guests.shown_config import snapshots
 from quorate.guests.sizes import size_text
 from quorate.guests.startup import is_true
+from quorate.guests.watcher import watched
 from quorate.node.host import Host
 from quorate.storage.names import parse_name, parse_volume_id
 from quorate.storage.storages import Storages
 
-POLL_SECONDS: Final = 0.2
-CANCEL_SECONDS: Final = 60.0
 _NOT_COPIED: Final = (*UNUSED, "lock", "parent", "snapstate", "snaptime", "template", *STATE)
 
 
@@ -79,6 +82,8 @@ def make_template(host: Host, vmid: int, disk: str | None = None) -> None:
 def clone(host: Host, vmid: int, new: int, wanted: Copy) -> None:
     """Make VM ``new`` like VM ``vmid``."""
     with _source(host, vmid, wanted.snapshot) as conf:
+        with failing():
+            _refuse_paths(conf)
         linked = is_true(conf.get("template")) and not wanted.full
         if wanted.full is False and not linked:
             raise GuestError("linked clones can only be made of templates: use 'full'")
@@ -164,15 +169,16 @@ def _copied(
             continue
         with failing():
             size = storages.info(volume).size
-            copies[key] = storages.allocate(place, new, size, format=wanted.format or drive.format)
+            copies[key] = storages.allocate(place, new, size, format=wanted.format or drive.format, thin=True)
         made.append(copies[key])
         found[key] = drive.with_options(copies[key], format=None, size=size_text(size)).to_text()
     with failing():
-        if copies and running_pid(host.settings, vmid) is not None:
-            _copy_running(host, vmid, conf, {key: storages.path(copy) for key, copy in copies.items()}, found)
-        else:
-            for key, copy in copies.items():
-                storages.copy(disks_of(conf)[key], copy, snapshot=wanted.snapshot)
+        live = {key: copies[key] for key in _in_use(host, vmid, copies)}
+        if live:
+            _copy_running(host, vmid, conf, live)
+        for key, copy in copies.items():
+            if key not in live:
+                storages.copy(disks_of(conf)[key], copy, snapshot=wanted.snapshot, target_is_zero=True)
     return found
 
 
@@ -186,58 +192,58 @@ def _copied_tpm(host: Host, new: int, conf: Mapping[str, str], place: str, made:
     return drive.with_options(made[-1]).to_text()
 
 
-def _copy_running(
-    host: Host, vmid: int, conf: Mapping[str, str], paths: Mapping[str, str], drives: Mapping[str, str]
-) -> None:
-    """Copy all disks of a running VM as they are at one time."""
-    jobs = {f"clone-{key}" for key in paths}
-    common = {"mode": "existing", "sync": "full", "auto-dismiss": False}
-    actions = [
-        {
-            "type": "drive-backup",
-            "data": {
-                **common,
-                "job-id": f"clone-{key}",
-                "device": f"drive-{key}",
-                "target": path,
-                "format": Drive.parse(drives[key]).format,
-            },
-        }
-        for key, path in paths.items()
-    ]
-    with frozen(host, vmid, conf):
-        ask(host.settings, vmid, "transaction", {"actions": actions})
-    try:
-        while jobs:
-            host.clock.sleep(POLL_SECONDS)
-            if errors := _take_ended(host, vmid, jobs):
-                raise GuestError(f"unable to copy the disks: {', '.join(errors)}")
-    except BaseException:
-        _cancel(host, vmid, jobs)
-        raise
+def _copy_running(host: Host, vmid: int, conf: Mapping[str, str], copies: Mapping[str, str]) -> None:
+    """Copy the disks of a running VM as they are at one point in time. ``copies``: new volumes, by key.
+
+    A backup job would be simpler, but passes errors of the copy's storage on to the guest's writes.
+    """
+
+    def abort() -> None:
+        with contextlib.closing(KeptMonitor(host, vmid)) as monitor:
+            try:
+                BlockJobs(monitor, host.clock, host.out.line, map(device_of, copies)).abort()
+            except (BlockJobError, MonitorError) as err:
+                if running_pid(host.settings, vmid) is not None:
+                    host.out.warning(str(err))
+
+    # Whatever ends this process early, the watcher lets the guest's I/O continue.
+    with (
+        watched(abort, handled=(), log=host.out.line),
+        contextlib.closing(KeptMonitor(host, vmid)) as monitor,
+    ):
+        reactivate_disks(monitor, host.settings, vmid)
+        jobs = BlockJobs(monitor, host.clock, host.out.line)
+        for key, copy in copies.items():
+            jobs.mirror(key, local_target(host, copy), hold=key != firmware.KEY)
+            jobs.wait_ready()
+        monitor.close()
+        with frozen(host, vmid, conf), contextlib.ExitStack() as undo:
+            undo.callback(monitor.close)
+            undo.callback(jobs.cancel)  # a guest whose I/O is held cannot thaw its file systems
+            jobs.finish()
+            jobs.release()
+    for copy in copies.values():
+        Storages(host).flush(copy)
 
 
-def _take_ended(host: Host, vmid: int, jobs: set[str]) -> list[str]:
-    """Remove the jobs that have ended; what went wrong in them."""
-    errors = []
-    for job in ask(host.settings, vmid, "query-jobs"):
-        if job["id"] in jobs and job["status"] == "concluded":
-            ask(host.settings, vmid, "job-dismiss", {"id": job["id"]})
-            jobs.remove(job["id"])
-            if "error" in job:
-                errors.append(f"{job['id']}: {job['error']}")
-    return errors
+def _in_use(host: Host, vmid: int, keys: Iterable[str]) -> list[str]:
+    """Return the keys of the disks that the VM's QEMU has open."""
+    if running_pid(host.settings, vmid) is None:
+        return []
+    with contextlib.closing(KeptMonitor(host, vmid)) as monitor:
+        return [key for key in keys if inserted_image(monitor, key) is not None]
 
 
-def _cancel(host: Host, vmid: int, jobs: set[str]) -> None:
-    """Let the VM go on with its own disks alone."""
-    end = host.clock.monotonic() + CANCEL_SECONDS
-    with contextlib.suppress(MonitorError):  # it has ended
-        for job in jobs:
-            ask(host.settings, vmid, "job-cancel", {"id": job})
-        while jobs and host.clock.monotonic() < end:
-            host.clock.sleep(POLL_SECONDS)
-            _take_ended(host, vmid, jobs)
+def _refuse_paths(conf: Mapping[str, str]) -> None:
+    """A disk given by its path cannot be copied, and two VMs must not write to the same one."""
+    for key in (*DRIVES, firmware.KEY, tpm.KEY):
+        if key in conf:
+            drive = drive_of(key, conf[key])
+            if drive.file.startswith("/") and not drive.is_cdrom:
+                raise GuestError(
+                    f"unable to clone local file/device '{drive.file}' ({key}): detach it first, or copy it"
+                    " to a storage with 'qm disk import'"
+                )
 
 
 def _file(host: Host, conf: Mapping[str, str], disks: Mapping[str, str], wanted: Copy) -> GuestFile:
