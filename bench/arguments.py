@@ -17,7 +17,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--part", action="append", choices=PARTS, help="only this part (may be repeated)", default=None
     )
     parser.add_argument(
-        "--only", default="", metavar="TEXT", help=("only operations with this text in their name")
+        "--only",
+        default="",
+        metavar="TEXT",
+        help=("only operations and migrations with this text in their name"),
     )
     parser.add_argument("--lab", metavar="NAME", help="use a running lab (ops only)")
     parser.add_argument("--node", default="n1", metavar="NAME", help="node on which the clients run (n1)")
@@ -37,4 +40,5 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="COMMIT",
         help="also measure this commit, in turn, and report what is slower now",
     )
+    parser.add_argument("--markdown", action="store_true", help="print the main table as Markdown")
     parser.add_argument("--json", type=Path, default=OUTPUT, metavar="FILE", help="file for the results")

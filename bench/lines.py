@@ -129,11 +129,36 @@ LOGIN = Line("login to tree", "s", Goal(1.0), scale=1)
 LOGIN_GUESTS = Line("login, 1,000 guests", "s", Goal(1.0), scale=1)
 
 
-def _migration(kind: str) -> tuple[Line, Line, Line]:
-    """Ours, QEMU's alone, and how long the guest waits after its memory has arrived."""
-    alone = Line(f"QEMU, {kind}", "MB/s", None)
-    faster = Goal(0.9, Basis.LINE, Better.HIGHER, line=alone.name)
-    return Line(f"migrate, {kind}", "MB/s", faster), alone, Line(f"resumed, {kind}", "ms", Goal(100))
+@dataclass(frozen=True)
+class LiveMigration:
+    """Lines of one migration type: ours, QEMU's alone, and the difference of each round's downtimes."""
+
+    speed: Line
+    qemu_speed: Line
+    downtime: Line
+    qemu_downtime: Line
+    extra_downtime: Line
+
+    @property
+    def all(self) -> tuple[Line, ...]:
+        return (self.speed, self.qemu_speed, self.downtime, self.qemu_downtime, self.extra_downtime)
+
+
+def _migration(kind: str) -> LiveMigration:
+    qemu_speed = Line(f"{kind}: RAM, QEMU", "MB/s", None)
+    return LiveMigration(
+        Line(f"{kind}: RAM", "MB/s", Goal(0.9, Basis.LINE, Better.HIGHER, line=qemu_speed.name)),
+        qemu_speed,
+        Line(f"{kind}: down", "ms", None),
+        Line(f"{kind}: down, QEMU", "ms", None),
+        Line(f"{kind}: down, more", "ms", Goal(50)),
+    )
+
+
+def _thin(format_: str, online: bool) -> tuple[Line, Line]:
+    """Bytes on the wire and space on the target, per byte of data in a nearly empty disk."""
+    name = f"{format_} {'online' if online else 'offline'}"
+    return Line(f"{name}: wire", "B/B", Goal(1.5)), Line(f"{name}: space", "B/B", Goal(1.5))
 
 
 def _rest(rotations: int) -> tuple[Line, Line]:
@@ -143,8 +168,12 @@ def _rest(rotations: int) -> tuple[Line, Line]:
 
 
 RESTS = {rotations: _rest(rotations) for rotations in (1, 3, 30)}
-TLS_GAIN = Line("tls by secure", "x", Goal(1.4, better=Better.HIGHER))
 MIGRATIONS = {kind: _migration(kind) for kind in ("secure", "tls", "insecure")}
+THIN = {(format_, online): _thin(format_, online) for format_ in ("raw", "qcow2") for online in (True, False)}
+MIRRORS = {
+    "secure": Line("secure: disk", "MB/s", None),
+    "tls": Line("tls: disk", "MB/s", Goal(1.3, Basis.LINE, Better.HIGHER, line="secure: disk")),
+}
 
 ONCE = (
     VISIBILITY,
@@ -166,8 +195,9 @@ ONCE = (
     LOGIN_GUESTS,
     FIRST_LOAD,
     ALL_PARTS,
-    *(line for group in MIGRATIONS.values() for line in group),
-    TLS_GAIN,
+    *(line for group in MIGRATIONS.values() for line in group.all),
+    *(line for group in THIN.values() for line in group),
+    *MIRRORS.values(),
     *(line for group in RESTS.values() for line in group),
 )
 """Measured on the lab only: they restart daemons or need more than one node."""

@@ -21,7 +21,7 @@ from bench.lines import NODES
 from bench.measure import TREE, Figures, Side
 from bench.migration import migration
 from bench.priorities import place, prefer
-from bench.table import as_json, render, render_alone, render_spent
+from bench.table import as_json, render, render_alone, render_markdown, render_spent
 from bench.token import token
 from bench.web import web
 from lab import Lab, LabError, Node
@@ -48,12 +48,13 @@ def run(arguments: argparse.Namespace) -> int:
         with measured_cluster(arguments.nodes) if own else nullcontext(Lab.open(arguments.lab)) as lab:
             _measure(figures, lab, lab.node(arguments.node), parts, arguments)
     if "migration" in parts:
-        _try("migration", lambda: migration(next(iter(figures.values())), arguments.rounds, _say))
+        first = next(iter(figures.values()))
+        _try("migration", lambda: migration(first, arguments.rounds, _say, only=arguments.only))
     if "nodes" in parts:
         _other_sizes(next(iter(figures.values())), arguments.rounds, apart)
     for directory, found in figures.items():
         print(f"\n{directory.removesuffix('/bench')} on {arguments.node}, {arguments.rounds} rounds")
-        print(render(found.results(), found.missing))
+        print((render_markdown if arguments.markdown else render)(found.results(), found.missing))
         if found.spent:
             print(f"\n{render_spent(found.spent)}")
         if found.alone:

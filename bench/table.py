@@ -34,6 +34,18 @@ def render(results: Sequence[Result], missing: Mapping[str, str] = NOTHING) -> s
     return "\n".join(rows)
 
 
+def render_markdown(results: Sequence[Result], missing: Mapping[str, str] = NOTHING) -> str:
+    """Return the rows of `render` as a Markdown table, for docs/benchmarks.md."""
+    rows = [("line", "min", "median", "max", "ratio", "goal", ""), ("---",) * 7]
+    for each in results:
+        low, median, high = map(number, (each.spread.smallest, each.spread.median, each.spread.largest))
+        mark = "limit" if each.at_ceiling else {True: "met", False: "missed", None: ""}[each.met]
+        ratio = "" if each.ratio is None else f"{each.ratio:.2f} {_basis(each.goal)}"
+        rows.append((f"{each.name}, {each.unit}", low, median, high, ratio, goal_text(each.goal), mark))
+    rows += [(name, "", "", "", "", "", f"not measured: {reason}") for name, reason in missing.items()]
+    return "\n".join("|" + "".join(f" {cell} |" if cell else " |" for cell in row) for row in rows)
+
+
 def render_spent(spent: Mapping[str, Mapping[str, Sequence[float]]]) -> str:
     """One row per operation, one column per node: the medians of all rounds."""
     nodes = sorted({node for line in spent.values() for node in line}, key=lambda node: (len(node), node))

@@ -71,6 +71,8 @@ class Pace:
     working_set_mib: int = 4
     pages_per_step: int = 32
     ticks_per_step: int = 1
+    ballast_mib: int = 0
+    """RAM that the guest writes once, before its first step, and does not verify."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -104,7 +106,8 @@ def qemu_arguments(rom: str | Path, log: str | Path, pace: Pace) -> list[str]:
     argv = ["-bios", str(rom), "-machine", "accel=kvm"]
     argv += ["-chardev", f"file,id=reports,path={log},append=on"]
     argv += ["-device", f"isa-debugcon,iobase={REPORT_PORT:#x},chardev=reports"]
-    settings = ((pace.working_set_mib << 20) // PAGE_BYTES, pace.pages_per_step, pace.ticks_per_step)
+    pages, ballast = ((mib << 20) // PAGE_BYTES for mib in (pace.working_set_mib, pace.ballast_mib))
+    settings = (pages, pace.pages_per_step, pace.ticks_per_step, ballast)
     for index, value in enumerate(settings):
         if value:  # the loader refuses 0, which the RAM holds anyway
             argv += ["-device", f"loader,addr={SETTINGS_ADDRESS + 4 * index:#x},data={value},data-len=4"]

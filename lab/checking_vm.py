@@ -6,7 +6,7 @@ import base64
 import gzip
 import re
 import shlex
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from lab.checking_guest import (
     USED_BYTES,
@@ -91,15 +91,22 @@ class CheckingVM:
                 node.run(["truncate", "-s", "0", self.log])
 
     def wait_for_progress(self, node: Node) -> None:
-        """Wait until the guest has verified all of its working set on ``node``. Raises CorruptionError."""
+        """Wait until the guest has made a full pass over its RAM on ``node``. Raises CorruptionError."""
 
-        def passes() -> list[int]:
-            return [report.passes for report in parse_reports(node.run(["tail", "-n3", self.log]).stdout)]
+        def last_report() -> list[Report]:
+            return parse_reports(node.run(["tail", "-n2", self.log]).stdout)[-1:]
 
-        what = f"VM {self.vmid} to make progress on {node.name}"
-        before = passes()
-        first = wait_for(lambda: set(passes()) - set(before), timeout=PROGRESS_SECONDS, what=what)
-        wait_for(lambda: max(passes(), default=0) > max(first), timeout=PROGRESS_SECONDS, what=what)
+        def wait_until(reached: Callable[[Report], bool]) -> Report:
+            return wait_for(
+                lambda: [report for report in last_report() if reached(report)],
+                timeout=PROGRESS_SECONDS * getattr(node, "slowness", 1),
+                what=f"VM {self.vmid} to make progress on {node.name}",
+                seen=last_report,
+            )[0]
+
+        stale = last_report()  # possibly from an earlier stay on this node
+        first = wait_until(lambda report: report not in stale)
+        wait_until(lambda report: report.passes >= first.passes + 2)
         check_reports(self.reports())
 
     def verify(self, node: Node) -> int:

@@ -16,9 +16,10 @@ struct settings {
     uint32_t pages;          /* size of the working set */
     uint32_t pages_per_step;
     uint32_t ticks_per_step; /* sleep after each step */
+    uint32_t ballast_pages;  /* after the working set; written once, so that QEMU has to send them */
 };
 
-/* Legacy virtio-blk (virtio 1.1, sections 2.6.2, 4.1.4.8 and 5.2). */
+/* virtio-blk, through the legacy PCI interface of the virtio specification. */
 #define MAX_DISKS 3          /* as many queues as fit below the stack */
 #define QUEUE_SIZE 256       /* QEMU's default; a legacy driver cannot choose */
 #define VIRTIO_BLK_ID 0x10011af4
@@ -185,6 +186,14 @@ static void rewrite_pages(void)
     GUEST->next_page = (address - RAM_ADDRESS) / PAGE;
 }
 
+static void fill_ballast(void)
+{
+    uint32_t address = RAM_ADDRESS + SETTINGS->pages * PAGE;
+
+    for (uint32_t left = SETTINGS->ballast_pages; left; left--, address += PAGE)
+        *(volatile uint32_t *)address = address;
+}
+
 /* Reports */
 
 static void print_hex(uint32_t value)
@@ -216,6 +225,7 @@ void run(void)
         ((volatile uint32_t *)GUEST)[word] = 0;
     for (uint32_t word = 0; word < WORDS(BLOCK_BYTES); word++)
         GUEST->written[word] = FILLER * 0x01010101u;
+    fill_ballast();
     start_timer();
     attach_disks();
     find_last_step();

@@ -10,9 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from bench.plain_qemu import DIRECTORY, TLS, qemu, use_tls
-from lab import Node, wait_for
-from lab.cluster import wait_mounted
+from bench.plain_qemu import DIRECTORY, link_certificates, qemu, use_tls
+from lab import wait_for
 from tests.lab.conftest import Laboratories
 
 STREAM = 40e9
@@ -60,13 +59,3 @@ def test_one_stream_of_40_gb(laboratories: Laboratories) -> None:
             print(f"\n{answer['ram']['transferred'] / 1e9:.1f} GB, {speed / 1e6:.0f} MB/s: {answer}")
             assert answer["status"] == "completed", answer
             assert answer["ram"]["transferred"] >= STREAM
-
-
-def link_certificates(node: Node) -> None:
-    wait_mounted(node)
-    node.run(["mkdir", "-p", TLS])
-    for end in ("client", "server"):
-        for kind in ("cert.pem", "key.pem"):
-            file = f"pve-ssl.{'pem' if kind == 'cert.pem' else 'key'}"
-            node.run(["ln", "-s", f"/etc/pve/local/{file}", f"{TLS}/{end}-{kind}"])
-    node.run(["ln", "-s", "/etc/pve/pve-root-ca.pem", f"{TLS}/ca-cert.pem"])
