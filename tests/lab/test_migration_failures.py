@@ -14,13 +14,15 @@ import pytest
 from tests.lab.conftest import Laboratories
 from tests.lab.support_breaking import FAULTS, PHASES, Case, small_storage
 from tests.lab.support_counting import Counting, moving_guest
+from tests.lab.support_warnings import KILLED_PMXCFS, MEMBERSHIP_CHANGE, SERVICE_RESTART
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
 
 GUIDE = Path(__file__).resolve().parents[2] / "docs/guide/migration.md"
 VMID = 106
 START_SECONDS = 120.0
-EXPECTED = "space of storage|qmigrate|TOTEM|quorum|leader|member|migration|stall|pmxcfs|cluster"
+OWN_WARNINGS = "space of storage|qmigrate|TOTEM|quorum|leader|member|migration|stall"
+EXPECTED = f"{OWN_WARNINGS}|{MEMBERSHIP_CHANGE}|{KILLED_PMXCFS}|{SERVICE_RESTART}"
 
 
 @pytest.fixture(scope="module")
