@@ -52,7 +52,7 @@ def check_self_contained(path: Path, format: str | None, name: str | None = None
     if format == "raw":
         return ImageInfo("raw", size)
     # Even "qemu-img info" opens extents and data files, so these are ruled out before it runs
-    if reference := _reference_in_header(head, format):
+    if reference := reference_in_header(head, format):
         raise _not_self_contained(name, reference)
     try:
         output = qemu_img.query(
@@ -83,7 +83,8 @@ def pinned(path: Path) -> Iterator[Path]:
         os.close(fd)
 
 
-def _reference_in_header(head: bytes, format: str | None) -> str | None:  # noqa: A002
+def reference_in_header(head: bytes, format: str | None) -> str | None:  # noqa: A002
+    """Describe what a qcow2 or vmdk image refers to, from its first `HEAD_SIZE` bytes; None if nothing."""
     head = head.ljust(_QCOW.size, b"\0")
     magic, version, backing_file, features = _QCOW.unpack_from(head)
     if magic == b"QFI\xfb" and format != "vmdk":

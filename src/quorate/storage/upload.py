@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import IO, Final
 
 from quorate.base.durable import sync_directory
-from quorate.storage.images import HEAD_SIZE, _reference_in_header as reference_in_header
+from quorate.storage.images import HEAD_SIZE, reference_in_header
 from quorate.storage.names import StorageError
 
 ALGORITHMS: Final = ("md5", "sha1", "sha224", "sha256", "sha384", "sha512")

@@ -12,7 +12,7 @@ from quorate.config.lines import decode
 from quorate.doctor.facts import ACCEPTED_VOLUMES, VmFinding
 from quorate.guests.qemu.audit import Finding, audit_config, stored_drives
 from quorate.node.host import Host
-from quorate.storage.images import HEAD_SIZE, _reference_in_header as reference_in_header
+from quorate.storage.images import HEAD_SIZE, reference_in_header
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 from quorate.storage.volumes import backing_file
