@@ -266,14 +266,17 @@ class DirectoryStorage:
         return replace(clone, base=base.file)
 
     def is_open(self, volume: VolumeName) -> bool:
-        """Whether a QEMU, here or on another node that sees the storage, uses the image."""
+        """Return whether a QEMU holds a lock on the image that this node can see."""
         if volume.content != "images" or volume.format == "subvol":
             return False
         try:
             with self.path(volume).open("rb") as file:
                 return _is_locked(file.fileno())
-        except OSError:
+        except FileNotFoundError:
             return False
+        except OSError as err:
+            text = f"unable to check whether volume '{self.name}:{volume.id}' is in use"
+            raise StorageError(f"{text}: {err.strerror}") from err
 
     def attributes(self, volume: VolumeName) -> dict[str, object]:
         """Notes and protection of a backup."""

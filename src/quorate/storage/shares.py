@@ -30,7 +30,7 @@ def mount_words(name: str, storage: Storage, directory: Path, credentials: Path 
         options = [values["options"]] if "options" in values else []
         source = f"{server}:{values['export']}"
     else:
-        # QEMU locks parts of its images, to which the server would then refuse its writes as well
+        # SMB locks are mandatory: the bytes that QEMU locks in an image could no longer be written
         options = ["soft", "nobrl"]
         if credentials is not None:
             options += [f"username={values.get('username', name)}", f"credentials={credentials}"]
@@ -42,6 +42,19 @@ def mount_words(name: str, storage: Storage, directory: Path, credentials: Path 
         source = f"//{values['server']}/{values['share']}{values.get('subdir', '')}"
     given = ["-o", ",".join(options)] if options else []
     return ["mount", "-t", storage.kind, *given, "--", source, str(directory)]
+
+
+def has_shared_locks(storage: Storage) -> bool:
+    """Return False if the mount options keep byte-range locks, and so QEMU's image locks, on each node."""
+    if storage.kind not in PORTS:
+        return True
+    shared = storage.kind == "nfs"
+    for option in str(storage.options.get("options", "")).split(","):
+        if option in ("nobrl", "nolock", "local_lock=all", "local_lock=posix"):
+            shared = False
+        elif option in ("brl", "lock"):
+            shared = True
+    return shared
 
 
 def connect(server: str, port: int) -> None:

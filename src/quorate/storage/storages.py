@@ -18,6 +18,7 @@ from quorate.cfs.client import CfsError
 from quorate.config.lines import decode
 from quorate.config.storage import FILE, Storage, parse_storages
 from quorate.node.host import Host
+from quorate.storage import shares
 from quorate.storage.directory import DirectoryStorage, VolumeInfo
 from quorate.storage.images import ImageInfo, check_self_contained, pinned
 from quorate.storage.names import (
@@ -145,10 +146,17 @@ class Storages:
             storage.check_unused(volume)
 
     def is_open(self, volid: str) -> bool:
-        """Whether a running guest uses a disk."""
+        """Return whether a QEMU has a disk open; raise StorageError if its locks cannot be queried.
+
+        Unless `has_shared_locks`, False only means that no process of this node has it open.
+        """
         storage, volume = self._volume(volid)
         storage.activate()
         return storage.is_open(volume)
+
+    def has_shared_locks(self, volid: str) -> bool:
+        """Return False if `is_open`, and QEMU itself, cannot see that another node uses a disk."""
+        return shares.has_shared_locks(self.storage(parse_volume_id(volid).storage))
 
     def info(self, volid: str) -> VolumeInfo:
         """Format and sizes."""
