@@ -233,6 +233,20 @@ def test_a_disk_that_another_vm_uses_is_not_destroyed(api: Api, tmp_path: Path) 
     assert not image.exists()
 
 
+def test_disk_attached_on_another_node_is_kept_where_locks_are_local(
+    api: Api, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    create(api)
+    api("PUT", f"{ONE}/config", delete="scsi0")
+    other = api.settings.mountpoint / "nodes/n2/qemu-server/101.conf"
+    other.write_text("scsi0: disks:100/vm-100-disk-0.raw\n")
+    monkeypatch.setattr(Storages, "has_shared_locks", lambda *_: False)
+    monkeypatch.setattr(Cfs, "guests", Cfs.guests_fresh)
+    assert "another VM or program uses" in refusal(api, "DELETE", ONE)
+    assert "another VM or program uses" in refusal(api, "PUT", f"{ONE}/config", delete="unused0")
+    assert (tmp_path / "root/disks/images/100/vm-100-disk-0.raw").exists()
+
+
 def test_a_vm_that_others_look_for_is_purged_from_their_files(api: Api) -> None:
     create(api)
     mount = api.settings.mountpoint

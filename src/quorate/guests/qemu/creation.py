@@ -37,6 +37,7 @@ from quorate.guests.qemu.firmware import KEY as EFI_DISK, firmware_of
 from quorate.guests.qemu.runtime import RuntimeFiles, running_pid
 from quorate.guests.sizes import size_text
 from quorate.guests.startup import is_true
+from quorate.guests.volume_use import may_be_in_use
 from quorate.node.host import Host
 from quorate.storage.names import StorageError, VolumeInUseError
 from quorate.storage.storages import Storages
@@ -192,7 +193,7 @@ def check_removable(host: Host, vmid: int, file: GuestFile) -> None:
     for volume in _owned_volumes(host, vmid, file, unreferenced=False):
         try:
             Storages(host).check_unused(volume)
-            is_open = Storages(host).is_open(volume)
+            is_open = may_be_in_use(host, volume)
         except VolumeInUseError as err:
             raise GuestError(f"can't remove VM {vmid} - {err}") from err
         except StorageError:

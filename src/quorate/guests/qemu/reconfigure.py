@@ -34,6 +34,7 @@ from quorate.guests.qemu.run_state import reactivate_disks
 from quorate.guests.qemu.runtime import running_pid
 from quorate.guests.sizes import parse_size, size_text
 from quorate.guests.startup import is_true
+from quorate.guests.volume_use import may_be_in_use
 from quorate.node.files import digest_of
 from quorate.node.host import Host
 from quorate.storage.directory import BLOCK
@@ -101,7 +102,7 @@ def _check_closed(host: Host, doomed: Sequence[str]) -> None:
     """Raises GuestError for a disk that another VM has at the moment."""
     for volume in doomed:
         with suppress(StorageError):  # its storage may be gone for good
-            if not Drive(volume).is_cloud_init and Storages(host).is_open(volume):
+            if not Drive(volume).is_cloud_init and may_be_in_use(host, volume):
                 raise GuestError(f"can't remove '{volume}': another VM or program uses it")
 
 
