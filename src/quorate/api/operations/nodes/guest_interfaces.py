@@ -36,7 +36,7 @@ QUESTIONS: Final = {
     "get-time": "Time in nanoseconds since 1970",
     "get-timezone": "Time zone",
     "get-users": "Users who are logged in",
-    "get-vcpus": "Processors",
+    "get-vcpus": "vCPUs",
     "info": "Version and commands of the agent",
     "network-get-interfaces": "Network interfaces with their addresses",
 }
@@ -83,7 +83,7 @@ OPERATIONS: Final = [
             method="GET",
             path=f"/nodes/{{node}}/qemu/{{vmid}}/agent/{question}",
             name=question,
-            description=f"{text}, as told by the guest agent of a running VM.",
+            description=f"{text}, as reported by the guest agent of a running VM.",
             handler=partial(_ask_agent, question),
             parameters=_ONE,
             returns=Object(properties={"result": AnyValue(description="The agent's answer.")}),

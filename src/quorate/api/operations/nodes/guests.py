@@ -171,7 +171,7 @@ _COMMON: Final[dict[str, Parameter]] = {
     "max-workers": Integer(
         description=(
             "Number of guests handled in parallel. Default: the cluster option 'max_workers', otherwise "
-            "the number of processors minus one, up to 8."
+            "the number of CPUs minus one, up to 8."
         ),
         minimum=1,
         maximum=MAX_WORKERS,
@@ -206,7 +206,7 @@ OPERATIONS: Final = [
         name="stopall",
         description=(
             "Shut down all running guests of the node, in reverse order. The task ends with a warning if "
-            "some did not end. This version cannot shut down containers."
+            "some did not stop. This version cannot shut down containers."
         ),
         handler=_stop,
         parameters={

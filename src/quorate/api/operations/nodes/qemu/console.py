@@ -134,7 +134,7 @@ OPERATIONS: Final = [
         parameters={
             **ONE,
             "key": String(
-                description="In QEMU's words, for example ctrl-alt-delete.",
+                description="Key names of QEMU, for example ctrl-alt-delete.",
                 pattern=r"[a-z0-9_]+(-[a-z0-9_]+)*",
                 max_length=128,
             ),

@@ -165,12 +165,12 @@ OPERATIONS: Final = [
         "Start a VM.",
         _start,
         timeout=_timeout("Seconds that QEMU may take to start. Default: 30, more for large VMs."),
-        machine=replace(MACHINE, description="Another machine type, this time."),
+        machine=replace(MACHINE, description="Machine type for this start only."),
         **{"force-cpu": String(description="QEMU's -cpu argument.", root_only=True, optional=True)},
         skiplock=SKIPLOCK,
         **{
             name: String(
-                description="Refused: of another program's migrations.", root_only=True, optional=True
+                description="Not supported (migration from Proxmox VE).", root_only=True, optional=True
             )
             for name in INCOMING
         },
@@ -190,7 +190,7 @@ OPERATIONS: Final = [
         ),
         **{
             "overrule-shutdown": Boolean(
-                description="End tasks that wait for the guest to shut down.", default=False, optional=True
+                description="Abort the VM's running shutdown tasks.", default=False, optional=True
             )
         },
     ),
@@ -216,7 +216,7 @@ OPERATIONS: Final = [
         _suspend,
         skiplock=SKIPLOCK,
         todisk=Boolean(
-            description="Save the memory and end the VM. Its next start goes on from there.",
+            description="Hibernate: save the RAM to disk and stop the VM. The next start resumes it.",
             default=False,
             optional=True,
         ),
@@ -228,9 +228,9 @@ OPERATIONS: Final = [
     ),
     _operation(
         "resume",
-        "Continue a VM that was paused, or suspended to disk.",
+        "Resume a paused or hibernated VM.",
         partial(_simple, "qmresume", control.resume),
         skiplock=SKIPLOCK,
-        nocheck=Boolean(description="Without its configuration.", root_only=True, optional=True),
+        nocheck=Boolean(description="Do not check the config.", root_only=True, optional=True),
     ),
 ]

@@ -63,14 +63,14 @@ OPERATIONS: Final = [
         method="POST",
         path=f"{PATH}/snapshot",
         name="snapshot",
-        description="Make a snapshot of a VM's disks and configuration. The VM may run. Disks have to be"
+        description="Create a snapshot of a VM's disks and configuration. The VM may run. Disks have to be"
         " qcow2.",
         handler=_take,
         parameters={
             **_SNAPSHOT,
             "description": _DESCRIPTION,
             "vmstate": Boolean(
-                description="Save the memory as well: after a rollback, the VM runs on from there.",
+                description="Save the memory as well: after a rollback, the VM resumes from it.",
                 optional=True,
             ),
         },
@@ -87,7 +87,7 @@ OPERATIONS: Final = [
         handler=_remove,
         parameters={
             **_SNAPSHOT,
-            "force": Boolean(description="Also if disks do not have it.", default=False, optional=True),
+            "force": Boolean(description="Also if a disk lacks the snapshot.", default=False, optional=True),
         },
         returns=UPID,
         permission=_CHANGE,
@@ -98,8 +98,8 @@ OPERATIONS: Final = [
         method="POST",
         path=f"{PATH}/snapshot/{{snapname}}/rollback",
         name="rollback",
-        description="Bring a VM back to a snapshot. It is stopped at once; if the snapshot has its memory, it"
-        " runs on from there.",
+        description="Roll a VM back to a snapshot. It is stopped at once; if the snapshot has its memory, it"
+        " resumes from it.",
         handler=_roll_back,
         parameters={
             **_SNAPSHOT,
