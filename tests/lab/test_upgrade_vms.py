@@ -15,7 +15,7 @@ from tests.lab.support_counting import BOOT_SECONDS, create, left_behind
 RELEASED, RELEASED_VERSION = "824094b", "0.1.0"
 NEW_SOURCE, NEW_LAYER = "/srv/new/src", "/srv/new/layer"
 RELOADED = ("pvedaemon", "pveproxy")
-"""As in debian/postinst, which restarts the other daemons and leaves pve-guests alone."""
+"""As in debian/postinst, which restarts the other daemons and only starts pve-guests-stop."""
 
 HIBERNATED, HIBERNATED_Q35, TEMPLATE, LINKED_CLONE, RUNNING, STOPPED = range(100, 106)
 PATTERN_MIB = 16
@@ -175,6 +175,7 @@ def upgrade(node):
     node.systemctl("daemon-reload")
     for daemon in DAEMONS:
         node.systemctl("reload-or-restart" if daemon in RELOADED else "restart", daemon)
+    node.systemctl("start", "pve-guests-stop")
     wait_api(node)
     wait_writable(node)
     assert version(node) == __version__
