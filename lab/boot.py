@@ -13,6 +13,8 @@ DROPPED = "-sys_time,-sys_module,-sys_rawio,-syslog"
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 COMMAND_SLICE = "lab.slice"
 """Where commands of ours live in the node's cgroups: not in its root, which would break systemctl status."""
+POWER_OFF_SIGNAL = 34 + 4
+"""SIGRTMIN+4 asks systemd to power off, as `systemctl poweroff` does, without a bus."""
 
 DEVICES = {
     # name: (major, minor)
@@ -112,17 +114,19 @@ def start_argv(*, cgroup: Path, netns: str, script: Path) -> list[str]:
     ]
 
 
+def command_environment(env: Mapping[str, str]) -> dict[str, str]:
+    """Return the whole environment of a command in a node, with ``env`` added."""
+    return {"HOME": "/root", "LANG": "C.UTF-8", "SYSTEMD_PAGER": "", "PATH": PATH, "TERM": "dumb", **env}
+
+
 def enter_argv(
     init: int, argv: Sequence[str], *, cgroup: str, env: Mapping[str, str], directory: str = "/root"
 ) -> list[str]:
     """Run ``argv`` in the node whose PID 1 is ``init``, in the existing cgroup ``cgroup`` (node's path)."""
-    settings = {"HOME": "/root", "LANG": "C.UTF-8", "SYSTEMD_PAGER": "", "PATH": PATH, "TERM": "dumb"} | dict(
-        env
-    )
     return [
         *["nsenter", "-t", str(init), "-m", "-u", "-i", "-n", "-p", "-C", "--root", "--wdns=/"],
         *["setpriv", "--bounding-set", DROPPED, "env", "-i"],
-        *[f"{name}={value}" for name, value in settings.items()],
+        *[f"{name}={value}" for name, value in command_environment(env).items()],
         *["sh", "-c", 'echo 0 > "/sys/fs/cgroup$1/cgroup.procs"; cd "$2"; shift 2; exec "$@"', "sh"],
         *[cgroup, directory, *argv],
     ]

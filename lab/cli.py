@@ -9,7 +9,9 @@ from collections.abc import Callable, Sequence
 
 from bench.arguments import add_arguments
 from lab import labcommands
+from lab.backends import BACKENDS
 from lab.errors import LabError
+from lab.hardware import DEFAULT_MEMORY_MIB, SHARED_KERNEL
 from lab.host import require_machine
 from lab.progress import say
 from lab.releases import RELEASES
@@ -159,6 +161,19 @@ def _add_lab(parser: argparse.ArgumentParser) -> None:
     _with_lab(command)
     command.add_argument("--nodes", type=int, default=3, metavar="N")
     command.add_argument("--links", type=int, default=1, metavar="L")
+    command.add_argument(
+        "--kernel",
+        choices=list(BACKENDS),
+        default=SHARED_KERNEL,
+        help="shared: this machine's (default); uml: User-Mode Linux; qemu: an emulated machine",
+    )
+    command.add_argument(
+        "--memory", type=int, metavar="MIB", help=f"of each node with its own kernel ({DEFAULT_MEMORY_MIB})"
+    )
+    command.add_argument(
+        "--zfs", action="store_true", help="add ZFS to --kernel qemu (compiled on first use)"
+    )
+    command.add_argument("--plain", action="store_true", help="plain Debian hosts, without quorate")
     command.set_defaults(handler=_lab_up)
 
     command = commands.add_parser("list", help="list all labs and their nodes")

@@ -31,7 +31,8 @@ def form_cluster(
     """Create a cluster on the first of these nodes (None: all) and join the others over the API.
 
     ``links``: how many it uses (None: all). ``token`` in ms replaces corosync's default, which makes
-    membership changes quick (None: as pvecm writes it). ``at_once``: all but two join at the same time.
+    membership changes quick (None: as pvecm writes it); nodes with their own kernel always get a long one.
+    ``at_once``: all but two join at the same time.
     Returns when every node is quorate with all, and its /etc/pve can be written.
     """
     members = [lab.node(name) for name in names or lab.record.node_names()]
@@ -39,6 +40,7 @@ def form_cluster(
     used = links or len(lab.links)
     report(f"pvecm create {cluster} on {first.name}")
     create(first, cluster, links=used)
+    token = first.required_token or token
     if token is not None:
         set_token(first, token)
 
@@ -117,7 +119,7 @@ def set_totem(node: Node, **options: int) -> None:
                 lambda key=key, value=value: (  # type: ignore[misc]
                     f"= {value}\n" in node.run(["corosync-cmapctl", "-g", key], check=False).stdout
                 ),
-                timeout=READY_SECONDS,
+                timeout=READY_SECONDS * node.slowness,
                 what=f"corosync on {node.name} to use {name} {value}",
             )
 
@@ -125,7 +127,7 @@ def set_totem(node: Node, **options: int) -> None:
 def wait_mounted(node: Node) -> None:
     wait_for(
         lambda: node.run(["mountpoint", "-q", "/etc/pve"], check=False).returncode == 0,
-        timeout=READY_SECONDS,
+        timeout=READY_SECONDS * node.slowness,
         what=f"/etc/pve to be mounted on {node.name}",
         seen=lambda: node.journal("pve-cluster", "-n", "20"),
     )
@@ -140,7 +142,7 @@ def is_writable(node: Node) -> bool:
 def wait_writable(node: Node, *, timeout: float = READY_SECONDS) -> None:
     wait_for(
         lambda: is_writable(node),
-        timeout=timeout,
+        timeout=timeout * node.slowness,
         what=f"/etc/pve on {node.name} to be writable",
         seen=lambda: node.journal("pve-cluster", "-n", "20"),
     )
@@ -154,7 +156,7 @@ def wait_read_only(node: Node, *, timeout: float = READY_SECONDS) -> None:
     """
     wait_for(
         lambda: not int(node.run(["stat", "-c", "%a", "/etc/pve/nodes"]).stdout, 8) & 0o222,
-        timeout=timeout,
+        timeout=timeout * node.slowness,
         what=f"/etc/pve on {node.name} to be read-only",
     )
 
@@ -164,11 +166,12 @@ def wait_api(node: Node) -> None:
 
     Its port is open before: connections wait there until a worker has loaded everything.
     """
-    answers = f"curl --silent --insecure --max-time 10 --output /dev/null https://{node.address()}:8006/"
+    answers = f"curl --silent --insecure --max-time {10 * node.slowness} --output /dev/null"
+    answers += f" https://{node.address()}:8006/"
     test = f"test -s /etc/pve/nodes/{node.name}/pve-ssl.pem && {answers}"
     wait_for(
         lambda: node.run(["sh", "-c", test], check=False).returncode == 0,
-        timeout=READY_SECONDS,
+        timeout=READY_SECONDS * node.slowness,
         what=f"the API of {node.name} to answer",
         seen=lambda: node.journal("pveproxy", "-n", "20"),
     )

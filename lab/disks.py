@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from lab.errors import LabError
+from lab.hardware import SHARED_KERNEL
 from lab.laboratory import Lab
 
 LEFT_OUT = (
@@ -20,6 +21,8 @@ ORIGIN = "trusted.overlay.origin"
 
 def keep_disks(lab: Lab, directory: Path) -> None:
     """Shut all nodes down, and write what is on their disks to files in ``directory``."""
+    if lab.hardware.kernel != SHARED_KERNEL:
+        raise LabError("The disks of nodes with their own kernel cannot be kept.")
     nodes = lab.nodes
     with ThreadPoolExecutor(max_workers=len(nodes)) as pool:
         list(pool.map(lambda node: node.power_off(), nodes))

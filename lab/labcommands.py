@@ -14,6 +14,7 @@ from lab.errors import LabError
 from lab.host import require_host
 from lab.laboratory import Lab, end_stale_labs
 from lab.node import Node
+from lab.plain import ensure_plain_root
 from lab.progress import Step
 
 DEMO = "demo"
@@ -91,7 +92,16 @@ def down(arguments: argparse.Namespace) -> int:
 
 
 def up(arguments: argparse.Namespace) -> int:
-    lab = Lab(arguments.lab, nodes=arguments.nodes, links=arguments.links, keep=True)
+    lab = Lab(
+        arguments.lab,
+        nodes=arguments.nodes,
+        links=arguments.links,
+        keep=True,
+        root=ensure_plain_root() if arguments.plain else None,
+        kernel=arguments.kernel,
+        memory=arguments.memory,
+        zfs=arguments.zfs,
+    )
     with Step(f"Booting {arguments.nodes} nodes"):
         lab.start()
     print(f"The lab {lab.name} is up. Enter a node: ./dev shell --lab {lab.name} n1")
@@ -104,7 +114,7 @@ def show_list(_: argparse.Namespace) -> int:
     for name in records.names():
         lab = Lab.open(name)
         stale = "  (left behind; ./dev down removes it)" if lab.record.is_stale() else ""
-        print(f"{name}: {lab.record.links} links{stale}")
+        print(f"{name}: {lab.record.links} links, {lab.hardware.kernel} kernel{stale}")
         for node in lab.nodes:
             print(f"  {node.name}  {'on ' if node.is_on else 'off'}  {node.address()}")
     return 0

@@ -8,22 +8,23 @@ import json
 import os
 import secrets
 import shutil
-import subprocess
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import TracebackType
 
 from lab import record as records
-from lab.alone import alone
-from lab.base import CACHE, ensure_base
+from lab.backend import BINDS_FILE
+from lab.backends import backend_for, check_hardware
+from lab.base import ensure_base
 from lab.disk import add_disk, remove_disk
 from lab.errors import LabError
 from lab.faults import Faults, check_groups
+from lab.hardware import SHARED_KERNEL, Hardware
 from lab.host import require_host
+from lab.keys import ssh_key
 from lab.layer import DAEMONS, GUESTS, ROOT, binds, compile_sources, make_layer
 from lab.node import Node
-from lab.power import BINDS_FILE
 from lab.processes import kill_cgroup, make_cgroup, remove_cgroup
 from lab.readable import make_readable
 from lab.record import Record
@@ -44,6 +45,9 @@ class Lab:
     ``daemons`` False masks our own services: plain Debian hosts with Corosync. ``clone``: whose programs the
     nodes run. ``root``: a Debian as its installer leaves it, without programs of ours; ``roots``: another one
     for some nodes. ``seen``: directories that the nodes see as well, read-only: {machine's: node's path}.
+
+    ``kernel``: "uml" or "qemu" gives each node a kernel of its own, a spare disk and ``memory`` MiB;
+    ``zfs`` adds ZFS to "qemu".
     """
 
     def __init__(
@@ -59,6 +63,9 @@ class Lab:
         root: Path | None = None,
         roots: Mapping[str, Path] | None = None,
         seen: Mapping[str, str] | None = None,
+        kernel: str = SHARED_KERNEL,
+        memory: int | None = None,
+        zfs: bool = False,
     ) -> None:
         self.name = name or f"t{os.getpid()}-{next(_numbers)}"
         self._size = (nodes, links)
@@ -69,6 +76,7 @@ class Lab:
         self._root = root
         self._roots = dict(roots or {})
         self._seen = dict(seen or {})
+        self._hardware = Hardware(kernel, memory, zfs)
         self._record: Record | None = None
 
     @classmethod
@@ -77,6 +85,7 @@ class Lab:
         record = Record.load(name)
         lab = cls(name, nodes=record.nodes, links=record.links, keep=True)
         lab._record = record
+        lab._hardware = Hardware.load(record.dir)
         return lab
 
     @property
@@ -84,6 +93,10 @@ class Lab:
         if self._record is None:
             raise LabError(f"The lab {self.name} is not started.")
         return self._record
+
+    @property
+    def hardware(self) -> Hardware:
+        return self._hardware
 
     @property
     def is_started(self) -> bool:
@@ -120,6 +133,7 @@ class Lab:
 
     def start(self) -> None:
         """Make the lab and boot its nodes. Raises LabError, and leaves nothing behind then."""
+        check_hardware(self._hardware)
         require_host()
         end_stale_labs()
         nodes, links = self._size
@@ -211,6 +225,7 @@ class Lab:
     # Making
 
     def _make(self, record: Record) -> None:
+        self._hardware.save(record.dir)
         record.save()
         _raise_inotify_limit(record.nodes)
         make_cgroup(record.cgroup)
@@ -225,13 +240,14 @@ class Lab:
         Switch(record).create()
         for name in record.node_names():
             _make_node(record, name, daemons=self._daemons, plain=self._root is not None)
+            backend_for(record, name).install()
 
 
 def _make_node(record: Record, name: str, *, daemons: bool, plain: bool) -> None:
     """What makes one node differ from another: its name, addresses and keys."""
     directory = record.node_dir(name)
     upper = directory / "upper"
-    for part in (upper / "etc/network", upper / "etc/ssh", directory / "work", directory / "root"):
+    for part in (upper / "etc/network", upper / "etc/ssh"):
         part.mkdir(parents=True)
     etc = upper / "etc"
     (etc / "hostname").write_text(f"{name}\n")
@@ -253,36 +269,16 @@ def _make_node(record: Record, name: str, *, daemons: bool, plain: bool) -> None
         for unit in (*DAEMONS, GUESTS):
             (masks / f"{unit}.service").symlink_to("/dev/null")
     for kind in KEY_TYPES:
-        key = _host_key(name, kind)
+        key = ssh_key(name, f"ssh_host_{kind}_key", kind)
         for file in (key, key.with_name(f"{key.name}.pub")):
             shutil.copy2(file, etc / "ssh" / file.name)
     own = upper / "root/.ssh"
     own.mkdir(parents=True)
     for place in (own.parent, own):
         place.chmod(0o700)
-    key = _key(name, "id_rsa", "rsa")
+    key = ssh_key(name, "id_rsa", "rsa")
     for file in (key, key.with_name(f"{key.name}.pub")):
         shutil.copy2(file, own / file.name)
-
-
-def _host_key(node: str, kind: str) -> Path:
-    return _key(node, f"ssh_host_{kind}_key", kind)
-
-
-def _key(node: str, name: str, kind: str) -> Path:
-    """An SSH key of the node of that name, the same in every lab: making an RSA key takes seconds."""
-    key = CACHE / "hostkeys" / node / name
-    if key.exists():
-        return key
-    with alone(key.with_name(f"{name}.lock"), f"makes SSH keys of {node}"):
-        if not key.exists():
-            scratch = key.with_name(f"{name}.new")
-            scratch.unlink(missing_ok=True)
-            argv = ["ssh-keygen", "-q", "-t", kind, "-N", "", "-C", f"root@{node}", "-f", str(scratch)]
-            subprocess.run(argv, check=True, stdin=subprocess.DEVNULL)
-            scratch.with_name(f"{scratch.name}.pub").replace(key.with_name(f"{name}.pub"))
-            scratch.replace(key)
-    return key
 
 
 def _raise_inotify_limit(nodes: int) -> None:

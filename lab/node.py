@@ -6,7 +6,7 @@ import fcntl
 import itertools
 import json
 import os
-import shlex
+import signal
 import subprocess
 import sys
 import time
@@ -15,12 +15,12 @@ from pathlib import Path
 from types import TracebackType
 from typing import IO
 
-from lab.boot import COMMAND_SLICE, enter_argv
+from lab.backend import SHARES_FILE, Backend, read_shares
+from lab.backends import backend_for
 from lab.disk import fill_disk, free_disk
 from lab.errors import LabError, NodeOffError
 from lab.layer import GUESTS
-from lab.power import SHARES_FILE, Power, read_shares
-from lab.processes import cgroup_pids, kill_cgroup, make_cgroup
+from lab.power import Power
 from lab.record import Record, address, write_atomically
 from lab.switch import Switch
 from lab.waiting import WaitTimeoutError, wait_for
@@ -30,8 +30,9 @@ BOOT_SECONDS = 240.0  # seconds on a quiet machine; a dozen nodes may boot at on
 FREEZE_SECONDS = 1.0
 """Milliseconds, unless a process waits for another that is frozen already."""
 OFF_SECONDS = 60.0  # a clean shutdown waits for services: their own limits apply inside
-BOOTED = "timeout 2 systemctl is-system-running --wait >/dev/null; systemctl is-system-running"
-"""systemd tells when it has booted, or after two seconds what it does."""
+BOOTED = 'timeout "$0" systemctl is-system-running --wait >/dev/null; systemctl is-system-running'
+"""Prints systemd's state once it has booted, or after the given number of seconds."""
+BOOT_POLL_SECONDS = 2
 QUORUM_AWAITED = "waiting for quorum ..."
 ROOT = Path(__file__).resolve().parent.parent
 _run_numbers = itertools.count()
@@ -40,9 +41,10 @@ _run_numbers = itertools.count()
 class Process:
     """A program running in a node, with everything it started. Leaving its ``with`` block kills it."""
 
-    def __init__(self, popen: subprocess.Popen[str], cgroup: Path) -> None:
+    def __init__(self, popen: subprocess.Popen[str], backend: Backend, command: str) -> None:
         self._popen = popen
-        self._cgroup = cgroup
+        self._backend = backend
+        self._command = command
 
     @property
     def stdin(self) -> IO[str]:
@@ -60,25 +62,21 @@ class Process:
 
     def wait(self, timeout: float = COMMAND_SECONDS) -> int:
         """Its exit status. Raises subprocess.TimeoutExpired."""
-        return self._popen.wait(timeout)
+        return self._popen.wait(timeout * self._backend.slowness)
 
     def signal(self, number: int) -> None:
         """A signal to every process of it."""
-        for pid in cgroup_pids(self._cgroup):
-            try:
-                os.kill(pid, number)
-            except ProcessLookupError:
-                continue
+        self._backend.signal_command(self._command, number)
 
     def kill(self) -> None:
         """End it with all its children, at once and for sure."""
-        kill_cgroup(self._cgroup)
+        self.signal(signal.SIGKILL)
         self._popen.kill()
         self._popen.wait()
         for stream in (self._popen.stdin, self._popen.stdout):
             if stream:
                 stream.close()
-        _remove_if_empty(self._cgroup)
+        self._backend.release_command(self._command)
 
     def __enter__(self) -> Process:
         return self
@@ -95,6 +93,7 @@ class Node:
     def __init__(self, record: Record, name: str) -> None:
         self._record = record
         self._dir = record.node_dir(name)
+        self._backend = backend_for(record, name)
         self.name = name
 
     def __repr__(self) -> str:
@@ -102,6 +101,23 @@ class Node:
 
     def address(self, link: int = 0) -> str:
         return address(self.name, link)
+
+    @property
+    def slowness(self) -> int:
+        """The factor by which the node's methods multiply every timeout; 1 for a node in namespaces."""
+        return self._backend.slowness
+
+    @property
+    def required_token(self) -> int | None:
+        """The Corosync token timeout (ms) that the node needs to stay in a cluster; None if any will do."""
+        return self._backend.token
+
+    @property
+    def spare_disk(self) -> str:
+        """The path of an empty block device in the node. Raises LabError for a node in namespaces."""
+        if self._backend.spare_disk is None:
+            raise LabError(f"{self.name} has no block devices. Start the lab with the kernel uml or qemu.")
+        return self._backend.spare_disk
 
     # Power
 
@@ -116,7 +132,7 @@ class Node:
 
     @property
     def init(self) -> int:
-        """The machine's pid of its PID 1. Raises NodeOffError."""
+        """The machine's pid of its PID 1, or of its own kernel. Raises NodeOffError."""
         power = Power.read(self._dir)
         if power.init is None or not power.is_on():
             raise NodeOffError(
@@ -138,11 +154,15 @@ class Node:
         shares = {**read_shares(self._dir), str(directory): place}
         write_atomically(self._dir / SHARES_FILE, json.dumps(shares))
 
+    def mount(self, directory: Path, place: str) -> None:
+        """Let the node read and write a directory of the machine until it is switched off."""
+        self.run(["mkdir", "-p", place])
+        self._backend.mount(self.init, directory, place)
+
     def power_off(self) -> None:
         """Shut it down in good order, and wait until it is off."""
         if self.is_on:
-            # SIGRTMIN+4 asks systemd to power off, as `systemctl poweroff` does, without a bus
-            os.kill(self.init, 34 + 4)
+            self._backend.request_power_off(self.init)
         self._wait_off()
 
     def power_cut(self) -> None:
@@ -158,7 +178,9 @@ class Node:
         boots = self.boots
         self.run(["systemctl", "reboot"], check=False)
         wait_for(
-            lambda: self.boots > boots and self.is_on, timeout=OFF_SECONDS, what=f"the restart of {self.name}"
+            lambda: self.boots > boots and self.is_on,
+            timeout=OFF_SECONDS * self.slowness,
+            what=f"the restart of {self.name}",
         )
         if wait:
             self.wait_booted()
@@ -183,22 +205,34 @@ class Node:
         """Wait until systemd has finished starting; "running", or "degraded" if a unit failed. A node without
         quorum is "starting" as long as it has none: all but its guests is there then."""
 
+        job_counts: set[int] = set()  # the limit starts again whenever systemd has a new number of jobs
+
         def finished() -> str:
             if not self.is_on:
                 raise LabError(f"{self.name} went off while it booted. Its console:\n{self.console()}")
-            state = self.run(["sh", "-c", BOOTED], check=False).stdout.strip()
-            if state == "starting" and self._waits_for_quorum():
-                return state
+            state = self.run(
+                ["sh", "-c", BOOTED, str(max(BOOT_POLL_SECONDS, self.slowness // 4))], check=False
+            ).stdout.strip()
+            if state in ("initializing", "starting"):
+                jobs = self.systemctl("list-jobs", "--plain", "--no-legend", check=False)
+                pending = [line.split() for line in jobs.splitlines()]
+                job_counts.add(len(pending))
+                return state if self._waits_for_quorum(pending) else ""
             return state if state in ("running", "degraded") else ""
 
-        return wait_for(finished, timeout=timeout, what=f"{self.name} to boot", seen=self.console)
+        return wait_for(
+            finished,
+            timeout=timeout * self.slowness,
+            what=f"{self.name} to boot",
+            seen=self.console,
+            progress=lambda: len(job_counts),
+        )
 
-    def _waits_for_quorum(self) -> bool:
+    def _waits_for_quorum(self, jobs: Sequence[Sequence[str]]) -> bool:
         """Whether nothing is being started any more but the guests, and those have to wait."""
-        jobs = self.systemctl("list-jobs", "--plain", "--no-legend", check=False).splitlines()
-        running = [words[1] for line in jobs if (words := line.split())[-1:] == ["running"]]
-        said = self.run(["journalctl", "-b", "-u", GUESTS, "-o", "cat"], check=False).stdout
-        return running == [f"{GUESTS}.service"] and QUORUM_AWAITED in said
+        if [job[1] for job in jobs if job[-1:] == ["running"]] != [f"{GUESTS}.service"]:
+            return False
+        return QUORUM_AWAITED in self.run(["journalctl", "-b", "-u", GUESTS, "-o", "cat"], check=False).stdout
 
     def console(self, lines: int = 20) -> str:
         """The end of what the node printed before its journal ran."""
@@ -221,9 +255,10 @@ class Node:
         Raises LabError with all its output when ``check`` and its status is not 0; WaitTimeoutError, after
         it was killed with its children, when it takes too long; NodeOffError.
         """
-        cgroup = self._command_cgroup()
+        command = _command_name()
+        timeout *= self.slowness
         with subprocess.Popen(
-            self._entering(argv, cgroup, env),
+            self._entering(argv, command, env),
             stdin=subprocess.PIPE if input is not None else subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
@@ -233,29 +268,29 @@ class Node:
             try:
                 out, err = popen.communicate(input, timeout=timeout)
             except subprocess.TimeoutExpired as late:
-                kill_cgroup(cgroup)
+                self._backend.signal_command(command, signal.SIGKILL)
                 popen.kill()
                 out, err = popen.communicate()
                 raise WaitTimeoutError(
                     f"{self.name}: {' '.join(argv)} did not end within {timeout:g} s.\n{out}{err}"
                 ) from late
-        _remove_if_empty(cgroup)
+        self._backend.release_command(command)
         if check and popen.returncode:
             raise LabError(f"{self.name}: {' '.join(argv)} ended with {popen.returncode}.\n{out}{err}")
         return subprocess.CompletedProcess(list(argv), popen.returncode, out, err)
 
     def start_process(self, argv: Sequence[str], *, env: Mapping[str, str] | None = None) -> Process:
         """Start a program and leave it running; its output is one stream."""
-        cgroup = self._command_cgroup()
+        command = _command_name()
         popen = subprocess.Popen(
-            self._entering(argv, cgroup, env),
+            self._entering(argv, command, env),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
             errors="surrogateescape",
         )
-        return Process(popen, cgroup)
+        return Process(popen, self._backend, command)
 
     def python(self, source: str, *args: str, check: bool = True, timeout: float = COMMAND_SECONDS) -> str:
         """Run a Python program in the node, with the project importable, and return what it printed."""
@@ -265,12 +300,11 @@ class Node:
 
     def shell(self, argv: Sequence[str] = ("bash", "-l")) -> int:
         """Give the caller's terminal to a program in the node; its exit status."""
-        cgroup = self._command_cgroup()
+        command = _command_name()
         env = {"TERM": os.environ.get("TERM", "dumb")}
-        if sys.stdin.isatty():  # a terminal of the node's own: the caller's is not in its /dev
-            argv = ["script", "-q", "-e", "-c", shlex.join(argv), "/dev/null"]
-        code = subprocess.run(self._entering(argv, cgroup, env), check=False).returncode
-        _remove_if_empty(cgroup)
+        entering = self._entering(argv, command, env, terminal=sys.stdin.isatty())
+        code = subprocess.run(entering, check=False).returncode
+        self._backend.release_command(command)
         return code
 
     # Files
@@ -306,8 +340,8 @@ class Node:
         argv = ["journalctl", "--no-pager", "-q", *(["-u", unit] if unit else []), *options]
         if self.is_on and not self.is_frozen:
             return self.run(argv).stdout
-        directory = self._dir / "upper/var/log/journal"
-        done = subprocess.run([*argv, "-D", str(directory)], capture_output=True, text=True, check=False)
+        with self._backend.journal_directory() as directory:
+            done = subprocess.run([*argv, "-D", str(directory)], capture_output=True, text=True, check=False)
         return (
             done.stdout
             if done.returncode == 0
@@ -316,16 +350,12 @@ class Node:
 
     # Inside
 
-    def _entering(self, argv: Sequence[str], cgroup: Path, env: Mapping[str, str] | None) -> list[str]:
-        inside = f"/{COMMAND_SLICE}/{cgroup.name}"
-        return enter_argv(self.init, argv, cgroup=inside, env=env or {})
-
-    def _command_cgroup(self) -> Path:
+    def _entering(
+        self, argv: Sequence[str], command: str, env: Mapping[str, str] | None, *, terminal: bool = False
+    ) -> list[str]:
         if not self.is_on:
             raise NodeOffError(f"{self.name} is off: nothing can be run in it.")
-        path = self._record.cgroup / self.name / COMMAND_SLICE / f"run-{os.getpid()}-{next(_run_numbers)}"
-        make_cgroup(path)
-        return path
+        return self._backend.command_argv(self.init, command, argv, env or {}, terminal=terminal)
 
     def _set_frozen(self, frozen: bool) -> None:
         cgroup = self._record.cgroup / self.name
@@ -347,7 +377,9 @@ class Node:
                 return False
             return True
 
-        wait_for(taken, timeout=OFF_SECONDS, what=f"{self.name} to be off for good", period=0.02)
+        wait_for(
+            taken, timeout=OFF_SECONDS * self.slowness, what=f"{self.name} to be off for good", period=0.02
+        )
 
     def _start_supply(self, lock: int) -> None:
         boots = self.boots
@@ -385,9 +417,5 @@ class Node:
             self._take_power_lock(lock)
 
 
-def _remove_if_empty(cgroup: Path) -> None:
-    """A daemon that a command left behind keeps its cgroup; it goes with the node."""
-    try:
-        cgroup.rmdir()
-    except OSError:
-        return
+def _command_name() -> str:
+    return f"run-{os.getpid()}-{next(_run_numbers)}"

@@ -8,16 +8,13 @@ from __future__ import annotations
 
 import json
 import os
-import signal
 import subprocess
 import sys
 import time
-from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from lab.boot import RootPlan, boot_script, start_argv
-from lab.disk import MOUNTPOINT, disk_of
+from lab.backends import backend_for
 from lab.errors import LabError
 from lab.processes import (
     cgroup_pids,
@@ -31,12 +28,7 @@ from lab.processes import (
 from lab.record import Record, write_atomically
 from lab.switch import Switch
 
-EXIT_REBOOT = 129
-"""unshare's status when its PID 1 called reboot(2) to restart (SIGHUP); 130 is power-off, 137 a kill."""
 PID1_SECONDS = 20.0
-BINDS_FILE = "binds.json"
-SHARES_FILE = "shares.json"
-"""In a node's directory, what it alone sees and writes: {machine's directory: node's path}."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,15 +61,14 @@ def supply(record: Record, node: str) -> None:
     make_cgroup(supervisors)
     make_cgroup(cgroup)
     move_to_cgroup(os.getpid(), supervisors)
+    backend = backend_for(record, node)
+    console = directory / "console"
     boots = Power.read(directory).boots
     while True:
         boots += 1
         Switch(record).connect(node)
-        script = directory / "boot.sh"
-        script.write_text(boot_script(_plan(record, node)))
-        process = subprocess.Popen(
-            start_argv(cgroup=cgroup, netns=record.netns(node), script=script), stdin=subprocess.DEVNULL
-        )
+        console_start = console.stat().st_size
+        process = subprocess.Popen(backend.prepare_boot(), stdin=subprocess.DEVNULL)
         init = _wait_for_child(process)
         started = start_time(init) if init else None
         if init and started:
@@ -86,35 +77,10 @@ def supply(record: Record, node: str) -> None:
             move_to_cgroup(process.pid, supervisors)
         code = process.wait()
         _bury(cgroup)
+        restart = backend.finish_boot(code, console.read_bytes()[console_start:].decode(errors="replace"))
         Power(boots, exit=code).write(directory)
-        if code not in (EXIT_REBOOT, -signal.SIGHUP):
+        if not restart:
             return
-
-
-def _plan(record: Record, node: str) -> RootPlan:
-    directory = record.node_dir(node)
-    binds: Mapping[str, str] = json.loads((record.dir / BINDS_FILE).read_text())
-    disk = disk_of(directory)
-    disks = {Path(source): target for source, target in read_shares(directory).items()}
-    if disk:
-        disks[disk] = MOUNTPOINT
-    return RootPlan(
-        hostname=node,
-        lower=[record.layer, Path(record.roots.get(node, record.base))],
-        upper=directory / "upper",
-        work=directory / "work",
-        root=directory / "root",
-        binds={Path(source): target for source, target in binds.items()},
-        disks=disks,
-    )
-
-
-def read_shares(node_dir: Path) -> dict[str, str]:
-    try:
-        found: dict[str, str] = json.loads((node_dir / SHARES_FILE).read_text())
-    except FileNotFoundError:
-        return {}
-    return found
 
 
 def _wait_for_child(process: subprocess.Popen[bytes]) -> int | None:

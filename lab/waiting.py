@@ -26,20 +26,25 @@ def wait_for(
     what: str,
     period: float = PERIOD,
     seen: Callable[[], object] | None = None,
+    progress: Callable[[], object] | None = None,
 ) -> T:
     """Call ``look`` until it returns something true, and return that.
 
     Between two looks it waits as long as one takes: else many that wait keep the machine busy by looking.
     ``timeout`` is the limit in seconds, ``what`` completes "waited for ..." in the error, ``seen`` fetches
-    what the error should show besides (a status, a log). Raises WaitTimeoutError.
+    what the error should show besides (a status, a log). The limit starts again whenever the result of
+    ``progress`` changes. Raises WaitTimeoutError.
     """
     deadline = time.monotonic() + timeout
+    reached = progress() if progress else None
     while True:
         begun = time.monotonic()
         result = look()
         if result:
             return result
         now = time.monotonic()
+        if progress and (current := progress()) != reached:
+            reached, deadline = current, now + timeout
         if now >= deadline:
             break
         time.sleep(max(period, min(now - begun, LONGEST_PERIOD)))

@@ -1,0 +1,78 @@
+"""Root disk images for nodes with their own kernel: a Debian root plus what needs a kernel to run."""
+
+from __future__ import annotations
+
+import hashlib
+import shutil
+from collections.abc import Sequence
+from pathlib import Path
+
+from lab.archive import Archive, building
+from lab.base import CACHE, words
+from lab.progress import run_step
+
+BOOT_PACKAGES = words("udev kmod e2fsprogs")
+"""What Debian's installer adds for real hardware."""
+STORAGE_PACKAGES = words("lvm2 thin-provisioning-tools nfs-kernel-server open-iscsi tgt")
+ZFS_PACKAGES = words("zfsutils-linux")
+ROOT_DISK_GIB = 16
+"""Sparse; enough for a few real guests."""
+BUILD_MIB = 1500
+
+UNMASKED = words(
+    "systemd-udevd.service systemd-udev-trigger.service systemd-modules-load.service systemd-sysctl.service",
+    "modprobe@.service",
+)
+MASKED = words(
+    # fail in User-Mode Linux
+    "systemd-binfmt.service proc-sys-fs-binfmt_misc.automount nvmf-autoconnect.service",
+    # repeat at every first boot what the image already has
+    "ldconfig.service systemd-hwdb-update.service systemd-journal-catalog-update.service",
+    "systemd-sysusers.service systemd-update-done.service systemd-firstboot.service",
+    # would write to the console, which is only a log
+    "serial-getty@.service getty@.service",
+)
+DISABLED = words(
+    "nfs-server.service nfs-client.target nfs-blkmap.service rpcbind.service rpcbind.socket",
+    "open-iscsi.service tgt.service zfs-zed.service zfs-share.service",
+)
+"""Started by whoever needs them, so that other boots stay cheap."""
+
+BUILD = f"""set -eu
+mkdir upper work root
+mount -t overlay overlay -o "lowerdir=$1,upperdir=$PWD/upper,workdir=$PWD/work" root
+mount -t proc proc root/proc
+mount --bind debs root/mnt
+printf '#!/bin/sh\\nexit 101\\n' > root/usr/sbin/policy-rc.d
+chmod 755 root/usr/sbin/policy-rc.d
+chroot root sh -c 'dpkg --force-unsafe-io --install /mnt/*.deb'
+rm root/usr/sbin/policy-rc.d
+units=root/etc/systemd/system
+for unit in {" ".join(UNMASKED)}; do rm -f "$units/$unit"; done
+for unit in {" ".join(DISABLED)}; do rm -f "$units"/*.wants/"$unit"; done
+for unit in {" ".join(MASKED)}; do ln -sf /dev/null "$units/$unit"; done
+umount root/proc root/mnt
+mke2fs -q -t ext4 -m 0 -i 65536 -E lazy_itable_init=0 -d root "$2" {ROOT_DISK_GIB}G
+"""
+
+
+def ensure_image(root: Path, packages: Sequence[str]) -> Path:
+    """Return an ext4 image of the cached Debian root ``root`` with these packages added. Raises LabError."""
+    key = hashlib.sha256("\n".join([str(root), *packages, BUILD]).encode()).hexdigest()[:12]
+    target = CACHE / f"image-{key}"
+    with building(target, "the nodes' disk image", BUILD_MIB) as partial:
+        if partial:
+            archive = Archive(_suite(root))
+            archive.update()
+            work = partial / "work"
+            archive.download_for(root, packages, work / "debs")
+            argv = ["unshare", "--mount", "--net", "--pid", "--fork", "--kill-child"]
+            argv += ["sh", "-c", BUILD, "sh", str(root), str(partial / "root.img")]
+            env = {"DEBIAN_FRONTEND": "noninteractive", "LC_ALL": "C.UTF-8"}
+            run_step("Building the nodes' disk image", argv, log=CACHE / "image.log", env=env, cwd=work)
+            shutil.rmtree(work)
+    return target / "root.img"
+
+
+def _suite(root: Path) -> str:
+    return (root / "usr/lib/os-release").read_text().partition("VERSION_CODENAME=")[2].split()[0]

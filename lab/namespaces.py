@@ -1,0 +1,85 @@
+"""Nodes on the machine's own kernel: namespaces and an overlay over a shared root."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import signal
+from collections.abc import Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext, suppress
+from pathlib import Path
+
+from lab.backend import Backend
+from lab.boot import COMMAND_SLICE, POWER_OFF_SIGNAL, RootPlan, boot_script, enter_argv, start_argv
+from lab.errors import LabError
+from lab.hardware import Hardware
+from lab.mounts import mount_into
+from lab.processes import cgroup_pids, kill_cgroup, make_cgroup
+
+EXIT_REBOOT = 129
+"""unshare's status when its PID 1 called reboot(2) to restart (SIGHUP); 130 is power-off, 137 a kill."""
+
+
+class NamespaceBackend(Backend):
+    slowness = 1
+
+    @classmethod
+    def check(cls, hardware: Hardware) -> None:
+        if hardware.zfs:
+            raise LabError("Nodes on the machine's kernel have no ZFS. Use --kernel qemu.")
+        if hardware.memory is not None:
+            raise LabError("Nodes on the machine's kernel share its memory. Use --kernel uml or qemu.")
+
+    def install(self) -> None:
+        for name in ("work", "root"):
+            (self.dir / name).mkdir()
+
+    def prepare_boot(self) -> list[str]:
+        plan = RootPlan(
+            hostname=self.node,
+            lower=[self.record.layer, self.root],
+            upper=self.dir / "upper",
+            work=self.dir / "work",
+            root=self.dir / "root",
+            binds=self.read_only_mounts(),
+            disks=self.writable_mounts(),
+        )
+        script = self.dir / "boot.sh"
+        script.write_text(boot_script(plan))
+        return start_argv(cgroup=self.cgroup, netns=self.record.netns(self.node), script=script)
+
+    def finish_boot(self, status: int, console: str) -> bool:
+        return status in (EXIT_REBOOT, -signal.SIGHUP)
+
+    def request_power_off(self, init: int) -> None:
+        os.kill(init, POWER_OFF_SIGNAL)
+
+    def command_argv(
+        self, init: int, command: str, argv: Sequence[str], env: Mapping[str, str], *, terminal: bool = False
+    ) -> list[str]:
+        make_cgroup(self._command_cgroup(command))
+        if terminal:  # the caller's is not in the node's /dev
+            argv = ["script", "-q", "-e", "-c", shlex.join(argv), "/dev/null"]
+        return enter_argv(init, argv, cgroup=f"/{COMMAND_SLICE}/{command}", env=env)
+
+    def signal_command(self, command: str, number: int) -> None:
+        cgroup = self._command_cgroup(command)
+        if number == signal.SIGKILL:
+            kill_cgroup(cgroup)
+            return
+        for pid in cgroup_pids(cgroup):
+            with suppress(ProcessLookupError):
+                os.kill(pid, number)
+
+    def release_command(self, command: str) -> None:
+        with suppress(OSError):
+            self._command_cgroup(command).rmdir()
+
+    def mount(self, init: int, directory: Path, place: str) -> None:
+        mount_into(init, directory, place)
+
+    def journal_directory(self) -> AbstractContextManager[Path]:
+        return nullcontext(self.dir / "upper/var/log/journal")
+
+    def _command_cgroup(self, command: str) -> Path:
+        return self.cgroup / COMMAND_SLICE / command
