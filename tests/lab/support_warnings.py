@@ -53,6 +53,7 @@ COROSYNC_CONF_MISTAKE = "|".join(
     (
         r"corosync would refuse it|of corosync\.conf is undone|has not gone back|config_version",
         r"run 'systemctl restart corosync'|if there is no quorum run 'pvecm expected",
+        r"pve-cluster\.service: (parser error: |.*parse error in config)",  # logged by 'corosync -t' itself
     )
 )
 
