@@ -59,10 +59,8 @@ COROSYNC_CONF_MISTAKE = "|".join(
 
 KILLED_PMXCFS = "|".join(
     (
-        r"pve-cluster\.service: (Main process exited|Failed with result|Start request repeated too quickly)",
-        r"pve-cluster\.service: (State '[\w-]+' timed out|Killing process|start operation timed out)",
-        r"pve-cluster\.service: (Watchdog timeout|Control process exited|Found left-over process)",
-        r"Failed to start pve-cluster\.service|This usually indicates unclean termination",
+        r"init\.scope: .*pve-cluster\.service|This usually indicates unclean termination",  # from systemd
+        r"took no answers for \d+ s; disconnected",
         r"one round takes longer than|ignoring the changes in the journal",
         r"a cache invalidation still hangs in the kernel",
     )
@@ -74,6 +72,7 @@ FULL_DISK = "|".join(
         r"\[database\] cannot (checkpoint|write|roll back|append|truncate)",
         r"changes are answered when the database has them|read-only until the database takes writes again",
         r"reloading the database in|cannot save what the cluster replaces|can't take over the state of node",
+        r"error flag is set|the database is not usable",
         r"cannot keep the confirmed corosync\.conf|No space left on device|disk is full|disk I/O error",
     )
 )

@@ -17,7 +17,7 @@ from proxmoxer.tools import Tasks
 from lab import Lab, Node, wait_for
 from lab.cluster import wait_api
 from quorate.access.totp import TotpKey
-from tests.lab.conftest import STEADY_TOKEN, Laboratories
+from tests.lab.conftest import Laboratories
 from tests.lab.support_keys import keys_of, renew_on, sees
 from tests.lab.support_network import Answer, ask, open_connection, outside, proxmoxer_of
 from tests.support.seeds import FRESH
@@ -34,7 +34,7 @@ CAROL = "a password of carol's"
 
 @pytest.fixture(scope="module")
 def lab(laboratories: Laboratories) -> Iterator[Lab]:
-    with laboratories.cluster(nodes=3, links=2, token=STEADY_TOKEN) as made:
+    with laboratories.cluster(nodes=3, links=2) as made:
         for node in made.nodes:
             wait_api(node)
         yield made
