@@ -369,7 +369,7 @@ def test_who_reboots_a_slow_guest_hears_that_it_may_stay_off(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def wait_in_vain(*_: object, **__: object) -> None:
-        raise GuestError("VM quit/powerdown failed - got timeout")
+        raise control.ShutdownPendingError("VM quit/powerdown failed - got timeout")
 
     create(api)
     monkeypatch.setattr(control, "running_pid", lambda *_: 1)

@@ -104,17 +104,57 @@ def test_a_disk_that_discards_changes_is_left_alone_while_the_vm_runs(
     assert text_of(api) == before
 
 
-def test_a_snapshot_that_a_disk_has_lost_is_removed_by_force_alone(api: Api) -> None:
+def test_snapshot_that_is_already_gone_from_a_disk_can_be_deleted(api: Api) -> None:
+    """The first delete timed out, and QEMU finished it later."""
     create(api, scsi0="disks:0.01,format=qcow2")
     api("POST", SNAPSHOT, snapname="lost")
     disk = api.settings.root / "disks/images/100/vm-100-disk-0.qcow2"
     subprocess.run(["qemu-img", "snapshot", "-d", "lost", disk], check=True)
-    assert "unable to delete snapshot 'lost'" in refusal(api, "DELETE", f"{SNAPSHOT}/lost")
+    api("DELETE", f"{SNAPSHOT}/lost")
+    assert "lost" not in text_of(api)
+
+
+def test_snapshot_of_a_missing_disk_is_deleted_only_by_force(api: Api) -> None:
+    create(api, scsi0="disks:0.01,format=qcow2")
+    api("POST", SNAPSHOT, snapname="lost")
+    (api.settings.root / "disks/images/100/vm-100-disk-0.qcow2").unlink()
+    assert "vm-100-disk-0.qcow2" in refusal(api, "DELETE", f"{SNAPSHOT}/lost")
     incomplete = refusal(api, "POST", f"{SNAPSHOT}/lost/rollback")
     assert incomplete == "unable to rollback to incomplete snapshot (snapstate = delete)"
     assert "lock:" not in text_of(api)
     api("DELETE", f"{SNAPSHOT}/lost", force="1")
     assert "lost" not in text_of(api)
+
+
+@pytest.mark.parametrize(
+    ("line", "is_refused"),
+    [
+        ("virtio1: /srv/pass.raw", True),
+        ("efidisk0: /srv/pass.raw", True),
+        ("tpmstate0: /srv/pass.raw", True),
+        ("virtio1: /srv/pass.raw,ro=1", False),
+        ("ide2: /srv/pass.raw,media=cdrom", False),
+    ],
+)
+def test_snapshot_is_refused_if_a_writable_disk_is_given_by_path(api, line, is_refused):
+    create(api, scsi0="disks:0.01,format=qcow2")
+    file = api.settings.mountpoint / "nodes/n1/qemu-server/100.conf"
+    file.write_text(f"{file.read_text()}{line}\n")
+    if is_refused:
+        key = line.partition(":")[0]
+        assert f"'{key}' is the path '/srv/pass.raw'" in refusal(api, "POST", SNAPSHOT, snapname="s1")
+    else:
+        api("POST", SNAPSHOT, snapname="s1")
+    assert snapshots_of(api, "100/vm-100-disk-0.qcow2") == ([] if is_refused else ["s1"])
+
+
+def test_rollback_names_a_disk_that_an_older_snapshot_left_out(api, capsys):
+    create(api, scsi0="disks:0.01,format=qcow2")
+    api("POST", SNAPSHOT, snapname="s1")
+    file = api.settings.mountpoint / "nodes/n1/qemu-server/100.conf"
+    file.write_text(f"{file.read_text()}virtio1: /srv/pass.raw\n")
+    api("POST", f"{SNAPSHOT}/s1/rollback")
+    assert "virtio1: '/srv/pass.raw' is not part of the snapshot" in capsys.readouterr().err
 
 
 def test_a_removal_that_broke_off_goes_on(api: Api) -> None:
@@ -125,7 +165,7 @@ def test_a_removal_that_broke_off_goes_on(api: Api) -> None:
     api("PUT", f"{ONE}/config", delete="unused0")
     last = api.settings.root / "disks/images/100/vm-100-disk-1.qcow2"
     away = last.rename(last.with_suffix(".away"))
-    assert "unable to delete snapshot 'old'" in refusal(api, "DELETE", f"{SNAPSHOT}/old")
+    assert "vm-100-disk-1.qcow2" in refusal(api, "DELETE", f"{SNAPSHOT}/old")
     away.rename(last)
     api("DELETE", f"{SNAPSHOT}/old")
     assert "old" not in text_of(api)

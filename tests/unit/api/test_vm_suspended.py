@@ -26,7 +26,7 @@ def test_a_vm_whose_saved_memory_cannot_be_noted_goes_on(
     api: Api, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], state: str
 ) -> None:
     create(api)
-    before, told, host = text_of(api), list[str](), Host(settings=api.settings, node="n1")
+    before, resumed, host = text_of(api), list[bool](), Host(settings=api.settings, node="n1")
     write = Cfs.write
 
     def save(*_: object, **__: object) -> SavedState:
@@ -39,10 +39,10 @@ def test_a_vm_whose_saved_memory_cannot_be_noted_goes_on(
 
     monkeypatch.setattr(control, "running_pid", lambda *_: 1)
     monkeypatch.setattr(control, "state_of", lambda *_: state)
-    monkeypatch.setattr(control, "ask", lambda _settings, _vmid, order: told.append(order))
+    monkeypatch.setattr(control, "restore_run_state", lambda *_, was_running: resumed.append(was_running))
     monkeypatch.setattr(control, "save", save)
     assert refusal(api, "POST", f"{ONE}/status/suspend", todisk="1") == "unable to write: no quorum"
-    assert told == (["cont"] if state == "running" else [])
+    assert resumed == [state == "running"]
     assert len(Storages(host).volumes("disks")) == 1
     assert "stays locked (suspending)" in capsys.readouterr().err
     monkeypatch.setattr(Cfs, "write", write)
@@ -52,6 +52,8 @@ def test_a_vm_whose_saved_memory_cannot_be_noted_goes_on(
 
 class Qemu:
     """Writes its memory at once, by the program that it is told."""
+
+    stream = b"QEVMmemory"
 
     def __init__(self, *_: object) -> None:
         self.written = False
@@ -65,14 +67,14 @@ class Qemu:
     def execute(self, command: str, arguments: Mapping[str, Any] | None = None) -> Any:
         if command == "migrate" and arguments is not None:
             words = ["sh", "-c", arguments["uri"].removeprefix("exec:")]
-            subprocess.run(words, input=b"memory", check=False)
+            subprocess.run(words, input=self.stream, check=False)
             self.written = True
-        ram = {"transferred": 6}
+        ram = {"transferred": 10}
         answers = {
             "query-migrate": {"status": "completed" if self.written else "active", "ram": ram},
             "query-migrate-capabilities": [],
             "query-kvm": {"enabled": True},
-            "query-status": {"running": True},
+            "query-status": {"status": "running"},
         }
         return answers.get(command, "pc-machine")
 
@@ -89,10 +91,23 @@ def test_memory_is_saved_only_when_all_of_it_was_written(
     monkeypatch.setattr(saved_state, "_cpu", lambda *_: "qemu64")
     if room:
         state = saved_state.save(host, 100, {}, "x", storage="disks")
-        assert Path(Storages(host).path(state.volume)).read_bytes() == b"memory"
+        assert Path(Storages(host).path(state.volume)).read_bytes() == Qemu.stream
         return
     monkeypatch.setattr(Storages, "path", lambda *_: "/dev/full")
     with pytest.raises(GuestError, match="no space left"):
+        saved_state.save(host, 100, {}, "x", storage="disks")
+    assert len(Storages(host).volumes("disks")) == 1
+
+
+@pytest.mark.parametrize("stream", [b"QEVM", bytes(10)], ids=["truncated", "overwritten"])
+def test_saved_memory_that_differs_from_what_qemu_sent_is_discarded(api, monkeypatch, stream):
+    create(api)
+    host = Host(settings=api.settings, node="n1")
+    api.settings.at("/var/run/qemu-server").mkdir(parents=True, exist_ok=True)
+    monkeypatch.setattr(saved_state, "Monitor", Qemu)
+    monkeypatch.setattr(saved_state, "_cpu", lambda *_: "qemu64")
+    monkeypatch.setattr(Qemu, "stream", stream)
+    with pytest.raises(GuestError, match="is incomplete"):
         saved_state.save(host, 100, {}, "x", storage="disks")
     assert len(Storages(host).volumes("disks")) == 1
 

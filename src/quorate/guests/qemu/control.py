@@ -10,8 +10,9 @@ import contextlib
 import signal
 import syslog
 import time
-from collections.abc import Mapping
-from typing import Final
+import uuid
+from collections.abc import Callable, Mapping
+from typing import Final, TypeVar
 
 from quorate.cfs.client import CfsError, LockError
 from quorate.config.guest import GuestFile
@@ -24,9 +25,17 @@ from quorate.guests.qemu.command import agent_enabled, memory_of
 from quorate.guests.qemu.configuration import check_lock, config_lock, owner_of, read_config, write_config
 from quorate.guests.qemu.drives import drives, nics
 from quorate.guests.qemu.launch import launch
-from quorate.guests.qemu.monitor import Monitor, MonitorError, ask, state_of
+from quorate.guests.qemu.monitor import (
+    Monitor,
+    MonitorError,
+    MonitorTimeoutError,
+    RefusedError,
+    ask,
+    state_of,
+)
+from quorate.guests.qemu.run_state import reactivate_disks
 from quorate.guests.qemu.runtime import RuntimeFiles, running_pid, send_signal, wait_for_end
-from quorate.guests.qemu.saved_state import KEYS as STATE, SavedState, load, save
+from quorate.guests.qemu.saved_state import KEYS as STATE, SavedState, load, restore_run_state, save
 from quorate.guests.qemu.whereabouts import require_stopped_elsewhere, tell
 from quorate.guests.startup import StartupError, is_true, parse_startup
 from quorate.node.host import Host
@@ -42,6 +51,12 @@ AGENT_SECONDS: Final = 3.0
 SUSPENDED: Final = "suspended"
 """Lock of a VM whose memory is on a disk."""
 NOT_RUNNING: Final = "VM {} not running"
+
+T = TypeVar("T")
+
+
+class ShutdownPendingError(GuestError):
+    """The guest was asked to shut down and has not done so in time; it still may."""
 
 
 def start(
@@ -73,6 +88,9 @@ def start(
             state = SavedState.of(file.current.values)
         if state is None:
             file = with_pending(host, vmid, file)
+            if file.current.values.get("vmgenid") == "1":  # "generate one", as older versions stored it
+                file.current.values["vmgenid"] = str(uuid.uuid4())
+                write_config(host, vmid, file)
         conf = file.current.values
         activate_volumes(host, conf)
         if state is None:
@@ -94,7 +112,7 @@ def suspend_to_disk(host: Host, vmid: int, *, storage: str | None = None, skiplo
         if not skiplock:
             check_lock(file)
         _require_running(host, vmid)
-        conf, was_running = file.current.values, _state(host, vmid) == "running"
+        conf, was_running = file.current.values, _known_state(host, vmid) == "running"
         conf["lock"] = "suspending"
         write_config(host, vmid, file)
         try:
@@ -104,7 +122,8 @@ def suspend_to_disk(host: Host, vmid: int, *, storage: str | None = None, skiplo
                 conf.update({**state.values(), "lock": SUSPENDED})
                 write_config(host, vmid, file)
             except BaseException:
-                _go_on_without(host, vmid, state, was_running=was_running)
+                restore_run_state(host, vmid, was_running=was_running)
+                free_volumes(host, [state.volume])
                 raise
         except BaseException:
             for key in (*STATE, "lock"):
@@ -116,16 +135,6 @@ def suspend_to_disk(host: Host, vmid: int, *, storage: str | None = None, skiplo
             raise
         end_process(host, vmid)
         announce(host, vmid, conf, None)
-
-
-def _go_on_without(host: Host, vmid: int, state: SavedState, *, was_running: bool) -> None:
-    """The memory was saved, but nobody will know it."""
-    if was_running:
-        try:
-            ask(host.settings, vmid, "cont")
-        except MonitorError as err:
-            host.out.warning(f"VM {vmid} stands still, see 'qm resume': {err}")
-    free_volumes(host, [state.volume])
 
 
 def _load(host: Host, vmid: int, file: GuestFile, state: SavedState) -> int:
@@ -205,6 +214,7 @@ def end_process(host: Host, vmid: int, seconds: float = SHUTDOWN_SECONDS) -> Non
     if pid is None:
         RuntimeFiles(host.settings, vmid).remove()  # of one that was killed
         return
+    deadline = host.clock.monotonic() + seconds
     try:
         ask(host.settings, vmid, "quit")
         if not wait_for_end(pid, seconds):
@@ -212,7 +222,8 @@ def end_process(host: Host, vmid: int, seconds: float = SHUTDOWN_SECONDS) -> Non
     except MonitorError as err:
         if running_pid(host.settings, vmid) is not None:
             host.out.warning(f"VM quit/powerdown failed - terminating now with SIGTERM: {err}")
-    _kill(host, vmid, pid)
+    # A busy QEMU keeps the rest of its timeout: SIGTERM, like 'quit', lets it flush its disks.
+    _kill(host, vmid, pid, max(TERM_SECONDS, deadline - host.clock.monotonic()))
     RuntimeFiles(host.settings, vmid).remove()
     tell(host)
 
@@ -229,13 +240,7 @@ def shut_down(
         file = read_config(host, vmid)
         if not skiplock:
             check_lock(file)
-        if _state(host, vmid) == "paused":
-            if not force:
-                raise GuestError("VM is paused - cannot shutdown")
-            host.out.warning("VM is paused - stop instead of shutdown")
-            end_process(host, vmid)
-        else:
-            _power_down(host, vmid, pid, file, seconds if seconds is not None else _limit(file), force=force)
+        _power_down(host, vmid, pid, file, seconds if seconds is not None else _limit(file), force=force)
         _after_end(host, vmid)
 
 
@@ -253,21 +258,19 @@ def reboot(host: Host, vmid: int, *, seconds: int | None = None) -> None:
     _require_running(host, vmid)
     try:
         shut_down(host, vmid, seconds=seconds)
-    except GuestError as err:
-        if running_pid(host.settings, vmid) is None:
-            raise
+    except ShutdownPendingError as err:
         raise GuestError(f"{err}. If the guest still shuts down, it stays off: start it then") from err
     start(host, vmid)
 
 
 def reset(host: Host, vmid: int, *, skiplock: bool = False) -> None:
-    """Press the reset button."""
+    """Press the reset button. A VM that is not running stays paused."""
     _command(host, vmid, "system_reset", skiplock=skiplock)
 
 
 def suspend(host: Host, vmid: int, *, skiplock: bool = False) -> None:
     """Stop the guest's processors; its memory stays."""
-    announce(host, vmid, _command(host, vmid, "stop", skiplock=skiplock), "paused")
+    _command(host, vmid, "stop", skiplock=skiplock)
 
 
 def resume(host: Host, vmid: int, *, skiplock: bool = False, nocheck: bool = False) -> None:
@@ -299,18 +302,22 @@ def _resume(monitor: Monitor) -> None:
         monitor.execute("cont")
 
 
-def _command(host: Host, vmid: int, command: str, *, skiplock: bool) -> Mapping[str, str]:
-    """Returns the VM's configuration."""
+def _command(host: Host, vmid: int, command: str, *, skiplock: bool) -> None:
+    """Run a monitor command under the VM's lock, and publish the run state that results."""
     with config_lock(host, vmid):
         file = read_config(host, vmid)
         if not skiplock:
             check_lock(file)
         _require_running(host, vmid)
         try:
-            ask(host.settings, vmid, command)
+            with Monitor(host.settings, vmid) as monitor:
+                if "lock" not in file.current.values:  # a reset would hide that the disks are inactive
+                    reactivate_disks(monitor, host.settings, vmid)
+                monitor.execute(command)
+                state = monitor.execute("query-status")["status"]
         except MonitorError as err:
             raise GuestError(str(err)) from err
-    return file.current.values
+        announce(host, vmid, file.current.values, state)
 
 
 def _require_running(host: Host, vmid: int) -> None:
@@ -334,49 +341,75 @@ def _set_up(host: Host, vmid: int, conf: Mapping[str, str]) -> None:
 
 
 def _power_down(host: Host, vmid: int, pid: int, file: GuestFile, seconds: float, *, force: bool) -> None:
+    """Ask the guest to shut down and wait for QEMU to exit. A busy monitor may take the whole timeout."""
+    deadline = host.clock.monotonic() + seconds
     try:
+        state = _retry_while_busy(host, deadline, lambda: state_of(host.settings, vmid))
+        if state != "running":
+            _stop_paused(host, vmid, state, force=force)
+            return
         if not (agent_enabled(file.current.values) and _agent_shuts_down(host, vmid)):
-            ask(host.settings, vmid, "system_powerdown")
+            _retry_while_busy(host, deadline, lambda: ask(host.settings, vmid, "system_powerdown"))
     except MonitorError as err:
+        if wait_for_end(pid, POLL_SECONDS):  # the guest had just powered off
+            return
         if not force:
             raise GuestError(f"VM quit/powerdown failed: {err}") from err
         host.out.warning(f"VM quit/powerdown failed - terminating now with SIGTERM: {err}")
         _kill(host, vmid, pid)
         return
-    end = host.clock.monotonic() + seconds
-    while not wait_for_end(pid, min(POLL_SECONDS, max(0.0, end - host.clock.monotonic()))):
+    while not wait_for_end(pid, min(POLL_SECONDS, max(0.0, deadline - host.clock.monotonic()))):
         if _state(host, vmid) == "shutdown":
             end_process(host, vmid)
             return
-        if host.clock.monotonic() >= end:
+        if host.clock.monotonic() >= deadline:
             if not force:
-                raise GuestError("VM quit/powerdown failed - got timeout")
+                raise ShutdownPendingError("VM quit/powerdown failed - got timeout")
             host.out.warning("VM still running - terminating now with SIGTERM")
             _kill(host, vmid, pid)
             return
 
 
+def _stop_paused(host: Host, vmid: int, state: str, *, force: bool) -> None:
+    """Stop a VM whose guest cannot react to its power button, if it has powered off or ``force`` is set."""
+    if state != "shutdown":
+        if not force:
+            detail = "" if state == "paused" else f" (state '{state}'): resume or stop it"
+            raise GuestError(f"VM is paused - cannot shutdown{detail}")
+        host.out.warning("VM is paused - stop instead of shutdown")
+    end_process(host, vmid)
+
+
+def _retry_while_busy(host: Host, deadline: float, request: Callable[[], T]) -> T:
+    while True:
+        try:
+            return request()
+        except MonitorTimeoutError:
+            if host.clock.monotonic() >= deadline:
+                raise
+
+
 def _agent_shuts_down(host: Host, vmid: int) -> bool:
-    """Whether the guest's agent is there and took the order."""
+    """Ask the guest agent to shut down; return False if it does not respond or refuses."""
     try:
-        with Monitor(host.settings, vmid, agent=True) as agent:
-            agent.execute("guest-ping", seconds=AGENT_SECONDS)
-            # It answers only if it fails: otherwise the guest ends.
-            with contextlib.suppress(MonitorError):
+        with Monitor(host.settings, vmid, agent=True, connect_seconds=AGENT_SECONDS) as agent:
+            try:
                 agent.execute("guest-shutdown", seconds=AGENT_SECONDS)
-        return True
+            except MonitorError as err:  # the agent responds only if it fails
+                return not isinstance(err, RefusedError)
     except MonitorError:
         return False
+    return True
 
 
-def _kill(host: Host, vmid: int, pid: int) -> None:
-    for number, name in ((signal.SIGTERM, "SIGTERM"), (signal.SIGKILL, "SIGKILL")):
+def _kill(host: Host, vmid: int, pid: int, term_timeout: float = TERM_SECONDS) -> None:
+    for number, timeout in ((signal.SIGTERM, term_timeout), (signal.SIGKILL, TERM_SECONDS)):
         if wait_for_end(pid, 0):
             return
-        if name == "SIGKILL":
+        if number == signal.SIGKILL:
             host.out.warning("VM still running - terminating now with SIGKILL")
         send_signal(host.settings, vmid, number)
-        if wait_for_end(pid, TERM_SECONDS):
+        if wait_for_end(pid, timeout):
             return
     raise GuestError(f"VM {vmid} does not end: its process {pid} hangs in the kernel")
 
@@ -421,6 +454,13 @@ def _limit(file: GuestFile) -> int:
         if down is not None:
             return down
     return SHUTDOWN_SECONDS
+
+
+def _known_state(host: Host, vmid: int) -> str:
+    try:
+        return state_of(host.settings, vmid)
+    except MonitorError as err:
+        raise GuestError(str(err)) from err
 
 
 def _state(host: Host, vmid: int) -> str | None:

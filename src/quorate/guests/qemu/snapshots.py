@@ -1,4 +1,4 @@
-"""Snapshots of a VM: its configuration and its disks at one time, without memory (guests 1.2).
+"""Snapshots of a VM: its configuration, its disks and optionally its memory at one time (guests 1.2).
 
 Each stands in a section of the VM's file. One that is not complete says so by ``snapstate``.
 Everything raises GuestError.
@@ -18,9 +18,10 @@ from quorate.guests.qemu.changes import SECTION
 from quorate.guests.qemu.command import agent_enabled
 from quorate.guests.qemu.configuration import write_config
 from quorate.guests.qemu.control import end_process, free_volumes
-from quorate.guests.qemu.drives import DRIVES, UNUSED, Drive, free_unused, volumes
-from quorate.guests.qemu.monitor import Monitor, MonitorError, ask
+from quorate.guests.qemu.drives import DRIVES, UNUSED, VOLUMES, Drive, free_unused, volumes
+from quorate.guests.qemu.monitor import Monitor, MonitorError, RefusedError, state_of
 from quorate.guests.qemu.reconfigure import opened
+from quorate.guests.qemu.run_state import reactivate_disks
 from quorate.guests.qemu.runtime import running_pid
 from quorate.guests.qemu.saved_state import KEYS as STATE, SavedState, save
 from quorate.guests.shown_config import CURRENT, snapshots
@@ -30,8 +31,12 @@ from quorate.storage.names import StorageError, guest_of
 from quorate.storage.storages import Storages
 
 MAX_NAME: Final = 40
-FREEZE_SECONDS: Final = 60.0
-"""For a guest's file systems to write down what they have in memory."""
+PING_SECONDS: Final = 10.0
+"""For the agent of a busy guest to respond at all."""
+FREEZE_SECONDS: Final = 3600.0
+"""For a guest to flush its file systems. A freeze cannot be cancelled: giving up would leave it frozen."""
+THAW_SECONDS: Final = 180.0
+"""Thawing is quick, but the agent may first have to finish an interrupted freeze."""
 _OWN: Final = ("lock", "parent", "snapstate", "snaptime", *STATE)
 """Keys that say something of a snapshot itself, or of what is going on."""
 
@@ -48,6 +53,11 @@ def take(
             raise GuestError(f"snapshot name '{name}' already used")
         disks = disks_of(current)
         with failing():
+            for key, path in _writable_paths(current).items():
+                raise GuestError(
+                    f"snapshots need every disk on a storage, but '{key}' is the path '{path}':"
+                    " import it with 'qm disk import', or detach it"
+                )
             for key, volume in disks.items():
                 Storages(host).check_snapshots(volume)
                 if running_pid(host.settings, vmid) is not None:
@@ -93,6 +103,8 @@ def roll_back(host: Host, vmid: int, name: str) -> SavedState | None:
                     raise GuestError(f"'{key}' has no snapshot '{name}' ('{volume}'): nothing was changed")
             if "vmstate" in section.values:
                 Storages(host).info(section.values["vmstate"])
+            for key, path in _writable_paths(section.values).items():
+                host.out.warning(f"{key}: '{path}' is not part of the snapshot and keeps its current content")
         end_process(host, vmid)
         # If it fails between two disks, the VM stays locked: they do not fit together
         with _locked(host, vmid, file, "rollback", after_error=True), failing():
@@ -104,7 +116,7 @@ def roll_back(host: Host, vmid: int, name: str) -> SavedState | None:
 
 
 def remove(host: Host, vmid: int, name: str, *, force: bool = False) -> None:
-    """Remove a snapshot. ``force``: also if disks do not have it."""
+    """Delete a snapshot; an interrupted delete can be repeated. ``force``: also if that fails on a disk."""
     with opened(host, vmid, None, skiplock=False) as file:
         section = _existing(file, name)
         section.values["snapstate"] = "delete"
@@ -163,12 +175,28 @@ def _existing(file: GuestFile, name: str) -> KeyValues:
     return file[name]
 
 
+def _writable_paths(conf: Mapping[str, str]) -> dict[str, str]:
+    """Return the disks that are given by path and that the guest can change, by key. Raises ValueError."""
+    keys = [key for key in VOLUMES if key in conf and key not in (*UNUSED, "vmstate")]
+    return {
+        key: drive.file
+        for key in keys
+        if (drive := Drive.parse(conf[key])).volume is None
+        and not (drive.is_cdrom or is_true(drive.options.get("ro")))
+    }
+
+
 def _make(host: Host, vmid: int, conf: Mapping[str, str], disks: Mapping[str, str], name: str) -> None:
     """On all disks, or on none."""
     if not disks:
         return
     if running_pid(host.settings, vmid) is not None:
-        with Monitor(host.settings, vmid) as monitor, frozen(host, vmid, conf):
+        is_paused = state_of(host.settings, vmid) != "running"  # then its agent cannot respond
+        with (
+            contextlib.nullcontext() if is_paused else frozen(host, vmid, conf),
+            Monitor(host.settings, vmid) as monitor,
+        ):
+            reactivate_disks(monitor, host.settings, vmid)
             _order(monitor, disks, name)
         return
     done: list[str] = []
@@ -196,45 +224,71 @@ def _with_memory(
     host: Host, vmid: int, conf: Mapping[str, str], disks: Mapping[str, str], name: str
 ) -> SavedState:
     """Disks and memory at the moment at which the memory is complete."""
-    with Monitor(host.settings, vmid) as monitor:
-        was_running = monitor.execute("query-status")["running"]
-    try:
-        state = save(host, vmid, conf, name, paused=lambda monitor: _order(monitor, disks, name))
-    except GuestError:
-        for volume in disks.values():  # those that were made before it failed
-            with contextlib.suppress(MonitorError, StorageError):
+
+    def delete_from_disks() -> None:
+        for volume in disks.values():
+            try:
                 _delete(host, vmid, conf, volume, name)
-        raise
-    if was_running:
-        ask(host.settings, vmid, "cont")
+            except (MonitorError, StorageError) as err:
+                host.out.warning(f"snapshot '{name}' may be left on '{volume}': {err}")
+
+    with contextlib.ExitStack() as undo:
+
+        def snapshot_disks(monitor: Monitor) -> None:
+            undo.callback(delete_from_disks)
+            _order(monitor, disks, name)
+
+        state = save(host, vmid, conf, name, paused=snapshot_disks, keep_running=True)
+        undo.pop_all()
     return state
 
 
 def _delete(host: Host, vmid: int, conf: Mapping[str, str], volume: str, name: str) -> None:
+    """Delete a snapshot from a volume, if the volume has it: an interrupted delete may have finished."""
     used = {each: key for key, each in disks_of(conf).items()}
-    if volume in used and running_pid(host.settings, vmid) is not None:
-        order = {"device": f"drive-{used[volume]}", "name": name}
-        ask(host.settings, vmid, "blockdev-snapshot-delete-internal-sync", order)
-    else:
-        Storages(host).snapshot(volume, "delete", name)
+    if volume not in used or running_pid(host.settings, vmid) is None:
+        if name in Storages(host).snapshots(volume):
+            Storages(host).snapshot(volume, "delete", name)
+        return
+    device = f"drive-{used[volume]}"
+    with Monitor(host.settings, vmid) as monitor:
+        reactivate_disks(monitor, host.settings, vmid)
+        # QEMU answers this only after a delete that is still running; the image file could be outdated.
+        images = {
+            each["device"]: each.get("inserted", {}).get("image") for each in monitor.execute("query-block")
+        }
+        image = images.get(device)
+        if image is None or any(snapshot["name"] == name for snapshot in image.get("snapshots", ())):
+            monitor.execute("blockdev-snapshot-delete-internal-sync", {"device": device, "name": name})
 
 
 @contextlib.contextmanager
 def frozen(host: Host, vmid: int, conf: Mapping[str, str]) -> Iterator[None]:
-    """The guest's file systems are complete on its disks, if it has an agent that does it."""
-    if not agent_enabled(conf):
+    """Keep the guest's file systems flushed and frozen, if its agent responds; otherwise warn."""
+    with contextlib.ExitStack() as stack:
+        if agent_enabled(conf):
+            try:
+                with Monitor(host.settings, vmid, agent=True, connect_seconds=PING_SECONDS) as agent:
+                    stack.callback(_thaw, host, vmid)  # also if the freeze is interrupted
+                    agent.execute("guest-fsfreeze-freeze", seconds=FREEZE_SECONDS)
+            except RefusedError as err:
+                host.out.warning(f"the guest's file systems are not frozen: {err.reason}")
+                stack.pop_all()
+                # The agent also refuses while a killed task has left the guest frozen.
+                stack.callback(_thaw, host, vmid, may_refuse=True)
+            except MonitorError as err:
+                text = "the guest's file systems are not frozen, its agent does not respond"
+                host.out.warning(f"{text}: {err}")
         yield
-        return
+
+
+def _thaw(host: Host, vmid: int, *, may_refuse: bool = False) -> None:
     try:
-        with Monitor(host.settings, vmid, agent=True) as agent:
-            agent.execute("guest-fsfreeze-freeze", seconds=FREEZE_SECONDS)
+        with Monitor(host.settings, vmid, agent=True, connect_seconds=THAW_SECONDS) as agent:
+            agent.execute("guest-fsfreeze-thaw", seconds=THAW_SECONDS)
     except MonitorError as err:
-        host.out.warning(f"the guest's file systems are not frozen: {err}")
-    try:
-        yield
-    finally:
-        with contextlib.suppress(MonitorError), Monitor(host.settings, vmid, agent=True) as agent:
-            agent.execute("guest-fsfreeze-thaw")
+        if not (may_refuse and isinstance(err, RefusedError)):
+            host.out.warning(f"the guest may still be frozen, try 'qm guest cmd {vmid} fsfreeze-thaw': {err}")
 
 
 def _restore(file: GuestFile, vmid: int, name: str) -> None:

@@ -18,6 +18,7 @@ from quorate.api.operations.nodes.qemu.common import (
     require_privilege,
     run_task,
 )
+from quorate.api.operations.nodes.qemu.rights import require_state_storage
 from quorate.guests.qemu import control
 from quorate.guests.qemu.options import MACHINE
 from quorate.schema import ApiError, Boolean, Check, Context, Integer, Operation, Parameter, String
@@ -121,8 +122,7 @@ def _suspend(
 ) -> str:
     if todisk:
         require_privilege(ctx, f"/vms/{vmid}", "VM.Config.Disk")
-        if statestorage is not None:
-            require_privilege(ctx, f"/storage/{statestorage}", "Datastore.AllocateSpace")
+        require_state_storage(ctx, vmid, statestorage)
         work = partial(control.suspend_to_disk, storage=statestorage, skiplock=skiplock)
         return run_task(ctx, "qmsuspend", vmid, work, quorum=True)
     if statestorage is not None:

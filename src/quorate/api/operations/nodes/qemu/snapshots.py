@@ -6,6 +6,7 @@ from functools import partial
 from typing import Final
 
 from quorate.api.operations.nodes.qemu.common import ONE, PATH, UPID, host_of, require_privilege, run_task
+from quorate.api.operations.nodes.qemu.rights import require_state_storage
 from quorate.cfs.client import CfsError
 from quorate.guests.power import GuestError
 from quorate.guests.qemu import control, snapshots
@@ -21,6 +22,8 @@ def _take(
     description: str | None = None,
     vmstate: bool = False,
 ) -> str:
+    if vmstate:
+        require_state_storage(ctx, vmid)
     work = partial(snapshots.take, name=snapname, description=description, with_memory=vmstate)
     return run_task(ctx, "qmsnapshot", vmid, work, quorum=True)
 
@@ -87,7 +90,9 @@ OPERATIONS: Final = [
         handler=_remove,
         parameters={
             **_SNAPSHOT,
-            "force": Boolean(description="Also if a disk lacks the snapshot.", default=False, optional=True),
+            "force": Boolean(
+                description="Also if deleting it fails on a disk.", default=False, optional=True
+            ),
         },
         returns=UPID,
         permission=_CHANGE,

@@ -1,0 +1,159 @@
+"""Snapshots, hibernation and shutdown of a real QEMU when its storage is full, slow or hangs."""
+
+from __future__ import annotations
+
+import os
+import signal
+import threading
+
+import pytest
+
+from lab.waiting import wait_for
+from quorate.guests.qemu import control, monitor, saved_state
+from quorate.guests.qemu.configuration import write_config
+from quorate.schema import ApiError
+from tests.real.support_vm import SECONDS, TRACE, VMID, api as api, vm as vm
+from tests.real.test_vm_memory import pytestmark as pytestmark
+from tests.real.test_vm_monitor import stalled
+from tests.support.faulty_storage import faulty_storage
+
+SAVES = (("snapshot", {"snapname": "memory", "vmstate": "1"}), ("status/suspend", {"todisk": "1"}))
+
+
+@pytest.fixture
+def share(vm):
+    """The storage 'spare', on a file system with faults."""
+    with faulty_storage(vm.host.settings.at("/spare")) as storage:
+        yield storage
+        storage.reset()
+        vm.kill()
+
+
+def assert_disk_has_no_snapshot_and_is_writable(vm):
+    (drive,) = monitor.ask(vm.host.settings, VMID, "query-block")
+    assert "snapshots" not in drive["inserted"]["image"]
+    vm.call("POST", "snapshot", snapname="probe")
+    vm.call("DELETE", "snapshot/probe")
+
+
+@pytest.mark.parametrize("state", ["running", "paused"])
+def test_vm_is_unchanged_after_saving_to_full_storage(vm, state):
+    vm.enter(state)
+    before = (vm.pid, vm.config.to_text(), vm.files())
+    vm.fill_storage(leave=64 << 10)
+    for path, parameters in SAVES:
+        with pytest.raises(ApiError, match="no space left"):
+            vm.call("POST", path, **parameters)
+        assert (vm.pid, vm.config.to_text(), vm.files()) == before
+        assert vm.state == state
+    vm.free_storage()
+    assert_disk_has_no_snapshot_and_is_writable(vm)
+
+
+@pytest.mark.parametrize(("path", "parameters"), SAVES)
+def test_paused_vm_stays_usable_after_the_flush_of_its_memory_fails(vm, monkeypatch, path, parameters):
+    def fail(*_):
+        raise OSError(5, "Input/output error")
+
+    vm.enter("paused")
+    before = (vm.pid, vm.config.to_text(), vm.files(), vm.times_resumed())
+    monkeypatch.setattr(saved_state.Storages, "flush", fail)
+    with pytest.raises(ApiError, match=r"unable to save the memory of VM 100: .*Input/output error"):
+        vm.call("POST", path, **parameters)
+    assert (vm.pid, vm.config.to_text(), vm.files(), vm.times_resumed()) == before
+    assert_disk_has_no_snapshot_and_is_writable(vm)
+
+
+def test_memory_is_flushed_before_the_config_names_it(vm, share, monkeypatch):
+    unflushed = []
+
+    def write(host, vmid, file):
+        if "vmstate" in file.to_text():
+            unflushed.append([name for name in share.unflushed() if name.startswith("images/100/")])
+        write_config(host, vmid, file)
+
+    vm.call("PUT", "config", vmstatestorage="spare")
+    vm.enter("running")
+    for module in ("control", "snapshots"):
+        monkeypatch.setattr(f"quorate.guests.qemu.{module}.write_config", write)
+    for path, parameters in SAVES:
+        vm.call("POST", path, **parameters)
+        assert unflushed[-1] == []
+        assert not any(unflushed)
+        unflushed.clear()
+
+
+def test_guest_resumes_when_the_storage_for_its_memory_hangs(vm, share, monkeypatch):
+    monkeypatch.setattr(saved_state, "STALLED_SECONDS", 1)
+    monkeypatch.setattr(saved_state, "CANCEL_SECONDS", 0.5)
+    vm.call("PUT", "config", vmstatestorage="spare")
+    vm.enter("running")
+    before, allocate = (vm.config.to_text(), vm.files()), saved_state._allocate
+    free, states = saved_state._free, []
+
+    def allocate_and_hang(*arguments):
+        volume = allocate(*arguments)
+        share.set(hang="writes")
+        return volume
+
+    def recover_and_free(*arguments):
+        states.append(vm.state)
+        share.reset()
+        free(*arguments)
+
+    monkeypatch.setattr(saved_state, "_allocate", allocate_and_hang)
+    monkeypatch.setattr(saved_state, "_free", recover_and_free)
+    with pytest.raises(ApiError, match="its storage took nothing"):
+        vm.call("POST", "status/suspend", todisk="1")
+    assert states == ["running"]
+    assert (vm.config.to_text(), vm.files()) == before
+
+
+def test_snapshot_delete_outlasts_the_usual_timeout_and_can_be_repeated(vm, share, monkeypatch):
+    vm.call("POST", "move_disk", disk="virtio0", storage="spare", delete="1")
+    for name in ("slow", "interrupted"):
+        vm.call("POST", "snapshot", snapname=name)
+    vm.enter("running")
+    timeouts, run = {}, monitor.Monitor._run
+
+    def record(self, command, work, seconds):
+        timeouts[command] = seconds
+        return run(self, command, work, seconds)
+
+    monkeypatch.setattr(monitor.Monitor, "_run", record)
+    vm.call("DELETE", "snapshot/slow")
+    vm.call("PUT", "resize", disk="virtio0", size="+1M")
+    delete = "blockdev-snapshot-delete-internal-sync"
+    assert timeouts[delete] == timeouts["block_resize"] == monitor.REWRITE_SECONDS
+
+    share.set(hang="writes")
+    with monkeypatch.context() as patch:
+        patch.setitem(monitor.SLOW_COMMANDS, delete, 0.2)
+        with pytest.raises(ApiError, match="got timeout"):
+            vm.call("DELETE", "snapshot/interrupted")
+    wait_for(share.held, timeout=SECONDS, what="QEMU to hang in the delete")
+    recovery = threading.Timer(0.5, share.reset)
+    recovery.start()
+    vm.call("DELETE", "snapshot/interrupted")
+    recovery.join()
+    assert [*vm.config] == []
+    assert_disk_has_no_snapshot_and_is_writable(vm)
+
+
+def test_forced_shutdown_waits_for_a_monitor_that_stays_busy_past_several_attempts(vm, monkeypatch, capsys):
+    vm.enter("running")
+    pid, attempts = vm.pid, []
+
+    def impatient_state(settings, vmid):
+        attempts.append(vmid)
+        if len(attempts) == 3:
+            os.kill(pid, signal.SIGCONT)
+        with monitor.Monitor(settings, vmid, connect_seconds=0.1 if len(attempts) < 3 else SECONDS) as qemu:
+            return qemu.execute("query-status")["status"]
+
+    monkeypatch.setattr(control, "state_of", impatient_state)
+    with stalled(vm.host, pid):
+        vm.call("POST", "status/shutdown", forceStop="1", timeout="180")
+    assert vm.state == "stopped"
+    assert "(shutdown)" in TRACE.read_text()
+    assert "SIGTERM" not in capsys.readouterr().err
