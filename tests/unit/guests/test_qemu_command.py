@@ -81,7 +81,8 @@ def test_what_is_not_supported_is_told() -> None:
     card = "virtio=BC:24:11:12:34:56,bridge=vmbr0,firewall=1,rate=5"
     conf = {**VM, "hostpci0": "01:00", "hookscript": "local:snippets/a", "numa": "0", "net0": card}
     assert without_effect(conf) == ["hookscript", "hostpci0", "firewall of net0", "rate of net0"]
-    assert without_effect(VM) == []
+    assert without_effect(VM) == without_effect({**VM, "hotplug": "0"}) == []
+    assert without_effect({**VM, "hotplug": "disk,network"}) == ["hotplug"]
 
 
 @pytest.mark.parametrize(
@@ -161,3 +162,19 @@ def test_uefi_keeps_its_settings_on_a_disk_if_there_is_one() -> None:
     assert "driver=cfi.pflash01,property=secure,value=on" in options({**secure, "machine": "q35"}, "global")
     old = options({**VM, "bios": "ovmf", "efidisk0": "local:106/vm-106-disk-1.raw,size=128K"}, "drive")
     assert old[0].endswith("/OVMF_CODE.fd")
+
+
+@pytest.mark.parametrize(
+    ("drive", "aio"),
+    [
+        ("local:106/a.raw", "io_uring"),
+        ("cifs:106/a.raw", "threads"),
+        ("cifs:iso/a.iso,media=cdrom", "threads"),
+        ("cifs:106/a.raw,aio=io_uring", "io_uring"),
+    ],
+)
+def test_drives_default_to_io_uring_only_where_their_storage_supports_it(drive, aio):
+    (option,) = options(
+        {"scsi0": drive}, "drive", supports_io_uring=lambda volume: volume.startswith("local:")
+    )
+    assert f"aio={aio}" in option.split(",")

@@ -14,7 +14,7 @@ from typing import Final
 
 from quorate.guests.config import DEFAULT_MEMORY, MIB, default_value
 from quorate.guests.qemu.devices import boot_order, drive_options, nic_options
-from quorate.guests.qemu.drives import nics
+from quorate.guests.qemu.drives import drives, nics
 from quorate.guests.qemu.firmware import firmware_options
 from quorate.guests.qemu.runtime import DIRECTORY
 from quorate.guests.qemu.tpm import tpm_options
@@ -25,13 +25,13 @@ PROGRAM: Final = "/usr/bin/qemu-system-x86_64"
 EVENT_SOCKET: Final = "/var/run/qmeventd.sock"
 MIN_MEMORY: Final = 16
 
+_V2: Final = "+popcnt;+pni;+sse4.1;+sse4.2;+ssse3"
+_V3: Final = f"+aes;{_V2};+avx;+avx2;+bmi1;+bmi2;+f16c;+fma;+abm;+movbe;+xsave"
 CPU_MODELS: Final = {
-    "x86-64-v2": ("qemu64", "+popcnt;+pni;+sse4.1;+sse4.2;+ssse3"),
-    "x86-64-v2-AES": ("qemu64", "+aes;+popcnt;+pni;+sse4.1;+sse4.2;+ssse3"),
-    "x86-64-v3": (
-        "qemu64",
-        "+aes;+popcnt;+pni;+sse4.1;+sse4.2;+ssse3;+avx;+avx2;+bmi1;+bmi2;+f16c;+fma;+abm;+movbe;+xsave",
-    ),
+    "x86-64-v2": ("qemu64", _V2),
+    "x86-64-v2-AES": ("qemu64", f"+aes;{_V2}"),
+    "x86-64-v3": ("qemu64", _V3),
+    "x86-64-v4": ("qemu64", f"{_V3};+avx512f;+avx512bw;+avx512cd;+avx512dq;+avx512vl"),
 }
 """Levels of the x86-64 ABI, which QEMU has no names for."""
 DISPLAYS: Final = {
@@ -42,8 +42,8 @@ DISPLAYS: Final = {
 }
 
 _UNSUPPORTED: Final = re.compile(
-    r"(hostpci|numa|parallel|usb|virtiofs)\d+|affinity|amd-sev|audio0|hookscript|hugepages|intel-tdx|ivshmem"
-    r"|numa|rng0|startdate|watchdog"
+    r"(hostpci|numa|parallel|usb|virtiofs)\d+|affinity|amd-sev|audio0|hookscript|hotplug|hugepages"
+    r"|intel-tdx|ivshmem|numa|rng0|startdate|watchdog"
 )
 
 
@@ -55,7 +55,8 @@ class CommandLineError(ValueError):
 class Machine:
     """What the command line needs to know of the node.
 
-    ``path_of``: the path of a volume ID; ``machine``, ``cpu``: as the source of a migration runs it.
+    ``path_of``: the path of a volume ID; ``machine``, ``cpu``: as the source of a migration runs it;
+    ``supports_io_uring``: whether io_uring is a safe default for a volume ID.
     """
 
     kvm: bool
@@ -65,6 +66,7 @@ class Machine:
     aio: str = "io_uring"
     machine: str | None = None
     cpu: str | None = None
+    supports_io_uring: Callable[[str], bool] = lambda _volume: True
 
 
 def command_line(
@@ -140,8 +142,8 @@ def _words(vmid: int, conf: Mapping[str, str], host: Machine) -> Iterator[str]:
     if is_true(conf.get("freeze")):
         yield "-S"
     yield from _bridges(conf, newer=newer)
-    if conf.get("vmgenid", "0") != "0":
-        yield from ("-device", f"vmgenid,guid={conf['vmgenid']}")
+    if (generation := conf.get("vmgenid", "0")) != "0":
+        yield from ("-device", f"vmgenid,guid={'auto' if generation == '1' else generation}")
     if is_true(conf.get("tablet", "1")) and not headless:
         bus = "ehci" if newer else "uhci"
         yield from ("-device", f"usb-tablet,id=tablet,bus={bus}.0,port=1")
@@ -151,10 +153,19 @@ def _words(vmid: int, conf: Mapping[str, str], host: Machine) -> Iterator[str]:
     if conf.get("balloon") != "0":
         yield from ("-device", "virtio-balloon-pci,id=balloon0,bus=pci.0,addr=0x3,free-page-reporting=on")
     order = boot_order(conf)
-    yield from drive_options(conf, host.path_of, order, aio=host.aio)
+    yield from drive_options(_with_safe_aio(conf, host), host.path_of, order, aio=host.aio)
     yield from nic_options(vmid, conf, order, vhost=host.vhost)
     yield from ("-machine", f"type={machine},accel={'kvm' if kvm else 'tcg'}{_acpi(conf)}")
     yield from shlex.split(conf.get("args", ""))
+
+
+def _with_safe_aio(conf: Mapping[str, str], host: Machine) -> Mapping[str, str]:
+    """Default to ``aio=threads`` on volumes for which io_uring is not safe."""
+    changed = dict(conf)
+    for key, drive in drives(conf):
+        if drive.volume and "aio" not in drive.options and not host.supports_io_uring(drive.volume):
+            changed[key] = drive.with_options(aio="threads").to_text()
+    return changed
 
 
 def _processors(conf: Mapping[str, str], host: Machine) -> str:

@@ -45,6 +45,18 @@ def firmware_of(conf: Mapping[str, str]) -> Firmware | None:
     return _SECURE if is_secure else _FILES[size]
 
 
+def missing_file_error(path: str, node: str) -> str:
+    """Explain that a node lacks one of OVMF's files, and what to do."""
+    old = _FILES["2m"]
+    if path not in (old.code, old.variables):
+        return f"UEFI needs the package 'ovmf' on node '{node}': '{path}' is missing"
+    return (
+        f"'{KEY}' is for the 2 MB firmware (efitype=2m, or no efitype), but node '{node}' has no '{path}':"
+        " only the package 'ovmf' of Debian 12 contains it. Copy the file from there, or switch to the 4 MB"
+        f" firmware, which resets the UEFI settings: qm set VMID --{KEY} STORAGE:1,efitype=4m"
+    )
+
+
 def firmware_options(conf: Mapping[str, str], path_of: Callable[[str], str]) -> Iterator[str]:
     """Two flash memories. Without a disk, what the guest changes is gone when the VM ends."""
     firmware = firmware_of(conf)

@@ -10,6 +10,7 @@ import os
 import socket
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -27,7 +28,7 @@ from quorate.guests.qemu.command import (
 )
 from quorate.guests.qemu.devices import tap_name
 from quorate.guests.qemu.drives import UNUSED, Drive, Nic, nics, volumes
-from quorate.guests.qemu.firmware import KEY, firmware_of
+from quorate.guests.qemu.firmware import KEY, firmware_of, missing_file_error
 from quorate.guests.qemu.kvm import kvm_works
 from quorate.guests.qemu.runtime import DIRECTORY, RuntimeFiles, running_pid
 from quorate.guests.qemu.whereabouts import tell
@@ -43,6 +44,8 @@ STOP_UNIT: Final = "pve-guests-stop.service"
 """Shuts the guests down before the node, if it is active."""
 TPM_SECONDS: Final = 5.0
 POLL_SECONDS: Final = 0.1
+MAX_SECTOR_SIZE: Final = 4096
+"""QEMU rounds requests up to the sector size of the storage."""
 MAX_WEIGHT: Final = 10_000
 """The kernel's; the original's older scale goes higher."""
 
@@ -54,6 +57,7 @@ def machine_of(host: Host, *, machine: str | None = None, cpu: str | None = None
         kvm=kvm_works(host.settings.at("/dev/kvm")),
         processors=os.cpu_count() or 1,
         path_of=storages.path,
+        supports_io_uring=storages.supports_io_uring,
         vhost=host.settings.at("/dev/vhost-net").exists(),
         machine=machine,
         cpu=cpu,
@@ -80,6 +84,7 @@ def launch(
     activate_storages(host, conf)
     try:
         offered = machine_of(host, machine=machine, cpu=cpu)
+        offered = replace(offered, supports_io_uring=partial(_is_safe_for_io_uring, host))
         words = command_line(vmid, conf, offered, incoming=incoming)
         if not uses_kvm(conf, available=offered.kvm) and conf.get("kvm") is None:
             host.out.line("KVM does not work on this node: the VM runs by software emulation (slow)")
@@ -122,6 +127,19 @@ def activate_storages(host: Host, conf: Mapping[str, str]) -> None:
             Storages(host).activate(storage)
     except StorageError as err:
         raise GuestError(str(err)) from err
+
+
+def _is_safe_for_io_uring(host: Host, volume: str) -> bool:
+    """QEMU 7.2 hangs if io_uring completes a short read at once, as it can in a file's partial last sector.
+
+    qemu-img leaves such a sector in a qcow2 image that it has created or snapshotted.
+    """
+    storages = Storages(host)
+    try:
+        is_aligned = Path(storages.path(volume)).stat().st_size % MAX_SECTOR_SIZE == 0
+    except OSError:
+        return False  # QEMU reports why it cannot open the file
+    return is_aligned and storages.supports_io_uring(volume)
 
 
 def _start_tpm(host: Host, vmid: int, conf: Mapping[str, str], *, is_new: bool) -> None:
@@ -172,7 +190,7 @@ def _has_systemd(host: Host) -> bool:
 
 
 def _arm_shutdown(host: Host) -> None:
-    """Activate `STOP_UNIT` now: during a slow boot it is still queued behind the units it is ordered after."""
+    """Activate `STOP_UNIT` now: during a slow boot it still waits for the units it is ordered after."""
     if not _has_systemd(host):
         return
     try:
@@ -216,7 +234,7 @@ def _check_firmware(host: Host, conf: Mapping[str, str]) -> None:
     if firmware is None:
         return
     if not host.settings.at(firmware.code).exists():
-        raise GuestError(f"'bios: ovmf' needs the package 'ovmf' on node '{host.node}'")
+        raise GuestError(missing_file_error(firmware.code, host.node))
     if KEY not in conf:
         host.out.warning(f"no {KEY}: what the guest changes in its UEFI settings is lost when the VM ends")
 
