@@ -71,6 +71,8 @@ PURE = [
     "quorate.schema.permissions",
     "quorate.schema",
     "quorate.doctor.rules",
+    "quorate.guests.qemu.agent_sync",
+    "quorate.guests.qemu.balloon",
 ]
 
 

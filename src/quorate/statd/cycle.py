@@ -14,14 +14,16 @@ from quorate.access.rotation import rotate_if_due
 from quorate.base.failures import Failures
 from quorate.base.prober import Prober
 from quorate.base.settings import Settings
-from quorate.cfs.client import CfsError, CfsUnavailableError
+from quorate.cfs.client import CfsError, is_disconnect
 from quorate.cfs.state import VERSION_KEY
-from quorate.config import storage as storage_config
+from quorate.config import node as node_config, storage as storage_config
 from quorate.config.lines import decode
 from quorate.config.storage import Storage
 from quorate.guests.qemu import whereabouts
-from quorate.guests.qemu.runtime import running_machines
+from quorate.guests.qemu.monitors import Monitors
+from quorate.guests.qemu.runtime import running_machines, running_pid
 from quorate.node.usage import NodeUsage, Space, node_value
+from quorate.statd.ballooning import adjust_balloons, spare_memory
 from quorate.statd.guests import Files, Guests, Reader as GuestReader
 from quorate.statd.lost_quorum import LostQuorum
 from quorate.statd.strays import Strays
@@ -51,6 +53,8 @@ class Readers:
     guests: GuestReader
     prober: Prober
     processors: int | None = None
+    monitors: Monitors | None = None
+    """For automatic ballooning; None turns it off."""
 
 
 class Cycle:
@@ -77,6 +81,7 @@ class Cycle:
         self._storage_failures = Failures()
         self._storage_file: bytes | None = None
         self._storages: Mapping[str, Storage] = {}
+        self._memory: Space | None = None
 
     def run(self, now: float, monotonic: float, stopped: Callable[[], bool] = lambda: False) -> None:
         """``now``: epoch seconds. Never raises for what happens outside. Ends early when ``stopped``."""
@@ -84,6 +89,7 @@ class Cycle:
             ("send the node's usage", lambda: self._tell_node(int(now))),
             ("send the guests' usage", lambda: self._tell_guests(int(now), monotonic)),
             ("send which VMs run", self._tell_running),
+            ("adjust the VMs' balloons", self._adjust_balloons),
             ("send the storages' usage", lambda: self._tell_storages(int(now))),
             ("send the task list", self._tell_tasks),
             ("send the version", self._tell_version),
@@ -99,12 +105,14 @@ class Cycle:
             step()
         except FAILURES as error:
             # A file system that is not there says so itself, and is often just being restarted.
-            self._failures.began(name, error, warn=not isinstance(error, CfsUnavailableError))
+            self._failures.began(name, error, warn=not is_disconnect(error))
         else:
             self._failures.ended(name)
 
     def _tell_node(self, now: int) -> None:
+        self._memory = None
         usage = self._readers.node()
+        self._memory = usage.memory.memory if usage.memory is not None else None
         if self._has_files("pve-node-9.0"):
             self._status.status_set(f"rrd/pve-node-9.0/{self._node}", node_value(usage, now))
         else:
@@ -123,6 +131,13 @@ class Cycle:
         if self._status.status_get(whereabouts.KEY) != value:
             self._status.status_set(whereabouts.KEY, value)
         self._strays.look(running)
+
+    def _adjust_balloons(self) -> None:
+        configured = self._guests.balloon_ranges().items()
+        ranges = {vmid: limits for vmid, limits in configured if running_pid(self._settings, vmid)}
+        if ranges and self._memory is not None and self._readers.monitors is not None:
+            config = decode(self._status.read_fresh(node_config.path_of(self._node)) or b"")
+            adjust_balloons(self._readers.monitors, ranges, spare_memory(self._memory, config))
 
     def _tell_storages(self, now: int) -> None:
         prefix = "rrd/pve-storage-9.0" if self._has_files("pve-storage-9.0") else "rrd/pve2-storage"

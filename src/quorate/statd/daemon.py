@@ -64,12 +64,13 @@ def handle_signals(stop: threading.Event, seconds: int = STOP_SECONDS) -> None:
 
 def _serve(settings: Settings, version: Mapping[str, str], stop: threading.Event) -> None:
     daemon = SharedClient(lambda: Client(settings, timeout=CALL_SECONDS))
-    prober = Prober()
+    prober, monitors = Prober(), Monitors(settings)
     readers = Readers(
         node=HostReader(settings).read,
-        guests=GuestReader(settings, prober, Monitors(settings)),
+        guests=GuestReader(settings, prober, monitors),
         prober=prober,
         processors=os.cpu_count(),
+        monitors=monitors,
     )
     cycle = Cycle(settings, local_node(), Cfs(settings, daemon=daemon), readers, version)
     _log.info("sending status every %.0f s", INTERVAL)

@@ -11,8 +11,10 @@ from quorate.config.guest import DIRECTORIES, path_of
 from quorate.config.lines import decode
 from quorate.guests import config as guestconf, usage as guest_usage
 from quorate.guests.config import GuestConf
+from quorate.guests.qemu.balloon import BalloonRange
 from quorate.guests.usage import GuestUse
 from quorate.ipc.shared import Changes
+from quorate.statd.ballooning import parse_range
 
 _log = logging.getLogger(__name__)
 
@@ -45,6 +47,7 @@ class Guests:
         self._mark: tuple[int, int] | None = None
         self._confs: dict[int, tuple[tuple[int, int], Guest, GuestConf]] = {}
         self._busy: dict[int, tuple[float, float]] = {}
+        self._balloons: dict[int, BalloonRange | None] = {}
 
     def values(self, now: int, monotonic: float, *, old: bool) -> Iterator[tuple[int, bytes]]:
         """Number and value of each, lowest first; ``old``: in the format before 9.0. Raises CfsError."""
@@ -72,6 +75,10 @@ class Guests:
             )
         self._busy = busy
 
+    def balloon_ranges(self) -> dict[int, BalloonRange]:
+        """Return the limits of the VMs with automatic ballooning, as of the last call of `values`."""
+        return {vmid: limits for vmid, limits in self._balloons.items() if limits is not None}
+
     def _refresh(self) -> None:
         changes = self._files.changes()
         mark = (changes.starttime, changes.vmlist)
@@ -96,5 +103,7 @@ class Guests:
                 _log.warning("%s", mistake)
             parse = guestconf.virtual_machine if guest.kind == "qemu" else guestconf.container
             confs[vmid] = (version, guest, parse(vmid, text))
+            self._balloons[vmid] = parse_range(vmid, text) if guest.kind == "qemu" else None
         self._confs = confs
+        self._balloons = {vmid: self._balloons[vmid] for vmid in confs}
         self._mark = mark if whole else None

@@ -50,6 +50,8 @@ class MonitorUsage:
     """QMP's word: running, paused, prelaunch ..."""
     disks: DiskTraffic | None = None
     memory: GuestMemory | None = None
+    balloon: int | None = None
+    """Bytes that the balloon leaves to the guest; only from a `BalloonConversation`."""
 
     def memory_used(self, now: float) -> int | None:
         """Bytes that the guest does not call free; ``now``: epoch seconds."""
@@ -105,6 +107,7 @@ class Conversation:
             status=_status(self._answers.get("query-status")),
             disks=_disks(self._answers.get("query-blockstats")),
             memory=_memory(self._answers.get("guest-stats")),
+            balloon=_balloon(self._answers.get("query-balloon")),
         )
 
     def _heard(self, said: dict[str, Any]) -> bytes:
@@ -121,17 +124,20 @@ class Conversation:
         if name == "qmp_capabilities":
             if "error" in said:
                 raise QmpError("it rejected the handshake")
-            return (
-                self._ask("query-status")
-                + self._ask("query-blockstats")
-                + self._ask("qom-get", "guest-stats", **_BALLOON, property="guest-stats")
-                + self._ask("qom-get", _POLLING, **_BALLOON, property=_POLLING)
-            )
+            return self._commands()
         # A guest reports its memory only if QEMU is told to ask it; 0 is QEMU's default.
         if name == _POLLING and type(said.get("return")) is int and said["return"] == 0:
             return self._ask("qom-set", **_BALLOON, property=_POLLING, value=POLLING_SECONDS)
         self._done = not self._open
         return b""
+
+    def _commands(self) -> bytes:
+        return (
+            self._ask("query-status")
+            + self._ask("query-blockstats")
+            + self._ask("qom-get", "guest-stats", **_BALLOON, property="guest-stats")
+            + self._ask("qom-get", _POLLING, **_BALLOON, property=_POLLING)
+        )
 
     def _ask(self, command: str, name: str | None = None, **arguments: object) -> bytes:
         name = name or command
@@ -140,6 +146,18 @@ class Conversation:
         if arguments:
             message["arguments"] = arguments
         return json.dumps(message).encode() + b"\r\n"
+
+
+class BalloonConversation(Conversation):
+    """Sets the balloon's target in bytes, unless that is None, and queries its current size."""
+
+    def __init__(self, target: int | None) -> None:
+        super().__init__()
+        self._target = target
+
+    def _commands(self) -> bytes:
+        setting = b"" if self._target is None else self._ask("balloon", value=self._target)
+        return setting + self._ask("query-balloon")
 
 
 def _parse(line: bytes) -> dict[str, Any]:
@@ -179,6 +197,10 @@ def _memory(answer: object) -> GuestMemory | None:
     if not total or free is None or not updated:
         return None
     return GuestMemory(total, free, updated)
+
+
+def _balloon(answer: object) -> int | None:
+    return _number(answer.get("actual")) if isinstance(answer, dict) else None
 
 
 def _number(value: object) -> int | None:

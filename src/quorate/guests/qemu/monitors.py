@@ -11,12 +11,12 @@ import socket
 import time
 from collections import deque
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Final
 
 from quorate.base.failures import Failures
 from quorate.base.settings import Settings
-from quorate.guests.qemu.monitor_protocol import Conversation, MonitorUsage, QmpError
+from quorate.guests.qemu.monitor_protocol import BalloonConversation, Conversation, MonitorUsage, QmpError
 from quorate.guests.qemu.runtime import RuntimeFiles
 
 ANSWER_SECONDS: Final = 2.0
@@ -31,7 +31,7 @@ READ_BYTES: Final = 1 << 16
 class _Talk:
     vmid: int
     socket: socket.socket
-    conversation: Conversation = field(default_factory=Conversation)
+    conversation: Conversation
 
 
 class Monitors:
@@ -59,7 +59,8 @@ class Monitors:
         }
         self._failures.forget_others(self._what(vmid) for vmid in machines)
         found: dict[int, MonitorUsage] = {}
-        for vmid, answer in self._talk([vmid for vmid in machines if vmid not in self._silent]).items():
+        conversations = {vmid: Conversation() for vmid in machines if vmid not in self._silent}
+        for vmid, answer in self._talk(conversations).items():
             if isinstance(answer, MonitorUsage):
                 found[vmid] = answer
                 self._failures.ended(self._what(vmid))
@@ -69,21 +70,34 @@ class Monitors:
                 self._failures.began(self._what(vmid), answer, warn=False)
         return found
 
+    def balloons(self, targets: Mapping[int, int | None]) -> dict[int, int]:
+        """Set balloon targets (None: keep it) and return the current sizes, in bytes by VMID.
+
+        VMs without a balloon, and those that do not respond, are missing in the result.
+        """
+        reachable = {vmid: target for vmid, target in targets.items() if vmid not in self._silent}
+        answers = self._talk({vmid: BalloonConversation(target) for vmid, target in reachable.items()})
+        return {
+            vmid: answer.balloon
+            for vmid, answer in answers.items()
+            if isinstance(answer, MonitorUsage) and answer.balloon is not None
+        }
+
     @staticmethod
     def _what(vmid: int) -> str:
         return f"ask the monitor of VM {vmid}"
 
-    def _talk(self, vmids: list[int]) -> dict[int, MonitorUsage | str]:
+    def _talk(self, conversations: Mapping[int, Conversation]) -> dict[int, MonitorUsage | str]:
         """What each said, or what went wrong; those whose turn did not come are missing."""
         ended: dict[int, MonitorUsage | str] = {}
-        waiting = deque(vmids)
+        waiting = deque(conversations.items())
         talks: dict[int, _Talk] = {}
         deadline = self._monotonic() + self._answer_seconds
         with selectors.DefaultSelector() as selector:
             try:
                 while (left := deadline - self._monotonic()) > 0:
                     while waiting and len(talks) < MAX_AT_ONCE:
-                        self._begin(waiting.popleft(), selector, talks, ended)
+                        self._begin(*waiting.popleft(), selector, talks, ended)
                     if not talks:
                         break
                     for key, _ in selector.select(left):
@@ -104,11 +118,14 @@ class Monitors:
     def _begin(
         self,
         vmid: int,
+        conversation: Conversation,
         selector: selectors.BaseSelector,
         talks: dict[int, _Talk],
         ended: dict[int, MonitorUsage | str],
     ) -> None:
-        talk = _Talk(vmid, socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK))
+        talk = _Talk(
+            vmid, socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK), conversation
+        )
         try:
             # Connected at once, or refused: also when its queue is full, then by EAGAIN.
             talk.socket.connect(str(RuntimeFiles(self._settings, vmid).monitor))
