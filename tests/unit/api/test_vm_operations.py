@@ -380,7 +380,7 @@ def test_who_reboots_a_slow_guest_hears_that_it_may_stay_off(
 
 def test_a_vm_with_uefi_has_a_disk_for_its_settings(api: Api, tmp_path: Path) -> None:
     wanted = {"bios": "ovmf", "efidisk0": "disks:1,format=qcow2"}
-    with pytest.raises(ApiError, match="'efidisk0' needs the package 'ovmf' on node 'n1'"):
+    with pytest.raises(ApiError, match="UEFI needs the package 'ovmf' on node 'n1'"):
         create(api, **wanted)
     settings = api.settings.at("/usr/share/OVMF/OVMF_VARS_4M.fd")
     settings.parent.mkdir(parents=True)

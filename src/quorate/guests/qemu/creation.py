@@ -33,7 +33,7 @@ from quorate.guests.qemu.drives import (
     is_own_disk,
     volumes,
 )
-from quorate.guests.qemu.firmware import KEY as EFI_DISK, firmware_of
+from quorate.guests.qemu.firmware import KEY as EFI_DISK, firmware_of, missing_file_error
 from quorate.guests.qemu.runtime import RuntimeFiles, running_pid
 from quorate.guests.sizes import size_text
 from quorate.guests.startup import is_true
@@ -131,7 +131,7 @@ def _with_uefi_settings(host: Host, vmid: int, drive: Drive, made: list[str], st
     assert firmware is not None
     template = host.settings.at(firmware.variables)
     if not template.exists():
-        raise GuestError(f"'{EFI_DISK}' needs the package 'ovmf' on node '{host.node}'")
+        raise GuestError(missing_file_error(firmware.variables, host.node))
     storages, place = Storages(host), (drive.new or (None, 0))[0] or storage
     if place is None:
         raise GuestError(f"'{EFI_DISK}': name the storage of the new disk, for example local:1")
