@@ -23,7 +23,7 @@ from lab.tiny_guest import archive, load_kernel
 from quorate.storage import shares
 
 PACKAGES = "nfs-ganesha-vfs samba nfs-common cifs-utils qemu-system-x86 qemu-utils"
-PROGRAMS = ("mount", "umount", "mount.nfs", "mount.cifs", "qemu-img", "realpath")
+PROGRAMS = ("mount", "umount", "mount.nfs", "mount.cifs", "qemu-img", "qemu-io", "realpath")
 SERVERS = ("ganesha.nfsd", "smbd", "smbpasswd", "qemu-system-x86_64")
 pytestmark = [
     pytest.mark.real,
@@ -58,7 +58,28 @@ cifs: office
 cifs: open
  server 10.0.2.2
  share open
+
+nfs: nas-peer
+ server 10.0.2.2
+ export /space
+ options nosharecache
+
+nfs: old-peer
+ server 10.0.2.2
+ export /space
+ options vers=3,nolock,nosharecache
+
+cifs: open-peer
+ server 10.0.2.2
+ share open
+ options nosharesock
+
+cifs: locking
+ server 10.0.2.2
+ share open
+ options brl,nosharesock
 """
+"""A peer is a second, independent mount, which stands for another node."""
 INIT = """#!/bin/busybox sh
 /bin/busybox mkdir -p /proc /sys /dev /run/lock /tmp /mnt /var /etc/pve/priv/storage /usr/sbin /root
 /bin/busybox --install -s /usr/sbin
@@ -71,7 +92,7 @@ python3 /check.py
 poweroff -f
 """
 CHECK = """
-import contextlib, json
+import contextlib, json, subprocess
 from pathlib import Path
 from types import SimpleNamespace
 from quorate.base.settings import Settings
@@ -91,6 +112,19 @@ for name in ("nas", "old", "office", "open"):
     except Exception as err:
         said = [str(err)]
     print("RESULT", json.dumps([name, *said]), flush=True)
+for name in ("nas", "old", "open"):
+    volid = storages.allocate(name, 107, 1 << 20, format="raw")
+    argv = ["qemu-io", "-f", "raw", storages.path(volid)]
+    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as user:
+        user.stdout.read(1)  # its prompt: the image is open
+        seen = [storages.is_open(volid), storages.is_open(volid.replace(":", "-peer:"))]
+    print("RESULT", json.dumps([name, *seen, storages.has_shared_locks(volid)]), flush=True)
+    storages.free(volid)
+try:
+    said = storages.allocate("locking", 108, 1 << 20, format="qcow2")
+except Exception as err:
+    said = str(err).rpartition(": ")[2]
+print("RESULT", json.dumps(["locking", said]), flush=True)
 """
 GANESHA = """NFS_CORE_PARAM {{ Protocols = 3, 4; mount_path_pseudo = true; }}
 NFSV4 {{ Graceless = true; }}
@@ -159,10 +193,18 @@ def test_disks_on_shares_of_real_servers(tmp_path: Path) -> None:
     found = [
         json.loads(line.partition("RESULT ")[2]) for line in said.stdout.splitlines() if "RESULT " in line
     ]
-    assert found == [
+    assert found[:4] == [
         [name, f"{name}:106/vm-106-disk-0.qcow2", 8 << 20, 1, True]
         for name in ("nas", "old", "office", "open")
     ], said.stdout[-4000:] + said.stderr[-2000:]
+    # Whether the image is seen as open here, and from the peer; and whether we claim that the peer sees it
+    assert found[4:7] == [
+        ["nas", True, True, True],
+        ["old", True, False, False],
+        ["open", True, False, False],
+    ]
+    # The reason for "nobrl"
+    assert found[7:] == [["locking", "Permission denied"]], said.stdout[-4000:]
 
 
 def files(kernel: Path) -> Iterator[tuple[str, int, bytes, int]]:
