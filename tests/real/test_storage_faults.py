@@ -2,6 +2,7 @@
 
 import io
 import subprocess
+import threading
 from pathlib import Path
 
 import pytest
@@ -45,6 +46,10 @@ dir: cached
 def disk(tmp_path):
     with private_mounts(), faulty_storage(tmp_path / "bad") as storage:
         yield storage
+        storage.reset()
+        for thread in threading.enumerate():
+            if thread.name.startswith("storage-"):  # abandoned in a stall; it would keep the namespace
+                thread.join(60)
 
 
 @pytest.fixture
@@ -105,6 +110,11 @@ def test_space_agrees_with_df_on_a_file_system_with_reserved_blocks(tmp_path, di
         subprocess.run(["umount", mountpoint], check=True)
     total, used = space.directory_space(Answer(text=answer))
     assert [str(used), str(total - used)] == df.split()[2:]
+
+
+def test_new_container_directory_is_flushed(storages, disk):
+    storages.allocate("bad", 200, 0, format="subvol")
+    assert disk.unflushed() == []
 
 
 def test_upload_is_flushed(storages, disk):
@@ -179,10 +189,11 @@ def test_allocation_on_hanging_storage_fails(storages, disk, monkeypatch, capsys
     assert "may remain" in capsys.readouterr().err or storages.volumes("full") == []
 
 
-def test_flush_on_hanging_storage_fails(storages, disk, monkeypatch):
+@pytest.mark.parametrize("hang", ["writes", "all"])
+def test_flush_on_hanging_storage_fails(storages, disk, monkeypatch, hang):
     volid = storages.allocate("bad", 106, MIB)
     monkeypatch.setattr(stall, "STALL_TIMEOUT", 0.3)
-    disk.set(hang="writes")
+    disk.set(hang=hang)
     with pytest.raises(StalledError, match=r"flushing .* made no progress"):
         storages.flush(volid)
     disk.reset()

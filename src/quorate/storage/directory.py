@@ -23,7 +23,7 @@ from quorate.base.prober import Prober, Question
 from quorate.config.storage import Storage, disk_formats
 from quorate.node.host import Host
 from quorate.storage import qemu_img, shares, space
-from quorate.storage.flushing import flush_directory, flush_volume
+from quorate.storage.flushing import flush_directory, flush_tree, flush_volume
 from quorate.storage.images import check_self_contained
 from quorate.storage.names import (
     PLACES,
@@ -162,7 +162,8 @@ class DirectoryStorage:
         """Create and flush the image whose name was taken. ``thin``: preallocate only if configured."""
         path = self.path(volume)
         if volume.format == "subvol":
-            self.flush(volume)
+            with self._failing("unable to create image"):
+                flush_volume(path)
             return
         arguments = ["create", "-q", "-f", volume.format]
         if volume.format in _PREALLOCATION:
@@ -176,7 +177,7 @@ class DirectoryStorage:
     def flush(self, volume: VolumeName) -> None:
         """Write the volume and its directory entry to stable storage."""
         try:
-            flush_volume(self.path(volume))
+            (flush_tree if volume.format == "subvol" else flush_volume)(self.path(volume))
         except OSError as err:
             raise StorageError(f"unable to flush volume '{self.name}:{volume.id}': {err.strerror}") from err
 

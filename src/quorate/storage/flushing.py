@@ -26,18 +26,16 @@ _libc.sync_file_range.argtypes = (ctypes.c_int, ctypes.c_int64, ctypes.c_int64, 
 
 
 def flush_volume(path: Path) -> None:
-    """Flush a file or directory tree, its directory entry, and the entry of that directory.
+    """Flush a file or an empty directory, its directory entry, and the entry of that directory.
 
     Raises OSError, StalledError.
     """
-    fd = os.open(path, os.O_RDONLY)
-    try:
-        if path.is_dir():
-            BackgroundSteps(_sync_file_system(os.dup(fd))).wait(f"flushing '{path}'", SYNCFS_TIMEOUT)
-        else:
-            flush_open_file(fd, path)
-    finally:
-        os.close(fd)
+    BackgroundSteps(_open_and_flush(path)).wait(f"flushing '{path}'")
+
+
+def flush_tree(path: Path) -> None:
+    """Flush a directory with everything below it. Raises OSError, StalledError."""
+    BackgroundSteps(_sync_file_system(path)).wait(f"flushing '{path}'", SYNCFS_TIMEOUT)
 
 
 def flush_open_file(fd: int, path: Path) -> None:
@@ -62,6 +60,13 @@ def flush_directory(directory: Path) -> None:
     except OSError as err:
         if err.errno != errno.EINVAL:  # some network file systems have no fsync for directories
             raise
+
+
+def _open_and_flush(path: Path) -> Iterator[None]:
+    if path.is_dir():
+        yield from map(flush_directory, (path, path.parent, path.parent.parent))
+    else:
+        yield from _flush(os.open(path, os.O_RDONLY), path)
 
 
 def _flush(fd: int, path: Path) -> Iterator[None]:
@@ -89,7 +94,8 @@ def _write_back(fd: int) -> Iterator[None]:
         yield
 
 
-def _sync_file_system(fd: int) -> Iterator[None]:
+def _sync_file_system(path: Path) -> Iterator[None]:
+    fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
         _check(_libc.syncfs(fd))
     finally:

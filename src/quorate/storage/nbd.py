@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from quorate.base.commands import CommandError, start
+from quorate.storage import stall
 from quorate.storage.names import StorageError
 
 PIECE: Final = 1 << 20
@@ -50,8 +51,9 @@ def read_image(path: Path, form: str, snapshot: str | None = None) -> Iterator[b
         except (OSError, struct.error) as err:
             raise StorageError(f"unable to read image '{path}': {err}") from err
         finally:
-            server.kill()
-            server.communicate()
+            stall.kill_process(server)
+            assert server.stderr is not None
+            server.stderr.close()
 
 
 def _connect(server: subprocess.Popen[bytes], place: str) -> socket.socket:
@@ -69,6 +71,7 @@ def _connect(server: subprocess.Popen[bytes], place: str) -> socket.socket:
                 raise
             time.sleep(POLL_SECONDS)
         else:
+            connection.settimeout(stall.STALL_TIMEOUT)
             return connection
 
 

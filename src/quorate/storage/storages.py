@@ -345,11 +345,13 @@ class Storages:
 
     def _content_directories(self) -> Iterator[tuple[str, Path]]:
         for storage in self._all().values():
-            if storage.kind in KINDS and "path" in storage.options:
+            if storage.kind in KINDS and "path" in storage.options and storage.is_for(self._host.node):
+                # Resolving a path on a dead share would block
+                local = storage.kind == "dir" and not (storage.shared or "is_mountpoint" in storage.options)
                 for content in PLACES:
                     directory = self._host.settings.at(str(place_of(storage, content)))
                     yield content, directory
-                    if storage.kind == "dir" and not storage.shared:  # resolving a dead share would block
+                    if local:
                         yield content, Path(os.path.realpath(directory))
 
     @contextmanager

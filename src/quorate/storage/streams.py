@@ -17,7 +17,7 @@ from typing import IO, Final
 
 from quorate.base.commands import CommandError, run_connected
 from quorate.storage import qemu_img
-from quorate.storage.flushing import WINDOW, flush_open_file, flush_volume, limit_dirty_data
+from quorate.storage.flushing import WINDOW, flush_open_file, flush_tree, limit_dirty_data
 from quorate.storage.images import InvalidImageError, check_self_contained
 from quorate.storage.names import StorageError, VolumeName
 from quorate.storage.nbd import read_image
@@ -98,7 +98,7 @@ def receive(source: int, path: Path, volume: VolumeName, form: str) -> None:
     if kind == "tar":
         _read_size(source)
         _run([*_TAR, "-C", str(path), "-xf", "-"], stdin=source)
-        flush_volume(path)
+        flush_tree(path)
         return
     with os.fdopen(source, "rb", closefd=False) as stream, path.open("r+b", buffering=0) as file:
         if framing == "sparse":
