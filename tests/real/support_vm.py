@@ -67,7 +67,8 @@ class VirtualMachine:
             subprocess.run(["chattr", "-i", base], check=False)  # a template's disk is immutable
         for directory in self._saved:
             shutil.rmtree(directory)
-            shutil.copytree(f"/run/saved/{directory.name}", directory)
+            copy = ["cp", "--archive", "--sparse=always", f"/run/saved/{directory.name}", directory]
+            subprocess.run(copy, check=True)
 
     def kill(self):
         if (pid := self.pid) is not None:

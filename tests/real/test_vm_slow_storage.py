@@ -47,6 +47,11 @@ def test_vm_is_unchanged_after_saving_to_full_storage(vm, state):
         assert (vm.pid, vm.config.to_text(), vm.files()) == before
         assert vm.state == state
     vm.free_storage()
+    vm.fill_storage()
+    with pytest.raises(ApiError, match="No space left"):
+        vm.call("POST", "snapshot", snapname="disks")
+    assert (vm.pid, vm.config.to_text(), vm.files(), vm.state) == (*before, state)
+    vm.free_storage()
     assert_disk_has_no_snapshot_and_is_writable(vm)
 
 
