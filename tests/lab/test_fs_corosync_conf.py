@@ -55,11 +55,11 @@ def test_an_edited_corosync_conf_is_used_by_all(cluster: Lab, editor: str) -> No
     node = cluster.node(editor)
     old = node.read_file(f"{PVE}/corosync.conf")
     version = version_of(old) + 1
-    new = re.sub(r"\btoken: \d+", f"token: {1000 + version}", with_version(old, version))
+    new = re.sub(r"\btoken: \d+", f"token: {STEADY_TOKEN + version}", with_version(old, version))
     edit(node, new)
     wait_everywhere(cluster.nodes, new)
     for each in cluster.nodes:
-        assert f"= {1000 + version}\n" in each.run(["corosync-cmapctl", "-g", "totem.token"]).stdout
+        assert f"= {STEADY_TOKEN + version}\n" in each.run(["corosync-cmapctl", "-g", "totem.token"]).stdout
         assert each.run(["stat", "-c", "%a %U:%G", HOST_COPY]).stdout == "644 root:root\n"
     wait_ready(cluster.nodes)
     wait_converged(cluster.nodes)
