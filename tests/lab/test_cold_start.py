@@ -159,7 +159,7 @@ def test_guests_end_in_reverse_before_their_node_does(
     n1.power_off()
     n1.power_on()
     wait_started(n1)
-    ended = n1.journal("pve-guests", "-b", "-1", "-o", "cat").splitlines()
+    ended = n1.journal("pve-guests-stop", "-b", "-1", "-o", "cat").splitlines()
     ended = [line for line in ended if line.startswith("Stopping VM")]
     assert ended == ["Stopping VM 101 (timeout = 1 seconds)", "Stopping VM 102 (timeout = 1 seconds)"]
     assert running(n1) == {101, 102}
