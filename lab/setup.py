@@ -71,6 +71,7 @@ TESTS = (
     "ovmf",
     "swtpm",
     "swtpm-tools",
+    "qemu-guest-agent",
     "binutils",
     "strace",
     # file servers, and the mount helpers that a test guest borrows
