@@ -119,7 +119,8 @@ def set_totem(node: Node, **options: int) -> None:
                 lambda key=key, value=value: (  # type: ignore[misc]
                     f"= {value}\n" in node.run(["corosync-cmapctl", "-g", key], check=False).stdout
                 ),
-                timeout=READY_SECONDS * node.slowness,
+                timeout=READY_SECONDS,
+                slowness=node.slowness,
                 what=f"corosync on {node.name} to use {name} {value}",
             )
 
@@ -127,7 +128,8 @@ def set_totem(node: Node, **options: int) -> None:
 def wait_mounted(node: Node) -> None:
     wait_for(
         lambda: node.run(["mountpoint", "-q", "/etc/pve"], check=False).returncode == 0,
-        timeout=READY_SECONDS * node.slowness,
+        timeout=READY_SECONDS,
+        slowness=node.slowness,
         what=f"/etc/pve to be mounted on {node.name}",
         seen=lambda: node.journal("pve-cluster", "-n", "20"),
     )
@@ -142,7 +144,8 @@ def is_writable(node: Node) -> bool:
 def wait_writable(node: Node, *, timeout: float = READY_SECONDS) -> None:
     wait_for(
         lambda: is_writable(node),
-        timeout=timeout * node.slowness,
+        timeout=timeout,
+        slowness=node.slowness,
         what=f"/etc/pve on {node.name} to be writable",
         seen=lambda: node.journal("pve-cluster", "-n", "20"),
     )
@@ -156,7 +159,8 @@ def wait_read_only(node: Node, *, timeout: float = READY_SECONDS) -> None:
     """
     wait_for(
         lambda: not int(node.run(["stat", "-c", "%a", "/etc/pve/nodes"]).stdout, 8) & 0o222,
-        timeout=timeout * node.slowness,
+        timeout=timeout,
+        slowness=node.slowness,
         what=f"/etc/pve on {node.name} to be read-only",
     )
 
@@ -171,7 +175,8 @@ def wait_api(node: Node) -> None:
     test = f"test -s /etc/pve/nodes/{node.name}/pve-ssl.pem && {answers}"
     wait_for(
         lambda: node.run(["sh", "-c", test], check=False).returncode == 0,
-        timeout=READY_SECONDS * node.slowness,
+        timeout=READY_SECONDS,
+        slowness=node.slowness,
         what=f"the API of {node.name} to answer",
         seen=lambda: node.journal("pveproxy", "-n", "20"),
     )

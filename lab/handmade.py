@@ -79,7 +79,8 @@ def wait_quorate(nodes: Sequence[Node], *, timeout: float = QUORATE_SECONDS) -> 
     for node in nodes:
         wait_for(
             lambda node=node: is_quorate(node) and members_seen(node) == wanted,  # type: ignore[misc]
-            timeout=timeout * node.slowness,
+            timeout=timeout,
+            slowness=node.slowness,
             what=f"{node.name} to be quorate with members {sorted(wanted)}",
             seen=lambda node=node: node.run(["corosync-quorumtool"], check=False).stdout,  # type: ignore[misc]
         )
@@ -88,5 +89,8 @@ def wait_quorate(nodes: Sequence[Node], *, timeout: float = QUORATE_SECONDS) -> 
 def wait_not_quorate(node: Node, *, timeout: float = QUORATE_SECONDS) -> None:
     """Wait until the node has lost its quorum (or its corosync)."""
     wait_for(
-        lambda: not is_quorate(node), timeout=timeout * node.slowness, what=f"{node.name} to lose its quorum"
+        lambda: not is_quorate(node),
+        timeout=timeout,
+        slowness=node.slowness,
+        what=f"{node.name} to lose its quorum",
     )

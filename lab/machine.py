@@ -154,7 +154,9 @@ class MachineBackend(Backend):
         export = Path(tempfile.mkdtemp(dir=self.dir / "export/live", prefix="share-"))
         mount_into(init, directory, str(export))
         done = self._control(
-            shlex.join(["nsenter", "-t", "1", "-m", "mount", "--bind", f"{LIVE}/{export.name}", place])
+            shlex.join(
+                ["nsenter", "-t", "1", "-m", "-r", "/usr/bin/mount", "--bind", f"{LIVE}/{export.name}", place]
+            )
         )
         if done.returncode:
             raise LabError(f"{directory} could not be mounted in {self.node}: {done.stderr.strip()}")

@@ -63,6 +63,9 @@ def node_files(mount_exports: str, units: Mapping[str, str], slowness: int) -> d
         "/etc/systemd/system/service.d/lab.conf": "[Service]\nWatchdogSec=0\n",
         # masked: it runs `udevadm settle`, which has a fixed limit; the NICs exist before systemd starts
         "/etc/systemd/system/ifupdown-pre.service": "",
+        # udev would otherwise spend a large part of the boot on terminals and other unused devices
+        "/etc/systemd/system/systemd-udev-trigger.service.d/lab.conf": "[Service]\nExecStart=\n"
+        "ExecStart=udevadm trigger --action=add -s block -s cpu -s misc -s net\n",
         # the last messages before a power cut are the interesting ones
         "/etc/systemd/journald.conf.d/lab.conf": "[Journal]\nSyncIntervalSec=2s\n",
     }
@@ -91,7 +94,8 @@ for name in dev proc sys; do mount --rbind /$name $name; done
 mount -t tmpfs -o mode=755 tmpfs run
 mkdir run/sshd
 cp {LIVE}/key {LIVE}/key.pub {LIVE}/sshd_config run
-printf 'root:*:0:0::/:/bin/sh\\nsshd:*:100:65534::/run/sshd:/bin/false\\n' > run/passwd
+cp usr/bin/busybox run/sh  # in memory, with mkdir and nsenter built in, which makes commands cheaper
+printf 'root:*:0:0::/:/run/sh\\nsshd:*:100:65534::/run/sshd:/bin/false\\n' > run/passwd
 mount --bind run/passwd etc/passwd
 exec chroot . /usr/sbin/sshd -D -e -f /run/sshd_config
 """
@@ -100,7 +104,7 @@ exec chroot . /usr/sbin/sshd -D -e -f /run/sshd_config
 def command_script(command: str, argv: Sequence[str], env: Mapping[str, str]) -> str:
     """Return the script with which the command channel runs ``argv`` in the node, in a cgroup of its own."""
     settings = [f"{name}={value}" for name, value in command_environment(env).items()]
-    enter = ["nsenter", "-t", "1", "-m", "-n", "--root", "--wdns=/root", "env", "-i", *settings, *argv]
+    enter = ["nsenter", "-t", "1", "-m", "-n", "-r", "/usr/bin/env", "-C", "/root", "-i", *settings, *argv]
     cgroup = _cgroup(command)
     return (
         f"mkdir -p {cgroup}; exec 3>&2 2>/dev/null; "  # or the shell reports "Killed" as the command's output

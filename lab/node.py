@@ -33,6 +33,8 @@ OFF_SECONDS = 60.0  # a clean shutdown waits for services: their own limits appl
 BOOTED = 'timeout "$0" systemctl is-system-running --wait >/dev/null; systemctl is-system-running'
 """Prints systemd's state once it has booted, or after the given number of seconds."""
 BOOT_POLL_SECONDS = 2
+MAX_BOOT_POLL_SECONDS = 15
+"""For slow nodes. Polling costs them CPU time, but a node without quorum is noticed only by a poll."""
 QUORUM_AWAITED = "waiting for quorum ..."
 ROOT = Path(__file__).resolve().parent.parent
 _run_numbers = itertools.count()
@@ -211,7 +213,8 @@ class Node:
             if not self.is_on:
                 raise LabError(f"{self.name} went off while it booted. Its console:\n{self.console()}")
             state = self.run(
-                ["sh", "-c", BOOTED, str(max(BOOT_POLL_SECONDS, self.slowness // 4))], check=False
+                ["sh", "-c", BOOTED, str(min(BOOT_POLL_SECONDS * self.slowness, MAX_BOOT_POLL_SECONDS))],
+                check=False,
             ).stdout.strip()
             if state in ("initializing", "starting"):
                 jobs = self.systemctl("list-jobs", "--plain", "--no-legend", check=False)
@@ -222,7 +225,8 @@ class Node:
 
         return wait_for(
             finished,
-            timeout=timeout * self.slowness,
+            timeout=timeout,
+            slowness=self.slowness,
             what=f"{self.name} to boot",
             seen=self.console,
             progress=lambda: len(job_counts),
@@ -270,9 +274,10 @@ class Node:
             except subprocess.TimeoutExpired as late:
                 self._backend.signal_command(command, signal.SIGKILL)
                 popen.kill()
-                out, err = popen.communicate()
+                # Not read to the end: the SSH connection to a frozen node keeps the pipes open
+                output = ((late.stdout or b"") + (late.stderr or b"")).decode(errors="replace")
                 raise WaitTimeoutError(
-                    f"{self.name}: {' '.join(argv)} did not end within {timeout:g} s.\n{out}{err}"
+                    f"{self.name}: {' '.join(argv)} did not end within {timeout:g} s.\n{output}"
                 ) from late
         self._backend.release_command(command)
         if check and popen.returncode:

@@ -27,14 +27,17 @@ def wait_for(
     period: float = PERIOD,
     seen: Callable[[], object] | None = None,
     progress: Callable[[], object] | None = None,
+    slowness: int = 1,
 ) -> T:
     """Call ``look`` until it returns something true, and return that.
 
     Between two looks it waits as long as one takes: else many that wait keep the machine busy by looking.
     ``timeout`` is the limit in seconds, ``what`` completes "waited for ..." in the error, ``seen`` fetches
     what the error should show besides (a status, a log). The limit starts again whenever the result of
-    ``progress`` changes. Raises WaitTimeoutError.
+    ``progress`` changes. ``slowness`` (a node's) multiplies the limit and the longest pause.
+    Raises WaitTimeoutError.
     """
+    timeout *= slowness
     deadline = time.monotonic() + timeout
     reached = progress() if progress else None
     while True:
@@ -47,6 +50,6 @@ def wait_for(
             reached, deadline = current, now + timeout
         if now >= deadline:
             break
-        time.sleep(max(period, min(now - begun, LONGEST_PERIOD)))
+        time.sleep(max(period, min(now - begun, LONGEST_PERIOD * slowness)))
     shown = f" Seen instead:\n{seen()}" if seen else f" Last seen: {result!r}"
     raise WaitTimeoutError(f"Timed out after {timeout:g} s waiting for {what}.{shown}")
