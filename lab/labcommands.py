@@ -6,6 +6,7 @@ import argparse
 import os
 import socket
 import sys
+from contextlib import ExitStack
 from pathlib import Path
 
 from lab import record as records
@@ -13,14 +14,16 @@ from lab.base import ROOT_PASSWORD
 from lab.errors import LabError
 from lab.host import require_host
 from lab.laboratory import Lab, end_stale_labs
+from lab.layer import ROOT
 from lab.node import Node
-from lab.plain import ensure_plain_root
 from lab.progress import Step
 
 DEMO = "demo"
 API_PORT = 8006
 LOOPBACK = "127.0.0.1"
 """The password of the nodes is known: nobody but this machine's users may reach them."""
+PACKAGES = ROOT / "dist"
+"""Where `./dev package` puts the Debian package; plain hosts see it."""
 SERVICES = ("pve-cluster", "corosync", "pvedaemon", "pveproxy")
 POWER = {
     "on": ("power_on", "switch nodes on"),
@@ -92,18 +95,25 @@ def down(arguments: argparse.Namespace) -> int:
 
 
 def up(arguments: argparse.Namespace) -> int:
+    if arguments.plain:
+        PACKAGES.mkdir(exist_ok=True)
     lab = Lab(
         arguments.lab,
         nodes=arguments.nodes,
         links=arguments.links,
         keep=True,
-        root=ensure_plain_root() if arguments.plain else None,
+        boot=[],
+        plain=arguments.plain,
+        seen={str(PACKAGES): "/srv/packages"} if arguments.plain else None,
         kernel=arguments.kernel,
         memory=arguments.memory,
         zfs=arguments.zfs,
     )
-    with Step(f"Booting {arguments.nodes} nodes"):
-        lab.start()
+    lab.start()  # shows the progress of what it builds on first use
+    with ExitStack() as on_failure, Step(f"Booting {arguments.nodes} nodes"):
+        on_failure.callback(lab.destroy)
+        lab.power_on()
+        on_failure.pop_all()
     print(f"The lab {lab.name} is up. Enter a node: ./dev shell --lab {lab.name} n1")
     return 0
 

@@ -25,6 +25,7 @@ from lab.host import require_host
 from lab.keys import ssh_key
 from lab.layer import DAEMONS, GUESTS, ROOT, binds, compile_sources, make_layer
 from lab.node import Node
+from lab.plain import ensure_plain_root
 from lab.processes import kill_cgroup, make_cgroup, remove_cgroup
 from lab.readable import make_readable
 from lab.record import Record
@@ -47,7 +48,7 @@ class Lab:
     for some nodes. ``seen``: directories that the nodes see as well, read-only: {machine's: node's path}.
 
     ``kernel``: "uml" or "qemu" gives each node a kernel of its own, a spare disk and ``memory`` MiB;
-    ``zfs`` adds ZFS to "qemu".
+    ``zfs`` adds ZFS to "qemu". ``plain`` is short for ``root=ensure_plain_root()``.
     """
 
     def __init__(
@@ -66,6 +67,7 @@ class Lab:
         kernel: str = SHARED_KERNEL,
         memory: int | None = None,
         zfs: bool = False,
+        plain: bool = False,
     ) -> None:
         self.name = name or f"t{os.getpid()}-{next(_numbers)}"
         self._size = (nodes, links)
@@ -74,6 +76,7 @@ class Lab:
         self._daemons = daemons
         self._clone = clone
         self._root = root
+        self._plain = plain
         self._roots = dict(roots or {})
         self._seen = dict(seen or {})
         self._hardware = Hardware(kernel, memory, zfs)
@@ -137,6 +140,8 @@ class Lab:
         require_host()
         end_stale_labs()
         nodes, links = self._size
+        if self._plain and self._root is None:
+            self._root = ensure_plain_root()
         base = self._root or ensure_base()
         record = Record.new(
             self.name, nodes=nodes, links=links, base=base, keep=self._keep, roots=self._roots
