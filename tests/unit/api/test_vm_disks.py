@@ -168,3 +168,37 @@ def test_memory_is_saved_in_the_place_of_what_an_interrupted_saving_left(vm: tup
     with pytest.raises(GuestError, match="already exists"):
         saved_state._allocate(host, 100, "disks", "suspend-2026-12-24")
     assert Storages(host).info(first).size == 1 << 20
+
+
+def test_tpm_state_and_unused_disk_move(vm: tuple[Api, Host]) -> None:
+    api, host = vm
+    api("PUT", f"{ONE}/config", tpmstate0="disks:1,version=v2.0", delete="scsi0")
+    move = ("POST", f"{ONE}/move_disk")
+    assert "must stay in format 'raw'" in refusal(
+        api, *move, disk="tpmstate0", storage="other", format="qcow2"
+    )
+    api(*move, disk="unused0", storage="other", delete="1")
+    api(*move, disk="tpmstate0", storage="other", delete="1")
+    assert f"\nunused0: other:{RAW}\n" in text_of(api)
+    assert "\ntpmstate0: other:100/vm-100-disk-1.raw,size=4M,version=v2.0\n" in text_of(api)
+    assert Storages(host).volumes("disks") == []
+
+
+def test_moved_disk_of_a_template_can_still_be_linked(vm: tuple[Api, Host]) -> None:
+    api, _ = vm
+    api("POST", f"{ONE}/template")
+    api("POST", f"{ONE}/move_disk", disk="scsi0", storage="other", delete="1")
+    api("POST", f"{ONE}/clone", newid="101")
+    assert "\nscsi0: other:100/base-100-disk-0.raw/101/" in text_of(api, 101)
+
+
+def test_clone_refuses_a_disk_given_by_path(vm: tuple[Api, Host]) -> None:
+    """Both VMs would write to the same file."""
+    api, host = vm
+    file = api.settings.mountpoint / "nodes/n1/qemu-server/100.conf"
+    file.write_text(f"{file.read_text()}virtio1: /srv/pass.raw\n")
+    assert "unable to clone local file/device '/srv/pass.raw'" in refusal(
+        api, "POST", f"{ONE}/clone", newid="101"
+    )
+    assert not file.with_name("101.conf").exists()
+    assert len(Storages(host).volumes("disks")) == 1

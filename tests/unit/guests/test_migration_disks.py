@@ -138,3 +138,24 @@ scsi0: local:106/vm-106-disk-0.qcow2,size=4G
     file = GuestFile(text)
     rename_volumes(file, {"local:106/vm-106-disk-0.qcow2": "fast:106/vm-106-disk-7.qcow2"})
     assert file.to_text() == text.replace("local:106/vm-106-disk-0", "fast:106/vm-106-disk-7")
+
+
+@pytest.mark.parametrize("running", [False, True])
+def test_saved_memory_and_cloud_init_drive_of_a_snapshot_are_copied(running: bool) -> None:
+    """Both are raw files, and hold no snapshots themselves."""
+    state, cloud = "local:106/vm-106-state-warm.raw", "local:106/vm-106-cloudinit.raw"
+    drives = f"scsi0: shared1:106/vm-106-disk-0.qcow2\nide2: {cloud},media=cdrom\n"
+    assert planned(f"{drives}\n[warm]\n{drives}vmstate: {state}\n", running=running) == (
+        [],
+        [cloud, state],
+        [],
+    )
+
+
+def test_read_only_disk_is_copied() -> None:
+    """The target opens it read-only, so no mirror could write to it."""
+    assert planned(f"scsi0: {DISK},ro=1\n") == ([], [DISK], [])
+
+
+def test_disk_with_two_keys_is_mirrored_once() -> None:
+    assert planned(f"scsi0: {DISK}\nunused0: {DISK}\n") == ([DISK], [], [])

@@ -80,3 +80,29 @@ def test_the_target_does_not_wait_for_a_silent_source(monkeypatch: pytest.Monkey
         monkeypatch.setattr(server, "SILENCE_SECONDS", 1)
         source.write('\n{"cmd": "hold"}\n\n')
         assert list(server._orders()) == ['{"cmd": "hold"}\n']
+
+
+SLOW = """
+import json, sys, time
+print("tunnel online", flush=True)
+order = json.loads(sys.stdin.readline())
+for _ in range(order["lines"]):
+    time.sleep(0.1)
+    print("allocating", flush=True)
+time.sleep(order["silence"])
+print(json.dumps({"success": 1, "value": "done"}), flush=True)
+"""
+
+
+def test_progress_extends_the_wait_for_an_answer(connect: Callable[[str], tunnel.Tunnel]) -> None:
+    found = connect(SLOW)
+    assert found.ask("start", {"lines": 40, "silence": 0}, seconds=3) == "done"
+    found.close()
+
+
+def test_late_answer_is_never_taken_for_the_next_one(connect: Callable[[str], tunnel.Tunnel]) -> None:
+    found = connect(SLOW)
+    with pytest.raises(UnreachableError, match="got timeout"):
+        found.ask("start", {"lines": 0, "silence": 30}, seconds=0.1)
+    with pytest.raises(UnreachableError, match="closed"):
+        found.ask("drop", {})

@@ -74,10 +74,15 @@ def limits(conf: Mapping[str, str], bwlimit: float | None) -> Limits:
     )
 
 
-def capabilities(source: Collection[str], target: Collection[str]) -> list[dict[str, object]]:
-    """For ``migrate-set-capabilities``, the same on both: all that are known, and on what both can."""
-    both = {*source} & {*target}
-    return [{"capability": name, "state": name in WANTED} for name in sorted(both)]
+def capabilities(
+    source: Collection[str], target: Collection[str], *, with_mirrors: bool = True
+) -> list[dict[str, object]]:
+    """For ``migrate-set-capabilities``: all that both know, and on what is wanted.
+
+    Only mirrors need the source to wait before the switch-over, which adds to the downtime.
+    """
+    wanted = {*WANTED} - (set() if with_mirrors else {"pause-before-switchover"})
+    return [{"capability": name, "state": name in wanted} for name in sorted({*source} & {*target})]
 
 
 def parameters(limit: Limits, *, tls: str | None = None) -> dict[str, object]:

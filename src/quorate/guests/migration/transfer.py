@@ -95,7 +95,9 @@ def send_memory(
     """
     known = [each["capability"] for each in monitor.execute("query-migrate-capabilities")]
     say("set migration capabilities")
-    monitor.execute("migrate-set-capabilities", {"capabilities": capabilities(known, [*target])})
+    devices = [device_of(key) for key in mirrored]
+    chosen = capabilities(known, [*target], with_mirrors=bool(devices))
+    monitor.execute("migrate-set-capabilities", {"capabilities": chosen})
     if limit.speed:
         say(f"migration speed limit: {render_bytes(limit.speed)}/s")
     say(f"migration downtime limit: {limit.downtime * 1000:.0f} ms")
@@ -108,7 +110,7 @@ def send_memory(
     started = clock.monotonic()
     monitor.execute("migrate", {"uri": uri})
     try:
-        answer = _follow(monitor, BlockJobs(monitor, clock, say, map(device_of, mirrored)), check, say, clock)
+        answer = _follow(monitor, BlockJobs(monitor, clock, say, devices), check, say, clock)
     except BlockJobError as err:
         raise MigrationError(str(err)) from err
     for line in summary(answer, clock.monotonic() - started):

@@ -30,6 +30,8 @@ FLUSH_SECONDS: Final = 600.0
 BUFFER_BYTES: Final = 16 << 20
 """QEMU copies this much at once, and then sleeps for as long as the speed limit demands."""
 POLL_SECONDS: Final = 0.2
+WRITE_SECONDS: Final = 0.02
+"""Between polls for one write of the guest."""
 REPORT_SECONDS: Final = 10.0
 
 Job = Mapping[str, Any]
@@ -120,6 +122,7 @@ class BlockJobs:
         copies show one point in time, and a switch takes effect only then. Never hold a flash drive of a
         running guest: QEMU writes those synchronously and would deadlock.
         """
+        self._wait_responsive()
         command = "block-job-complete" if switch else "block-job-cancel"  # of a ready job: flush and end
         for device in self._ids:
             try:
@@ -194,6 +197,14 @@ class BlockJobs:
             raise BlockJobError(
                 f"{device}: mirroring error: no progress for {limit:.0f} s. Check storage and network"
             )
+
+    def _wait_responsive(self) -> None:
+        """Wait until no write hangs on a copy: finishing its job would freeze all of QEMU with it."""
+        jobs = self.poll()
+        offsets = {job["device"]: job["offset"] for job in jobs}
+        while any(offsets[job["device"]] == job["offset"] < job["len"] for job in jobs):
+            self._clock.sleep(WRITE_SECONDS)
+            jobs = self.poll()
 
     def _wait_for(self, *states: str) -> None:
         """The guest is waiting too, so this limit is on the total time."""

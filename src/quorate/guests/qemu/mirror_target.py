@@ -45,9 +45,13 @@ class MirrorTarget:
 def local_target(host: Host, volume: str, node: str | None = None) -> MirrorTarget:
     """Describe a new volume on this node. Raises StorageError."""
     storages, node = Storages(host), node or new_node_name()
-    file = {"driver": "file", "filename": storages.path(volume), "node-name": f"{node}-file"}
-    if not storages.supports_io_uring(volume):
-        file["aio"] = "threads"  # otherwise inherited from the source
+    # Not the source's io_uring: it is unsafe on CIFS, and QEMU 7.2 can hang at the end of a new qcow2 file.
+    file = {
+        "driver": "file",
+        "filename": storages.path(volume),
+        "node-name": f"{node}-file",
+        "aio": "threads",
+    }
     zeroes = _UNMAP if may_unmap(host, volume) else {"detect-zeroes": "on"}
     return MirrorTarget(driver=storages.info(volume).format, options={"file": file, **zeroes}, node=node)
 
