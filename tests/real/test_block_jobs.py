@@ -23,9 +23,10 @@ from lab.checking_guest import (
     parse_reports,
     qemu_arguments,
 )
+from quorate.base import commands
 from quorate.guests.migration import move_disk
 from quorate.guests.qemu import block_jobs, control
-from quorate.guests.qemu.block_jobs import BlockJobError, BlockJobs, inserted_image
+from quorate.guests.qemu.block_jobs import BlockJobs, inserted_image
 from quorate.guests.qemu.configuration import config_lock, read_config
 from quorate.guests.qemu.drives import volumes
 from quorate.guests.qemu.kept_monitor import KeptMonitor
@@ -126,11 +127,11 @@ def guest(api, monkeypatch):
 
 
 def when_ready(monkeypatch, action):
-    """Run ``action`` once the copies are ready, just before they are finished."""
+    """Call ``action`` with the monitor once the copies are ready, just before they are finished."""
     finish = BlockJobs.finish
 
     def late(jobs, **options):
-        action()
+        action(jobs._monitor)
         finish(jobs, **options)
 
     monkeypatch.setattr(BlockJobs, "finish", late)
@@ -174,9 +175,10 @@ def test_target_that_fills_up_after_ready_fails_the_task_and_not_the_guest(guest
     guest.start()
     before = guest.volumes()
 
-    def fill():
+    def fill(monitor):
         guest.target.set(free=0)
-        guest.run_steps(150)  # reaches every slot of both disks
+        write = {"command-line": 'qemu-io -d virtio0/virtio-backend "write -P 0x22 32M 1M"'}
+        assert monitor.execute("human-monitor-command", write) == ""
 
     when_ready(monkeypatch, fill)
     given = {"newid": "101"} if operation == "clone" else {"disk": "virtio0", "delete": "1"}
@@ -187,24 +189,57 @@ def test_target_that_fills_up_after_ready_fails_the_task_and_not_the_guest(guest
     guest.verify()
 
 
-def test_hanging_target_fails_the_job_and_the_guest_continues_afterwards(guest, monkeypatch):
-    guest.start()
-    copy = guest.storages.allocate("faulty", VMID, 64 * MIB, format="raw")
-    with closing(KeptMonitor(guest.host, VMID)) as monitor:
-        jobs = BlockJobs(monitor, guest.host.clock, print)
-        jobs.mirror("virtio0", local_target(guest.host, copy), hold=True)
-        jobs.wait_ready()
+def hang_when_ready(guest, monkeypatch):
+    def hang(_monitor):
         guest.target.set(hang="writes")
         wait_for(guest.target.held, timeout=TIMEOUT, what="a write that hangs")
-        with monkeypatch.context() as impatient:
-            impatient.setattr(block_jobs, "STALL_SECONDS", 5.0)
-            with pytest.raises(BlockJobError, match="no progress"):
-                jobs.finish(switch=True)
-        jobs.cancel()
-        guest.target.reset()
-        jobs.abort()
-        assert inserted_image(monitor, "virtio0")["file"] == guest.storages.path(guest.volumes()["virtio0"])
+        monkeypatch.setattr(block_jobs, "STALL_SECONDS", 5.0)
+
+    when_ready(monkeypatch, hang)
+
+
+def test_guest_continues_while_the_target_of_its_clone_hangs(guest, monkeypatch):
+    guest.start()
+    with monkeypatch.context() as patch:
+        hang_when_ready(guest, patch)
+        assert "no progress" in refusal(guest.api, "POST", f"{VM}/clone", newid="101", storage="faulty")
     guest.verify()
+
+
+def test_move_waits_for_a_hanging_target_before_it_detaches_the_copy(guest, monkeypatch):
+    guest.start()
+    before, wait_responsive = guest.volumes(), BlockJobs.wait_responsive
+
+    def storage_returns(jobs, timeout):
+        if timeout == move_disk.SWITCH_SECONDS:
+            assert jobs._monitor.execute("query-status")["running"]  # QEMU is not frozen
+            guest.target.reset()
+        wait_responsive(jobs, timeout)
+
+    monkeypatch.setattr(BlockJobs, "wait_responsive", storage_returns)
+    monkeypatch.setattr(move_disk, "NOTICE_SECONDS", 0)
+    hang_when_ready(guest, monkeypatch)
+    assert "no progress" in refusal(guest.api, "POST", f"{VM}/move_disk", disk="virtio0", storage="faulty")
+    assert guest.volumes() == before
+    assert guest.storages.volumes("faulty") == []
+    guest.verify()
+
+
+def test_qemu_survives_a_cancellation_while_a_write_is_in_flight(guest, monkeypatch):
+    """glibc is told to unmap what is freed, so that a use of the job's freed state is always fatal."""
+    environment = commands.command_environment() | {"GLIBC_TUNABLES": "glibc.malloc.mmap_threshold=2048"}
+    monkeypatch.setattr(commands, "command_environment", lambda *_: environment)
+    guest.start(virtio0="disks:8,format=raw")
+    copy = guest.storages.allocate("faulty", VMID, 8 << 30, format="raw")
+    with closing(KeptMonitor(guest.host, VMID)) as monitor:
+        jobs = BlockJobs(monitor, guest.host.clock, print)
+        jobs.mirror("virtio0", local_target(guest.host, copy))
+        jobs.wait_ready()
+        guest.target.set(rate=4096)  # each write of the guest takes a second
+        guest.run_steps(4)
+        wait_for(guest.target.held, timeout=TIMEOUT, what="a write in flight")
+        jobs.abort()
+    guest.run_steps(20)
 
 
 def test_guest_io_waits_and_copy_is_flushed_while_the_config_changes(guest, monkeypatch):

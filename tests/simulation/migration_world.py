@@ -498,7 +498,7 @@ class NearSource:
             if SOURCE in self.world.processes:
                 transfer.wait_until_cancelled(self.qemu, self.qemu.clock)
         if SOURCE in self.world.processes:
-            self.qemu.migration = None
+            self.qemu.migration, self.qemu.paused = None, False
             self.world.cont(SOURCE)
 
     def unlock(self) -> None:

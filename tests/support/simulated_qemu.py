@@ -1,7 +1,8 @@
 """QEMU's mirror job and migration as seen through QMP, with the ways in which the real one fails.
 
 As in QEMU, a failed job vanishes from the list unless it was started with ``auto-dismiss: false``, a ready
-copy lags unless it is ``write-blocking``, and a job on a hanging storage neither advances nor ends.
+copy lags unless it is ``write-blocking``, a job on a hanging storage neither advances nor ends, and a
+write-blocking job that ends abnormally under a running guest crashes it.
 tests/real/test_block_jobs.py shows the same on the real thing.
 """
 
@@ -23,14 +24,14 @@ class SimulatedQemu:
         self.written = self.copied = 0
         self.job = None
         self.migration = None
-        self.full = self.hangs = self.gone = False
+        self.full = self.hangs = self.gone = self.paused = self.disconnected = False
         self.commands = []
         self.now = 0.0
         self.clock = Clock(monotonic=lambda: self.now, sleep=self.wait_for_event)
 
     def write(self):
         """The guest writes and flushes a block."""
-        if self.job and self.job["status"] == "pending":
+        if self.paused or (self.job and self.job["status"] == "pending"):
             return  # held
         self.written += 1
         if self.node != "old":
@@ -60,6 +61,8 @@ class SimulatedQemu:
     def _drive_mirror(self, given):
         defaults = {"auto-dismiss": True, "auto-finalize": True, "copy-mode": "background", "speed": 0}
         self.job = defaults | given | {"status": "running", "ready": False, "goal": None}
+        self.job |= {"io-status": "ok", "busy": False}
+        self.disconnected = False
         self.copied = -1
 
     def _query_block_jobs(self):
@@ -70,8 +73,10 @@ class SimulatedQemu:
 
     def _advance(self):
         if self.job["goal"] == "abort":
-            if not self.hangs:
+            if self.disconnected or not self.hangs:
                 self._conclude("Operation canceled")
+        elif self.disconnected:
+            self._fail("failed", "Input/output error")
         elif self._copy() and not self.hangs:  # the flush hangs even if nothing is left to copy
             if not self.job["goal"]:
                 self.job |= {"status": "ready", "ready": True}
@@ -81,12 +86,23 @@ class SimulatedQemu:
                 self.job["status"] = "pending"
 
     def _copy(self):
-        if self.copied < self.written and self.full:
-            self._conclude(FULL)
+        if self.copied < self.written and (self.full or self.disconnected):
+            self._fail(*(("nospace", FULL) if self.full else ("failed", "Input/output error")))
             return False
         if not self.hangs:
             self.copied = self.written
         return True
+
+    def _fail(self, status, error):
+        if self.job.get("on-target-error") == "stop":
+            self.job |= {"io-status": status, "status": "standby"}
+        else:
+            self._check_quiet()
+            self._conclude(error)
+
+    def _check_quiet(self):
+        if self.job["copy-mode"] == "write-blocking" and self._query_status()["running"]:
+            raise AssertionError("QEMU crashes: the job ended while the guest may be writing")
 
     def _conclude(self, error=None):
         self.job |= {"status": "concluded", "ready": False} | ({"error": error} if error else {})
@@ -96,9 +112,14 @@ class SimulatedQemu:
     def _set_goal(self, verb, goal):
         if not self.job or self.job["status"] == "concluded":
             raise RefusedError(100, verb, f"Job '{self.device}' cannot accept command verb '{verb}'")
+        if self.job["status"] == "standby" and goal != "abort":
+            raise RefusedError(100, verb, f"The block job for device '{self.device}' is currently paused")
         self.job["goal"] = goal
         if self.job["status"] == "pending":
             self._conclude("Operation canceled")
+        elif goal == "abort":
+            self._check_quiet()
+            self.job["status"] = "running"
 
     def _block_job_cancel(self, given):
         is_soft = self.job and self.job["ready"] and not given.get("force")
@@ -124,13 +145,19 @@ class SimulatedQemu:
         return [{"type": "block-node", "node-name": self.job["node-name"]}] if is_connected else []
 
     def _yank(self, given):
-        if self.job and self.job["status"] != "concluded":
-            self._conclude("Input/output error")
+        self.disconnected = True
 
     # Migration
 
     def _query_status(self):
-        return {"status": "running", "running": True}
+        running = not self.paused and self.migration not in ("pre-switchover", "completed")
+        return {"status": "running" if running else "paused", "running": running}
+
+    def _stop(self):
+        self.paused = True
+
+    def _cont(self):
+        self.paused = False
 
     def _query_kvm(self):
         return {"enabled": True}

@@ -52,6 +52,13 @@ def test_job_that_failed_after_it_was_ready_is_reported(qemu, step):
     assert qemu.job is None
 
 
+def test_job_is_cancelled_while_the_guest_is_paused_and_a_paused_guest_stays_paused(qemu):
+    for was_paused in (False, True):
+        qemu.paused = was_paused
+        ready(qemu).abort()
+        assert (qemu.job, qemu.paused) == (None, was_paused)
+
+
 def test_job_that_is_gone_is_no_success(qemu):
     jobs = ready(qemu)
     qemu.job = None

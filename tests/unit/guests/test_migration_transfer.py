@@ -24,6 +24,7 @@ class Qemu:
         self.told: list[str] = []
         self.closed = 0
         self.jobs = [{"device": "drive-scsi0", "status": "ready", "ready": True, "offset": 1, "len": 1}]
+        self.jobs[0] |= {"io-status": "ok", "busy": False}
 
     def execute(self, command: str, arguments: Mapping[str, Any] | None = None, **_: object) -> Any:
         self.told.append(command)

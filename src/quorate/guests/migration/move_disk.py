@@ -7,8 +7,8 @@ config has every write that the guest saw flushed.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, closing, contextmanager, suppress
+from collections.abc import Mapping
+from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -17,7 +17,7 @@ from quorate.config.guest import GuestFile
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.power import GuestError
 from quorate.guests.qemu import firmware, tpm
-from quorate.guests.qemu.block_jobs import BlockJobError, BlockJobs, device_of, inserted_image
+from quorate.guests.qemu.block_jobs import BlockJobError, BlockJobs, device_of, inserted_image, paused
 from quorate.guests.qemu.changes import SECTION
 from quorate.guests.qemu.configuration import read_config, write_config
 from quorate.guests.qemu.control import free_volumes
@@ -36,7 +36,9 @@ from quorate.storage.storages import Storages
 
 MOVABLE: Final = (*DRIVES, firmware.KEY, tpm.KEY, *UNUSED)
 SWITCH_SECONDS: Final = 600.0
-"""How long to wait for a stalled QEMU once the config names the copy."""
+"""How long to wait for a stalled QEMU once the config names the copy, or for a hanging storage."""
+NOTICE_SECONDS: Final = 5.0
+"""A longer wait for the target storage is logged."""
 EXIT_SECONDS: Final = 2.0
 """From the moment in which a dying QEMU closes its monitor until its process is gone."""
 _FAILURES: Final = (GuestError, StorageError, MonitorError, CfsError, ValueError)
@@ -133,6 +135,8 @@ class _Move:
     node: str = field(default_factory=new_node_name)
     """QEMU's name for the copy."""
     config_touched: bool = False
+    patience: float = SWITCH_SECONDS
+    """For a hanging storage. It delays every other command on the VM, so a stopped task has none."""
 
     def run(self) -> None:
         """Copy the disk and switch to the copy; roll back if that fails before the config names it."""
@@ -151,6 +155,7 @@ class _Move:
 
     def recover(self) -> None:
         """Finish or roll back a move whose process was killed, depending on what the config names."""
+        self.patience = 0
         named = dict(volumes(read_config(self.host, self.vmid).current.values)).get(self.key)
         with closing(KeptMonitor(self.host, self.vmid)) as monitor:
             if named == self.drive.file:
@@ -173,7 +178,7 @@ class _Move:
         if self.drive.options.get("cache") == "unsafe":  # QEMU ignores flushes then
             Storages(self.host).flush(self.new)
         if self.key == firmware.KEY:
-            held.enter_context(_paused(monitor))
+            held.enter_context(paused(monitor))
         jobs.finish(switch=True)
 
     def _name_new(self) -> None:
@@ -244,11 +249,22 @@ class _Move:
         free_volumes(self.host, [self.new])
 
     def _abort(self, monitor: KeptMonitor) -> None:
+        """Detach the copy. While a write hangs on its storage, that has to wait."""
         try:
-            if running_pid(self.host.settings, self.vmid) is not None:
-                self._jobs(monitor).abort()
+            if running_pid(self.host.settings, self.vmid) is None:
+                return
+            jobs = self._jobs(monitor)
+            try:
+                jobs.wait_responsive(NOTICE_SECONDS)
+            except BlockJobError:
+                self.host.out.line(f"waiting for the storage of '{self.new}' to respond")
+                jobs.wait_responsive(self.patience)
+            jobs.abort()
         except (BlockJobError, MonitorTimeoutError) as err:
-            self.host.out.warning(str(err))
+            self.host.out.warning(
+                f"VM {self.vmid} keeps its old disk, but its writes wait for '{self.new}' too: {err}. Once"
+                " that storage responds, repeat the move, or stop and start the VM"
+            )
         except MonitorError:
             pass  # QEMU has exited, and its job with it
 
@@ -259,16 +275,3 @@ class _Move:
         if self.key in UNUSED or running_pid(self.host.settings, self.vmid) is None:
             return False
         return inserted_image(monitor, self.key) is not None
-
-
-@contextmanager
-def _paused(monitor: KeptMonitor) -> Iterator[None]:
-    """Keep the guest from running in the block."""
-    was_running = monitor.execute("query-status")["running"]
-    if was_running:
-        monitor.execute("stop")
-    try:
-        yield
-    finally:
-        if was_running:
-            monitor.execute("cont")

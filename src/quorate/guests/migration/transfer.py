@@ -19,9 +19,9 @@ from quorate.guests.migration.memory import (
 )
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.qemu import block_jobs
-from quorate.guests.qemu.block_jobs import BlockJobError, BlockJobs, device_of
+from quorate.guests.qemu.block_jobs import BlockJobError, BlockJobs, device_of, disconnect_targets
 from quorate.guests.qemu.kept_monitor import KeptMonitor
-from quorate.guests.qemu.mirror_target import NODE_PREFIX, nbd_target
+from quorate.guests.qemu.mirror_target import nbd_target
 from quorate.guests.qemu.monitor import MonitorError, MonitorTimeoutError, RefusedError
 from quorate.guests.sizes import render_bytes
 
@@ -159,14 +159,14 @@ def _follow(
 
 
 def cancel(monitor: KeptMonitor) -> None:
-    """Tell QEMU to give up the migration and its mirrors, also if it is blocked on a dead connection."""
-    _disconnect(monitor, lambda instance: instance.get("node-name", "").startswith(NODE_PREFIX))
+    """Cancel the migration and disconnect its mirrors, even if QEMU is blocked on a dead connection."""
+    disconnect_targets(monitor)
     try:
         monitor.execute("migrate_cancel", seconds=UNBLOCK_SECONDS)
     except MonitorTimeoutError:
-        _disconnect(monitor, lambda instance: instance["type"] == "migration")
+        with contextlib.suppress(RefusedError):  # it has no connection any more
+            monitor.execute("yank", {"instances": [{"type": "migration"}]}, oob=True)
         monitor.execute("migrate_cancel")
-    _all_jobs(monitor, Clock()).cancel()
 
 
 def wait_until_cancelled(monitor: KeptMonitor, clock: Clock) -> None:
@@ -174,19 +174,10 @@ def wait_until_cancelled(monitor: KeptMonitor, clock: Clock) -> None:
     end = clock.monotonic() + CANCEL_SECONDS
     while monitor.execute("query-migrate").get("status") not in ENDED and clock.monotonic() < end:
         clock.sleep(POLL_SECONDS)
+    disconnect_targets(monitor)
+    jobs = [job["device"] for job in monitor.execute("query-block-jobs")]
     with contextlib.suppress(BlockJobError):  # the guest must continue; the next mirror removes the job
-        _all_jobs(monitor, clock).abort()
-
-
-def _all_jobs(monitor: KeptMonitor, clock: Clock) -> BlockJobs:
-    return BlockJobs(monitor, clock, print, [job["device"] for job in monitor.execute("query-block-jobs")])
-
-
-def _disconnect(monitor: KeptMonitor, selects: Callable[[Mapping[str, str]], bool]) -> None:
-    """Shut down connections to the target, so that requests waiting on them fail at once."""
-    for instance in filter(selects, monitor.execute("query-yank", oob=True)):
-        with contextlib.suppress(RefusedError):  # it has just been closed
-            monitor.execute("yank", {"instances": [instance]}, oob=True)
+        BlockJobs(monitor, clock, print, jobs).abort()
 
 
 def proceed(monitor: KeptMonitor, clock: Clock) -> None:

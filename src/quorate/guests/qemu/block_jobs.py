@@ -6,20 +6,24 @@
     jobs.release()              end the jobs and check that each succeeded
 
 By default QEMU drops a failed job from its list just like a successful one, and a "ready" copy lags behind
-the guest. Hence ``auto-dismiss: false`` and ``copy-mode: write-blocking``. Everything raises BlockJobError or
-MonitorError; call `BlockJobs.abort` then.
+the guest. Hence ``auto-dismiss: false`` and ``copy-mode: write-blocking``.
+
+QEMU 7.2 and 10.0 can crash if such a job fails or is cancelled while a guest write is in flight: they free
+the job's state first. So errors only pause a job, and it is cancelled while the guest is paused.
+
+Everything raises BlockJobError or MonitorError; call `BlockJobs.abort` then.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager, nullcontext, suppress
 from typing import Any, Final
 
 from quorate.base.clock import Clock
 from quorate.guests.power import GuestError
 from quorate.guests.qemu.kept_monitor import KeptMonitor
-from quorate.guests.qemu.mirror_target import MirrorTarget
+from quorate.guests.qemu.mirror_target import NODE_PREFIX, MirrorTarget
 from quorate.guests.qemu.monitor import RefusedError
 from quorate.guests.sizes import render_bytes
 
@@ -33,6 +37,10 @@ POLL_SECONDS: Final = 0.2
 WRITE_SECONDS: Final = 0.02
 """Between polls for one write of the guest."""
 REPORT_SECONDS: Final = 10.0
+
+_ERRORS: Final = {"nospace": "No space left on device", "failed": "Input/output error"}
+"""By ``io-status``."""
+_NOT_COPYING: Final = ("waiting", "pending", "aborting", "concluded")
 
 Job = Mapping[str, Any]
 """An entry of ``query-block-jobs``."""
@@ -51,6 +59,30 @@ def inserted_image(monitor: KeptMonitor, key: str) -> Mapping[str, Any] | None:
     """Return the image that QEMU uses for a config key, as in ``query-block``; None if there is none."""
     blocks = monitor.execute("query-block")
     return next((block.get("inserted") for block in blocks if block["device"] == device_of(key)), None)
+
+
+def disconnect_targets(monitor: KeptMonitor) -> None:
+    """Cut all mirrors to NBD servers off, so that writes waiting for them complete on the guest's own disk.
+
+    Do this before cancelling their jobs: that blocks all of QEMU until no write is in flight.
+    """
+    for instance in monitor.execute("query-yank", oob=True):
+        if instance.get("node-name", "").startswith(NODE_PREFIX):
+            with suppress(RefusedError):  # it has just been closed
+                monitor.execute("yank", {"instances": [instance]}, oob=True)
+
+
+@contextmanager
+def paused(monitor: KeptMonitor) -> Iterator[None]:
+    """Keep the guest from running in the block. Its writes have completed when the block begins."""
+    was_running = monitor.execute("query-status")["running"]
+    try:
+        if was_running:
+            monitor.execute("stop")
+        yield
+    finally:
+        if was_running:
+            monitor.execute("cont")
 
 
 class BlockJobs:
@@ -82,6 +114,8 @@ class BlockJobs:
             # "full" first writes zeroes over the whole target; without a backing file "top" copies the same.
             "sync": "full" if image["backing_file_depth"] else "top",
             "copy-mode": "write-blocking",
+            "on-source-error": "stop",
+            "on-target-error": "stop",
             "speed": speed,
             "auto-finalize": not hold,
             "auto-dismiss": False,
@@ -122,7 +156,7 @@ class BlockJobs:
         copies show one point in time, and a switch takes effect only then. Never hold a flash drive of a
         running guest: QEMU writes those synchronously and would deadlock.
         """
-        self._wait_responsive()
+        self.wait_responsive(STALL_SECONDS)
         command = "block-job-complete" if switch else "block-job-cancel"  # of a ready job: flush and end
         for device in self._ids:
             try:
@@ -143,13 +177,28 @@ class BlockJobs:
             self._log(f"{device}: mirror-job finished")
         self._ids = []
 
+    def wait_responsive(self, timeout: float) -> None:
+        """Wait until no I/O hangs on a copy. Ending its job would freeze all of QEMU along with it."""
+        deadline = self._clock.monotonic() + timeout
+        jobs = self._query()
+        offsets = {job["device"]: job["offset"] for job in jobs}
+        while late := [job for job in jobs if _has_io(job) and job["offset"] == offsets[job["device"]]]:
+            if self._clock.monotonic() >= deadline:
+                raise _stalled(late[0]["device"], timeout)
+            self._clock.sleep(WRITE_SECONDS)
+            jobs = self._query()
+
     def cancel(self) -> None:
-        """Ask the jobs to stop, without waiting. The guest keeps its own disks."""
-        for job in self._query():
-            if job["status"] != "concluded":
+        """Ask the jobs to stop, without waiting for their end. The guest keeps its own disks.
+
+        Call `disconnect_targets` or `wait_responsive` first.
+        """
+        jobs = [job for job in self._query() if job["status"] != "concluded"]
+        is_copying = any(job["status"] not in _NOT_COPYING for job in jobs)
+        with paused(self._monitor) if is_copying else nullcontext():
+            for job in jobs:
                 with suppress(RefusedError):  # it has just ended
-                    arguments = {"device": job["device"], "force": True}
-                    self._monitor.execute("block-job-cancel", arguments, seconds=STALL_SECONDS)
+                    self._monitor.execute("block-job-cancel", {"device": job["device"], "force": True})
 
     def abort(self) -> None:
         """Cancel the jobs and wait until they are gone."""
@@ -180,6 +229,8 @@ class BlockJobs:
         for job in jobs:
             if "error" in job:
                 raise BlockJobError(f"{job['device']}: mirroring error: {job['error']}")
+            if job["io-status"] != "ok":
+                raise BlockJobError(f"{job['device']}: mirroring error: {_ERRORS[job['io-status']]}")
         if missing := sorted({*self._ids} - {job["device"] for job in jobs}):
             raise BlockJobError(f"{missing[0]}: mirroring error: the job is gone, and its result unknown")
         return jobs
@@ -194,17 +245,7 @@ class BlockJobs:
         limit = STALL_SECONDS if has_work else FLUSH_SECONDS
         limit += BUFFER_BYTES / job["speed"] if job["speed"] else 0
         if now - since >= limit:
-            raise BlockJobError(
-                f"{device}: mirroring error: no progress for {limit:.0f} s. Check storage and network"
-            )
-
-    def _wait_responsive(self) -> None:
-        """Wait until no write hangs on a copy: finishing its job would freeze all of QEMU with it."""
-        jobs = self.poll()
-        offsets = {job["device"]: job["offset"] for job in jobs}
-        while any(offsets[job["device"]] == job["offset"] < job["len"] for job in jobs):
-            self._clock.sleep(WRITE_SECONDS)
-            jobs = self.poll()
+            raise _stalled(device, limit)
 
     def _wait_for(self, *states: str) -> None:
         """The guest is waiting too, so this limit is on the total time."""
@@ -216,6 +257,18 @@ class BlockJobs:
                     " Check the target storage"
                 )
             self._monitor.wait_for_event(POLL_SECONDS)
+
+
+def _has_io(job: Job) -> bool:
+    if job["status"] not in ("running", "ready"):
+        return False
+    return bool(job["offset"] < job["len"] or job["busy"] or not job["ready"])
+
+
+def _stalled(device: str, seconds: float) -> BlockJobError:
+    return BlockJobError(
+        f"{device}: mirroring error: no progress for {seconds:.0f} s. Check storage and network"
+    )
 
 
 def _progress_line(job: Job, seconds: float) -> str:

@@ -14,13 +14,19 @@ from typing import Final
 from quorate.config.guest import GuestFile, path_of
 from quorate.guests.power import GuestError
 from quorate.guests.qemu import cloud_drive, firmware, tpm
-from quorate.guests.qemu.block_jobs import BlockJobError, BlockJobs, device_of, inserted_image
+from quorate.guests.qemu.block_jobs import (
+    BlockJobError,
+    BlockJobs,
+    device_of,
+    disconnect_targets,
+    inserted_image,
+)
 from quorate.guests.qemu.configuration import check_lock, config_lock, read_config, write_config
 from quorate.guests.qemu.control import free_volumes, with_pending
 from quorate.guests.qemu.creation import identity, new_mac, take_number
 from quorate.guests.qemu.drives import DRIVES, UNUSED, Drive, Nic, drive_of, drives, nics
 from quorate.guests.qemu.kept_monitor import KeptMonitor
-from quorate.guests.qemu.mirror_target import local_target
+from quorate.guests.qemu.mirror_target import served_target
 from quorate.guests.qemu.monitor import MonitorError
 from quorate.guests.qemu.reconfigure import opened
 from quorate.guests.qemu.run_state import reactivate_disks
@@ -201,27 +207,28 @@ def _copy_running(host: Host, vmid: int, conf: Mapping[str, str], copies: Mappin
     def abort() -> None:
         with contextlib.closing(KeptMonitor(host, vmid)) as monitor:
             try:
+                disconnect_targets(monitor)
                 BlockJobs(monitor, host.clock, host.out.line, map(device_of, copies)).abort()
             except (BlockJobError, MonitorError) as err:
                 if running_pid(host.settings, vmid) is not None:
                     host.out.warning(str(err))
 
-    # Whatever ends this process early, the watcher lets the guest's I/O continue.
-    with (
-        watched(abort, handled=(), log=host.out.line),
-        contextlib.closing(KeptMonitor(host, vmid)) as monitor,
-    ):
+    with contextlib.ExitStack() as stack:
+        stack.enter_context(watched(abort, handled=(), log=host.out.line))  # after any error, or a kill
+        targets = {key: stack.enter_context(served_target(host, copy)) for key, copy in copies.items()}
+        monitor = stack.enter_context(contextlib.closing(KeptMonitor(host, vmid)))
         reactivate_disks(monitor, host.settings, vmid)
         jobs = BlockJobs(monitor, host.clock, host.out.line)
-        for key, copy in copies.items():
-            jobs.mirror(key, local_target(host, copy), hold=key != firmware.KEY)
+        for key, target in targets.items():
+            jobs.mirror(key, target, hold=key != firmware.KEY)
             jobs.wait_ready()
         monitor.close()
-        with frozen(host, vmid, conf), contextlib.ExitStack() as undo:
-            undo.callback(monitor.close)
+        with frozen(host, vmid, conf), contextlib.closing(monitor), contextlib.ExitStack() as undo:
             undo.callback(jobs.cancel)  # a guest whose I/O is held cannot thaw its file systems
+            undo.callback(disconnect_targets, monitor)
             jobs.finish()
             jobs.release()
+            undo.pop_all()
     for copy in copies.values():
         Storages(host).flush(copy)
 

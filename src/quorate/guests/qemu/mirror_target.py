@@ -8,18 +8,28 @@ from __future__ import annotations
 
 import json
 import secrets
-from collections.abc import Mapping
+import subprocess
+import tempfile
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any, Final
 
+from quorate.base.commands import CommandError, start
 from quorate.guests.qemu.drives import Drive
 from quorate.guests.qemu.kept_monitor import KeptMonitor
 from quorate.guests.startup import is_true
 from quorate.node.host import Host
+from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 
 NODE_PREFIX: Final = "mirror-"
 """Of the QEMU block nodes that mirrors write to."""
+SERVER_SECONDS: Final = 30.0
+"""For qemu-nbd to start, and to exit."""
+KILL_SECONDS: Final = 2.0
+POLL_SECONDS: Final = 0.02
 _UNMAP: Final = {"discard": "unmap", "detect-zeroes": "unmap"}
 
 
@@ -59,6 +69,38 @@ def local_target(host: Host, volume: str, node: str | None = None) -> MirrorTarg
 def nbd_target(server: Mapping[str, object], export: str, tls: Mapping[str, str] | None) -> MirrorTarget:
     """Describe an export of another QEMU. ``server``: a QMP socket address; ``tls``: the client's options."""
     return MirrorTarget(driver="nbd", options={"server": server, "export": export, **_UNMAP, **(tls or {})})
+
+
+@contextmanager
+def served_target(host: Host, volume: str) -> Iterator[MirrorTarget]:
+    """Serve a new volume from a process of its own, for a copy that the guest will not switch to.
+
+    If the volume's storage hangs, QEMU can disconnect and the guest continues. Raises StorageError.
+    """
+    storages = Storages(host)
+    options = [f"--format={storages.info(volume).format}", "--aio=threads", "--cache=none"]
+    options += ["--discard=unmap"] if may_unmap(host, volume) else []
+    with tempfile.TemporaryDirectory(prefix="quorate-mirror-") as directory:
+        socket, log = Path(directory, "socket"), Path(directory, "log")
+        argv = ["setpriv", "--pdeathsig", "KILL", "--", "qemu-nbd", *options, f"--socket={socket}"]
+        try:
+            with log.open("wb") as errors:
+                server = start([*argv, "--", storages.path(volume)], stderr=errors)
+        except CommandError as err:
+            raise StorageError(f"unable to open '{volume}': {err}") from err
+        try:
+            deadline = host.clock.monotonic() + SERVER_SECONDS
+            while not socket.exists():
+                if server.poll() is not None or host.clock.monotonic() >= deadline:
+                    raise StorageError(f"unable to open '{volume}': {log.read_text().strip() or 'timeout'}")
+                host.clock.sleep(POLL_SECONDS)
+            yield nbd_target({"type": "unix", "path": str(socket)}, "", None)
+            with suppress(subprocess.TimeoutExpired):  # it closes the image when QEMU disconnects
+                server.wait(SERVER_SECONDS)
+        finally:
+            server.kill()
+            with suppress(subprocess.TimeoutExpired):  # it hangs with its storage
+                server.wait(KILL_SECONDS)
 
 
 def apply_drive_options(monitor: KeptMonitor, image: Mapping[str, Any], drive: Drive) -> None:
