@@ -44,6 +44,8 @@ dir: preallocated
 """
 ENDLESS_RAM_TRANSFER = {"migrate_speed": 1, "migrate_downtime": 0.001}
 """Slower than the guest dirties its RAM."""
+BURST_MIB = 8
+"""Small, because QEMU answers no other monitor until the burst is written."""
 FAILED_TASK = r"qmigrate"
 vmids = itertools.count(100)
 
@@ -215,8 +217,8 @@ def test_faults_during_ram_transfer_keep_guest_running_on_source(vm, nodes, allo
 def write_burst_before_switchover(monitor, storage, **faults):
     """Write more than the slow target takes in the rest of the RAM transfer, then let that finish."""
     monitor.wait_event("MIGRATION", status="active")
-    storage.set(rate=4 * MIB, **faults)
-    write_burst(monitor, "virtio0", 24)
+    storage.set(rate=2 * MIB, **faults)
+    write_burst(monitor, "virtio0", BURST_MIB)
     monitor.ask("migrate-set-parameters", **{"max-bandwidth": 1 << 30, "downtime-limit": 100})
 
 
@@ -225,12 +227,12 @@ def test_target_filling_up_at_switchover_fails_and_keeps_source(vm, nodes, stora
     vm.boot(QCOW2, **ENDLESS_RAM_TRANSFER)
     config = vm.config(nodes[0])
     with vm.migrating(*TO_DATA) as (process, monitor):
-        write_burst_before_switchover(monitor, storage, free=16 * MIB)
+        write_burst_before_switchover(monitor, storage, free=6 * MIB)
         status, log = finish(process)
         assert status != 0, log
         assert "No space left on device" in log
         vm.assert_rolled_back(config, log)
-    assert_burst(vm, nodes[0], 24)
+    assert_burst(vm, nodes[0], BURST_MIB)
 
 
 def test_slow_target_has_no_backlog_to_write_while_guest_is_paused(vm, nodes, storage):
@@ -240,12 +242,12 @@ def test_slow_target_has_no_backlog_to_write_while_guest_is_paused(vm, nodes, st
         monitor.wait_event("STOP")
         written_at_pause = storage.written()
         wait_for(lambda: vm.reports(nodes[1]), timeout=TASK_SECONDS, what="the guest to resume")
-        assert storage.written() - written_at_pause < 4 * MIB
+        assert storage.written() - written_at_pause < 2 * MIB
         status, log = finish(process)
     assert status == 0, log
     storage.reset()
     vm.verify(nodes[1])
-    assert_burst(vm, nodes[1], 24)
+    assert_burst(vm, nodes[1], BURST_MIB)
 
 
 def test_full_target_keeps_disk_and_unused_disk_of_same_name_apart(vm, nodes, storage, allow_warnings):
