@@ -129,7 +129,8 @@ def _message(entry: Mapping[str, object]) -> str:
 
 def _matches() -> list[str]:
     """journalctl's matches: what our units write, what systemd writes about them, and pmxcfs by hand."""
-    fields = [f"{field}={unit}.service" for unit in (*DAEMONS, GUESTS) for field in ("_SYSTEMD_UNIT", "UNIT")]
+    units = (*DAEMONS, GUESTS, f"{GUESTS}-stop")
+    fields = [f"{field}={unit}.service" for unit in units for field in ("_SYSTEMD_UNIT", "UNIT")]
     fields += [f"SYSLOG_IDENTIFIER={name}" for name in ("pmxcfs", "pvecm", "pvedaemon", "pveproxy")]
     words = []
     for field in fields:
