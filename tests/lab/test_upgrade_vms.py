@@ -12,6 +12,8 @@ from lab.layer import DAEMONS, INSTALLED, ROOT, compile_sources, make_layer
 from quorate import __version__
 from tests.lab.support_counting import BOOT_SECONDS, create, left_behind
 
+pytestmark = pytest.mark.timeout(1200)  # the first test also forms the cluster and boots three guests
+
 RELEASED, RELEASED_VERSION = "824094b", "0.1.0"
 NEW_SOURCE, NEW_LAYER = "/srv/new/src", "/srv/new/layer"
 RELOADED = ("pvedaemon", "pveproxy")
