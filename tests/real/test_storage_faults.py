@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from lab import wait_for
 from quorate.base.prober import Answer
 from quorate.base.settings import Settings
 from quorate.config.storage import parse_storages
@@ -187,6 +188,19 @@ def test_allocation_on_hanging_storage_fails(storages, disk, monkeypatch, capsys
         storages.allocate("full", 106, 8 * MIB)
     disk.reset()
     assert "may remain" in capsys.readouterr().err or storages.volumes("full") == []
+
+
+def test_free_behind_a_hanging_write_fails(storages, disk, monkeypatch):
+    volid = storages.allocate("bad", 106, MIB)
+    monkeypatch.setattr(directory, "DELETE_TIMEOUT", 0.3)
+    disk.set(hang="writes")
+    with subprocess.Popen(["dd", "if=/dev/zero", f"of={storages.path(volid)}", "count=1", "status=none"]):
+        try:
+            wait_for(disk.held, timeout=60, what="a hanging write")
+            with pytest.raises(StalledError, match="the volume may remain"):
+                storages.free(volid)
+        finally:
+            disk.reset()
 
 
 @pytest.mark.parametrize("hang", ["writes", "all"])

@@ -47,6 +47,8 @@ from quorate.storage.volumes import (
     volumes,
 )
 
+DELETE_TIMEOUT: Final = 60.0
+"""Seconds to unlink an image. A deletion that is merely slow still completes after the error."""
 ABANDON_TIMEOUT: Final = 10.0
 """Seconds to delete an incomplete volume from a storage that has just stalled."""
 BLOCK: Final = 4096
@@ -184,7 +186,7 @@ class DirectoryStorage:
     def abandon(self, volume: VolumeName) -> None:
         """Delete an incomplete image after a stall, without blocking on the storage; warn if that fails."""
         try:
-            BackgroundSteps(map(os.unlink, [self.path(volume)])).wait("deleting", ABANDON_TIMEOUT)
+            _unlink(self.path(volume), ABANDON_TIMEOUT)
         except (OSError, StalledError):
             self.host.out.error(f"incomplete volume '{self.name}:{volume.id}' may remain: use 'pvesm free'")
 
@@ -202,7 +204,7 @@ class DirectoryStorage:
                 if volume.format == "subvol":
                     shutil.rmtree(path)
                 else:
-                    path.unlink()
+                    _unlink(path, DELETE_TIMEOUT)
             except FileNotFoundError:
                 return False
             if volume.content == "images":
@@ -411,6 +413,14 @@ class DirectoryStorage:
             yield
         except OSError as err:
             raise StorageError(f"{what}: {err.strerror} ('{err.filename}')") from err
+
+
+def _unlink(path: Path, timeout: float) -> None:
+    """Raises OSError, and StalledError if the call blocks, as it does behind a hanging write to the file."""
+    try:
+        BackgroundSteps(map(os.unlink, [path])).wait(f"deleting '{path}'", timeout)
+    except StalledError as err:
+        raise StalledError(f"{err}; the volume may remain") from err
 
 
 def _is_locked(fd: int) -> bool:
