@@ -66,6 +66,7 @@ def node_files(mount_exports: str, units: Mapping[str, str], slowness: int) -> d
         # udev would otherwise spend a large part of the boot on terminals and other unused devices
         "/etc/systemd/system/systemd-udev-trigger.service.d/lab.conf": "[Service]\nExecStart=\n"
         "ExecStart=udevadm trigger --action=add -s block -s cpu -s misc -s net\n",
+        "/etc/udev/udev.conf": f"event_timeout={2 * timeout}\n",
         # the last messages before a power cut are the interesting ones
         "/etc/systemd/journald.conf.d/lab.conf": "[Journal]\nSyncIntervalSec=2s\n",
     }

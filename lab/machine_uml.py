@@ -56,7 +56,7 @@ class UmlBackend(MachineBackend):
         argv += ["initcall_blacklist=harddog_miscdev_init"]  # UML's own watchdog would take /dev/watchdog
         argv += ["systemd.show_status=error", "systemd.log_color=0"]
         for number, (tap, address) in enumerate(nics.items()):
-            argv += [f"vec{number}:transport=tap,ifname={tap},mac={address}"]
+            argv += [f"vec{number}:transport=tap,ifname={tap},mac={address},gro=1"]  # taps pass GSO frames
         return (
             f"mount -t tmpfs -o size={2 * self.memory}m tmpfs /dev/shm\n"  # backs the node's memory
             "export TMPDIR=/dev/shm\n"
