@@ -93,6 +93,8 @@ class Guest:
         """The guest runs on. After a power cut, the volumes in its config hold every flushed write."""
         self.run_steps(20)
         assert self.jobs() == []
+        nodes = ask(self.host.settings, VMID, "query-named-block-nodes")
+        assert len(nodes) == 2 * len(KEYS), "an image and its file for each disk, and no target left open"
         self.kill()
         check_reports(parse_reports(self.log.read_text()))
         check_disks(self.read_disks(), acknowledged=self.step())
@@ -162,11 +164,14 @@ def test_thin_disk_stays_thin(guest):
         assert guest.storages.info(guest.volumes()["virtio0"]).used < 2 * USED_BYTES, form
 
 
-def test_move_to_raw_without_fallocate_warns_that_the_disk_may_grow(guest, capsys):
+def test_move_without_fallocate_warns_and_writes_only_allocated_clusters(guest, capsys):
+    storages = guest.api.settings.mountpoint / "storage.cfg"
+    storages.write_text(storages.read_text().replace("path /disks\n", "path /disks\n\tpreallocation off\n"))
     guest.start()
     guest.target.set(fallocate=False)
-    guest.api("POST", f"{VM}/move_disk", disk="virtio0", storage="faulty", format="raw")
+    guest.api("POST", f"{VM}/move_disk", disk="virtio1", storage="faulty", format="raw")
     assert "cannot punch holes" in capsys.readouterr().err
+    assert guest.storages.info(guest.volumes()["virtio1"]).used < 2 * USED_BYTES
     guest.verify()
 
 

@@ -23,6 +23,7 @@ class SimulatedQemu:
         self.device, self.node = f"drive-{key}", "old"
         self.written = self.copied = 0
         self.job = None
+        self.targets = {}
         self.migration = None
         self.full = self.hangs = self.gone = self.paused = self.disconnected = False
         self.commands = []
@@ -58,7 +59,18 @@ class SimulatedQemu:
         image = {"node-name": self.node, "backing_file_depth": 0, "drv": "raw", "ro": False, "cache": cache}
         return [{"device": "drive-ide2"}, {"device": self.device, "inserted": image}]
 
-    def _drive_mirror(self, given):
+    def _blockdev_add(self, given):
+        self.targets[given["node-name"]] = given["driver"]
+
+    def _query_named_block_nodes(self, given):
+        return [{"node-name": name, "drv": driver} for name, driver in self.targets.items()]
+
+    def _blockdev_del(self, given):
+        if given["node-name"] in (self.node, self.job and self.job["target"]):
+            raise RefusedError(100, "blockdev-del", "Node is in use")
+        del self.targets[given["node-name"]]
+
+    def _blockdev_mirror(self, given):
         defaults = {"auto-dismiss": True, "auto-finalize": True, "copy-mode": "background", "speed": 0}
         self.job = defaults | given | {"status": "running", "ready": False, "goal": None}
         self.job |= {"io-status": "ok", "busy": False}
@@ -130,7 +142,7 @@ class SimulatedQemu:
 
     def _job_finalize(self, given):
         if self.job["goal"] == "switch":
-            self.node = self.job["node-name"]
+            self.node = self.job["target"]
         self._conclude()
 
     def _job_dismiss(self, given):
@@ -141,8 +153,9 @@ class SimulatedQemu:
         pass
 
     def _query_yank(self):
-        is_connected = self.job and self.job["status"] != "concluded" and self.job["format"] == "nbd"
-        return [{"type": "block-node", "node-name": self.job["node-name"]}] if is_connected else []
+        return [
+            {"type": "block-node", "node-name": name} for name, drv in self.targets.items() if drv == "nbd"
+        ]
 
     def _yank(self, given):
         self.disconnected = True

@@ -38,7 +38,7 @@ def test_ready_copy_has_every_write(qemu):
     assert qemu.copied == qemu.written == 1
     jobs.finish()
     jobs.release()
-    assert qemu.job is None
+    assert (qemu.job, qemu.targets) == (None, {})
 
 
 @pytest.mark.parametrize("step", ["poll", "finish", "release"])
@@ -90,6 +90,15 @@ def test_first_flush_may_take_longer_than_a_stall(qemu):
     assert qemu.now >= FLUSH_SECONDS
 
 
+def test_long_preparation_does_not_count_as_a_stall_of_the_copy(qemu):
+    jobs = start(qemu)
+    qemu.written, qemu.hangs = -1, True  # nothing to copy yet
+    jobs.poll()
+    qemu.now += 2 * STALL_SECONDS
+    qemu.written = 5
+    assert jobs.poll()[0]["len"]
+
+
 def test_idle_ready_job_is_not_stalled(qemu):
     jobs = ready(qemu)
     qemu.now += 10 * FLUSH_SECONDS
@@ -110,4 +119,4 @@ def test_job_left_by_a_killed_process_is_replaced(qemu):
     left = qemu.job
     ready(qemu)
     assert "job-dismiss" in qemu.commands
-    assert qemu.job["node-name"] != left["node-name"]
+    assert [*qemu.targets] == [qemu.job["target"]] != [left["target"]]

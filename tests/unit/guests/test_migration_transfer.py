@@ -39,6 +39,7 @@ class Qemu:
         if command == "job-dismiss":
             self.jobs = []
         answers = {"query-migrate-capabilities": [], "query-kvm": {"enabled": self.kvm}}
+        answers["query-named-block-nodes"] = []
         return answers.get(command, {"running": True})
 
     def wait_for_event(self, seconds: float) -> None:

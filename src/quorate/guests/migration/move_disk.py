@@ -175,8 +175,6 @@ class _Move:
         jobs = BlockJobs(monitor, self.host.clock, self.host.out.line)
         jobs.mirror(self.key, local_target(self.host, self.new, self.node), hold=True)
         jobs.wait_ready()
-        if self.drive.options.get("cache") == "unsafe":  # QEMU ignores flushes then
-            Storages(self.host).flush(self.new)
         if self.key == firmware.KEY:
             held.enter_context(paused(monitor))
         jobs.finish(switch=True)

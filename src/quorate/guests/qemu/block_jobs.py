@@ -31,8 +31,8 @@ STALL_SECONDS: Final = 30.0
 """A job with data to copy and no progress for this long fails: the guest's writes are waiting for it."""
 FLUSH_SECONDS: Final = 600.0
 """The same for a job with nothing to copy: it scans the source or flushes the copy, and the guest runs."""
-BUFFER_BYTES: Final = 16 << 20
-"""QEMU copies this much at once, and then sleeps for as long as the speed limit demands."""
+BUFFER_BYTES: Final = 4 << 20
+"""In flight at once; each write of the guest queues behind that. A speed limit applies between buffers."""
 POLL_SECONDS: Final = 0.2
 WRITE_SECONDS: Final = 0.02
 """Between polls for one write of the guest."""
@@ -94,8 +94,8 @@ class BlockJobs:
         """``running``: IDs of jobs that were started earlier, possibly by another process."""
         self._monitor, self._clock, self._log = monitor, clock, log
         self._ids = list(running)
-        self._progress: dict[str, tuple[int, float]] = {}
-        """By job: its offset, and since when it has been waiting there."""
+        self._progress: dict[str, tuple[object, float]] = {}
+        """By job: its position, and since when it has been waiting there."""
 
     def mirror(self, key: str, target: MirrorTarget, *, speed: int = 0, hold: bool = False) -> None:
         """Start to copy a drive. ``speed``: bytes per second, 0 for no limit. ``hold``: see `finish`."""
@@ -105,22 +105,23 @@ class BlockJobs:
         if image is None:
             raise BlockJobError(f"{device}: the running VM does not have this disk; restart the VM first")
         self._ids.append(device)
+        options = {"driver": target.driver, "node-name": target.node, **target.options}
+        self._monitor.execute("blockdev-add", {**options, "cache": {"direct": image["cache"]["direct"]}})
         arguments = {
             "device": device,
-            "target": target.filename,
-            "format": target.driver,
-            "node-name": target.node,
-            "mode": "existing",
+            "target": target.node,
             # "full" first writes zeroes over the whole target; without a backing file "top" copies the same.
+            # drive-mirror would turn it into "full" again.
             "sync": "full" if image["backing_file_depth"] else "top",
             "copy-mode": "write-blocking",
             "on-source-error": "stop",
             "on-target-error": "stop",
+            "buf-size": BUFFER_BYTES,
             "speed": speed,
             "auto-finalize": not hold,
             "auto-dismiss": False,
         }
-        self._monitor.execute("drive-mirror", arguments)
+        self._monitor.execute("blockdev-mirror", arguments)
 
     def wait_ready(self, check: Callable[[], None] = lambda: None) -> None:
         """Wait until every copy is equal to its disk, logging progress. ``check`` may raise to give up."""
@@ -175,7 +176,7 @@ class BlockJobs:
         for device in self._ids:
             self._monitor.execute("job-dismiss", {"id": device})
             self._log(f"{device}: mirror-job finished")
-        self._ids = []
+        self._close_targets()
 
     def wait_responsive(self, timeout: float) -> None:
         """Wait until no I/O hangs on a copy. Ending its job would freeze all of QEMU along with it."""
@@ -215,7 +216,15 @@ class BlockJobs:
                     )
                 else:
                     self._monitor.wait_for_event(POLL_SECONDS)
+        self._close_targets()
+
+    def _close_targets(self) -> None:
+        """Close every target that is no longer in use, also one that was the guest's disk until now."""
         self._ids = []
+        for node in self._monitor.execute("query-named-block-nodes", {"flat": True}):
+            if node["node-name"].startswith(NODE_PREFIX) and node["drv"] != "file":
+                with suppress(RefusedError):  # another job or the guest uses it
+                    self._monitor.execute("blockdev-del", {"node-name": node["node-name"]})
 
     def _query(self) -> list[Job]:
         if not self._ids:
@@ -238,9 +247,9 @@ class BlockJobs:
     def _check_progress(self, job: Job) -> None:
         device, offset, now = job["device"], job["offset"], self._clock.monotonic()
         has_work = offset < job["len"]
-        last, since = self._progress.get(device, (-1, now))
-        if offset != last or (job["ready"] and not has_work):
-            self._progress[device] = offset, now
+        last, since = self._progress.get(device, (None, now))
+        if (offset, has_work) != last or (job["ready"] and not has_work):
+            self._progress[device] = (offset, has_work), now
             return
         limit = STALL_SECONDS if has_work else FLUSH_SECONDS
         limit += BUFFER_BYTES / job["speed"] if job["speed"] else 0

@@ -6,7 +6,6 @@ QEMU before 10.1 even reads the holes of a preallocated qcow2 image as data, so 
 
 from __future__ import annotations
 
-import json
 import secrets
 import subprocess
 import tempfile
@@ -45,11 +44,6 @@ class MirrorTarget:
     driver: str
     options: Mapping[str, object]
     node: str = field(default_factory=new_node_name)
-
-    @property
-    def filename(self) -> str:
-        """For ``drive-mirror``, which closes the destination with the job even if this process is gone."""
-        return f"json:{json.dumps({'driver': self.driver, **self.options})}"
 
 
 def local_target(host: Host, volume: str, node: str | None = None) -> MirrorTarget:
