@@ -6,8 +6,9 @@ import time
 
 from lab import record as records
 from lab.alone import at_once
+from lab.checking_guest import kvm_runs_guest
 from lab.cluster import form_cluster, wait_read_only, wait_writable
-from lab.demo_vm import move_it, start_a_vm
+from lab.demo_vm import migrate_checking_guest, move_it, start_a_vm
 from lab.errors import LabError
 from lab.labcommands import DEMO
 from lab.laboratory import Lab, end_stale_labs
@@ -63,9 +64,15 @@ def _demo(nodes: int, links: int) -> int:
     start_a_vm(first, second)
     _replicate(first, second)
     _cut_and_heal(lab, first, second, last)
-    _title(f"The virtual machine moves to {second.name} while it counts")
-    move_it(first, second)
-    _farewell(nodes)
+    if kvm_runs_guest():
+        _title(f"A virtual machine migrates to {second.name} while it writes")
+        migrate_checking_guest(first, second)
+        console = first
+    else:
+        _title(f"The virtual machine moves to {second.name} while it counts")
+        move_it(first, second)
+        console = second
+    _farewell(nodes, console)
     return 0
 
 
@@ -123,7 +130,7 @@ def _cut_and_heal(lab: Lab, first: Node, second: Node, last: Node) -> None:
     print(f"    {last.read_file('/etc/pve/meanwhile.txt').rstrip()}")
 
 
-def _farewell(nodes: int) -> None:
+def _farewell(nodes: int, console: Node) -> None:
     _title("It keeps running")
     print(
         f"""  ./dev shell n1          enter a node (n1 to n{nodes})
@@ -131,7 +138,7 @@ def _farewell(nodes: int) -> None:
   ./dev logs n1 -f        its log
   ./dev lab cut n2        pull its cables; ./dev lab heal
   ./dev lab kill n2       pull its plug; ./dev lab on n2
-  ./dev shell n2 qm terminal 100   the VM's console (Ctrl+O leaves it)
+  ./dev shell {console.name} qm terminal 100   the VM's console (Ctrl+O leaves it)
   ./dev down              end it all"""
     )
 

@@ -1,4 +1,7 @@
-"""The end of `./dev demo`: a VM that counts moves to another node, and goes on counting."""
+"""The end of `./dev demo`: a VM moves to another node.
+
+With KVM it is the checking guest, which keeps running meanwhile; otherwise the emulated Linux that counts.
+"""
 
 from __future__ import annotations
 
@@ -6,6 +9,8 @@ import threading
 import time
 from pathlib import Path
 
+from lab.checking_guest import Pace
+from lab.checking_vm import CheckingVM
 from lab.errors import LabError
 from lab.node import Node
 from lab.progress import Step
@@ -14,6 +19,8 @@ from lab.waiting import wait_for
 
 VMID = 100
 NAME = "counter"
+CHECKING_VMID = 101
+GENTLE = Pace(working_set_mib=2, pages_per_step=32, ticks_per_step=5)
 BOOT_SECONDS = 180.0
 MIGRATION_SECONDS = 180.0
 LOOK_SECONDS = 0.002
@@ -31,6 +38,23 @@ def start_a_vm(source: Node, target: Node) -> None:
     source.run(["qm", "create", str(VMID), *words])
     print(f"root@{source.name}:~# qm start {VMID}", flush=True)
     source.run(["qm", "start", str(VMID)], timeout=BOOT_SECONDS)
+
+
+def migrate_checking_guest(source: Node, target: Node) -> None:
+    """Start a second VM and migrate it while it writes. Raises LabError if it loses a page or a block."""
+    vm = CheckingVM([source, target], CHECKING_VMID)
+    with Step(f"Starting VM {vm.vmid}, which keeps rewriting and verifying its RAM and disk"):
+        vm.create(source, pace=GENTLE, name="checker", virtio0="local:0.0625")
+        vm.start(source)
+    command = ["qm", "migrate", str(vm.vmid), target.name, "--online", "--with-local-disks"]
+    print(f"root@{source.name}:~# {' '.join(command)}", flush=True)
+    for line in source.run(command, timeout=MIGRATION_SECONDS).stdout.splitlines():
+        if any(text in line for text in ("average migration speed", *TOLD)):
+            print(f"  {line}")
+    writes = vm.verify(target)
+    print(
+        f"  It runs on {target.name}: none of its {writes} flushed writes was lost, and no page of its RAM."
+    )
 
 
 def move_it(source: Node, target: Node) -> None:
