@@ -99,7 +99,7 @@ class CheckingVM:
         def wait_until(reached: Callable[[Report], bool]) -> Report:
             return wait_for(
                 lambda: [report for report in last_report() if reached(report)],
-                timeout=PROGRESS_SECONDS * getattr(node, "slowness", 1),
+                timeout=PROGRESS_SECONDS * node.slowness,
                 what=f"VM {self.vmid} to make progress on {node.name}",
                 seen=last_report,
             )[0]
