@@ -5,12 +5,15 @@ from __future__ import annotations
 import os
 import signal
 import threading
+from functools import partial
 
 import pytest
 
 from lab.waiting import wait_for
+from quorate.api.operations.nodes.local_power import LocalPower
 from quorate.guests.qemu import control, monitor, saved_state
-from quorate.guests.qemu.configuration import write_config
+from quorate.guests.qemu.configuration import config_lock, write_config
+from quorate.guests.startup import LocalGuest
 from quorate.schema import ApiError
 from tests.real.support_vm import SECONDS, TRACE, VMID, api as api, vm as vm
 from tests.real.test_vm_memory import pytestmark as pytestmark
@@ -159,6 +162,17 @@ def test_forced_shutdown_waits_for_a_monitor_that_stays_busy_past_several_attemp
     monkeypatch.setattr(control, "state_of", impatient_state)
     with stalled(vm.host, pid):
         vm.call("POST", "status/shutdown", forceStop="1", timeout="180")
+    assert vm.state == "stopped"
+    assert "(shutdown)" in TRACE.read_text()
+    assert "SIGTERM" not in capsys.readouterr().err
+
+
+def test_node_shutdown_asks_the_guest_although_another_task_holds_its_lock(vm, monkeypatch, capsys):
+    vm.enter("running")
+    monkeypatch.setattr(control, "config_lock", partial(config_lock, seconds=0))
+    monkeypatch.setattr(LocalPower, "_task", lambda _self, _kind, guest, work: work(vm.host, guest.vmid))
+    with config_lock(vm.host, VMID):
+        LocalPower(vm.host, "root@pam").shut_down(LocalGuest(vmid=VMID, kind="qemu"), SECONDS, force=True)
     assert vm.state == "stopped"
     assert "(shutdown)" in TRACE.read_text()
     assert "SIGTERM" not in capsys.readouterr().err

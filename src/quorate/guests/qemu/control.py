@@ -244,6 +244,21 @@ def shut_down(
         _after_end(host, vmid)
 
 
+def shut_down_with_node(host: Host, vmid: int, *, seconds: int) -> None:
+    """Shut the guest down even if another task holds the VM: the node's shutdown would cut its power."""
+    with contextlib.ExitStack() as stack:
+        try:
+            stack.enter_context(config_lock(host, vmid))
+            is_exclusive = True
+        except GuestError:
+            host.out.warning(f"another task of VM {vmid} is running: shutting the guest down nevertheless")
+            is_exclusive = False
+        if (pid := running_pid(host.settings, vmid)) is not None:
+            _power_down(host, vmid, pid, read_config(host, vmid), seconds, force=True)
+            if is_exclusive:  # else that task may still write the config
+                _after_end(host, vmid)
+
+
 def clean_up(host: Host, vmid: int) -> None:
     """Remove what is left of a VM whose process ends, and apply the changes that waited for it."""
     with config_lock(host, vmid):

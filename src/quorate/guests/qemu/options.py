@@ -196,6 +196,12 @@ OPTIONS: Final[Mapping[str, Parameter]] = {
     "args": _text("Further arguments for QEMU, for experts."),
     "autostart": _switch("Without effect."),
     "balloon": _count("Minimum memory in MiB; 0: no balloon device.", minimum=0),
+    "shares": _count(
+        "Share of scarce memory for ballooning; 0 keeps the VM at its minimum.",
+        minimum=0,
+        default=1000,
+        maximum=50000,
+    ),
     "bios": _word("Firmware; ovmf is UEFI, and needs Debian's package ovmf.", *FIRMWARES, default="seabios"),
     "boot": _text(
         "Devices to boot from, for example order=scsi0;net0.",
@@ -271,7 +277,7 @@ OPTIONS: Final[Mapping[str, Parameter]] = {
 
 PRIVILEGES: Final[Mapping[str, str]] = {
     **dict.fromkeys(("cores", "cpu", "cpulimit", "cpuunits", "numa", "sockets", "vcpus"), "VM.Config.CPU"),
-    **dict.fromkeys(("memory", "balloon"), "VM.Config.Memory"),
+    **dict.fromkeys(("memory", "balloon", "shares"), "VM.Config.Memory"),
     **dict.fromkeys(
         ("acpi", "hotplug", "kvm", "machine", "scsihw", "smbios1", "tablet", "vga", "vmgenid"),
         "VM.Config.HWType",

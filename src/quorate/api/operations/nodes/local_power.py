@@ -51,6 +51,8 @@ class LocalPower:
             return self._seen.shut_down(guest, seconds, force=force)
         # Else the node's shutdown would cut the power of a guest that an interrupted operation left locked
         skiplock = self._user == ROOT
+        if skiplock and force:
+            return self._task("qmshutdown", guest, partial(control.shut_down_with_node, seconds=seconds))
         work = partial(control.shut_down, seconds=seconds, force=force, skiplock=skiplock)
         return self._task("qmshutdown", guest, work)
 
