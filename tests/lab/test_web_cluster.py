@@ -238,7 +238,6 @@ def write_migration_settings(admin: Person) -> None:
     page.get_by_role("button", name="Edit Migration Settings").click()
     dialog = page.get_by_role("dialog", name="Edit: Migration Settings")
     expect(dialog.get_by_label("Type")).to_have_value("secure")
-    expect(dialog.get_by_label("Type")).not_to_be_editable()
     dialog.get_by_label("Network").fill("10.77.1.0/33")
     expect(dialog.get_by_role("button", name="OK")).to_be_disabled()
     dialog.get_by_label("Network").fill("10.77.1.0/24")

@@ -247,11 +247,12 @@ def test_options_are_edited_by_a_double_click(visitor: Visitor) -> None:
     expect(table.get_by_text("ha-auto-rebalance-threshold=0.3")).to_be_visible()
 
 
-@pytest.mark.parametrize(("key", "label"), [("migration", "Migration"), ("replication", "Replication")])
-def test_an_insecure_type_is_not_made_secure_unsaid(
-    host: ApiHost, visitor: Visitor, key: str, label: str
+@pytest.mark.parametrize(
+    ("key", "label", "other"), [("migration", "Migration", "tls"), ("replication", "Replication", "secure")]
+)
+def test_transport_type_is_kept_and_can_be_changed(
+    host: ApiHost, visitor: Visitor, key: str, label: str, other: str
 ) -> None:
-    """The dialog always sends type=secure (pvecm 9.2): who opens it for the network alone is told."""
     page = visitor.page
     file = host.settings.mountpoint / "datacenter.cfg"
     host.put(file, f"{key}: insecure,network=10.1.0.0/24\n".encode(), 0o640)
@@ -262,21 +263,18 @@ def test_an_insecure_type_is_not_made_secure_unsaid(
         opener = page.get_by_role("button", name=f"Edit {label} Settings")
         opener.click()
         dialog = page.get_by_role("dialog", name=f"Edit: {label} Settings")
-        note = dialog.get_by_text("datacenter.cfg says type=insecure. OK makes it type=secure")
-        expect(note).to_be_visible()
+        expect(dialog.get_by_label("Type")).to_have_value("insecure")
         assert barriers(page) == []
         visitor.picture(f"27-{key}-insecure")
-        dialog.get_by_role("button", name="Cancel").click()
-        expect(dialog).to_be_hidden()
-        assert file.read_text() == f"{key}: insecure,network=10.1.0.0/24\n"
-        opener.click()
         dialog.get_by_label("Network").fill("10.2.0.0/24")
         dialog.get_by_role("button", name="OK").click()
-        expect(row).to_contain_text("type=secure")
-        assert f"{key}: secure,network=10.2.0.0/24" in file.read_text().splitlines()
+        expect(row).to_contain_text("10.2.0.0/24")
+        assert f"{key}: insecure,network=10.2.0.0/24" in file.read_text().splitlines()
         opener.click()
-        expect(dialog).to_be_visible()
-        expect(note).to_have_count(0)
+        dialog.get_by_label("Type").select_option(other)
+        dialog.get_by_role("button", name="OK").click()
+        expect(row).to_contain_text(f"type={other}")
+        assert f"{key}: {other},network=10.2.0.0/24" in file.read_text().splitlines()
     finally:
         file.unlink()
 

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
 
-import { changeOf, checkFields, fieldValues, OPTION_ROWS, showOption, unaskedChanges, type OptionRow } from "../src/logic/options";
+import { changeOf, checkFields, fieldValues, OPTION_ROWS, showOption, type OptionRow } from "../src/logic/options";
 
 function row(key: string): OptionRow {
   const found = OPTION_ROWS.find((entry) => entry.key === key);
@@ -17,7 +17,7 @@ describe("datacenter options", () => {
   });
 
   it("edits what it shows", () => {
-    expect(fieldValues(row("migration"), { type: "secure", network: "10.0.0.0/24" })).toEqual({ network: "10.0.0.0/24" });
+    expect(fieldValues(row("migration"), { type: "secure", network: "10.0.0.0/24" })).toEqual({ type: "secure", network: "10.0.0.0/24" });
     expect(fieldValues(row("bwlimit"), "default=5,clone=7")).toMatchObject({ default: "5", clone: "7", move: "" });
     expect(fieldValues(row("max_workers"), 8)).toEqual({ "": "8" });
   });
@@ -27,19 +27,23 @@ describe("datacenter options", () => {
     expect(change("next-id", { lower: "100000", upper: "200000" })).toEqual({ set: "lower=100000,upper=200000" });
     expect(change("next-id", { lower: "", upper: "" })).toEqual({ delete: true });
     expect(change("http_proxy", { "": " " })).toEqual({ delete: true });
-    expect(change("migration", { network: "10.0.0.0/24" })).toEqual({ set: "network=10.0.0.0/24,type=secure" });
-    expect(change("migration", { network: "" })).toEqual({ set: "type=secure" });
   });
 
-  it("tells what saving would change that nobody typed", () => {
-    const insecure = [{ from: "type=insecure", to: "type=secure" }];
-    for (const key of ["migration", "replication"]) {
-      expect(unaskedChanges(row(key), { type: "insecure", network: "10.0.0.0/24" })).toEqual(insecure);
-      expect(unaskedChanges(row(key), { type: "secure" })).toEqual([]);
-      expect(unaskedChanges(row(key), { network: "10.0.0.0/24" })).toEqual([]);
-      expect(unaskedChanges(row(key), undefined)).toEqual([]);
+  it.each([
+    ["migration", ["secure", "tls", "insecure"]],
+    ["replication", ["secure", "insecure"]],
+  ])("offers every %s type, and keeps it when the network changes", (key, types) => {
+    const offered = row(key).fields.find((field) => field.key === "type")?.choices;
+    expect(offered?.map(([type]) => type)).toEqual(types);
+    for (const type of types) {
+      const before = { type, network: "10.0.0.0/24" };
+      const values = { ...fieldValues(row(key), before), network: "10.1.0.0/24" };
+      expect(changeOf(row(key), values, before)).toEqual({ set: `type=${type},network=10.1.0.0/24` });
     }
-    expect(unaskedChanges(row("crs"), { ha: "static" })).toEqual([]);
+  });
+
+  it("preselects the secure migration type", () => {
+    expect(changeOf(row("migration"), fieldValues(row("migration"), undefined), undefined)).toEqual({ set: "type=secure" });
   });
 
   it("keeps sub-keys that it does not know", () => {

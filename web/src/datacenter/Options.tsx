@@ -1,6 +1,6 @@
 /* Datacenter -> Options: datacenter.cfg as rows, each with its editor (pvecm 9.2). */
 
-import { Alert, Button } from "@patternfly/react-core";
+import { Button } from "@patternfly/react-core";
 import PencilAltIcon from "@patternfly/react-icons/dist/esm/icons/pencil-alt-icon";
 import { useMemo, useState, type ReactElement } from "react";
 
@@ -15,7 +15,6 @@ import {
   fieldValues,
   OPTION_ROWS,
   showOption,
-  unaskedChanges,
   type OptionField,
   type OptionRow,
 } from "../logic/options";
@@ -90,18 +89,6 @@ function OptionDialog({ row, value, onClose }: { row: OptionRow; value: unknown;
     >
       {(errors) => (
         <>
-          {unaskedChanges(row, value).map(({ from, to }) => (
-            <Alert
-              key={to}
-              isInline
-              variant="warning"
-              component="p"
-              title={`datacenter.cfg says ${from}. OK makes it ${to}, Cancel leaves it as it is.`}
-            />
-          ))}
-          {row.fixed?.["type"] !== undefined && (
-            <TextField label="Type" value={row.fixed["type"]} onChange={() => undefined} isReadOnly />
-          )}
           {row.fields.map((field, index) => (
             <Editor
               key={field.key}

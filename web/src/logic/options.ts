@@ -11,6 +11,8 @@ export interface OptionField {
   label: string;
   kind: "text" | "area" | "choice" | "flag" | "network";
   choices?: readonly (readonly [value: string, label: string])[];
+  /** Preselected while the sub-key is unset, for a sub-key that the server requires. */
+  initial?: string;
   placeholder?: string;
   help?: string;
   check?: Check;
@@ -25,8 +27,6 @@ export interface OptionRow {
   /** What an unset option means. */
   unset: string;
   fields: readonly OptionField[];
-  /** Sub-keys that are sent along whenever the option is set, or even without any other. */
-  fixed?: Readonly<Record<string, string>>;
   encoded?: "base64";
 }
 
@@ -65,6 +65,13 @@ function pattern(expression: RegExp, text: string): Check {
 
 const one = (field: Omit<OptionField, "key">): OptionField[] => [{ key: "", ...field }];
 const network = { key: "network", label: "Network", kind: "network", placeholder: "Default", check: cidr } as const;
+const SECURE = ["secure", "secure (SSH)"] as const;
+const TLS = ["tls", "tls (QEMU's TLS)"] as const;
+const INSECURE = ["insecure", "insecure (unencrypted)"] as const;
+const transport = (...choices: (readonly [string, string])[]): OptionField[] => [
+  { key: "type", label: "Type", kind: "choice", choices, initial: "secure" },
+  network,
+];
 
 export const OPTION_ROWS: readonly OptionRow[] = [
   {
@@ -122,8 +129,8 @@ export const OPTION_ROWS: readonly OptionRow[] = [
       check: pattern(/^[a-f0-9][02468ace](:[a-f0-9]{2}){0,2}(:[a-f0-9]?)?$/i, "Up to three pairs such as BC:24:11; the first is even."),
     }),
   },
-  { key: "migration", label: "Migration Settings", unset: "Default", fields: [network], fixed: { type: "secure" } },
-  { key: "replication", label: "Replication Settings", unset: "Default", fields: [network], fixed: { type: "secure" } },
+  { key: "migration", label: "Migration Settings", unset: "Default", fields: transport(SECURE, TLS, INSECURE) },
+  { key: "replication", label: "Replication Settings", unset: "Default", fields: transport(SECURE, INSECURE) },
   {
     key: "ha",
     label: "HA Settings",
@@ -299,7 +306,7 @@ export function fieldValues(row: OptionRow, value: unknown): Record<string, stri
     return { "": row.encoded ? decodeText(text) : text };
   }
   const properties = readProperties(value);
-  return Object.fromEntries(row.fields.map((field) => [field.key, properties[field.key] ?? ""]));
+  return Object.fromEntries(row.fields.map((field) => [field.key, properties[field.key] ?? field.initial ?? ""]));
 }
 
 /** What is sent. Sub-keys that the editor does not know are kept; all empty means: delete the option. */
@@ -309,19 +316,10 @@ export function changeOf(row: OptionRow, values: FieldValues, before: unknown): 
     return text === "" ? { delete: true } : { set: row.encoded ? encodeText(text) : text };
   }
   const known = new Set(row.fields.map((field) => field.key));
-  const others = Object.entries(readProperties(before)).filter(([key]) => !known.has(key) && !(row.fixed && key in row.fixed));
+  const others = Object.entries(readProperties(before)).filter(([key]) => !known.has(key));
   const edited = row.fields.map((field): [string, string] => [field.key, (values[field.key] ?? "").trim()]);
-  const text = printProperties(Object.fromEntries([...edited, ...others, ...Object.entries(row.fixed ?? {})]));
+  const text = printProperties(Object.fromEntries([...edited, ...others]));
   return text === undefined ? { delete: true } : { set: text };
-}
-
-/** What saving would change without anybody having typed it, e.g. "type=insecure" to "type=secure". */
-export function unaskedChanges(row: OptionRow, before: unknown): { from: string; to: string }[] {
-  const properties = readProperties(before);
-  return Object.entries(row.fixed ?? {}).flatMap(([key, wanted]) => {
-    const present = properties[key];
-    return present === undefined || present === wanted ? [] : [{ from: `${key}=${present}`, to: `${key}=${wanted}` }];
-  });
 }
 
 /** Texts per sub-key; the server's cross-field rules come on top. */
