@@ -51,4 +51,5 @@ def test_openapi_module_runs_under_its_old_name():
 
 
 def test_version_is_the_same_everywhere():
-    assert PROJECT["version"] == quorate.__version__
+    web = [json.loads((ROOT / "web" / name).read_text()) for name in ("package.json", "package-lock.json")]
+    assert {PROJECT["version"], *(package["version"] for package in web)} == {quorate.__version__}
