@@ -281,10 +281,45 @@ def test_killed_move_is_finished_or_rolled_back(guest, dies_in, storage):
         finally:
             os._exit(1)
     assert os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]) == -signal.SIGKILL
-    with config_lock(guest.host, VMID):  # the watcher holds it until it is done
+    with config_lock(guest.host, VMID, TIMEOUT):  # the watcher holds it until it is done
         assert guest.volumes()["virtio0"].startswith(f"{storage}:")
     assert len(guest.storages.volumes("faulty")) == (storage == "faulty")
     guest.verify()
+
+
+@pytest.mark.parametrize("operation", ["move_disk", "clone"])
+def test_guest_is_resumed_if_the_task_is_killed_while_it_detaches_the_copy(guest, operation):
+    """A stopped task gets SIGKILL after a few seconds, and on slow storage the pause lasts longer."""
+    guest.start()
+    pid = os.fork()
+    if pid == 0:
+        try:
+
+            def pause_and_die(jobs, **_):
+                jobs._monitor.execute("stop")
+                os.kill(os.getpid(), signal.SIGKILL)
+
+            BlockJobs.finish = pause_and_die
+            given = {"newid": "101"} if operation == "clone" else {"disk": "virtio0"}
+            guest.api("POST", f"{VM}/{operation}", storage="faulty", **given)
+        finally:
+            os._exit(1)
+    assert os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]) == -signal.SIGKILL
+    with config_lock(guest.host, VMID, TIMEOUT):
+        assert state_of(guest.host.settings, VMID) == "running"
+    guest.verify()
+
+
+def test_configured_bandwidth_limits_reach_the_jobs(guest, monkeypatch):
+    guest.start()
+    (guest.api.settings.mountpoint / "datacenter.cfg").write_text("bwlimit: move=90000,default=80000\n")
+    speeds = []
+    when_ready(
+        monkeypatch, lambda qemu: speeds.extend(job["speed"] for job in qemu.execute("query-block-jobs"))
+    )
+    guest.api("POST", f"{VM}/move_disk", disk="virtio0", storage="disks")
+    guest.api("POST", f"{VM}/clone", newid="101")
+    assert speeds == [90000 << 10, 80000 << 10, 80000 << 10]
 
 
 def test_clone_holds_one_point_in_time_across_disks(guest):

@@ -330,6 +330,7 @@ class DirectoryStorage:
         *,
         target_is_zero: bool = False,
         name: str | None = None,
+        speed: int = 0,
     ) -> None:
         """Fill and flush an existing image. ``name``: the source, in messages.
 
@@ -340,6 +341,7 @@ class DirectoryStorage:
         form = form or check_self_contained(source, None, name).format
         arguments = ["convert", "-p", "-n", "-f", form, "-O", volume.format]
         arguments += ["--target-is-zero"] if target_is_zero else []
+        arguments += ["-r", str(speed)] if speed else []
         arguments += ["-l", f"snapshot.name={snapshot}"] if snapshot else []
         self._modify(
             f"unable to copy '{name}'",

@@ -183,17 +183,20 @@ class Storages:
         snapshot: str | None = None,
         format: str | None = None,  # noqa: A002
         target_is_zero: bool = False,
+        speed: int = 0,
     ) -> None:
         """Copy a volume or an absolute path into an existing disk that is no smaller, and flush that disk.
 
         Every source but a guest's disk must be self-contained. ``snapshot``: copy the state at that snapshot.
         ``format``: of a path, if the caller knows it. ``target_is_zero``: the target is fresh from
-        `allocate`, so only data needs to be written.
+        `allocate`, so only data needs to be written. ``speed``: bytes per second, 0 for no limit.
         """
         storage, volume = self._volume(target)
         storage.activate()
         with self._source(source, format) as (path, info):
-            storage.copy_from(path, info.format, volume, snapshot, target_is_zero=target_is_zero, name=source)
+            storage.copy_from(
+                path, info.format, volume, snapshot, target_is_zero=target_is_zero, name=source, speed=speed
+            )
 
     def check_snapshots(self, volid: str) -> None:
         """Refuse a disk that cannot have any."""

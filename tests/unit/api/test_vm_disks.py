@@ -13,6 +13,7 @@ from quorate.guests.power import GuestError
 from quorate.guests.qemu import saved_state
 from quorate.guests.qemu.disk_import import import_disk, rescan
 from quorate.node.host import Host
+from quorate.storage import qemu_img
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 from tests.unit.api.cluster_world import Api
@@ -202,3 +203,16 @@ def test_clone_refuses_a_disk_given_by_path(vm: tuple[Api, Host]) -> None:
     )
     assert not file.with_name("101.conf").exists()
     assert len(Storages(host).volumes("disks")) == 1
+
+
+def test_bandwidth_limit_of_a_storage_reaches_qemu_img(
+    vm: tuple[Api, Host], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    api, _ = vm
+    with (api.settings.mountpoint / "storage.cfg").open("a") as file:
+        file.write("\ndir: limited\n\tpath /limited\n\tbwlimit move=50000\n")
+    calls, modify = [], qemu_img.modify
+    monkeypatch.setattr(qemu_img, "modify", lambda argv, *rest: calls.append(argv) or modify(argv, *rest))
+    api("POST", f"{ONE}/move_disk", disk="scsi0", storage="limited")
+    [convert] = [argv for argv in calls if argv[0] == "convert"]
+    assert convert[convert.index("-r") + 1] == str(50000 << 10)

@@ -67,7 +67,10 @@ virtio1: /dev/sdc,shared=on
         (
             f"scsi0: {DISK}\n\n[one]\nscsi0: {DISK}",
             DISK,
-            "online storage migration not possible if non-replicated snapshot exists",
+            (
+                "online storage migration not possible if non-replicated snapshot exists"
+                " - delete the snapshots, or shut the VM down and migrate it offline"
+            ),
         ),
         (
             "scsi0: shared1:106/vm-106-disk-0.raw,snapshot=1",

@@ -129,6 +129,13 @@ def test_it_ends_when_the_target_is_gone_and_qemu_has_not_noticed() -> None:
         send(Qemu(lambda _: {"status": "active"}), gone)
 
 
+def test_downtime_is_read_only_after_qemu_has_calculated_it() -> None:
+    qemu = Qemu(
+        lambda number: {"status": "completed", "total-time": number - 1, "downtime": 7 * (number - 1)}
+    )
+    assert any(line.endswith("downtime 7 ms") for line in send(qemu))
+
+
 def test_transfer_without_progress_fails() -> None:
     with pytest.raises(MigrationError, match="no memory was transferred for 60 s"):
         send(Qemu(lambda _: {"status": "active"}))

@@ -171,7 +171,10 @@ def _refusal(disk: Disk, vmid: int, *, running: bool, with_local_disks: bool) ->
         return f"it is a clone of '{name.base}'"
     has_snapshots = bool(disk.snapshots) and not (disk.saved_memory or disk.cdrom)
     if has_snapshots and running and any(key not in UNUSED for key in disk.keys):
-        return "online storage migration not possible if non-replicated snapshot exists"
+        return (
+            "online storage migration not possible if non-replicated snapshot exists"
+            " - delete the snapshots, or shut the VM down and migrate it offline"
+        )
     if has_snapshots and name.format != "qcow2":
         return "non-migratable snapshot exists"
     if running and disk.is_attached and not disk.cdrom and not with_local_disks:

@@ -6,10 +6,11 @@ does not help either, the migration stops and says so, and the guest runs on at 
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from quorate.guests.bandwidth import allowed_speed as allowed_speed
 from quorate.guests.sizes import render_bytes as render_bytes
 
 MIB: Final = 1 << 20
@@ -42,27 +43,6 @@ class Limits:
 
     speed: int = 0
     downtime: float = DEFAULT_DOWNTIME
-
-
-def allowed_speed(
-    asked: float | None,
-    storages: Iterable[Mapping[str, float]],
-    cluster: Mapping[str, float],
-    *,
-    free: bool,
-) -> int:
-    """KiB/s that a transfer may take, 0 for no limit. ``storages`` (none for memory), ``cluster``: their
-    ``bwlimit``. ``free``: the caller may set those limits, so what he asks for holds."""
-    if asked is not None and free:
-        return int(asked)
-    found = [_of_migrations(storage) for storage in storages]
-    if None in found or not found:
-        found.append(_of_migrations(cluster))
-    return int(min((limit for limit in (asked, *found) if limit), default=0))
-
-
-def _of_migrations(limits: Mapping[str, float]) -> float | None:
-    return limits.get("migration", limits.get("default"))
 
 
 def limits(conf: Mapping[str, str], bwlimit: float | None) -> Limits:
@@ -172,8 +152,9 @@ def summary(answer: Mapping[str, Any], seconds: float) -> list[str]:
     """The lines at the end of the transfer."""
     ram = answer["ram"]
     speed = render_bytes(ram["total"] / max(seconds, 0.001))
+    downtime = f" - downtime {answer.get('downtime', 0)} ms" if answer.get("total-time") != 0 else ""
     return [
-        f"average migration speed: {speed}/s - downtime {answer.get('downtime', 0)} ms",
+        f"average migration speed: {speed}/s{downtime}",
         f"migration completed, transferred {render_bytes(ram['transferred'])} VM-state",
     ]
 

@@ -14,10 +14,20 @@ from typing import Any, Final
 
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile
+from quorate.guests.bandwidth import copy_speed
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.power import GuestError
 from quorate.guests.qemu import firmware, tpm
-from quorate.guests.qemu.block_jobs import BlockJobError, BlockJobs, device_of, inserted_image, paused
+from quorate.guests.qemu.block_jobs import (
+    STALL_SECONDS,
+    BlockJobError,
+    BlockJobs,
+    device_of,
+    inserted_image,
+    is_executing,
+    paused,
+    undo_pause,
+)
 from quorate.guests.qemu.changes import SECTION
 from quorate.guests.qemu.configuration import read_config, write_config
 from quorate.guests.qemu.control import free_volumes
@@ -65,12 +75,12 @@ def move_disk(
         try:
             drive = _movable_drive(host, vmid, file, disk, form)
             storages = Storages(host)
-            size = storages.info(drive.file).size
+            size, was_executing = storages.info(drive.file).size, is_executing(host, vmid)
             new = storages.allocate(storage, vmid, size, format=form or drive.format, thin=True)
-        except (StorageError, ValueError) as err:
+        except (StorageError, MonitorError, ValueError) as err:
             raise GuestError(str(err)) from err
         host.out.line(f"create full clone of drive {disk} ({drive.file})")
-        move = _Move(host, vmid, disk, drive, new, size, file.to_text())
+        move = _Move(host, vmid, disk, drive, new, size, file.to_text(), was_executing)
         try:
             with watched(move.recover, handled=(InDoubtError, *_FAILURES), log=host.out.line):
                 move.run()
@@ -88,6 +98,8 @@ def _movable_drive(host: Host, vmid: int, file: GuestFile, disk: str, form: str 
     if disk not in MOVABLE or disk not in values:
         raise GuestError(f"disk '{disk}' does not exist")
     drive = Drive.parse(values[disk])
+    if drive.is_cloud_init:
+        raise GuestError(f"'{disk}' is a cloud-init drive: remove it, and add one on the other storage")
     if drive.volume is None or drive.is_cdrom:
         raise GuestError(f"disk '{disk}' is no volume on a storage: it cannot be moved")
     sections = [name for name in file if name != SECTION and not name.startswith("special:")]
@@ -132,11 +144,12 @@ class _Move:
     new: str
     size: int
     before: str
+    was_executing: bool
     node: str = field(default_factory=new_node_name)
     """QEMU's name for the copy."""
     config_touched: bool = False
     patience: float = SWITCH_SECONDS
-    """For a hanging storage. It delays every other command on the VM, so a stopped task has none."""
+    """For a hanging storage. It delays every other command on the VM, so a stopped task has less."""
 
     def run(self) -> None:
         """Copy the disk and switch to the copy; roll back if that fails before the config names it."""
@@ -155,17 +168,19 @@ class _Move:
 
     def recover(self) -> None:
         """Finish or roll back a move whose process was killed, depending on what the config names."""
-        self.patience = 0
+        self.patience = STALL_SECONDS
         named = dict(volumes(read_config(self.host, self.vmid).current.values)).get(self.key)
         with closing(KeptMonitor(self.host, self.vmid)) as monitor:
             if named == self.drive.file:
                 self._roll_back(monitor)
             elif self._is_in_use(monitor):
                 self._switch(monitor)
+            if self.was_executing and running_pid(self.host.settings, self.vmid) is not None:
+                undo_pause(monitor)
 
     def _copy(self) -> None:
         storages = Storages(self.host)
-        storages.copy(self.drive.file, self.new, target_is_zero=True)
+        storages.copy(self.drive.file, self.new, target_is_zero=True, speed=self._speed())
         if parse_name(parse_volume_id(self.drive.file).name).is_base:
             self.new = storages.make_base(self.new)
 
@@ -173,7 +188,7 @@ class _Move:
         """Return with the copy flushed and the guest's I/O to this disk waiting."""
         reactivate_disks(monitor, self.host.settings, self.vmid)
         jobs = BlockJobs(monitor, self.host.clock, self.host.out.line)
-        jobs.mirror(self.key, local_target(self.host, self.new, self.node), hold=True)
+        jobs.mirror(self.key, local_target(self.host, self.new, self.node), speed=self._speed(), hold=True)
         jobs.wait_ready()
         if self.key == firmware.KEY:
             held.enter_context(paused(monitor))
@@ -265,6 +280,9 @@ class _Move:
             )
         except MonitorError:
             pass  # QEMU has exited, and its job with it
+
+    def _speed(self) -> int:
+        return copy_speed(self.host, "move", self.drive.file, self.new)
 
     def _jobs(self, monitor: KeptMonitor) -> BlockJobs:
         return BlockJobs(monitor, self.host.clock, self.host.out.line, [device_of(self.key)])

@@ -127,7 +127,8 @@ def _follow(
         answer: Mapping[str, Any] = monitor.execute("query-migrate", seconds=block_jobs.STALL_SECONDS)
         status = answer.get("status")
         if status == "completed":
-            return answer
+            # QEMU announces the status a moment before it has calculated the times.
+            return monitor.execute("query-migrate") if answer.get("total-time") == 0 else answer
         if status in ("failed", "cancelled", None):
             reason = f" - {answer['error-desc']}" if "error-desc" in answer else ""
             raise MigrationError(f"migration status error: {status}{reason}")

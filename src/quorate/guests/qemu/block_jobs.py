@@ -24,8 +24,10 @@ from quorate.base.clock import Clock
 from quorate.guests.power import GuestError
 from quorate.guests.qemu.kept_monitor import KeptMonitor
 from quorate.guests.qemu.mirror_target import NODE_PREFIX, MirrorTarget
-from quorate.guests.qemu.monitor import RefusedError
+from quorate.guests.qemu.monitor import RefusedError, state_of
+from quorate.guests.qemu.runtime import running_pid
 from quorate.guests.sizes import render_bytes
+from quorate.node.host import Host
 
 STALL_SECONDS: Final = 30.0
 """A job with data to copy and no progress for this long fails: the guest's writes are waiting for it."""
@@ -83,6 +85,17 @@ def paused(monitor: KeptMonitor) -> Iterator[None]:
     finally:
         if was_running:
             monitor.execute("cont")
+
+
+def is_executing(host: Host, vmid: int) -> bool:
+    """Return whether the VM has a process whose guest is not paused. Raises MonitorError."""
+    return running_pid(host.settings, vmid) is not None and state_of(host.settings, vmid) == "running"
+
+
+def undo_pause(monitor: KeptMonitor) -> None:
+    """Resume a guest that was executing, in case a process was killed inside `paused`."""
+    if monitor.execute("query-status", seconds=FLUSH_SECONDS)["status"] == "paused":
+        monitor.execute("cont")
 
 
 class BlockJobs:

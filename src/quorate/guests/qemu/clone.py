@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from quorate.config.guest import GuestFile, path_of
+from quorate.guests.bandwidth import copy_speed
 from quorate.guests.power import GuestError
 from quorate.guests.qemu import cloud_drive, firmware, tpm
 from quorate.guests.qemu.block_jobs import (
@@ -20,6 +21,8 @@ from quorate.guests.qemu.block_jobs import (
     device_of,
     disconnect_targets,
     inserted_image,
+    is_executing,
+    undo_pause,
 )
 from quorate.guests.qemu.configuration import check_lock, config_lock, read_config, write_config
 from quorate.guests.qemu.control import free_volumes, with_pending
@@ -184,7 +187,9 @@ def _copied(
             _copy_running(host, vmid, conf, live)
         for key, copy in copies.items():
             if key not in live:
-                storages.copy(disks_of(conf)[key], copy, snapshot=wanted.snapshot, target_is_zero=True)
+                volume = disks_of(conf)[key]
+                speed = copy_speed(host, "clone", volume, copy)
+                storages.copy(volume, copy, snapshot=wanted.snapshot, target_is_zero=True, speed=speed)
     return found
 
 
@@ -203,12 +208,15 @@ def _copy_running(host: Host, vmid: int, conf: Mapping[str, str], copies: Mappin
 
     A backup job would be simpler, but passes errors of the copy's storage on to the guest's writes.
     """
+    was_executing = is_executing(host, vmid)
 
     def abort() -> None:
         with contextlib.closing(KeptMonitor(host, vmid)) as monitor:
             try:
                 disconnect_targets(monitor)
                 BlockJobs(monitor, host.clock, host.out.line, map(device_of, copies)).abort()
+                if was_executing:
+                    undo_pause(monitor)
             except (BlockJobError, MonitorError) as err:
                 if running_pid(host.settings, vmid) is not None:
                     host.out.warning(str(err))
@@ -220,7 +228,8 @@ def _copy_running(host: Host, vmid: int, conf: Mapping[str, str], copies: Mappin
         reactivate_disks(monitor, host.settings, vmid)
         jobs = BlockJobs(monitor, host.clock, host.out.line)
         for key, target in targets.items():
-            jobs.mirror(key, target, hold=key != firmware.KEY)
+            speed = copy_speed(host, "clone", disks_of(conf)[key], copies[key])
+            jobs.mirror(key, target, speed=speed, hold=key != firmware.KEY)
             jobs.wait_ready()
         monitor.close()
         with frozen(host, vmid, conf), contextlib.closing(monitor), contextlib.ExitStack() as undo:

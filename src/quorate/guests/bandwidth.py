@@ -1,0 +1,45 @@
+"""The limits that ``bwlimit`` in datacenter.cfg and storage.cfg puts on copies of disks and memory."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from quorate.config import datacenter
+from quorate.config.lines import decode
+from quorate.node.host import Host
+from quorate.storage.storages import Storages
+
+
+def allowed_speed(
+    asked: float | None,
+    storages: Iterable[Mapping[str, float]],
+    cluster: Mapping[str, float],
+    *,
+    free: bool,
+    operation: str = "migration",
+) -> int:
+    """Return the KiB/s that a transfer may take, 0 for no limit.
+
+    ``storages`` (none for memory), ``cluster``: their ``bwlimit``. ``free``: the caller may change those
+    limits, so the speed that was ``asked`` for holds.
+    """
+    if asked is not None and free:
+        return int(asked)
+    found = [limits.get(operation, limits.get("default")) for limits in storages]
+    if None in found or not found:
+        found.append(cluster.get(operation, cluster.get("default")))
+    return int(min((limit for limit in (asked, *found) if limit), default=0))
+
+
+def copy_speed(host: Host, operation: str, *volumes: str) -> int:
+    """Return the bytes per second for a ``move`` or ``clone`` between volumes, 0 for no limit.
+
+    Raises StorageError.
+    """
+    try:
+        cluster = datacenter.parse(decode(host.cfs.read(datacenter.FILE)))[0].get("bwlimit")
+    except FileNotFoundError:
+        cluster = None
+    storages = [Storages(host).storage(volume.partition(":")[0]).options.get("bwlimit") for volume in volumes]
+    first, *others = (limits if isinstance(limits, dict) else {} for limits in (cluster, *storages))
+    return 1024 * allowed_speed(None, others, first, free=False, operation=operation)
