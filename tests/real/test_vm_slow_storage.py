@@ -169,6 +169,7 @@ def test_forced_shutdown_waits_for_a_monitor_that_stays_busy_past_several_attemp
 
 def test_node_shutdown_asks_the_guest_although_another_task_holds_its_lock(vm, monkeypatch, capsys):
     vm.enter("running")
+    vm.call("PUT", "config", lock="migrate")
     monkeypatch.setattr(control, "config_lock", partial(config_lock, seconds=0))
     monkeypatch.setattr(LocalPower, "_task", lambda _self, _kind, guest, work: work(vm.host, guest.vmid))
     with config_lock(vm.host, VMID):

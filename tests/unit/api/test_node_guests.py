@@ -103,6 +103,7 @@ def test_at_the_nodes_shutdown_guests_end_in_order_though_a_lock_was_left(
 ) -> None:
     asked: list[dict[str, object]] = []
     monkeypatch.setattr(control, "shut_down", lambda *_, **given: asked.append(given))
+    monkeypatch.setattr(control, "shut_down_with_node", lambda *_, **__: asked.append({"skiplock": True}))
     monkeypatch.setattr(local_power, "start_worker", lambda _kind, _id, _user, work, *_: work("UPID"))
     guest = LocalGuest(vmid=100, kind="qemu")
     for user in ("root@pam", "bob@pve"):
