@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import signal
-from collections.abc import Callable, Mapping
+import socket
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -33,6 +35,7 @@ from quorate.storage.storages import Storages
 
 PORTS: Final = range(60000, 60050)
 """Where memory and disks are awaited, if they do not come through SSH."""
+_NO_PORT: Final = f"no free port from {PORTS[0]} to {PORTS[-1]} for the migration"
 LOADED_SECONDS: Final = 60.0
 """From the last byte until the process has digested everything."""
 KILL_SECONDS: Final = 10.0
@@ -283,8 +286,15 @@ class Destination:
             monitor.execute("migrate-incoming", {"uri": uri})
             return uri
         name = f"[{wanted.address}]" if ":" in wanted.address else wanted.address
-        port = _on_free_port(lambda port: monitor.execute("migrate-incoming", {"uri": f"tcp:{name}:{port}"}))
-        return f"tcp:{name}:{port}"
+        for port in PORTS:
+            uri = f"tcp:{name}:{port}"
+            try:
+                monitor.execute("migrate-incoming", {"uri": uri})
+                return uri
+            except RefusedError as err:
+                if "in use" not in err.reason:
+                    raise
+        raise MigrationError(_NO_PORT)
 
     def _export(self, wanted: Start, drives: Mapping[str, str]) -> dict[str, object]:
         """Open the disks for the source to write to; return what it needs to know of that.
@@ -297,12 +307,11 @@ class Destination:
             "needs_flush": any(drive.options.get("cache") == "unsafe" for drive in options.values())
         }
         if wanted.nbd_tls:
-
-            def serve(port: int) -> None:
-                address = {"type": "inet", "data": {"host": wanted.address, "port": str(port)}}
-                monitor.execute("nbd-server-start", {"addr": address, "tls-creds": TLS_OBJECT})
-
-            found["nbd_port"] = _on_free_port(serve)
+            with _listen_without_delay(wanted.address) as listener:
+                monitor.pass_fd("nbd", listener.fileno())
+                found["nbd_port"] = listener.getsockname()[1]
+            address = {"type": "fd", "data": {"str": "nbd"}}
+            monitor.execute("nbd-server-start", {"addr": address, "tls-creds": TLS_OBJECT})
         else:
             path = str(nbd_socket(self._host, self._vmid))
             monitor.execute("nbd-server-start", {"addr": {"type": "unix", "data": {"path": path}}})
@@ -338,13 +347,19 @@ def _file_nodes(monitor: Monitor) -> dict[str, str]:
     }
 
 
-def _on_free_port(listen: Callable[[int], object]) -> int:
-    """Call ``listen`` with one port after the other until it is not in use; return that port."""
+def _listen_without_delay(address: str) -> socket.socket:
+    """Listen on a free port with TCP_NODELAY, which accepted connections inherit.
+
+    QEMU 7.2 does not set it, so its NBD replies would wait up to 40 ms for the source's delayed ACK.
+    """
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
     for port in PORTS:
         try:
-            listen(port)
-            return port
-        except RefusedError as err:
-            if "in use" not in err.reason:
-                raise
-    raise MigrationError(f"no free port from {PORTS[0]} to {PORTS[-1]} for the migration")
+            listener = socket.create_server((address, port), family=family)
+        except OSError as err:
+            if err.errno != errno.EADDRINUSE:
+                raise MigrationError(f"unable to listen on {address}, port {port}: {err.strerror}") from err
+        else:
+            listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            return listener
+    raise MigrationError(_NO_PORT)

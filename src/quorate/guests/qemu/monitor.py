@@ -130,6 +130,14 @@ class Monitor:
         given = dict(arguments) if arguments is not None else None
         return self._run(command, self._client.execute(command, given, oob=oob), seconds)
 
+    def pass_fd(self, name: str, fd: int) -> None:
+        """Give QEMU a copy of a file descriptor, for a later command that refers to ``name``."""
+        try:
+            self._client.send_fd_scm(fd)
+        except (QMPError, OSError) as err:
+            raise MonitorError(f"VM {self._vmid} qmp command 'getfd' failed - {err}") from err
+        self.execute("getfd", {"fdname": name})
+
     def wait_for_event(self, seconds: float) -> None:
         """Return once QEMU has sent any event since the last call, or after ``seconds``."""
         with contextlib.suppress(TimeoutError):
