@@ -49,7 +49,7 @@ def reactivate_disks(monitor: Commands, settings: Settings, vmid: int) -> None:
         return
     drives = [drive for drive in monitor.execute("query-block") if "inserted" in drive]
     # QEMU before 10.0 has no command for this, but it activates every node that it exports.
-    path = RuntimeFiles(settings, vmid).path("activate")
+    path = RuntimeFiles(settings, vmid).path("activate").resolve()  # socket paths are limited to 107 bytes
     monitor.execute("nbd-server-start", {"addr": {"type": "unix", "data": {"path": str(path)}}})
     try:
         for number, drive in enumerate(drives):
