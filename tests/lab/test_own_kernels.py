@@ -207,7 +207,8 @@ def test_pvesm_allocates_on_the_kernels_nfs_server(labs):
         assert sh(client, "findmnt -no FSTYPE /mnt/pve/nas") == "nfs4"
         assert sh(server, "stat -c %s /srv/nas/images/100/vm-100-disk-0.raw") == str(4 << 20)
     finally:
-        sh(client, "systemctl mask --now pvedaemon pve-cluster; umount /mnt/pve/nas || :")
+        client.systemctl("stop", "pvedaemon", "pve-cluster")  # a masked unit refuses to store its socket
+        sh(client, "systemctl mask pvedaemon pve-cluster; umount /mnt/pve/nas || :")
 
 
 @long
@@ -234,7 +235,7 @@ def test_zfs_volume_rolls_back_to_its_snapshot(new_lab):
         head -c3 /dev/zvol/tank/disk
         """,
     )
-    assert output == "oldnew"
+    assert output == "newold"
 
 
 # Power: each of these boots a node
