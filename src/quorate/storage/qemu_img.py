@@ -70,7 +70,7 @@ def _run(
 def _watch(process: subprocess.Popen[bytes], what: str, image: int | None, tick: Callable[[], None]) -> None:
     """Wait for the process to exit.
 
-    While it waits in fsync or close, its counters stand still. Then we follow the write-back of the image,
+    While it waits in fsync or close, its counters stay unchanged. Then we follow the write-back of the image,
     once for each such pause, and count that as progress.
     """
     watchdog = Watchdog(what)
