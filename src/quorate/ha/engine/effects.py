@@ -1,0 +1,239 @@
+"""The effects that the engine requests from a daemon or simulator.
+
+A round is a generator. It yields one effect at a time and is resumed with the result, so a simulator can
+pause or kill a daemon between any two. An effect that fails raises `EffectError` inside the round.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final, Generic, Literal, TypeAlias, TypeVar
+
+from quorate.config.ha_state import AgentStatus, ExitCode, ManagerStatus
+from quorate.ha.engine.view import ClusterView, Load
+
+T = TypeVar("T")
+
+MANAGER_LOCK: Final = "ha_manager_lock"
+
+Steps: TypeAlias = Generator["Effect[Any]", Any, T]
+
+StopCause = Literal["restart", "reboot", "poweroff"]
+"""Why an LRM is stopped: only its service restarts, or the node goes down."""
+
+
+def agent_lock(node: str) -> str:
+    return f"ha_agent_{node}_lock"
+
+
+class EffectError(Exception):
+    """An effect could not be carried out; the message says why."""
+
+
+class Effect(Generic[T]):
+    """A request with a result of type ``T``. Use it as ``result = yield from effect``."""
+
+    def __iter__(self) -> Steps[T]:
+        result: T = yield self
+        return result
+
+
+def drive(steps: Steps[T], perform: Callable[[Effect[Any]], object]) -> T:
+    """Run a round to its end, carrying out each effect with ``perform``."""
+    try:
+        effect = next(steps)
+        while True:
+            try:
+                result = perform(effect)
+            except EffectError as err:
+                effect = steps.throw(err)
+            else:
+                effect = steps.send(result)
+    except StopIteration as end:
+        value: T = end.value
+        return value
+
+
+@dataclass(frozen=True)
+class RoundResult:
+    """The next round is due after ``wait`` seconds, or earlier if an input changes."""
+
+    wait: float
+    exited: bool = False
+
+
+@dataclass(frozen=True)
+class ReadView(Effect[ClusterView]):
+    """Read the current state of the cluster. Fails if the cluster file system does not answer."""
+
+
+@dataclass(frozen=True)
+class ReadLoad(Effect[Load]):
+    """Read sizes and usage for the schedulers."""
+
+
+@dataclass(frozen=True)
+class ReadBlockers(Effect[Mapping[str, str]]):
+    """Return the nodes on which a guest cannot run, each with the reason.
+
+    ``recovery``: its node is down, so its local disks cannot be copied.
+    """
+
+    sid: str
+    recovery: bool
+
+
+@dataclass(frozen=True)
+class StartupOrder:
+    """A guest's ``startup`` option."""
+
+    order: int | None = None
+    down: int | None = None
+
+
+@dataclass(frozen=True)
+class ReadStartupOrder(Effect[Mapping[str, StartupOrder]]):
+    """Read the ``startup`` option of this node's guests, by SID."""
+
+
+@dataclass(frozen=True)
+class AcquireLock(Effect[bool]):
+    """Take a lock, or renew it if this daemon holds it. Makes one attempt and never fails."""
+
+    name: str
+
+
+@dataclass(frozen=True)
+class ReleaseLock(Effect[None]):
+    """Remove a lock if this daemon holds it. Never fails: a lock that stays behind expires."""
+
+    name: str
+
+
+@dataclass(frozen=True)
+class ReadLockAge(Effect[float | None]):
+    """Return the approximate seconds since a lock's last renewal, or None. For explanations only."""
+
+    name: str
+
+
+@dataclass(frozen=True)
+class PrepareWatchdog(Effect[None]):
+    """Start the multiplexer if necessary. Fails if this node has no working watchdog."""
+
+
+@dataclass(frozen=True)
+class FeedWatchdog(Effect[None]):
+    """Arm or feed this daemon's watchdog. Fails if this node has no working watchdog.
+
+    The timeout counts from ``since``, the ``now`` of a round in which the lock was then renewed. A daemon
+    that is delayed between renewing and feeding therefore cannot outlive its lock.
+    """
+
+    since: float
+
+
+@dataclass(frozen=True)
+class CloseWatchdog(Effect[None]):
+    """Disarm this daemon's watchdog."""
+
+
+@dataclass(frozen=True)
+class ExpectReset(Effect[None]):
+    """Record why the armed watchdog is not being fed, for the report after a reset. None withdraws it."""
+
+    reason: str | None
+
+
+@dataclass(frozen=True)
+class WriteManagerStatus(Effect[None]):
+    status: ManagerStatus
+
+
+@dataclass(frozen=True)
+class WriteAgentStatus(Effect[None]):
+    status: AgentStatus
+
+
+@dataclass(frozen=True)
+class RemoveCommands(Effect[None]):
+    """Remove these lines from the front of ``crm_commands``. Fails at once if ``domain-ha`` is taken."""
+
+    lines: Sequence[str]
+
+
+@dataclass(frozen=True)
+class RequestStopped(Effect[None]):
+    """Set a resource's requested state to ``stopped``. Fails at once if ``domain-ha`` is taken."""
+
+    sid: str
+
+
+@dataclass(frozen=True)
+class ConvertGroups(Effect[None]):
+    """Replace ``groups.cfg`` by rules. Fails at once if ``domain-ha`` is taken."""
+
+
+@dataclass(frozen=True)
+class ForgetPoweredOff(Effect[None]):
+    """Remove the confirmation that a node is off, because the node is back."""
+
+    node: str
+
+
+@dataclass(frozen=True)
+class TakeOverGuest(Effect[str | None]):
+    """Move a guest's config away from its fenced node. Returns the config lock that was removed, if any."""
+
+    sid: str
+    source: str
+    target: str
+
+
+@dataclass(frozen=True)
+class NotifyFencing(Effect[None]):
+    """Send the notification that a node is being fenced, or has been. Does not wait for the delivery."""
+
+    node: str
+    succeeded: bool
+    status: ManagerStatus
+
+
+@dataclass(frozen=True, kw_only=True)
+class Job:
+    """An order to bring a local guest to ``state``."""
+
+    sid: str
+    uid: str | None
+    state: Literal["started", "request_stop", "stopped", "migrate", "relocate", "request_start_balance"]
+    target: str | None = None
+    timeout: int | None = None
+
+
+@dataclass(frozen=True)
+class FinishedJob:
+    job: Job
+    exit_code: ExitCode
+    message: str | None = None
+
+
+@dataclass(frozen=True)
+class StartJob(Effect[None]):
+    """Start a job without waiting for it. Never fails: every job is returned once by `CollectJobs`."""
+
+    job: Job
+
+
+@dataclass(frozen=True)
+class CollectJobs(Effect[Sequence[FinishedJob]]):
+    """Return the jobs that finished since the last call. A job with nothing to do finishes at once."""
+
+
+@dataclass(frozen=True)
+class Report(Effect[None]):
+    """Announce a decision. Daemons log ``message``, and simulators record ``decision``."""
+
+    message: str
+    decision: tuple[object, ...] = ()
+    level: Literal["info", "warning", "error"] = "info"

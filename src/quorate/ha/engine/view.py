@@ -1,0 +1,75 @@
+"""What the engine knows about the cluster in one round."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+
+from quorate.config.ha_model import HaConfig
+from quorate.config.ha_state import AgentStatus, ManagerStatus
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class QuorumTrust:
+    """What this partition's quorum proves. ``pvecm expected`` and ``two_node`` give quorum to a minority."""
+
+    majority: bool = True
+    """It has the majority of the configured votes, so an expired agent lock proves that a node was reset."""
+    contested: bool = False
+    """The absent nodes that are not confirmed off may have a majority, and may recover this side's guests."""
+    reason: str | None = None
+    """The explanation and remedy for the administrator, unless it has the majority."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterView:
+    """A snapshot of the cluster. The engine must not modify it: unchanged parts are reused between rounds."""
+
+    wall_time: int
+    """Epoch seconds. Only for published timestamps; all timeouts use the monotonic ``now`` of the round."""
+    quorate: bool
+    members: Mapping[str, bool]
+    """All nodes of the cluster, and whether each is online."""
+    owners: Mapping[str, str]
+    """For the SID of every guest in the cluster, managed or not, the node that has its config."""
+    config: HaConfig
+    manager: ManagerStatus | None
+    """None if the file cannot be read; a missing file is an empty status."""
+    agents: Mapping[str, AgentStatus] = field(default_factory=dict)
+    """Nodes without a readable ``lrm_status`` are left out."""
+    commands: Sequence[str] = ()
+    """The lines of ``crm_commands``, read without a lock."""
+    versions: Mapping[str, str] = field(default_factory=dict)
+    """The pve-manager version that each node reports."""
+    trust: QuorumTrust = field(default_factory=QuorumTrust)
+    powered_off: frozenset[str] = frozenset()
+    """Nodes that a fence agent or the administrator confirmed to be off, and that have not returned."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NodeLoad:
+    """A node's size and measured use, in CPUs and bytes."""
+
+    max_cpu: float
+    max_memory: int
+    cpu: float = 0.0
+    memory: int = 0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class GuestLoad:
+    """A guest's configured size and measured use, in CPUs and bytes. ``max_cpu`` 0 means all of its node."""
+
+    max_cpu: float = 0.0
+    max_memory: int = 0
+    cpu: float = 0.0
+    memory: int = 0
+    running: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Load:
+    """The schedulers' input: nodes by name, and all guests by SID. Unknown ones are left out."""
+
+    nodes: Mapping[str, NodeLoad] = field(default_factory=dict)
+    guests: Mapping[str, GuestLoad] = field(default_factory=dict)
