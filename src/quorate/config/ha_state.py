@@ -5,9 +5,16 @@ Keys that the original does not have are marked "ours". Its daemons ignore them,
 
 from __future__ import annotations
 
+import json
 from dataclasses import dataclass, field
 from enum import IntEnum
-from typing import Any, Literal
+from typing import Any, Final, Literal, get_args
+
+MAX_FILE_SIZE: Final = 1024 * 1024
+"""pmxcfs refuses larger files."""
+
+PROTOCOL: Final = 1
+"""The value of `AgentStatus.protocol` that our LRM publishes."""
 
 ServiceState = Literal[
     "stopped", "request_stop", "request_start", "request_start_balance", "started",
@@ -87,6 +94,8 @@ class ManagerStatus:
     """Ours: why a node is in its state, or takes no guests."""
     commands: list[CommandOutcome] = field(default_factory=list)
     """Ours: the outcomes of recent commands, oldest first."""
+    applied: list[str] = field(default_factory=list)
+    """Ours: the lines at the front of ``crm_commands`` that were applied and only wait for their removal."""
     extra: dict[str, Any] = field(default_factory=dict)
     """Unknown keys."""
 
@@ -121,3 +130,240 @@ class AgentStatus:
     """Ours: the LRM stopped all managed guests before it exited."""
     extra: dict[str, Any] = field(default_factory=dict)
     """Unknown keys."""
+
+
+def parse_manager_status(data: bytes) -> ManagerStatus:
+    """Parse ``manager_status``; an empty file is an empty status.
+
+    Raises ValueError unless it is a JSON object. Values of the wrong type count as missing, and a service
+    without a node or state is left out, so that the master tracks it again.
+    """
+    raw = _load(data, "manager_status")
+    services = (
+        (sid, _parse_service(entry)) for sid, entry in _object(raw.pop("service_status", None)).items()
+    )
+    outcomes = map(_parse_outcome, _array(raw.pop("commands", None)))
+    return ManagerStatus(
+        master_node=_text(raw.pop("master_node", None)),
+        timestamp=_number(raw.pop("timestamp", None)),
+        node_status={
+            node: state if state in _NODE_STATES else "unknown"
+            for node, state in _object(raw.pop("node_status", None)).items()
+        },
+        service_status={sid: service for sid, service in services if service is not None},
+        node_request={node: _object(each) for node, each in _object(raw.pop("node_request", None)).items()},
+        disarm=_parse_disarm(raw.pop("disarm", None)),
+        node_reasons={
+            node: reason for node, reason in _object(raw.pop("node_reasons", None)).items() if _text(reason)
+        },
+        commands=[outcome for outcome in outcomes if outcome is not None],
+        applied=_texts(raw.pop("applied", None)),
+        extra=raw,
+    )
+
+
+def dump_manager_status(status: ManagerStatus) -> bytes:
+    """Serialize ``manager_status``. The reasons of the services are left out if it would be too large."""
+    data = _dump(manager_status_json(status))
+    return data if len(data) <= MAX_FILE_SIZE else _dump(manager_status_json(status, reasons=False))
+
+
+def manager_status_json(status: ManagerStatus, *, reasons: bool = True) -> dict[str, Any]:
+    """Return the JSON object of ``manager_status``."""
+    disarm = status.disarm
+    outcomes = [
+        {
+            "serial": c.serial,
+            "line": c.line,
+            "time": c.time,
+            "outcome": c.outcome,
+            **_present(reason=c.reason),
+        }
+        for c in status.commands
+    ]
+    return {
+        **status.extra,
+        "node_status": dict(status.node_status),
+        "service_status": {sid: _service_json(each, reasons) for sid, each in status.service_status.items()},
+        "node_request": dict(status.node_request),
+        **_present(
+            master_node=status.master_node,
+            timestamp=status.timestamp,
+            disarm=disarm and {"mode": disarm.mode, "state": disarm.state},
+            node_reasons=status.node_reasons or None,
+            commands=outcomes or None,
+            applied=status.applied or None,
+        ),
+    }
+
+
+def parse_agent_status(data: bytes) -> AgentStatus:
+    """Parse ``lrm_status``. Raises ValueError unless it is a JSON object; wrong values count as missing."""
+    if not data.strip():
+        raise ValueError("lrm_status is empty")
+    raw = _load(data, "lrm_status")
+    state, mode = raw.pop("state", None), raw.pop("mode", None)
+    results = ((uid, _parse_result(entry)) for uid, entry in _object(raw.pop("results", None)).items())
+    return AgentStatus(
+        state=state if state in _AGENT_STATES else "wait_for_agent_lock",
+        mode=mode if mode in _AGENT_MODES else "active",
+        timestamp=_number(raw.pop("timestamp", None)),
+        results={uid: result for uid, result in results if result is not None},
+        protocol=_number(raw.pop("protocol", None)) or 0,
+        accepted=_texts(raw.pop("accepted", None)),
+        unavailable=_text(raw.pop("unavailable", None)),
+        guests_stopped=bool(_number(raw.pop("guests_stopped", None))),
+        extra=raw,
+    )
+
+
+def dump_agent_status(status: AgentStatus) -> bytes:
+    """Serialize ``lrm_status``. The messages of the jobs are left out if it would be too large."""
+    data = _dump(agent_status_json(status))
+    return data if len(data) <= MAX_FILE_SIZE else _dump(agent_status_json(status, messages=False))
+
+
+def agent_status_json(status: AgentStatus, *, messages: bool = True) -> dict[str, Any]:
+    """Return the JSON object of ``lrm_status``."""
+    results = {}
+    for uid, result in status.results.items():
+        results[uid] = {"sid": result.sid, "state": result.state, "exit_code": int(result.exit_code)}
+        if messages and result.message:
+            results[uid]["message"] = result.message
+    return {
+        **status.extra,
+        "state": status.state,
+        "mode": status.mode,
+        "results": results,
+        **_present(
+            timestamp=status.timestamp,
+            protocol=status.protocol or None,
+            accepted=status.accepted or None,
+            unavailable=status.unavailable,
+            guests_stopped=1 if status.guests_stopped else None,
+        ),
+    }
+
+
+# Tuples, because a value from the file may be unhashable.
+_SERVICE_STATES: Final = get_args(ServiceState)
+_NODE_STATES: Final = get_args(NodeState)
+_AGENT_STATES: Final = get_args(AgentState)
+_AGENT_MODES: Final = get_args(AgentMode)
+
+
+def _parse_service(entry: Any) -> Service | None:
+    raw = _object(entry)
+    state, node = raw.pop("state", None), _text(raw.pop("node", None))
+    if state not in _SERVICE_STATES or node is None:
+        return None
+    service = Service(state=state, node=node, uid=_text(raw.pop("uid", None)) or "")
+    service.running = bool(_number(raw.pop("running", None)))
+    if not raw:  # the common case, thousands of times per round
+        return service
+    service.target = _text(raw.pop("target", None))
+    service.timeout = _number(raw.pop("timeout", None))
+    command = _array(raw.pop("cmd", None))
+    if len(command) == 2 and isinstance(command[0], str) and isinstance(command[1], str | int):
+        service.cmd = (command[0], str(command[1]))
+    service.failed_nodes = _texts(raw.pop("failed_nodes", None))
+    service.maintenance_node = _text(raw.pop("maintenance_node", None))
+    service.reason = _text(raw.pop("reason", None))
+    service.until = _number(raw.pop("until", None))
+    service.unprotected = bool(_number(raw.pop("unprotected", None)))
+    service.extra = raw
+    return service
+
+
+def _service_json(service: Service, reasons: bool) -> dict[str, Any]:
+    entry = {**service.extra, "state": service.state, "node": service.node, "uid": service.uid}
+    if service.running:
+        entry["running"] = 1
+    if service.target is not None:
+        entry["target"] = service.target
+    if service.timeout is not None:
+        entry["timeout"] = service.timeout
+    if service.cmd is not None:
+        entry["cmd"] = list(service.cmd)
+    if service.failed_nodes:
+        entry["failed_nodes"] = list(service.failed_nodes)
+    if service.maintenance_node is not None:
+        entry["maintenance_node"] = service.maintenance_node
+    if service.unprotected:
+        entry["unprotected"] = 1
+    if reasons and service.reason is not None:
+        entry.update(_present(reason=service.reason, until=service.until))
+    return entry
+
+
+def _parse_disarm(entry: Any) -> Disarm | None:
+    if not (raw := _object(entry)):
+        return None
+    return Disarm(
+        mode="ignore" if raw.get("mode") == "ignore" else "freeze",
+        state="disarmed" if raw.get("state") == "disarmed" else "disarming",
+    )
+
+
+def _parse_outcome(entry: Any) -> CommandOutcome | None:
+    raw = _object(entry)
+    serial, line, time = _number(raw.get("serial")), _text(raw.get("line")), _number(raw.get("time"))
+    outcome: Any = raw.get("outcome")
+    if serial is None or line is None or time is None or outcome not in ("accepted", "refused", "ignored"):
+        return None
+    return CommandOutcome(
+        serial=serial, line=line, time=time, outcome=outcome, reason=_text(raw.get("reason"))
+    )
+
+
+def _parse_result(entry: Any) -> JobResult | None:
+    raw = _object(entry)
+    if (code := _number(raw.get("exit_code"))) is None:
+        return None
+    sid, state = _text(raw.get("sid")) or "", _text(raw.get("state")) or ""
+    return JobResult(sid=sid, state=state, exit_code=code, message=_text(raw.get("message")))
+
+
+def _load(data: bytes, name: str) -> dict[str, Any]:
+    try:
+        raw = json.loads(data) if data.strip() else {}
+    except (ValueError, RecursionError) as err:
+        raise ValueError(f"{name} is not valid JSON: {err}") from None
+    if not isinstance(raw, dict):
+        raise ValueError(f"{name} is not a JSON object")
+    return raw
+
+
+def _dump(value: dict[str, Any]) -> bytes:
+    return json.dumps(value, separators=(",", ":")).encode()
+
+
+def _present(**values: object) -> dict[str, object]:
+    return {key: value for key, value in values.items() if value is not None}
+
+
+def _object(value: Any) -> dict[str, Any]:
+    return value if isinstance(value, dict) else {}
+
+
+def _array(value: Any) -> list[Any]:
+    return value if isinstance(value, list) else []
+
+
+def _text(value: Any) -> str | None:
+    return value if isinstance(value, str) and value else None
+
+
+def _texts(value: Any) -> list[str]:
+    return [item for item in _array(value) if isinstance(item, str)]
+
+
+def _number(value: Any) -> int | None:
+    """Read an integer. The original writes some as strings."""
+    if not isinstance(value, int | float | str):
+        return None
+    try:
+        number = int(value)
+    except (ValueError, OverflowError):
+        return None
+    return number if abs(number) < 2**53 else None
