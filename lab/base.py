@@ -24,7 +24,7 @@ from lab.releases import own_suite
 
 ROOT_PASSWORD = "lab-root-password"  # of nodes that no network reaches
 CACHE = Path(os.environ.get("QUORATE_LAB_CACHE", "/var/cache/quorate-lab"))
-BASE_MIB = 850
+BASE_MIB = 1000
 """The root and, while it is built, the packages."""
 
 
@@ -45,6 +45,8 @@ PACKAGES = words(
     "fuse3 python3 python3-venv librrd8",
     # guests
     "lxc lxc-templates uidmap busybox-static qemu-system-x86 qemu-utils ovmf",
+    # power fencing
+    "fence-agents ipmitool",
 )
 
 MASKED = words(

@@ -32,6 +32,8 @@ SERVICES = {
     "nfs-ganesha": "nfs-ganesha.service nfs-ganesha-lock.service",
     "nfs-common": "nfs-client.target",
     "rpcbind": "rpcbind.service rpcbind.socket",
+    "openipmi": "openipmi.service",
+    "ipmitool": "ipmievd.service",
 }
 """Packages that bring services; where we install them these are neither started nor enabled."""
 LOCK_SECONDS = 600

@@ -81,6 +81,10 @@ TESTS = (
     "nfs-common",
     "rpcbind",
     "cifs-utils",
+    # a simulated BMC, and the fence agent that drives it
+    "openipmi",
+    "fence-agents",
+    "ipmitool",
     # the benchmark compares commits
     "git",
     # the compiled modules
