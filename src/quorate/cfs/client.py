@@ -20,8 +20,10 @@ from quorate.base.clock import Clock
 from quorate.base.durable import write_file
 from quorate.base.settings import Settings
 from quorate.ipc.client import Client, IpcError, IpcUnavailableError
+from quorate.ipc.operations import LockState
 from quorate.ipc.shared import Changes, SharedClient, shared_client
 
+LOCK_DIRECTORY: Final = "priv/lock"
 LOCK_ACQUIRE_SECONDS: Final = 10.0
 LOCK_HOLD_SECONDS: Final = 60.0
 """Half of the 120 s after which the file system may give a lock to another node (pvecm 3.6)."""
@@ -102,19 +104,24 @@ class HeldLock:
     def renew(self, hold: float = LOCK_HOLD_SECONDS) -> None:
         """Restart the lock's timeout, here and in the file system. Raises LockError if the lock is lost."""
         self.remaining()
-        failure = f"unable to renew cfs-lock '{self.lock_id}'"
-        try:
-            # By descriptor: the path may lead to the lock of a later holder on this node at any moment
-            fd = os.open(self._path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-            try:
-                if os.fstat(fd).st_ino != self.inode:
-                    raise LockError(f"{failure} - it has expired and has another holder")
-                os.utime(fd)
-            finally:
-                os.close(fd)
-        except OSError as e:
-            raise LockError(f"{failure} - {e.strerror}") from e
+        renew_lock_directory(self._path, self.inode)
         self._until = self._clock.monotonic() + hold
+
+
+def renew_lock_directory(path: Path, inode: int) -> None:
+    """Restart the timeout of the lock directory with this inode, and of no other. Raises LockError."""
+    failure = f"unable to renew cfs-lock '{path.name}'"
+    try:
+        # By descriptor: the path may lead to the lock of a later holder on this node at any moment
+        fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        try:
+            if os.fstat(fd).st_ino != inode:
+                raise LockError(f"{failure} - it has expired and has another holder")
+            os.utime(fd)
+        finally:
+            os.close(fd)
+    except OSError as e:
+        raise LockError(f"{failure} - {e.strerror}") from e
 
 
 class Cfs:
@@ -127,8 +134,9 @@ class Cfs:
         self, settings: Settings, clock: Clock | None = None, daemon: SharedClient | None = None
     ) -> None:
         """``daemon``: another connection than the process's."""
+        self.settings = settings
         self.root = settings.mountpoint
-        self._clock = clock or Clock()
+        self.clock = clock or Clock()
         self._daemon = daemon or shared_client(settings)
 
     def mounted(self) -> bool:
@@ -297,6 +305,19 @@ class Cfs:
             lambda daemon: daemon.use(lambda client: client.verify_token(f"{token} {secret}")),
         )
 
+    def lock_state(self, name: str) -> LockState | None:
+        """Return the state of a lock, or None if it is free. For root only."""
+        return self._ask(
+            f"read the lock '{name}'", lambda daemon: daemon.use(lambda client: client.lock_state(name))
+        )
+
+    def remove_lock(self, name: str, checksum: bytes) -> None:
+        """Request the removal of a lock if it still has this checksum; does not wait. For root only."""
+        self._ask(
+            f"remove the lock '{name}'",
+            lambda daemon: daemon.use(lambda client: client.remove_lock(name, checksum)),
+        )
+
     def _ask(self, what: str, call: Callable[[SharedClient], T]) -> T:
         try:
             return call(self._daemon)
@@ -320,9 +341,9 @@ class Cfs:
 
         ``waiting`` gets a line at most once a second while another holds it (default: standard error).
         """
-        path = self.root / "priv" / "lock" / lock_id
+        path = self.root / LOCK_DIRECTORY / lock_id
         self._acquire(lock_id, path, timeout, waiting or _to_stderr)
-        held = HeldLock(lock_id, path, hold, self._clock)
+        held = HeldLock(lock_id, path, hold, self.clock)
         try:
             yield held
         finally:
@@ -332,7 +353,7 @@ class Cfs:
                     path.rmdir()
 
     def _acquire(self, lock_id: str, path: Path, timeout: float, waiting: Callable[[str], None]) -> None:
-        end = self._clock.monotonic() + timeout
+        end = self.clock.monotonic() + timeout
         next_message = 0.0
         if not self.quorate():  # or not mounted: the directories would be created below the mount point
             raise LockError(f"cfs-lock '{lock_id}' error: no quorum!")
@@ -352,13 +373,13 @@ class Cfs:
                 # Times of 0 ask the file system to drop the lock if it has expired.
                 with suppress(OSError):
                     os.utime(path, (0, 0))
-            now = self._clock.monotonic()
+            now = self.clock.monotonic()
             if now >= end:
                 raise LockError(f"cfs-lock '{lock_id}' error: got lock request timeout")
             if now >= next_message:
                 waiting(f"trying to acquire cfs lock '{lock_id}' ...")
                 next_message = now + LOCK_MESSAGE_SECONDS
-            self._clock.sleep(max(min(end - now, 10.0) * LOCK_RETRY_FACTOR, LOCK_RETRY_MINIMUM))
+            self.clock.sleep(max(min(end - now, 10.0) * LOCK_RETRY_FACTOR, LOCK_RETRY_MINIMUM))
 
     def _json(self, path: str) -> dict[str, Any]:
         try:

@@ -18,7 +18,7 @@ from typing import Any, Final, Self
 
 from quorate.base.settings import Settings
 from quorate.ipc import codec, logtext, operations
-from quorate.ipc.operations import Op
+from quorate.ipc.operations import LockState, Op
 
 CALL_SECONDS: Final = 30.0
 """For one call. The daemon answers within milliseconds; a synchronisation or a full log can take seconds."""
@@ -139,6 +139,15 @@ class Client:
     def verify_token(self, token: str) -> bool:
         """Whether ``USER@REALM!TOKENID SECRET`` is a line of the token file."""
         return self._or_none(Op.VERIFY_TOKEN, operations.verify_token(token)) is not None
+
+    def lock_state(self, name: str) -> LockState | None:
+        """Return the state of ``priv/lock/NAME``, or None if it does not exist. For root only."""
+        payload = self._or_none(Op.GET_LOCK, operations.get_lock(name))
+        return None if payload is None else LockState.unpack(payload)
+
+    def remove_lock(self, name: str, checksum: bytes) -> None:
+        """Request the removal of a lock, provided that it still has this checksum. For root only."""
+        self._or_none(Op.REMOVE_LOCK, operations.remove_lock(name, checksum))
 
     def call(self, operation: int, body: bytes = b"") -> bytes:
         """Any operation: the payload. Raises IpcError."""

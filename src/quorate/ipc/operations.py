@@ -8,7 +8,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Sequence
 from enum import IntEnum
-from typing import Final
+from typing import Final, NamedTuple
 
 KEY_FIELD: Final = 256
 """Bytes of a key or node name field, the NUL included."""
@@ -16,6 +16,8 @@ MAX_PART: Final = 255
 """Bytes of a log entry's ident or tag, the NUL included."""
 _SIZES: Final = struct.Struct("<II")
 """Before each key and value of SET_STATUSES."""
+LOCK_CHECKSUM_BYTES: Final = 32
+_LOCK_STATE: Final = struct.Struct(f"<{LOCK_CHECKSUM_BYTES}sQId??")
 
 
 class Op(IntEnum):
@@ -37,6 +39,35 @@ class Op(IntEnum):
     """Its released name."""
     SET_STATUSES = 0x51524D32
     """Of our own as well: many keys and values of this node in one request."""
+    GET_LOCK = 0x51524D33
+    """Our own: the `LockState` of a directory in ``priv/lock``."""
+    REMOVE_LOCK = 0x51524D34
+    """Our own: remove such a directory if it still has a checksum. Does not wait for the delivery."""
+
+
+class LockState(NamedTuple):
+    """A lock directory as this node's daemon knows it."""
+
+    checksum: bytes
+    """Changes with every renewal."""
+    inode: int
+    writer: int
+    """The ID of the node that holds it."""
+    age: float
+    """Seconds for which this daemon has seen it unchanged; never more than the time since its renewal."""
+    local: bool
+    """This node holds it."""
+    expired: bool
+
+    def pack(self) -> bytes:
+        return _LOCK_STATE.pack(*self)
+
+    @classmethod
+    def unpack(cls, payload: bytes) -> LockState:
+        """Raises ValueError."""
+        if len(payload) != _LOCK_STATE.size:
+            raise ValueError(f"the state of a lock has {len(payload)} bytes instead of {_LOCK_STATE.size}")
+        return cls(*_LOCK_STATE.unpack(payload))
 
 
 def set_status(key: str, value: bytes) -> bytes:
@@ -108,6 +139,14 @@ def guest_properties(vmid: int, names: Sequence[str]) -> bytes:
 def verify_token(token: str) -> bytes:
     """``token``: ``USER@REALM!TOKENID SECRET``."""
     return _text(token)
+
+
+def get_lock(name: str) -> bytes:
+    return _text(name)
+
+
+def remove_lock(name: str, checksum: bytes) -> bytes:
+    return checksum + _text(name)
 
 
 def _field(text: str) -> bytes:

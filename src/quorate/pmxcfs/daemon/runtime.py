@@ -35,6 +35,7 @@ from quorate.pmxcfs.dcdb import dcdb
 from quorate.pmxcfs.dcdb.dcdb import Dcdb
 from quorate.pmxcfs.dfsm.effects import Clock, Committed, Effect, LostEntries, Message, Propagate, Reload
 from quorate.pmxcfs.dfsm.machine import Machine
+from quorate.pmxcfs.ipc.locks import LockOperations
 from quorate.pmxcfs.ipc.operations import Operations
 from quorate.pmxcfs.ipc.server import IpcServer, IpcServerError
 from quorate.pmxcfs.mount.cluster_submitter import ClusterSubmitter
@@ -248,14 +249,20 @@ class Daemon:
             now=lambda: int(time.time()),
             rrd_stored=self._rrd.submit,
         )
+        submitter = self._wire_cluster() if self.cluster else self._wire_local()
+        locks = LockOperations(
+            tree=lambda: self.tree,
+            nodeid=lambda: self._database_group.machine.own.nodeid if self.cluster else 0,
+            monotonic=time.monotonic,
+            submit=submitter.remove_lock,
+        )
         self._ipc = IpcServer(
             self.loop,
-            Operations(self.status, lambda: self.tree, self._tell, self._counters),
+            Operations(self.status, lambda: self.tree, self._tell, self._counters, locks),
             gid=self.identity.gid,
             directory=self.settings.ipc_dir,
             log=logs.domain("ipcs"),
         )
-        submitter = self._wire_cluster() if self.cluster else self._wire_local()
         members = Members(
             self.loop,
             self.status,

@@ -18,6 +18,7 @@ from quorate.ipc.codec import REQUEST_BYTES
 from quorate.ipc.operations import KEY_FIELD, Op, parse_statuses
 from quorate.pmxcfs.dfsm.effects import Message
 from quorate.pmxcfs.ipc.connection import Answer, Peer, Work
+from quorate.pmxcfs.ipc.locks import LockOperations
 from quorate.pmxcfs.status.guest_properties import GuestScan
 from quorate.pmxcfs.status.status import Status
 from quorate.pmxcfs.tree.paths import is_private
@@ -50,6 +51,7 @@ class Operations:
         tree: Callable[[], Tree],
         broadcast: Callable[[Message], None],
         counters: Callable[[], bytes] = lambda: b"{}",
+        locks: LockOperations | None = None,
     ) -> None:
         """``tree`` returns the present one; ``broadcast`` tells the other nodes (nothing in local mode);
         ``counters``: what the daemon counts."""
@@ -73,6 +75,8 @@ class Operations:
             Op.GET_COUNTERS: self._text(counters),
             Op.SET_STATUSES: self._set_statuses,
         }
+        if locks is not None:
+            self._table |= {Op.GET_LOCK: locks.get, Op.REMOVE_LOCK: locks.remove}
 
     def __call__(self, peer: Peer, message: bytes) -> Answer | Work:
         """``message``: a whole request with its header."""

@@ -77,3 +77,9 @@ class ClusterSubmitter:
             request = Unlock(FsOp.UNLOCK_REQUEST, entry.lock_checksum(), path)
             self._sender.submit(FsOp.UNLOCK_REQUEST, request.parts(), None)
         return False
+
+    def remove_lock(self, message: Unlock) -> int:
+        refused = self.refusal()
+        if not refused:
+            self._sender.submit(message.op, message.parts(), None)
+        return refused

@@ -10,7 +10,7 @@ import errno
 from collections.abc import Callable
 from typing import Protocol
 
-from quorate.pmxcfs.base.wire import FsMessage, FsOp
+from quorate.pmxcfs.base.wire import FsMessage, FsOp, Unlock
 from quorate.pmxcfs.tree.paths import is_lock_path
 from quorate.pmxcfs.tree.tree import Tree
 
@@ -46,6 +46,9 @@ class Submitter(Protocol):
 
         False: the caller goes on with the MTIME message (core 1.14).
         """
+
+    def remove_lock(self, message: Unlock) -> int:
+        """Remove a lock directory if it has the checksum on delivery. Returns 0 or the errno of `refusal`."""
 
     def when_safe(self, then: Done) -> None:
         """Call ``then`` when everything acknowledged so far is as safe as this mode promises: 0 or -errno."""
@@ -96,3 +99,9 @@ class LocalSubmitter:
             return False
         self.submit(FsMessage(FsOp.DELETE, path), done)
         return True
+
+    def remove_lock(self, message: Unlock) -> int:
+        refused = self.refusal()
+        if not refused and self.tree.lock_at(message.path, message.checksum) is not None:
+            self.submit(FsMessage(FsOp.DELETE, message.path), lambda result: None)
+        return refused

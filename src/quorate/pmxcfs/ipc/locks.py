@@ -1,0 +1,73 @@
+"""IPC operations on the lock directories in ``priv/lock``: read one, and remove it if it is unchanged.
+
+``rmdir`` names only a path, so a delayed caller would remove the lock of a later holder. The UNLOCK message
+carries the directory's checksum, which every node compares on delivery, whoever sent it (core 7.5).
+"""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from quorate.ipc.codec import REQUEST_BYTES
+from quorate.ipc.operations import LOCK_CHECKSUM_BYTES, LockState
+from quorate.pmxcfs.base.wire import FsOp, Unlock
+from quorate.pmxcfs.ipc.connection import Answer, Peer
+from quorate.pmxcfs.tree.paths import LOCK_DIRECTORY
+from quorate.pmxcfs.tree.tree import Tree
+
+
+@dataclass(frozen=True)
+class LockOperations:
+    """Both operations are for root only, like everything below ``priv``."""
+
+    tree: Callable[[], Tree]
+    nodeid: Callable[[], int]
+    monotonic: Callable[[], float]
+    submit: Callable[[Unlock], int]
+    """Send the message without waiting for its delivery; returns 0 or the errno of a refusal."""
+
+    def get(self, peer: Peer, message: bytes) -> Answer:
+        """Return the `LockState` of the named lock."""
+        if peer.read_only:
+            return -errno.EPERM, b""
+        path = _lock_path(message[REQUEST_BYTES:])
+        if path is None:
+            return -errno.EINVAL, b""
+        tree, now = self.tree(), self.monotonic()
+        entry = tree.lookup(path)
+        if entry is None or not entry.is_directory:
+            return -errno.ENOENT, b""
+        expired = tree.lock_expired(path, entry, now)  # also starts the timer of a lock that has none
+        first_seen = tree.locks.first_seen(path)
+        assert first_seen is not None
+        state = LockState(
+            checksum=entry.lock_checksum(),
+            inode=entry.inode,
+            writer=entry.writer,
+            age=now - first_seen,
+            local=entry.writer == self.nodeid(),
+            expired=expired,
+        )
+        return 0, state.pack()
+
+    def remove(self, peer: Peer, message: bytes) -> Answer:
+        """Request the removal of the named lock, provided that it still has this checksum on delivery."""
+        if peer.read_only:
+            return -errno.EPERM, b""
+        body = message[REQUEST_BYTES:]
+        checksum, path = body[:LOCK_CHECKSUM_BYTES], _lock_path(body[LOCK_CHECKSUM_BYTES:])
+        if path is None:
+            return -errno.EINVAL, b""
+        if self.tree().lock_at(path, checksum) is None:
+            return -errno.ENOENT, b""
+        return -self.submit(Unlock(FsOp.UNLOCK, checksum, path)), b""
+
+
+def _lock_path(field: bytes) -> bytes | None:
+    """Return the path for a NUL-terminated lock name, or None if it is not a plain name."""
+    name = field[:-1]
+    if field[-1:] != b"\0" or name in (b"", b".", b"..") or b"/" in name or b"\0" in name:
+        return None
+    return LOCK_DIRECTORY + b"/" + name
