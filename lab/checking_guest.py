@@ -101,9 +101,9 @@ def firmware() -> bytes:
         return rom.read_bytes()
 
 
-def qemu_arguments(rom: str | Path, log: str | Path, pace: Pace) -> list[str]:
-    """Return the QEMU arguments that run the ROM under KVM and append its reports to ``log``."""
-    argv = ["-bios", str(rom), "-machine", "accel=kvm"]
+def qemu_arguments(rom: str | Path, log: str | Path, pace: Pace, *, kvm: bool = True) -> list[str]:
+    """Return the QEMU arguments that run the ROM and append its reports to ``log``."""
+    argv = ["-bios", str(rom), "-machine", f"accel={'kvm' if kvm else 'tcg'}"]
     argv += ["-chardev", f"file,id=reports,path={log},append=on"]
     argv += ["-device", f"isa-debugcon,iobase={REPORT_PORT:#x},chardev=reports"]
     pages, ballast = ((mib << 20) // PAGE_BYTES for mib in (pace.working_set_mib, pace.ballast_mib))

@@ -1,0 +1,20 @@
+"""A cluster for HA tests: shared storage, and guests that are observed from outside (`lab.ha`)."""
+
+from __future__ import annotations
+
+from contextlib import contextmanager
+
+from lab.ha import HaCluster
+from tests.lab.conftest import STEADY_TOKEN
+from tests.lab.support_warnings import KILLED_PMXCFS, MEMBERSHIP_CHANGE, SERVICE_RESTART
+
+FENCING = r"pve-ha-(crm|lrm)\S*: .*(lost lock|fenc|no quorum|lost_agent_lock)|watchdog-mux\S*: .*watchdog"
+NODE_FAILURE = "|".join((FENCING, MEMBERSHIP_CHANGE, KILLED_PMXCFS, SERVICE_RESTART))
+"""The warnings of a cluster that loses a node and fences it."""
+
+
+@contextmanager
+def ha_cluster(laboratories, directory, *, nodes=3, token=STEADY_TOKEN, **options):
+    """Yield an `HaCluster`. ``directory``: an empty one on the machine; ``options``: those of `Lab`."""
+    with laboratories.cluster(nodes=nodes, token=token, **options) as lab:
+        yield HaCluster(lab, directory)
