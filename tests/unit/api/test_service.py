@@ -12,6 +12,7 @@ import pytest
 from quorate.api.processes import service
 from quorate.base import commands
 from quorate.base.settings import Settings
+from quorate.supervisor import command
 from quorate.supervisor.supervisor import ServiceError
 
 
@@ -20,7 +21,7 @@ def test_lines_in_the_system_log_carry_the_services_name(
     monkeypatch: pytest.MonkeyPatch, variable: str | None, expected: str
 ) -> None:
     opened: list[tuple[object, ...]] = []
-    monkeypatch.setattr(service, "set_process_name", lambda name: None)
+    monkeypatch.setattr(command, "set_process_name", lambda name: None)
     monkeypatch.setattr(syslog, "openlog", lambda *words: opened.append(words))
     monkeypatch.setattr(sys, "argv", ["pvedaemon.py", "start", "--foreground"])
     monkeypatch.delenv("PVE_LOG_ID", raising=False)
@@ -62,7 +63,7 @@ def test_the_four_words(
     (tmp_path / "systemctl").chmod(0o755)
     if active:
         (tmp_path / "calls.active").touch()
-    monkeypatch.setattr(service, "set_process_name", lambda name: None)
+    monkeypatch.setattr(command, "set_process_name", lambda name: None)
     monkeypatch.setattr(commands, "COMMAND_PATH", f"{tmp_path}:/usr/bin:/bin")
     monkeypatch.setenv("CALLS", str(calls))
     monkeypatch.setattr(sys, "argv", [name, word])
@@ -76,7 +77,7 @@ def test_the_four_words(
 def test_without_systemd_the_words_say_what_to_do(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(service, "set_process_name", lambda name: None)
+    monkeypatch.setattr(command, "set_process_name", lambda name: None)
     monkeypatch.setattr(commands, "COMMAND_PATH", str(tmp_path))
     monkeypatch.setattr(sys, "argv", ["pveproxy", "restart"])
     with pytest.raises(SystemExit) as ended:

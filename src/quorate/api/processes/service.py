@@ -5,70 +5,29 @@ What their workers do is in `serving`, which is imported by them alone: the supe
 
 from __future__ import annotations
 
-import argparse
 import contextlib
 import gc
-import logging
 import os
 import pwd
-import sys
-import syslog
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Final
 
 from quorate.api.http.sockets import open_local_socket, open_socket
 from quorate.api.pveproxy.tls import TlsError, read_proxy_config
-from quorate.base.commands import NOT_FOUND, CommandError, run_command
-from quorate.base.processname import set_process_name
 from quorate.base.settings import API_PORT, GROUP, Settings
-from quorate.supervisor.restarting import RestartError, ask_for_restart
-from quorate.supervisor.supervisor import FAILED, Service, ServiceError, Tell, run_service
+from quorate.supervisor import command
+from quorate.supervisor.supervisor import Service, ServiceError, Tell, run_service
 
 if TYPE_CHECKING:
     import socket
 
-SYSTEMCTL_SECONDS: Final = 90.0
+SYSTEMCTL_SECONDS: Final = command.SYSTEMCTL_SECONDS
+"""Its released name."""
 
 
 def command_line(name: str, description: str, run: Callable[[Settings], None]) -> None:
     """The daemon's command: ``start [--foreground] [--debug]``, ``stop``, ``restart``, ``status``."""
-    parser = argparse.ArgumentParser(prog=name, description=description)
-    words = parser.add_subparsers(dest="word", required=True)
-    start = words.add_parser("start", help="start the service, or serve in this process with --foreground")
-    start.add_argument(
-        "--foreground", action="store_true", help="serve in this process, log to standard error"
-    )
-    start.add_argument(
-        "--debug", nargs="?", const="1", default="0", help="log more, and stay in the foreground"
-    )
-    words.add_parser("stop", help="stop the service")
-    restart = words.add_parser(
-        "restart", help="read configuration and program anew; requests that run are answered"
-    )
-    restart.add_argument(
-        "--supervisor", type=int, metavar="PID", help="what systemd runs: ask this process of the service"
-    )
-    words.add_parser("status", help="print running or stopped")
-    options = parser.parse_args()
-    # Also for the workers that are forked: their lines are the service's, not those of a file name
-    set_process_name(name)
-    syslog.openlog(os.environ.get("PVE_LOG_ID") or name, 0, syslog.LOG_DAEMON)
-    if options.word == "restart" and options.supervisor is not None:
-        sys.exit(_ask(name, options.supervisor))
-    if options.word != "start":
-        sys.exit(_systemctl(name, options.word))
-    debug = options.debug not in ("0", "")
-    if not options.foreground and not debug:
-        sys.exit(_systemctl(name, "start"))
-    logging.basicConfig(
-        level=logging.DEBUG if debug else logging.INFO, format="%(levelname)s: %(message)s", stream=sys.stderr
-    )
-    logging.getLogger("asyncio").setLevel(logging.WARNING)
-    try:
-        run(Settings())
-    except (ServiceError, TlsError) as err:
-        print(f"{name}: {err}", file=sys.stderr)
-        sys.exit(FAILED)
+    command.daemon_command(name, description, run, errors=(TlsError,))
 
 
 def run_privileged(settings: Settings) -> None:
@@ -165,35 +124,3 @@ def _become_web_user(settings: Settings) -> None:
     os.setgroups([])
     os.setgid(entry.pw_gid)
     os.setuid(entry.pw_uid)
-
-
-def _ask(name: str, supervisor: int) -> int:
-    try:
-        ask_for_restart(supervisor)
-    except RestartError as err:
-        print(f"{name}: {err}", file=sys.stderr)
-        return FAILED
-    return 0
-
-
-def _systemctl(name: str, word: str) -> int:
-    if word == "status":
-        active = _run_systemctl("is-active", "--quiet", f"{name}.service") == 0
-        print("running" if active else "stopped")
-        return 0
-    verb = "reload-or-restart" if word == "restart" else word
-    return _run_systemctl(verb, f"{name}.service")
-
-
-def _run_systemctl(*arguments: str) -> int:
-    try:
-        status = run_command(
-            ["systemctl", *arguments], check=False, timeout=SYSTEMCTL_SECONDS, interactive=True
-        ).status
-    except CommandError as err:
-        print(f"systemctl {' '.join(arguments)}: {err.reason}", file=sys.stderr)
-        return FAILED
-    if status == NOT_FOUND:
-        print("there is no systemctl here: use 'start --foreground'", file=sys.stderr)
-        return FAILED
-    return status
