@@ -102,6 +102,8 @@ class ClusterState:
         self._serial = 0
         self._failure: CfsError | None = None
         self._failed_until = 0.0
+        self._resources_content = b""
+        self._resources: Mapping[str, Mapping[str, object]] = {}
 
     def state(self) -> State:
         """Raises CfsError; for FAILED_SECONDS the same again, so that waiting threads do not queue up."""
@@ -146,8 +148,9 @@ class ClusterState:
         if marks[2] != self._marks[2]:
             parts["storages"] = parse_storages(decode(self._content(STORAGE_FILE)))
         if marks[3] != self._marks[3]:
-            resources = ha.parse_resources(decode(self._content(ha.RESOURCES_FILE)))
-            states = ha.states(resources, ha.parse_state(self._content(ha.MANAGER_FILE)))
+            if (content := self._content(ha.RESOURCES_FILE)) != self._resources_content:
+                self._resources, self._resources_content = ha.parse_resources(decode(content)), content
+            states = ha.states(self._resources, ha.parse_state(self._content(ha.MANAGER_FILE)))
             # The manager writes every few seconds, mostly nothing but the time
             if self._state is None or states != self._state.ha:
                 parts["ha"] = states

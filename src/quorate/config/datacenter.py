@@ -30,6 +30,10 @@ MAX_TEXT: Final = 64 * 1024
 DEFAULT_MAC_PREFIX: Final = "BC:24:11"
 DEFAULT_LOWER: Final = 100
 DEFAULT_UPPER: Final = 1_000_000
+MAX_FREEZE_TIMEOUT: Final = 365 * 24 * 60
+"""Minutes. A year is the same as no limit."""
+MAX_FENCE_DELAY: Final = 3600
+"""Seconds. The watchdog has fenced the node long before, so a higher value is a mistake."""
 
 _TAG: Final = r"(?i:[a-z0-9_][a-z0-9_.+-]*)"
 _TAGS: Final = rf"{_TAG}(?:[;, ]{_TAG})*"
@@ -77,6 +81,16 @@ def _traffic(what: str, **others: str) -> PropertyString:
     )
 
 
+def _percent(description: str, default: int) -> Number:
+    return Number(
+        description=f"{description}, in percent.",
+        minimum=0,
+        maximum=100,
+        default=default,
+        optional=True,
+    )
+
+
 _LIMIT: Final = Number(description="KiB/s; 0 = unlimited.", minimum=0, optional=True)
 _WHEN: Final = ("auto", "always", "never")
 
@@ -102,14 +116,20 @@ OPTIONS: Final[dict[str, Parameter]] = {
                 description="Select a node again when a guest starts.", optional=True
             ),
             "ha-auto-rebalance": Boolean(description="Rebalance automatically.", optional=True),
-            "ha-auto-rebalance-threshold": Number(
-                description="Imbalance at which rebalancing starts.", optional=True
+            "ha-auto-rebalance-threshold": _percent("Imbalance at which rebalancing starts", 30),
+            "ha-auto-rebalance-method": String(
+                description="How the best move is chosen.",
+                enum=("bruteforce", "topsis"),
+                default="bruteforce",
+                optional=True,
             ),
-            "ha-auto-rebalance-method": _text("Rebalancing method."),
             "ha-auto-rebalance-hold-duration": Integer(
-                description="Rounds to wait before rebalancing.", optional=True
+                description="Rounds for which the imbalance must exceed the threshold.",
+                minimum=0,
+                default=3,
+                optional=True,
             ),
-            "ha-auto-rebalance-margin": Number(description="Minimum improvement.", optional=True),
+            "ha-auto-rebalance-margin": _percent("Minimum improvement for a move", 10),
         },
     ),
     "description": String(
@@ -118,7 +138,11 @@ OPTIONS: Final[dict[str, Parameter]] = {
         optional=True,
     ),
     "email_from": _text("Sender address of e-mails. Default: root@$hostname.", r"(?:[^\s@]+@[^\s@]+)?"),
-    "fencing": _choice("Fencing method of HA.", "watchdog", "hardware", "both", default="watchdog"),
+    "fencing": _choice(
+        "Fencing method of HA. 'hardware' and 'both' add power fencing; the watchdog is always used.",
+        *("watchdog", "hardware", "both"),
+        default="watchdog",
+    ),
     "ha": PropertyString(
         description="High availability.",
         optional=True,
@@ -127,8 +151,26 @@ OPTIONS: Final[dict[str, Parameter]] = {
                 "What happens to the guests of a node that shuts down.",
                 *("freeze", "failover", "conditional", "migrate"),
                 default="conditional",
-                mandatory=True,
-            )
+            ),
+            "freeze-timeout": Integer(
+                description=(
+                    "Minutes after which the guests of a node that has not returned from a reboot are"
+                    " recovered. By default they wait for the node."
+                ),
+                minimum=1,
+                maximum=MAX_FREEZE_TIMEOUT,
+                optional=True,
+            ),
+            "fence-delay": Integer(
+                description="Seconds between the loss of a node and its power fence.",
+                minimum=0,
+                maximum=MAX_FENCE_DELAY,
+                default=3,
+                optional=True,
+            ),
+            "fence-power-on": Boolean(
+                description="Power a node on again after a power fence.", default=False, optional=True
+            ),
         },
     ),
     "http_proxy": _text("Proxy for downloads.", r"http://.*"),

@@ -13,7 +13,7 @@ told, and what they concern is left out.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -29,23 +29,30 @@ _PLAIN: Final = frozenset(
 """Keys whose values are lists, names or switches: none of them has a ``#``."""
 
 
-def _meaning(line: Line) -> str:
-    """Without a comment behind it. With one the value would not be understood, and without ``nodes`` or
-    ``disable`` a storage is everybody's."""
-    return re.sub(r"(?:^|\s+)#.*", "", line.value) if line.key in _PLAIN else line.value
+def section_grammar(plain: Collection[str]) -> Grammar:
+    """Return the grammar of a section's lines.
+
+    The keys in ``plain`` may be capitalized, be followed by ``:`` or ``=``, and have a trailing comment.
+    Otherwise ``nodes: n1`` would be an unknown key, which opens a storage to all nodes.
+    """
+
+    def meaning(line: Line) -> str:
+        has_comment = line.key in plain and "#" in line.value
+        return re.sub(r"(?:^|\s+)#.*", "", line.value) if has_comment else line.value
+
+    return Grammar(
+        pattern=re.compile(
+            rf"\s+(?P<key>(?P<plain>(?i:{'|'.join(sorted(plain))}))(?=[\s:=]|$)|\S+)"
+            r"(?(plain)[\s:=]*|\s*)(?P<value>.*?)\s*"
+        ),
+        form="\t{key} {value}",
+        first_counts=True,
+        old_names={form(key): key for key in plain for form in (str.capitalize, str.upper)},
+        meaning=meaning,
+    )
 
 
-GRAMMAR: Final = Grammar(
-    # Other files have ``nodes: n1``. Unknown for its colon, it would open a storage to all nodes.
-    pattern=re.compile(
-        rf"\s+(?P<key>(?P<plain>(?i:{'|'.join(sorted(_PLAIN))}))(?=[\s:=]|$)|\S+)"
-        r"(?(plain)[\s:=]*|\s*)(?P<value>.*?)\s*"
-    ),
-    form="\t{key} {value}",
-    first_counts=True,
-    old_names={form(key): key for key in _PLAIN for form in (str.capitalize, str.upper)},
-    meaning=_meaning,
-)
+GRAMMAR: Final = section_grammar(_PLAIN)
 
 _HEAD: Final = re.compile(r"(\S+):\s*(\S+)(?:\s+#.*)?\s*", re.DOTALL)
 TYPES: Final = frozenset(
@@ -53,6 +60,7 @@ TYPES: Final = frozenset(
         *("btrfs", "cephfs", "cifs", "dir", "esxi", "glusterfs", "iscsi", "iscsidirect", "lvm", "lvmthin"),
         *("nfs", "pbs", "rbd", "zfs", "zfspool"),
         *("ad", "ldap", "openid", "pam", "pve"),
+        *("gotify", "matcher", "sendmail", "smtp", "webhook"),
         *("ct", "local", "node-affinity", "realm-sync", "resource-affinity", "vm", "vzdump"),
     )
 )
@@ -97,7 +105,7 @@ class SectionFile:
         """About lines that fit nowhere."""
         section: Section | None = None
         for number, raw in enumerate(split_lines(text), 1):
-            if section is None or not raw.strip() or section.is_followed_by(raw):
+            if section is None or not raw.strip() or self._interrupts(section, raw):
                 section = self._outside(raw, number)
             else:
                 line = Line.parse(raw, number, grammar)
@@ -124,6 +132,9 @@ class SectionFile:
         """A new section at the end. Raises ValueError for what could not be read again."""
         if _HEAD.fullmatch(f"{kind}: {name}") is None or name in self:
             raise ValueError(f"there can't be a new section '{kind}: {name}'")
+        return self._append(kind, name, values)
+
+    def _append(self, kind: str, name: str, values: Mapping[str, str]) -> Section:
         section = Section(kind, name, Entries([], self._grammar), Line(f"{kind}: {name}"), [Line("")])
         for key, value in values.items():
             section.values[key] = value
@@ -139,10 +150,14 @@ class SectionFile:
         if not gone:
             raise KeyError(name)
         for section in gone:
-            place = self._sections.index(section)
-            before = self._sections[place - 1].after if place else self._before
-            before += section.after[1:] if before or not place else section.after
-            del self._sections[place]
+            self.discard(section)
+
+    def discard(self, section: Section) -> None:
+        """Remove one section, and the empty line that ends it."""
+        place = next(index for index, other in enumerate(self._sections) if other is section)
+        before = self._sections[place - 1].after if place else self._before
+        before += section.after[1:] if before or not place else section.after
+        del self._sections[place]
 
     def to_text(self) -> str:
         return join_lines(self._mark, self._lines())
@@ -153,12 +168,21 @@ class SectionFile:
             lines += [section.head, *section.values.lines, *section.after]
         return lines
 
+    def _interrupts(self, section: Section, raw: str) -> bool:
+        """Return whether a line is a header although no empty line has ended ``section``."""
+        return section.is_followed_by(raw)
+
+    def _header(self, raw: str) -> tuple[str, str] | None:
+        """Return the type and name in a header line, or None for another line."""
+        head = _known_head(raw) or _HEAD.fullmatch(raw)
+        return None if head is None else (head[1].lower(), head[2])
+
     def _outside(self, raw: str, number: int) -> Section | None:
         """A line outside a section, which may begin one."""
         line = Line(raw, number)
-        head = None if is_comment(raw) else _known_head(raw) or _HEAD.fullmatch(raw)
+        head = None if is_comment(raw) or not raw.strip() else self._header(raw)
         if head is not None:
-            self._sections.append(Section(head[1].lower(), head[2], Entries([], self._grammar), line))
+            self._sections.append(Section(*head, Entries([], self._grammar), line))
             return self._sections[-1]
         (self._sections[-1].after if self._sections else self._before).append(line)
         if not line.is_understood:

@@ -149,6 +149,7 @@ PATTERNS: Final[dict[str, str]] = {
     "pve-node": _LABEL,
     "pve-vmid": r"[1-9][0-9]{2,8}",
     "pve-configid": r"[a-zA-Z][a-zA-Z0-9_-]+",
+    "pve-ha-resource-or-vm-id": r"(?:(?:vm|ct):)?[1-9][0-9]{2,8}",
     "pve-realm": REALM_PATTERN,
     "pve-userid": rf"[^\s:/]+@{REALM_PATTERN}",
     "pve-tokenid": rf"[^\s:/]+@{REALM_PATTERN}!{REALM_PATTERN}",
@@ -171,6 +172,15 @@ FORMATS: Final[dict[str, Callable[[str], None]]] = {
     "pve-vmid": _by_pattern(r"[1-9][0-9]{2,8}", "value does not look like a valid VM ID"),
     "pve-configid": _by_pattern(
         r"(?i:[a-z][a-z0-9_-]+)", "invalid configuration ID 'VALUE'", show_value=True
+    ),
+    "pve-ha-resource-id": _by_pattern(
+        r"(?:vm|ct):[1-9][0-9]{2,8}", "value does not look like a valid ha resource id"
+    ),
+    "pve-ha-resource-or-vm-id": _by_pattern(
+        r"(?:(?:vm|ct):)?[1-9][0-9]{2,8}", "value does not look like a valid ha resource id"
+    ),
+    "pve-ha-node": _by_pattern(
+        rf"(?:{_LABEL})(?::[0-9]{{1,9}})?", "value does not look like a valid ha node (NODE[:PRIORITY])"
     ),
     "pve-realm": _by_pattern(REALM_PATTERN, "value does not look like a valid realm"),
     "pve-userid": _user_id,

@@ -1,0 +1,116 @@
+"""Locked changes of the HA resources and the command queue: the part that guest operations need.
+
+`quorate.ha.store` adds rules and groups. All methods raise CfsError, and HaError for a refusal.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from typing import Final
+
+from quorate.cfs.client import LOCK_ACQUIRE_SECONDS, Cfs, HeldLock
+from quorate.config import ha, ha_changes, ha_commands
+from quorate.config.ha import HaError
+from quorate.config.ha_sections import HaFile
+from quorate.config.lines import decode, encode
+
+HA_LOCK: Final = "domain-ha"
+
+
+class ResourceStore:
+    """``waiting`` gets a message every second while another process holds the lock."""
+
+    def __init__(self, cfs: Cfs, waiting: Callable[[str], None] | None = None) -> None:
+        self.cfs = cfs
+        self._waiting = waiting
+        self._held: HeldLock | None = None
+
+    @contextmanager
+    def locked(self, timeout: float = LOCK_ACQUIRE_SECONDS) -> Iterator[None]:
+        """Hold ``domain-ha``, so that checks and changes are one step. Reentrant, but not thread-safe.
+
+        With ``timeout`` 0 it fails at once if the lock is taken.
+        """
+        if self._held is not None:
+            yield
+            return
+        with self.cfs.lock(HA_LOCK, timeout=timeout, waiting=self._waiting) as self._held:
+            try:
+                yield
+            finally:
+                self._held = None
+
+    def content(self, path: str) -> bytes:
+        """Read a file; a missing one is empty."""
+        try:
+            return self.cfs.read(path)
+        except FileNotFoundError:
+            return b""
+
+    def queue_command(self, line: str) -> None:
+        """Append a command for the master, such as ``stop vm:100 60``."""
+        with self.locked():
+            try:
+                text = ha_commands.append_command(self._text(ha.COMMANDS_FILE), line)
+            except ValueError as err:
+                raise HaError(str(err)) from err
+            self._write(ha.COMMANDS_FILE, text)
+
+    def remove_commands(self, lines: Sequence[str], *, timeout: float = 0) -> None:
+        """Remove processed commands from the front of the queue. Does not wait for the lock by default."""
+        with self.locked(timeout):
+            text = decode(self.content(ha.COMMANDS_FILE))
+            self._write(ha.COMMANDS_FILE, ha_commands.remove_commands(text, lines))
+
+    def add_resource(self, sid: str, values: Mapping[str, object]) -> None:
+        """Put a guest under HA. ``values`` are keys of ``resources.cfg``, such as ``state``."""
+        with self.locked():
+            text = self._text(ha.RESOURCES_FILE)
+            if sid in HaFile(ha.RESOURCES, text).entries:
+                raise HaError(f"resource ID '{sid}' already defined")
+            kind, _, name = sid.partition(":")
+            self._write(ha.RESOURCES_FILE, ha_changes.add_entry(ha.RESOURCES, text, kind, name, values))
+
+    def update_resource(self, sid: str, values: Mapping[str, object], delete: Collection[str] = ()) -> None:
+        """Set and delete keys of a resource. A broken resource must be valid afterwards."""
+        with self.locked():
+            file = HaFile(ha.RESOURCES, self._text(ha.RESOURCES_FILE))
+            if sid not in file.entries:
+                raise HaError(f"no such resource '{sid}'")
+            self._write(ha.RESOURCES_FILE, ha_changes.update_entry(file, sid, values, delete))
+
+    def set_state(self, sid: str, state: str, *, timeout: float = LOCK_ACQUIRE_SECONDS) -> None:
+        """Set a resource's requested state."""
+        with self.locked(timeout):
+            self.update_resource(sid, {"state": state})
+
+    def remove_resource(self, sid: str, *, purge: bool = True) -> bool:
+        """Remove a resource, and with ``purge`` its place in rules. Return False if it did not exist."""
+        with self.locked():
+            file = HaFile(ha.RESOURCES, self._text(ha.RESOURCES_FILE))
+            entry = file.entries.get(sid)
+            # The resource goes first: without its rules it could be moved to a node that they forbid.
+            if entry is not None:
+                file.delete(entry)
+                self._write(ha.RESOURCES_FILE, file.to_text())
+            if purge:
+                self._write(ha.RULES_FILE, ha_changes.remove_from_rules(self._text(ha.RULES_FILE), sid))
+            return entry is not None
+
+    def check_not_in_error(self, sid: str) -> None:
+        """Raise HaError if the service is in the error state, which only ``disabled`` leaves."""
+        manager = ha.parse_state(self.content(ha.MANAGER_FILE))
+        if ha.states({sid: {"state": "started"}}, manager)[sid] == "error":
+            raise HaError(f"service '{sid}' in error state, must be disabled and fixed first")
+
+    def _text(self, path: str) -> str:
+        return decode(self.content(path), errors="surrogateescape")
+
+    def _write(self, path: str, text: str) -> None:
+        assert self._held is not None
+        content = encode(text)
+        if content != self.content(path):
+            self._held.remaining()
+            self.cfs.make_directory("ha")
+            self.cfs.write(path, content)
