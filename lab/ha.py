@@ -102,6 +102,23 @@ class HaCluster:
         )
         return self.lab.node(name)
 
+    def make_master(self, node: Node) -> None:
+        """Hand the master's role to ``node`` by stopping the other CRMs for a moment."""
+        if self.master(node).name == node.name:
+            return
+        others = [each for each in self.nodes if each.name != node.name]
+        for other in others:
+            other.systemctl("stop", "pve-ha-crm")
+        wait_for(
+            lambda: self.master(node).name == node.name,
+            timeout=SETTLE_SECONDS,
+            slowness=node.slowness,
+            what=f"{node.name} to become the master",
+            seen=lambda: self.describe(node),
+        )
+        for other in others:
+            other.systemctl("start", "pve-ha-crm")
+
     def wait_service(
         self, sid: str, asked: Node, *, timeout: float = SETTLE_SECONDS, **expected: object
     ) -> None:
