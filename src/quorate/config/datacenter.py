@@ -30,10 +30,6 @@ MAX_TEXT: Final = 64 * 1024
 DEFAULT_MAC_PREFIX: Final = "BC:24:11"
 DEFAULT_LOWER: Final = 100
 DEFAULT_UPPER: Final = 1_000_000
-MAX_FREEZE_TIMEOUT: Final = 365 * 24 * 60
-"""Minutes. A year is the same as no limit."""
-MAX_FENCE_DELAY: Final = 3600
-"""Seconds. The watchdog has fenced the node long before, so a higher value is a mistake."""
 
 _TAG: Final = r"(?i:[a-z0-9_][a-z0-9_.+-]*)"
 _TAGS: Final = rf"{_TAG}(?:[;, ]{_TAG})*"
@@ -158,13 +154,11 @@ OPTIONS: Final[dict[str, Parameter]] = {
                     " recovered. By default they wait for the node."
                 ),
                 minimum=1,
-                maximum=MAX_FREEZE_TIMEOUT,
                 optional=True,
             ),
             "fence-delay": Integer(
                 description="Seconds between the loss of a node and its power fence.",
                 minimum=0,
-                maximum=MAX_FENCE_DELAY,
                 default=3,
                 optional=True,
             ),
@@ -314,6 +308,13 @@ def change(text: str, given: Mapping[str, object], delete: Collection[str] = ())
     if lower > upper:
         raise DatacenterError(f"lower ({lower}) <= upper ({upper}) boundary rule broken")
     return changed
+
+
+def check_crs(crs: Mapping[str, object]) -> None:
+    """Raise DatacenterError for a new value that tunes automatic rebalancing without ``ha-auto-rebalance``."""
+    for key in sorted(crs):
+        if key.startswith("ha-auto-rebalance-") and "ha-auto-rebalance" not in crs:
+            raise DatacenterError(f"'{key}' requires 'ha-auto-rebalance'")
 
 
 def to_text(options: Mapping[str, object]) -> str:

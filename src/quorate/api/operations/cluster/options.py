@@ -12,9 +12,10 @@ from quorate.api.dispatch.caller import Caller
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, CfsError, file_lock_id
 from quorate.cfs.state import State, cluster_state_of
-from quorate.config.datacenter import FILE, OPTIONS, DatacenterError, Options, change, parse, shown
+from quorate.config.datacenter import FILE, OPTIONS, DatacenterError, Options, change, check_crs, parse, shown
 from quorate.config.lines import decode, encode
 from quorate.schema import (
+    VERIFICATION_FAILED,
     All,
     AnyValue,
     ApiError,
@@ -118,6 +119,11 @@ def _visible_tags(ctx: Context, state: State | None) -> set[str]:
 
 def _set(ctx: Context, delete: list[str] | None = None, **params: object) -> None:
     given = {key: params[key.replace("-", "_")] for key in OPTIONS if key.replace("-", "_") in params}
+    if isinstance(crs := given.get("crs"), dict):
+        try:
+            check_crs(crs)
+        except DatacenterError as err:
+            raise ApiError(400, VERIFICATION_FAILED, {"crs": str(err)}) from err
     cfs = Cfs(ctx.settings)
     try:
         with cfs.lock(file_lock_id(FILE)) as lock:
