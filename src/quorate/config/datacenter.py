@@ -311,7 +311,7 @@ def change(text: str, given: Mapping[str, object], delete: Collection[str] = ())
 
 
 def check_crs(crs: Mapping[str, object]) -> None:
-    """Raise DatacenterError for a new value that tunes automatic rebalancing without ``ha-auto-rebalance``."""
+    """Raise DatacenterError for a new value that tunes rebalancing without ``ha-auto-rebalance``."""
     for key in sorted(crs):
         if key.startswith("ha-auto-rebalance-") and "ha-auto-rebalance" not in crs:
             raise DatacenterError(f"'{key}' requires 'ha-auto-rebalance'")
