@@ -12,7 +12,7 @@ import os
 import secrets
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import Final
+from typing import Final, NamedTuple
 
 from quorate.cfs.client import LOCK_DIRECTORY, OWNER_WRITE, Cfs, CfsError, LockError, renew_lock_directory
 from quorate.ipc.operations import LockState
@@ -31,6 +31,14 @@ RELEASE_ATTEMPTS: Final = 2
 """A renewal that timed out may still be delivered, and then changes the checksum once."""
 NO_CLUSTER: Final = 0
 """The writer of whatever a node created before it became a cluster member."""
+
+
+class LockIdentity(NamedTuple):
+    """One state of a lock. A renewal changes it: a holder that renews is not dead."""
+
+    holder: int
+    """Corosync's ID of the node that holds the lock."""
+    checksum: str
 
 
 class Lease:
@@ -179,10 +187,10 @@ class Lease:
             os.close(fd)
 
 
-def lock_identity(cfs: Cfs, name: str) -> str | None:
-    """Return a text that identifies a lock until its next renewal, or None if it is free. Raises CfsError."""
+def lock_identity(cfs: Cfs, name: str) -> LockIdentity | None:
+    """Return a lock's holder and current state, or None if it is free. Raises CfsError."""
     state = cfs.lock_state(name)
-    return None if state is None else state.checksum.hex()
+    return None if state is None else LockIdentity(state.writer, state.checksum.hex())
 
 
 def lock_age(cfs: Cfs, name: str) -> float | None:
@@ -191,13 +199,13 @@ def lock_age(cfs: Cfs, name: str) -> float | None:
     return None if state is None else state.age
 
 
-def break_lock(cfs: Cfs, name: str, identity: str) -> bool:
+def break_lock(cfs: Cfs, name: str, identity: LockIdentity) -> bool:
     """Remove a lock unless it was renewed or taken again since `lock_identity` returned ``identity``.
 
     Returns whether the lock with that identity was removed or the name is free. Raises CfsError.
     """
     state = cfs.lock_state(name)
-    return state is None or (state.checksum.hex() == identity and _remove(cfs, name, state))
+    return state is None or (state.checksum.hex() == identity.checksum and _remove(cfs, name, state))
 
 
 def _remove(cfs: Cfs, name: str, state: LockState) -> bool:
