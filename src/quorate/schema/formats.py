@@ -196,5 +196,9 @@ FORMATS: Final[dict[str, Callable[[str], None]]] = {
         r"[\w+~-]+(\.[\w+~-]+)*@[a-zA-Z0-9-]+(\.[a-zA-Z0-9-]+)*",
         "value does not look like a valid email address",
     ),
+    "email-or-username": _by_pattern(
+        r"(?a)[\w+~][\w+~'=%-]*(\.[\w+~'=%-]+)*(@[a-zA-Z0-9-]+(\.[a-zA-Z0-9-]+)*)?",
+        "value does not look like a valid email address or user name",
+    ),
 }
 """Every known format. Add one here and it can be named in a declaration."""
