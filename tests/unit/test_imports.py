@@ -29,6 +29,7 @@ pmxcfs.daemon
 access
 tasks
 node
+notify
 firewall hostsetup
 storage
 cluster
@@ -71,6 +72,10 @@ PURE = [
     "quorate.schema.permissions",
     "quorate.schema",
     "quorate.doctor.rules",
+    "quorate.config.notifications",
+    "quorate.notify.event",
+    "quorate.notify.matchers",
+    "quorate.notify.templates",
     "quorate.guests.qemu.agent_sync",
     "quorate.guests.qemu.balloon",
 ]

@@ -57,6 +57,14 @@ REALM = needs("/access/realm", "Realm.Allocate")
 GROUP = needs("/access/groups", "Group.Allocate")
 ROLE = needs("/access", "Sys.Modify")
 POOL = needs("/pool/web", "Pool.Allocate")
+NOTIFY_USE = needs("/mapping/notifications", "Mapping.Audit", "Mapping.Modify", "Mapping.Use")
+NOTIFY_READ = needs("/mapping/notifications", "Mapping.Audit", "Mapping.Modify")
+NOTIFY_MODIFY = needs("/mapping/notifications", "Mapping.Modify")
+NOTIFY_ENDPOINT = needs(
+    "/mapping/notifications",
+    "Mapping.Modify & /:Sys.AccessNetwork",
+    "Mapping.Modify & /:Sys.Audit & /:Sys.Modify",
+)
 NODE_AUDIT = needs("/nodes/n1", "Sys.Audit")
 NODE_CONSOLE = needs("/nodes/n1", "Sys.Console")
 NODE_SYSLOG = needs("/nodes/n1", "Sys.Syslog")
@@ -89,6 +97,9 @@ SAMPLES: Final[dict[str, str]] = {
     "mark": "0123456789abcdef",
     "link": "1",
     "name": "db",
+    "from-address": "pve@example.org",
+    "method": "post",
+    "server": "mail.example.org",
     "old": "n3",
     "new": "db",
     "newid": "100",
@@ -428,6 +439,28 @@ EXPECTED: Final[dict[str, Expected]] = {
     ),
     "POST /nodes/{node}/startall": needs("/", "VM.PowerMgmt"),  # or on each guest that is named
     "POST /nodes/{node}/stopall": needs("/", "VM.PowerMgmt"),
+    "GET /cluster/notifications": LOGGED_IN,
+    "GET /cluster/notifications/endpoints": LOGGED_IN,
+    **{
+        operation.replace("TYPE", f"/cluster/notifications/endpoints/{kind}"): expected
+        for kind in ("gotify", "sendmail", "smtp", "webhook")
+        for operation, expected in {
+            "GET TYPE": NOTIFY_READ,
+            "POST TYPE": NOTIFY_ENDPOINT,
+            "GET TYPE/{name}": NOTIFY_READ,
+            "PUT TYPE/{name}": NOTIFY_ENDPOINT,
+            "DELETE TYPE/{name}": NOTIFY_MODIFY,
+        }.items()
+    },
+    "GET /cluster/notifications/matcher-field-values": NOTIFY_READ,
+    "GET /cluster/notifications/matcher-fields": NOTIFY_READ,
+    "GET /cluster/notifications/matchers": NOTIFY_USE,
+    "POST /cluster/notifications/matchers": NOTIFY_MODIFY,
+    "GET /cluster/notifications/matchers/{name}": NOTIFY_READ,
+    "PUT /cluster/notifications/matchers/{name}": NOTIFY_MODIFY,
+    "DELETE /cluster/notifications/matchers/{name}": NOTIFY_MODIFY,
+    "GET /cluster/notifications/targets": NOTIFY_USE,
+    "POST /cluster/notifications/targets/{name}/test": NOTIFY_USE,
     "GET /nodes/{node}/services": NODE_AUDIT,
     "GET /nodes/{node}/services/{service}": NODE_AUDIT,
     "GET /nodes/{node}/services/{service}/state": NODE_AUDIT,

@@ -22,6 +22,7 @@ _MODULES: Final = {
     "cluster.config": "cluster/config",
     "cluster.links": "cluster/links",
     "cluster.network_changes": "cluster/config nodes/*/renamed",
+    "cluster.notifications": "cluster/notifications",
     "cluster.options": "cluster/options",
     "cluster.qdevice": "cluster/config",
     "cluster.resources": "cluster/resources",

@@ -29,6 +29,8 @@ _INDEX_PATHS: Final = {
     "/cluster/backup-info": "subdir",
     "/cluster/ha": "id",
     "/cluster/ha/status": "name",
+    "/cluster/notifications": "name",
+    "/cluster/notifications/endpoints": "name",
     "/nodes/{node}": "name",
     "/nodes/{node}/certificates": "name",
     "/nodes/{node}/corosync": "name",

@@ -1,0 +1,73 @@
+"""Hands an event to a sender process, so that a slow or dead target never delays the caller."""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+import subprocess
+import sys
+import threading
+from collections.abc import Sequence
+from typing import Final
+
+from quorate.base.commands import CommandError, start
+from quorate.base.settings import Settings
+from quorate.notify.event import Event
+
+MAX_SENDERS: Final = 32
+"""Running senders of one process, about 25 MB each. Fencing the largest minority of 32 nodes starts 30."""
+SENDER_TIMEOUT: Final = 120.0
+"""Seconds after which a sender is killed. Targets time out much earlier, so /etc/pve must be hanging."""
+
+_log = logging.getLogger(__name__)
+_senders: Final[set[subprocess.Popen[bytes]]] = set()
+
+
+def send_detached(settings: Settings, event: Event, *, mailto: Sequence[str] = ()) -> None:
+    """Start the delivery of an event and return at once. Failures are logged, never raised.
+
+    With ``mailto`` the event bypasses the matchers and is mailed to these addresses through sendmail.
+    """
+    if len(_senders) >= MAX_SENDERS:
+        _log.error("notification %r dropped: %d others are still being sent", event.title, MAX_SENDERS)
+        return
+    try:
+        sender = _start_sender(settings, event, mailto)
+    except (OSError, CommandError) as err:
+        _log.error("unable to send notification %r: %s", event.title, err)
+        return
+    _senders.add(sender)
+    try:
+        threading.Thread(target=_reap, args=(sender, event.title), name="notify", daemon=True).start()
+    except RuntimeError:
+        _senders.discard(sender)  # out of threads: subprocess reaps it when it next starts a program
+
+
+def _start_sender(settings: Settings, event: Event, mailto: Sequence[str]) -> subprocess.Popen[bytes]:
+    request = {
+        "root": str(settings.root),
+        "title": event.title,
+        "text": event.text,
+        "severity": event.severity,
+        "fields": dict(event.fields),
+        "time": event.time,
+        "mailto": list(mailto),
+    }
+    # Arguments are public, and a pipe would block on a long text.
+    with os.fdopen(os.memfd_create("notification"), "w+b") as file:
+        file.write(json.dumps(request).encode())
+        file.seek(0)
+        return start([sys.executable, "-I", "-m", "quorate.notify.sender"], stdin=file, own_session=True)
+
+
+def _reap(sender: subprocess.Popen[bytes], title: str) -> None:
+    try:
+        if status := sender.wait(SENDER_TIMEOUT):
+            _log.error("the sender of notification %r failed with status %d", title, status)
+    except subprocess.TimeoutExpired:
+        _log.error("the sender of notification %r hangs and is killed", title)
+        sender.kill()
+        sender.wait()
+    finally:
+        _senders.discard(sender)
