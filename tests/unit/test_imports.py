@@ -76,6 +76,7 @@ PURE = [
     "quorate.notify.event",
     "quorate.notify.matchers",
     "quorate.notify.templates",
+    "quorate.ha.watchdog.protocol",
     "quorate.guests.qemu.agent_sync",
     "quorate.guests.qemu.balloon",
 ]

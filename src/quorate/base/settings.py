@@ -112,6 +112,33 @@ class Settings:
     def qdevice_store(self) -> Path:
         return self.corosync_dir / "qdevice" / "net" / "nssdb"
 
+    # Watchdog
+    @property
+    def ha_defaults(self) -> Path:
+        return self.at("/etc/default/pve-ha-manager")
+
+    @property
+    def watchdog_socket(self) -> Path:
+        return self.at("/run/watchdog-mux.sock")
+
+    @property
+    def watchdog_active(self) -> Path:
+        """A directory that exists while the multiplexer has clients."""
+        return self.at("/run/watchdog-mux.active")
+
+    @property
+    def watchdog_lock(self) -> Path:
+        return self.at("/run/watchdog-mux.lock")
+
+    @property
+    def watchdog_status(self) -> Path:
+        return self.at("/run/watchdog-mux.status")
+
+    @property
+    def watchdog_dir(self) -> Path:
+        """The records from which a reset is reported after the next boot."""
+        return self.at("/var/lib/watchdog-mux")
+
     # Secure shell
     @property
     def ssh_dir(self) -> Path:

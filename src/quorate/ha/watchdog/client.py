@@ -1,0 +1,148 @@
+"""A daemon's connection to the watchdog multiplexer."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import socket
+import time
+import weakref
+from typing import Final
+
+from quorate.base.commands import CommandError, Runner, run_command
+from quorate.base.settings import Settings
+from quorate.ha.watchdog import protocol
+from quorate.ha.watchdog.state import FRESH_SECONDS, WatchdogError, read_status
+
+__all__ = ["WatchdogClient", "WatchdogError"]
+
+UNIT: Final = "watchdog-mux.service"
+START_SECONDS: Final = 20.0
+"""How long `prepare` waits for the unit. A slower start continues, and a later call finds it."""
+RETRY_SECONDS: Final = 30.0
+"""Pause after a failed start, so that a node without a watchdog does not flood its journal."""
+MAX_FIRST_FEED_AGE: Final = protocol.MIN_CLIENT_TIMEOUT - 2 * protocol.WARNING_SECONDS
+"""Arming with an older time would reset the node before the daemon's next rounds could feed again."""
+
+_clients: weakref.WeakSet[WatchdogClient] = weakref.WeakSet()
+
+
+class WatchdogClient:
+    """Once fed, the node is reset unless `feed` is called every 60 s until `close`, even if the process dies.
+
+    Forked children do not inherit the connection. ``name`` appears in the report after a reset.
+    """
+
+    def __init__(self, settings: Settings, name: str, *, run: Runner = run_command) -> None:
+        self._settings = settings
+        self._name = name
+        self._run = run
+        self._socket: socket.socket | None = None
+        self._failed_start: tuple[float, str] | None = None
+        _clients.add(self)
+
+    @property
+    def is_armed(self) -> bool:
+        return self._socket is not None
+
+    def prepare(self) -> None:
+        """Ensure that the multiplexer runs with an armed device. Raises WatchdogError with its reason."""
+        now = time.monotonic()
+        status = read_status(self._settings)
+        if status and status.is_armed(now):
+            if len(status.clients) >= protocol.MAX_CLIENTS and not self.is_armed:
+                raise WatchdogError(f"watchdog-mux already has {protocol.MAX_CLIENTS} clients")
+            return
+        if self._failed_start and now - self._failed_start[0] < RETRY_SECONDS:
+            raise WatchdogError(self._failed_start[1])
+        if reason := self._start_multiplexer():
+            self._failed_start = (time.monotonic(), reason)
+            raise WatchdogError(reason)
+
+    def feed(self, since: float) -> None:
+        """Arm or feed the watchdog; its timeout counts from the monotonic time ``since``.
+
+        Never blocks. Raises WatchdogError if the multiplexer is gone or no longer feeds the device.
+        """
+        if self._socket is None:
+            self._arm(since)
+        else:
+            self._send(protocol.encode_feed(since), "feed")
+
+    def close(self) -> None:
+        """Disarm the watchdog if it is armed. Raises WatchdogError if it is too late to prevent the reset."""
+        if self._socket is not None:
+            self._send(protocol.DISARM, "disarm")
+            self._drop_connection()
+
+    def expect_reset(self, reason: str | None) -> None:
+        """Record why the armed watchdog is not being fed; None withdraws it. Never blocks, fails or feeds."""
+        if self._socket is not None:
+            with contextlib.suppress(WatchdogError):
+                self._send(protocol.encode_reason(reason), "update")
+
+    def _start_multiplexer(self) -> str | None:
+        """Return the reason if the multiplexer is not armed afterwards."""
+        started = time.monotonic()
+        failure = None
+        try:
+            self._run(["systemctl", "start", UNIT], timeout=START_SECONDS)
+        except CommandError as err:
+            failure = " ".join((err.stderr or err.reason).split())
+        deadline = time.monotonic() + (0 if failure else FRESH_SECONDS)
+        while True:
+            status, now = read_status(self._settings), time.monotonic()
+            if status and status.is_armed(now):
+                return None
+            if status and status.error and status.updated >= started:
+                return status.error
+            if now >= deadline:
+                reason = failure or f"it reports no armed device; see 'journalctl -u {UNIT}'"
+                return f"cannot start watchdog-mux: {reason}"
+            time.sleep(0.05)
+
+    def _arm(self, since: float) -> None:
+        age = time.monotonic() - since
+        if age > MAX_FIRST_FEED_AGE:
+            raise WatchdogError(f"cannot arm the watchdog: the lock was renewed {age:.0f} s ago")
+        self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+        try:
+            self._socket.connect(str(self._settings.watchdog_socket))
+        except OSError as err:
+            self._drop_connection()
+            raise self._error("arm", err) from err
+        # The multiplexer creates this too, but might be killed and restarted before it has accepted us
+        with contextlib.suppress(OSError):
+            self._settings.watchdog_active.mkdir(exist_ok=True)
+        try:
+            self._send(protocol.encode_greeting(self._name) + protocol.encode_feed(since), "arm")
+        except WatchdogError:
+            self._drop_connection()
+            raise
+
+    def _send(self, message: bytes, action: str) -> None:
+        """A message is small enough for the kernel to queue it whole or not at all."""
+        assert self._socket
+        try:
+            self._socket.sendall(message, socket.MSG_NOSIGNAL)
+        except OSError as err:
+            raise self._error(action, err) from err
+
+    def _error(self, action: str, err: OSError) -> WatchdogError:
+        status = read_status(self._settings)
+        reason = (status and status.error) or f"watchdog-mux does not respond ({err.strerror})"
+        return WatchdogError(f"cannot {action} the watchdog: {reason}")
+
+    def _drop_connection(self) -> None:
+        if self._socket is not None:
+            self._socket.close()
+            self._socket = None
+
+
+def _drop_inherited_connections() -> None:
+    """A child that kept the connection open would hide the death of its parent."""
+    for client in _clients:
+        client._drop_connection()
+
+
+os.register_at_fork(after_in_child=_drop_inherited_connections)

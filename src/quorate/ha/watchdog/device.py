@@ -1,0 +1,131 @@
+"""Finds and opens the watchdog device, and checks that it can be trusted to reset the node in time."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import time
+from pathlib import Path
+from typing import Final
+
+from quorate.ha.watchdog.kernel import ALARM_ONLY, MAGIC_CLOSE, Kernel, read_attribute
+from quorate.ha.watchdog.options import Options
+from quorate.ha.watchdog.protocol import DEVICE_TIMEOUT, DISARM, MAX_DEVICE_TIMEOUT, MIN_DEVICE_TIMEOUT
+from quorate.ha.watchdog.state import WatchdogError
+
+DEFAULT_DEVICE: Final = "/dev/watchdog"
+SOFTDOG: Final = "Software Watchdog"
+IPMI: Final = "IPMI"
+APPEAR_SECONDS: Final = 3.0
+"""A driver may probe its hardware after modprobe has returned."""
+SHUTDOWN_TIMEOUTS: Final = (600, 255, 120, 60)
+"""Tried in turn on a device that cannot be stopped, to let the node finish its shutdown."""
+
+
+class Device:
+    """An open, and therefore armed, watchdog. ``problem`` says why it must not be used for fencing."""
+
+    def __init__(self, kernel: Kernel, path: Path, fd: int, *, softdog_noboot: bool) -> None:
+        self._kernel = kernel
+        self._fd = fd
+        self.path = path
+        self.identity, self._flags = kernel.identify(fd)
+        self.attributes = kernel.attributes(fd, self.identity)
+        self.timeout = self._negotiate_timeout()
+        problem = self._find_problem(softdog_noboot)
+        self.problem = problem and f"cannot use the watchdog {path} ({self.identity}): {problem}"
+
+    @property
+    def can_disarm(self) -> bool:
+        if self.identity == IPMI:
+            return self._kernel.parameter("ipmi_watchdog", "nowayout") not in ("Y", "1")
+        return self.attributes is None or read_attribute(self.attributes / "nowayout") != "1"
+
+    def feed(self) -> None:
+        """Raises OSError."""
+        os.write(self._fd, b"\0")
+
+    def disarm(self) -> None:
+        """Stop and close the device, or give it a long timeout if it cannot be stopped. Raises OSError."""
+        if not self.can_disarm:
+            any(self._try_timeout(timeout) for timeout in SHUTDOWN_TIMEOUTS)
+        os.write(self._fd, DISARM)
+        os.close(self._fd)
+
+    def _negotiate_timeout(self) -> int:
+        """Request the shortest timeout from DEVICE_TIMEOUT up, and return the real one (0 if unknown)."""
+        any(self._try_timeout(timeout) for timeout in range(DEVICE_TIMEOUT, MAX_DEVICE_TIMEOUT + 1))
+        try:
+            return self._kernel.get_timeout(self._fd)
+        except OSError:
+            return 0
+
+    def _try_timeout(self, timeout: int) -> bool:
+        with contextlib.suppress(OSError):
+            self._kernel.set_timeout(self._fd, timeout)
+            return True
+        return False
+
+    def _find_problem(self, softdog_noboot: bool) -> str | None:
+        other = f"choose another with WATCHDOG_DEVICE in {self._kernel.settings.ha_defaults}"
+        if self.identity == SOFTDOG and softdog_noboot:
+            return "with soft_noboot it never resets the node; remove that option and reload softdog"
+        if self.identity == IPMI and self._kernel.parameter("ipmi_watchdog", "action") == "none":
+            return "with action=none it never resets the node; load ipmi_watchdog with action=power_cycle"
+        if self._flags & ALARM_ONLY:
+            return f"it only raises an alarm and does not reset the node; {other}"
+        if self.attributes and not self._flags & MAGIC_CLOSE and self.can_disarm:
+            return f"it would stop if watchdog-mux crashed; load its module with nowayout=1, or {other}"
+        if not self.timeout:
+            return f"it does not report its timeout; {other}"
+        if not MIN_DEVICE_TIMEOUT <= self.timeout <= MAX_DEVICE_TIMEOUT:
+            return (
+                f"its timeout is {self.timeout} s, but fencing needs {MIN_DEVICE_TIMEOUT} to "
+                f"{MAX_DEVICE_TIMEOUT} s to reset the node before its lock expires; {other}"
+            )
+        return None
+
+
+def open_device(kernel: Kernel, options: Options) -> Device:
+    """Open the device, which arms it; load a module first if necessary. Raises WatchdogError."""
+    path = _find_device(kernel, options)
+    softdog_noboot = kernel.softdog_noboot()  # may be slow, so before the device is armed
+    try:
+        fd = os.open(path, os.O_WRONLY | os.O_CLOEXEC | os.O_NONBLOCK | os.O_NOCTTY)
+    except OSError as err:
+        if err.errno == errno.EBUSY:
+            raise WatchdogError(
+                f"the watchdog {path} is in use by another program: unset RuntimeWatchdogSec in "
+                f"/etc/systemd/system.conf, or stop the daemon that 'fuser -v {path}' shows"
+            ) from err
+        raise WatchdogError(f"cannot open the watchdog {path}: {err.strerror}") from err
+    try:
+        return Device(kernel, path, fd, softdog_noboot=softdog_noboot)
+    except OSError as err:
+        os.close(fd)
+        raise WatchdogError(f"{path} is not a watchdog device: {err.strerror}") from err
+
+
+def _find_device(kernel: Kernel, options: Options) -> Path:
+    settings = kernel.settings
+    in_container = kernel.in_container()
+    if in_container and options.device is None:
+        raise WatchdogError(
+            "this node is a container, and the kernel's watchdog would reset its host; "
+            f"set WATCHDOG_DEVICE in {settings.ha_defaults} if it has a device of its own"
+        )
+    path = settings.at(options.device or DEFAULT_DEVICE)
+    if path.exists():
+        return path
+    advice = f"check WATCHDOG_DEVICE and WATCHDOG_MODULE in {settings.ha_defaults}"
+    if in_container:
+        raise WatchdogError(f"the watchdog {path} does not exist; {advice}")
+    module = options.module or "softdog"
+    kernel.load_module(module)
+    deadline = time.monotonic() + APPEAR_SECONDS
+    while not path.exists():
+        if time.monotonic() > deadline:
+            raise WatchdogError(f"the watchdog {path} does not exist after loading '{module}'; {advice}")
+        time.sleep(0.05)
+    return path

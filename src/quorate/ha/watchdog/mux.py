@@ -1,0 +1,318 @@
+"""The watchdog multiplexer: feeds the device once a second for as long as every client is alive.
+
+The loop touches only the device, non-blocking sockets and one directory in /run. All else is written by
+background threads. It imports nothing after its start, so it keeps running across package upgrades.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import fcntl
+import os
+import select
+import signal
+import socket
+import struct
+import time
+from dataclasses import replace
+from typing import Final
+
+from quorate.base.durable import sync_directory
+from quorate.base.notification import tell_ready
+from quorate.base.settings import Settings
+from quorate.ha.watchdog.background import BackgroundWriter
+from quorate.ha.watchdog.device import Device, open_device
+from quorate.ha.watchdog.kernel import Kernel
+from quorate.ha.watchdog.options import read_options
+from quorate.ha.watchdog.protocol import CRITICAL, INFO, MAX_CLIENTS, Multiplexer, client_timeout
+from quorate.ha.watchdog.state import (
+    BootRecord,
+    MuxStatus,
+    WatchdogError,
+    read_record,
+    record_path,
+    write_record,
+    write_status,
+)
+
+EXIT_REFUSED: Final = 78
+"""EX_CONFIG. The unit is not restarted after this status."""
+TICK_SECONDS: Final = 1.0
+MAX_CONNECTIONS: Final = 4 * MAX_CLIENTS
+"""Our client stops at MAX_CLIENTS. The margin ensures that one admitted just before is never dropped."""
+LOG_BACKLOG: Final = 200
+FLUSH_SECONDS: Final = 3.0
+"""How long the exit waits for each background thread."""
+ERROR: Final = 3
+WARNING: Final = 4
+
+_READ_BYTES: Final = 65536
+_CREDENTIALS: Final = struct.Struct("3i")
+_MCL_CURRENT_AND_FUTURE: Final = 3
+
+
+def serve(kernel: Kernel) -> int:
+    """Run the multiplexer and return its exit status. Raises OSError if /run is not writable."""
+    settings = kernel.settings
+    output = Output(settings)
+    with os.fdopen(os.open(settings.watchdog_lock, os.O_WRONLY | os.O_CREAT, 0o600), "w") as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            output.log(ERROR, "watchdog-mux is already running")
+            output.flush()
+            return EXIT_REFUSED
+        stop = StopRequest()
+        try:
+            _check_no_client_was_armed(settings, output)
+            _lock_memory(output)
+            Server(settings, open_device(kernel, read_options(settings)), output).run(stop)
+        except WatchdogError as err:
+            output.log(ERROR, str(err))
+            output.status.submit(MuxStatus(time.monotonic(), error=str(err)))
+            return EXIT_REFUSED
+        finally:
+            output.flush()
+    return 0
+
+
+class StopRequest:
+    """SIGTERM asks for an exit once no client is armed. SIGINT also says that the node is going down."""
+
+    def __init__(self) -> None:
+        self.requested = False
+        self.shutdown = False
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)
+        for number in (signal.SIGTERM, signal.SIGINT):
+            signal.signal(number, self._handle)
+
+    def _handle(self, number: int, _frame: object) -> None:
+        self.requested = True
+        self.shutdown |= number == signal.SIGINT
+
+
+class Output:
+    """The journal, the status and the record, each with its own thread. None removes a file."""
+
+    def __init__(self, settings: Settings) -> None:
+        self._settings = settings
+        self._ready = False
+        self._journal = BackgroundWriter[bytes](lambda line: os.write(2, line), lambda _: None, LOG_BACKLOG)
+        self.status = BackgroundWriter[MuxStatus | None](self._write_status, self._log_failure, 1)
+        self.record = BackgroundWriter[BootRecord | None](self._write_record, self._log_failure, 1)
+
+    def log(self, priority: int, message: str) -> None:
+        prefix = f"<{priority}>" if "JOURNAL_STREAM" in os.environ else ""
+        self._journal.submit(f"{prefix}{message}\n".encode(errors="replace"))
+
+    def flush(self) -> None:
+        for writer in (self.status, self.record, self._journal):
+            writer.flush(FLUSH_SECONDS)
+
+    def _write_status(self, status: MuxStatus | None) -> None:
+        if status is None:
+            self._settings.watchdog_status.unlink(missing_ok=True)
+            return
+        try:
+            write_status(self._settings, status)
+        finally:
+            if status.device and not self._ready:
+                self._ready = True
+                tell_ready()
+
+    def _write_record(self, record: BootRecord | None) -> None:
+        path = record_path(self._settings)
+        if record is None:
+            path.unlink(missing_ok=True)
+            sync_directory(path.parent)
+        else:
+            write_record(path, record)
+
+    def _log_failure(self, err: OSError) -> None:
+        self.log(WARNING, f"cannot write '{err.filename}': {err.strerror}")
+
+
+class Server:
+    def __init__(self, settings: Settings, device: Device, output: Output) -> None:
+        self._settings = settings
+        self._device = device
+        self._output = output
+        self._core = Multiplexer(client_timeout(device.timeout))
+        self._problem = device.problem
+        self._poll = select.poll()
+        self._listener: socket.socket | None = None
+        self._connections: dict[int, socket.socket] = {}
+        self._recorded: tuple[str | None, list[str]] | None = None
+        self._feed_error: str | None = None
+
+    def run(self, stop: StopRequest) -> None:
+        """Serve until the device is disarmed. Raises WatchdogError if it is unsuitable."""
+        self._start()
+        next_tick = time.monotonic()
+        while True:
+            if time.monotonic() >= next_tick:
+                next_tick = time.monotonic() + TICK_SECONDS
+                self._tick()
+                if stop.requested and self._try_to_stop(stop.shutdown):
+                    return
+            for fd, _ in self._poll.poll(max(0.0, next_tick - time.monotonic()) * 1000):
+                if fd in self._connections:
+                    self._read(fd)
+                else:
+                    self._accept()
+            if self._core.expired and self._listener:
+                next_tick = 0.0
+
+    def _start(self) -> None:
+        device = self._device
+        if self._problem is None:
+            try:
+                self._listen()
+            except OSError as err:
+                self._problem = f"cannot listen on {self._settings.watchdog_socket}: {err.strerror}"
+        if self._problem is None:
+            timeouts = f"device timeout {device.timeout} s, client timeout {self._core.timeout:g} s"
+            self._output.log(INFO, f"Watchdog driver '{device.identity}' at {device.path}, {timeouts}")
+        elif device.can_disarm:
+            device.disarm()
+            raise WatchdogError(self._problem)
+        else:
+            self._output.log(ERROR, f"{self._problem}. It cannot be stopped (nowayout), so it is still fed")
+
+    def _listen(self) -> None:
+        path = self._settings.watchdog_socket
+        path.unlink(missing_ok=True)
+        listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+        os.fchmod(listener.fileno(), 0o600)  # bind creates the file with this mode
+        listener.bind(str(path))
+        listener.listen(MAX_CLIENTS)
+        self._poll.register(listener, select.POLLIN)
+        self._listener = listener
+
+    def _tick(self) -> None:
+        core, device, now = self._core, self._device, time.monotonic()
+        if core.may_feed(now):
+            self._feed()
+        else:
+            self._close_sockets()  # so that every client's next feed fails
+        for priority, message in core.take_messages():
+            self._output.log(priority, message)
+        if self._recorded != (core.expired, core.warnings):
+            self._recorded = (core.expired, core.warnings)
+            attributes = str(device.attributes) if device.attributes else None
+            self._output.record.submit(
+                BootRecord(int(time.time()), device.identity, attributes, *self._recorded)
+            )
+        error = f"this node is about to be reset: {core.expired}" if core.expired else None
+        self._output.status.submit(
+            MuxStatus(
+                now,
+                error or self._problem or self._feed_error,
+                str(device.path),
+                device.identity,
+                device.timeout,
+                core.timeout,
+                core.clients,
+            )
+        )
+
+    def _feed(self) -> None:
+        try:
+            self._device.feed()
+            self._feed_error = None
+        except OSError as err:
+            message = f"cannot feed the watchdog {self._device.path}: {err.strerror}"
+            if message != self._feed_error:
+                self._output.log(CRITICAL, message)
+            self._feed_error = message
+
+    def _accept(self) -> None:
+        assert self._listener
+        try:
+            connection, _ = self._listener.accept()
+        except OSError:
+            return
+        if len(self._connections) >= MAX_CONNECTIONS:
+            self._output.log(ERROR, "too many clients - connection refused")
+            connection.close()
+            return
+        with contextlib.suppress(OSError):
+            self._settings.watchdog_active.mkdir(exist_ok=True)
+        connection.setblocking(False)
+        credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+        self._connections[connection.fileno()] = connection
+        self._poll.register(connection, select.POLLIN)
+        self._core.connect(connection.fileno(), _CREDENTIALS.unpack(credentials)[0], time.monotonic())
+
+    def _read(self, fd: int) -> None:
+        try:
+            data = self._connections[fd].recv(_READ_BYTES)
+        except BlockingIOError:
+            return
+        except OSError:
+            data = b""
+        if data:
+            self._core.receive(fd, data, time.monotonic())
+            return
+        self._poll.unregister(fd)
+        self._connections.pop(fd).close()
+        self._core.disconnect(fd)
+        if not self._connections and not self._core.expired and not self._has_waiting_client():
+            with contextlib.suppress(OSError):
+                self._settings.watchdog_active.rmdir()
+
+    def _has_waiting_client(self) -> bool:
+        return self._listener is not None and bool(select.select([self._listener], [], [], 0)[0])
+
+    def _try_to_stop(self, shutdown: bool) -> bool:
+        """Disarm the device unless a client depends on it; return whether the process may exit."""
+        if self._core.expired or self._connections or not (shutdown or self._device.can_disarm):
+            return False
+        if self._listener:
+            self._listener.shutdown(socket.SHUT_RD)  # refuses new clients and keeps those that wait
+            self._accept()
+            if self._connections:
+                self._relisten()
+                return False
+        self._close_sockets()
+        self._device.disarm()
+        self._settings.watchdog_socket.unlink(missing_ok=True)
+        self._output.record.submit(None)
+        self._output.status.submit(None)
+        self._output.log(INFO, "clean exit")
+        return True
+
+    def _relisten(self) -> None:
+        """Accept the clients that connected just before the listener was shut down, and replace it."""
+        assert self._listener
+        for _ in range(MAX_CLIENTS):
+            self._accept()
+        self._poll.unregister(self._listener)
+        self._listener.close()
+        self._listen()
+
+    def _close_sockets(self) -> None:
+        for connection in (*self._connections.values(), *([self._listener] if self._listener else [])):
+            self._poll.unregister(connection)
+            connection.close()
+        self._connections.clear()
+        self._listener = None
+
+
+def _check_no_client_was_armed(settings: Settings, output: Output) -> None:
+    """Refuse to follow a multiplexer that died with clients: opening the device would cancel the reset."""
+    if not settings.watchdog_active.exists():
+        return
+    now = int(time.time())
+    record = read_record(record_path(settings)) or BootRecord(now)
+    if record.expired is None:
+        output.record.submit(replace(record, time=now, expired="watchdog-mux died while clients were armed"))
+    raise WatchdogError("watchdog active - unable to restart watchdog-mux")
+
+
+def _lock_memory(output: Output) -> None:
+    """Keep the loop from waiting for swap, or for program pages on a stuck disk."""
+    if ctypes.CDLL(None, use_errno=True).mlockall(_MCL_CURRENT_AND_FUTURE) != 0:
+        reason = os.strerror(ctypes.get_errno())
+        output.log(WARNING, f"cannot lock memory ({reason}): heavy swapping can reset this node")

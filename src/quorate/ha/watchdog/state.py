@@ -1,0 +1,85 @@
+"""The files in which the multiplexer publishes its status, and records its state for the next boot."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import asdict, dataclass, field, fields
+from pathlib import Path
+from typing import Final, TypeVar
+
+from quorate.base.durable import write_file
+from quorate.base.settings import Settings
+
+FRESH_SECONDS: Final = 5.0
+"""The status is written once a second; an older one is from a multiplexer that is gone or stalled."""
+RECORD_PATTERN: Final = "boot-*.json"
+
+
+class WatchdogError(Exception):
+    """This node has no working watchdog; the message says why."""
+
+
+@dataclass(frozen=True, slots=True)
+class MuxStatus:
+    """``updated`` is monotonic. With ``error`` set, the multiplexer accepts no clients."""
+
+    updated: float
+    error: str | None = None
+    device: str = ""
+    identity: str = ""
+    device_timeout: int = 0
+    client_timeout: float = 0.0
+    clients: list[str] = field(default_factory=list)
+
+    def is_armed(self, now: float) -> bool:
+        return self.error is None and now - self.updated < FRESH_SECONDS
+
+
+@dataclass(frozen=True, slots=True)
+class BootRecord:
+    """Exists on disk while the device is armed. ``time`` is the epoch time of the last change."""
+
+    time: int
+    identity: str = ""
+    attributes: str | None = None
+    """The device's directory in sysfs."""
+    expired: str | None = None
+    warnings: list[str] = field(default_factory=list)
+
+
+T = TypeVar("T", MuxStatus, BootRecord)
+
+
+def read_status(settings: Settings) -> MuxStatus | None:
+    """Return the last status of this node's multiplexer, or None if it is not in use. Needs no privileges."""
+    return _read(MuxStatus, settings.watchdog_status)
+
+
+def write_status(settings: Settings, status: MuxStatus) -> None:
+    """Raises OSError."""
+    write_file(settings.watchdog_status, json.dumps(asdict(status)).encode(), mode=0o644, durable=False)
+
+
+def record_path(settings: Settings) -> Path:
+    """Return the path of this boot's record. Raises OSError."""
+    boot_id = settings.at("/proc/sys/kernel/random/boot_id").read_text().strip()
+    return settings.watchdog_dir / RECORD_PATTERN.replace("*", boot_id)
+
+
+def read_record(path: Path) -> BootRecord | None:
+    return _read(BootRecord, path)
+
+
+def write_record(path: Path, record: BootRecord) -> None:
+    """Write the record and flush it to disk. Raises OSError."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    write_file(path, json.dumps(asdict(record)).encode(), mode=0o644)
+
+
+def _read(kind: type[T], path: Path) -> T | None:
+    """Unknown keys are skipped: the multiplexer keeps running across upgrades and downgrades."""
+    try:
+        values = json.loads(path.read_bytes())
+        return kind(**{key.name: values[key.name] for key in fields(kind) if key.name in values})
+    except (OSError, ValueError, TypeError):
+        return None
