@@ -14,6 +14,7 @@ from importlib.metadata import entry_points
 from pathlib import Path
 from typing import Final
 
+from quorate.base.commands import CommandError
 from quorate.base.durable import write_file, write_link
 from quorate.hostsetup.plan import (
     COMMANDS,
@@ -32,8 +33,13 @@ RIVALS: Final = ("quorate", "pve-cluster", "pve-manager")
 """Debian packages that bring the same services."""
 RELOADED: Final = ("pvedaemon.service", "pveproxy.service")
 """They replace their workers without refusing anybody."""
-STARTED_ONLY: Final = ("pve-guests-stop.service",)
+STARTED_ONLY: Final = ("pve-guests-stop.service", "pve-guests-cleanup.service")
 """Stopping or restarting these would shut down the guests."""
+HA_UNITS: Final = ("pve-ha-lrm.service", "pve-ha-crm.service")
+"""Stopped first and restarted last, in this order: the LRM exits once the master has frozen its resources."""
+HA_SECONDS: Final = 180.0
+"""The LRM first finishes its migrations."""
+WATCHDOG_UNIT: Final = "watchdog-mux.service"
 
 
 class SetupError(ClusterError):
@@ -114,18 +120,26 @@ class Installation:
         host.run(["systemctl", "daemon-reload"])
         host.run(["systemctl", "restart", "systemd-sysctl.service"], check=False)
         host.run(["systemctl", "enable", "--quiet", *enabled_units(files)])
-        for unit in startable_units(files):
+        startable = startable_units(files)
+        for unit in (unit for unit in startable if unit not in HA_UNITS):
             verb = "start" if unit in STARTED_ONLY else "reload-or-restart" if unit in RELOADED else "restart"
             host.run(["systemctl", verb, unit], timeout=START_SECONDS)
+        for unit in (unit for unit in HA_UNITS if unit in startable):
+            try:
+                host.run(["systemctl", "restart", unit], timeout=HA_SECONDS)
+            except CommandError as err:
+                host.out.error(f"{unit} has not restarted yet ({err.reason}): see 'systemctl status {unit}'")
 
     def remove(self) -> None:
         """Undo it. The cluster's data, Debian's packages and the host's name stay. Raises CommandError."""
         host, written = self._host, self._written()
-        release(host)
         units = [Path(path).name for path in written if Path(path).parent == Path("etc/systemd/system")]
+        if WATCHDOG_UNIT in units:
+            self._stop_ha()
+        release(host)
         if units:
             host.run(["systemctl", "disable", "--quiet", *units], check=False)
-            stopped = [unit for unit in units if unit not in STARTED_ONLY]
+            stopped = [unit for unit in units if unit not in (*STARTED_ONLY, WATCHDOG_UNIT)]
             host.run(["systemctl", "stop", *stopped], timeout=START_SECONDS, check=False)
         for path in self._remove(written):
             host.out.error(f"'/{path}' was changed since: it stays")
@@ -151,6 +165,18 @@ class Installation:
         for name in self._commands():
             if (found := host.settings.at(f"{COMMANDS}/{name}")).exists():
                 host.out.error(f"'{found}' is found before this package's '/usr/bin/{name}': remove it")
+
+    def _stop_ha(self) -> None:
+        """Raises SetupError: without /etc/pve, a daemon with an armed watchdog would reset the node."""
+        for unit in HA_UNITS:
+            try:
+                self._host.run(["systemctl", "stop", unit], timeout=HA_SECONDS, check=False)
+            except CommandError as err:
+                raise SetupError(
+                    f"{unit} has not stopped, and removing the services now would reset this node:"
+                    " see 'ha-manager status', then try again"
+                ) from err
+        self._host.run(["systemctl", "kill", WATCHDOG_UNIT], check=False)
 
     def _commands(self) -> list[str]:
         return [entry.name for entry in entry_points(group="console_scripts") if _is_ours(entry.value)]

@@ -10,6 +10,7 @@ import pytest
 from lab.packagetree import enabled_units
 
 DEBIAN = Path(__file__).resolve().parents[3] / "debian"
+GUEST_UNITS = ["start pve-guests-cleanup.service", "start pve-guests-stop.service"]
 PROGRAMS = (
     "deb-systemd-helper",
     "deb-systemd-invoke",
@@ -60,8 +61,8 @@ def test_an_upgrade_that_broke_off_has_stopped_nothing(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("script", "words", "expected"),
     [
-        ("postinst", ("configure", ""), ["start pve-guests-stop.service"]),
-        ("postinst", ("configure", "0.1.0"), ["start pve-guests-stop.service"]),
+        ("postinst", ("configure", ""), GUEST_UNITS),
+        ("postinst", ("configure", "0.1.0"), GUEST_UNITS),
         ("prerm", ("upgrade", "0.4.0"), []),
         ("prerm", ("remove",), []),
     ],
