@@ -32,6 +32,8 @@ class Backend(ABC):
     """The Corosync token timeout (ms) that such nodes need; None if any will do."""
     spare_disk: ClassVar[str | None] = None
     """The node's empty block device."""
+    has_own_kernel: ClassVar[bool] = True
+    """A node without one gets a stand-in for the watchdog."""
 
     def __init__(self, record: Record, node: str) -> None:
         self.record = record

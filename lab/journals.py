@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from itertools import product
 
 from lab.laboratory import Lab
-from lab.layer import DAEMONS, GUESTS
+from lab.layer import DAEMONS, GUESTS, HA_DAEMONS
 from lab.node import Node
 
 WARNING = 4
@@ -129,7 +129,8 @@ def _message(entry: Mapping[str, object]) -> str:
 
 def _matches() -> list[str]:
     """journalctl's matches: what our units write, what systemd writes about them, and pmxcfs by hand."""
-    units = (*DAEMONS, GUESTS, f"{GUESTS}-stop")
+    units = (*DAEMONS, *HA_DAEMONS, GUESTS, f"{GUESTS}-stop", f"{GUESTS}-cleanup")
+    units += ("watchdog-mux", "watchdog-report")
     fields = [f"{field}={unit}.service" for unit in units for field in ("_SYSTEMD_UNIT", "UNIT")]
     fields += [f"SYSLOG_IDENTIFIER={name}" for name in ("pmxcfs", "pvecm", "pvedaemon", "pveproxy")]
     words = []

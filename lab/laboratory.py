@@ -23,7 +23,7 @@ from lab.faults import Faults, check_groups
 from lab.hardware import SHARED_KERNEL, Hardware
 from lab.host import require_host
 from lab.keys import ssh_key
-from lab.layer import DAEMONS, GUESTS, ROOT, binds, compile_sources, make_layer
+from lab.layer import DAEMONS, GUESTS, HA_DAEMONS, ROOT, binds, compile_sources, make_layer
 from lab.node import Node
 from lab.plain import ensure_plain_root
 from lab.processes import kill_cgroup, make_cgroup, remove_cgroup
@@ -178,6 +178,10 @@ class Lab:
         for name in self.record.node_names():
             add_disk(self.record.node_dir(name), mib)
 
+    def watchdog_resets(self) -> dict[str, int]:
+        """Return the number of watchdog resets of each node that had any."""
+        return {node.name: len(resets) for node in self.nodes if (resets := node.watchdog_resets())}
+
     # Faults
 
     def cut(self, node: str, link: int | None = None) -> None:
@@ -271,7 +275,7 @@ def _make_node(record: Record, name: str, *, daemons: bool, plain: bool) -> None
     if not daemons:
         masks = etc / "systemd/system"
         masks.mkdir(parents=True)
-        for unit in (*DAEMONS, GUESTS):
+        for unit in (*DAEMONS, *HA_DAEMONS, GUESTS):
             (masks / f"{unit}.service").symlink_to("/dev/null")
     for kind in KEY_TYPES:
         key = ssh_key(name, f"ssh_host_{kind}_key", kind)

@@ -15,7 +15,8 @@ ROOT = Path(__file__).resolve().parent.parent
 INSTALLED = "opt/quorate"
 DAEMONS = ("pve-cluster", "pvedaemon", "pveproxy", "pvestatd", "qmeventd")
 GUESTS = "pve-guests"
-ENABLED = (*DAEMONS, GUESTS, "corosync")
+HA_DAEMONS = ("pve-ha-crm", "pve-ha-lrm")
+ENABLED = (*DAEMONS, *HA_DAEMONS, GUESTS, "watchdog-report", "corosync")
 """Units that start at boot. Corosync as well: its drop-in of ours waits for a configuration file."""
 TIMERS = ("pve-daily-update",)
 COMMAND = """#!/bin/sh

@@ -15,6 +15,7 @@ from lab.errors import LabError
 from lab.hardware import Hardware
 from lab.mounts import mount_into
 from lab.processes import cgroup_pids, kill_cgroup, make_cgroup
+from lab.watchdog import install_watchdog
 
 EXIT_REBOOT = 129
 """unshare's status when its PID 1 called reboot(2) to restart (SIGHUP); 130 is power-off, 137 a kill."""
@@ -22,6 +23,7 @@ EXIT_REBOOT = 129
 
 class NamespaceBackend(Backend):
     slowness = 1
+    has_own_kernel = False
 
     @classmethod
     def check(cls, hardware: Hardware) -> None:
@@ -41,7 +43,7 @@ class NamespaceBackend(Backend):
             upper=self.dir / "upper",
             work=self.dir / "work",
             root=self.dir / "root",
-            binds=self.read_only_mounts(),
+            binds=self.read_only_mounts() | install_watchdog(self.dir),
             disks=self.writable_mounts(),
         )
         script = self.dir / "boot.sh"

@@ -24,6 +24,7 @@ from lab.power import Power
 from lab.record import Record, address, write_atomically
 from lab.switch import Switch
 from lab.waiting import WaitTimeoutError, wait_for
+from lab.watchdog import STAY_OFF_FILE, read_resets
 
 COMMAND_SECONDS = 60.0
 BOOT_SECONDS = 240.0  # seconds on a quiet machine; a dozen nodes may boot at once
@@ -186,6 +187,17 @@ class Node:
         )
         if wait:
             self.wait_booted()
+
+    def watchdog_resets(self) -> list[float]:
+        """Return the epoch time of each reset by the node's watchdog: the lab's stand-in, or softdog."""
+        return read_resets(self._dir)
+
+    def boot_after_reset(self, enabled: bool) -> None:
+        """Choose whether the node boots again after a watchdog reset (the default) or stays off."""
+        if enabled:
+            (self._dir / STAY_OFF_FILE).unlink(missing_ok=True)
+        else:
+            (self._dir / STAY_OFF_FILE).touch()
 
     def freeze(self) -> None:
         """Stop the whole host between two instructions: it neither works nor answers. Undone by thaw().

@@ -27,8 +27,10 @@ from lab.processes import (
 )
 from lab.record import Record, write_atomically
 from lab.switch import Switch
+from lab.watchdog import STAY_OFF_FILE, StandIn, record_reset
 
 PID1_SECONDS = 20.0
+SOFTDOG_RESET = "softdog: Initiating system reboot"
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,9 +68,12 @@ def supply(record: Record, node: str) -> None:
     boots = Power.read(directory).boots
     while True:
         boots += 1
+        (cgroup / "cgroup.freeze").write_text("0")  # it may have been reset while frozen
         Switch(record).connect(node)
         console_start = console.stat().st_size
-        process = subprocess.Popen(backend.prepare_boot(), stdin=subprocess.DEVNULL)
+        argv = backend.prepare_boot()
+        watchdog = None if backend.has_own_kernel else StandIn(directory, lambda: _reset(record, node))
+        process = subprocess.Popen(argv, stdin=subprocess.DEVNULL)
         init = _wait_for_child(process)
         started = start_time(init) if init else None
         if init and started:
@@ -77,10 +82,26 @@ def supply(record: Record, node: str) -> None:
             move_to_cgroup(process.pid, supervisors)
         code = process.wait()
         _bury(cgroup)
-        restart = backend.finish_boot(code, console.read_bytes()[console_start:].decode(errors="replace"))
+        output = console.read_bytes()[console_start:].decode(errors="replace")
+        restart = backend.finish_boot(code, output)
+        if watchdog:
+            watchdog.close()
+        if SOFTDOG_RESET in output:
+            record_reset(directory)
+        if SOFTDOG_RESET in output or (watchdog and watchdog.fired):
+            restart = not (directory / STAY_OFF_FILE).exists()
         Power(boots, exit=code).write(directory)
         if not restart:
             return
+
+
+def _reset(record: Record, node: str) -> None:
+    """Kill the node as a power loss does: the cables first, so that its peers see no connection close."""
+    record_reset(record.node_dir(node))
+    try:
+        Switch(record).pull_all(node)
+    finally:
+        kill_cgroup(record.cgroup / node)
 
 
 def _wait_for_child(process: subprocess.Popen[bytes]) -> int | None:

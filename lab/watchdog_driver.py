@@ -1,0 +1,48 @@
+"""Runs watchdog-mux in a namespace node, answering the ioctls that the stand-in's FIFO lacks."""
+
+from __future__ import annotations
+
+import errno
+import os
+import stat
+from pathlib import Path
+
+from quorate.base.settings import Settings
+from quorate.cli.program import run_command_line
+from quorate.cli.watchdog_mux import main
+from quorate.ha.watchdog.kernel import MAGIC_CLOSE, Kernel
+from quorate.ha.watchdog.state import WatchdogError
+
+
+class StandInKernel(Kernel):
+    """Makes no ioctl and loads no module. ``directory`` has the files that sysfs has for a real device."""
+
+    def __init__(self, settings: Settings, directory: Path) -> None:
+        super().__init__(settings)
+        self._directory = directory
+
+    def in_container(self) -> bool:
+        return True
+
+    def load_module(self, name: str) -> None:
+        raise WatchdogError("a node in namespaces cannot load modules")
+
+    def identify(self, fd: int) -> tuple[str, int]:
+        if not stat.S_ISFIFO(os.fstat(fd).st_mode):
+            raise OSError(errno.ENOTTY, os.strerror(errno.ENOTTY))
+        return (self._directory / "identity").read_text(), MAGIC_CLOSE
+
+    def set_timeout(self, fd: int, timeout: int) -> None:
+        raise OSError(errno.EOPNOTSUPP, os.strerror(errno.EOPNOTSUPP))
+
+    def get_timeout(self, fd: int) -> int:
+        return int((self._directory / "timeout").read_text())
+
+    def attributes(self, fd: int, identity: str) -> Path:
+        return self._directory
+
+
+if __name__ == "__main__":
+    run_command_line(
+        "watchdog-mux", lambda argv: main(argv, StandInKernel(Settings(), Path(__file__).parent))
+    )

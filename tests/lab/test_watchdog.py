@@ -1,0 +1,93 @@
+"""The watchdog on one node: with the lab's stand-in, and with the real softdog of User-Mode Linux."""
+
+import json
+
+import pytest
+
+from lab.waiting import wait_for
+
+CLIENT = """
+import sys, time
+from quorate.base.settings import Settings
+from quorate.ha.watchdog.client import WatchdogClient
+client = WatchdogClient(Settings(), "test")
+client.prepare()
+client.feed(time.monotonic())
+exec(sys.argv[1])
+"""
+STANDBY = "standby: watchdog-mux is not running, so it cannot reset this node\n"
+
+
+def status(node):
+    return node.run(["watchdog-mux", "--status"], check=False).stdout
+
+
+def wait_for_reset(node, count):
+    wait_for(
+        lambda: len(node.watchdog_resets()) == count, timeout=60 * node.slowness, what="the watchdog reset"
+    )
+
+
+def wait_for_report(node):
+    """Return the reason in the cluster file system, after checking the journal and the cluster log."""
+    wait_for(lambda: node.is_on, timeout=60, what="the boot after the reset")
+    node.wait_booted()
+    wait_for(lambda: not node.is_active("watchdog-report"), timeout=60 * node.slowness, what="the report")
+    reason = json.loads(node.read_file("/etc/pve/nodes/n1/last_reset"))["reason"]
+    assert reason in node.journal("watchdog-report", "-b")
+    assert reason in node.read_file("/etc/pve/.clusterlog")
+    return reason
+
+
+def test_stand_in_resets_a_frozen_node_which_reports_it_after_the_boot(new_lab, allow_warnings):
+    allow_warnings("was reset by its watchdog")
+    node = new_lab(nodes=1).node("n1")
+    assert status(node) == STANDBY
+    assert node.run(["find", "/dev", "-type", "c", "-name", "watchdog*"]).stdout == ""
+    node.python(CLIENT, "client.close()")
+    assert status(node).startswith("armed: /dev/lab-watchdog/device (Lab Watchdog)\n")
+    for verb in ("stop", "restart"):
+        assert "Operation refused" in node.run(["systemctl", verb, "watchdog-mux"], check=False).stderr
+    node.boot_after_reset(False)
+    node.freeze()
+    wait_for_reset(node, 1)
+    node.power_cut()  # returns once the node is off for good
+    assert node.boots == 1
+    node.power_on()
+    assert "was hung" in wait_for_report(node)
+    assert status(node) == STANDBY
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+def test_softdog_resets_only_after_a_client_died_and_the_cause_is_reported(new_lab, allow_warnings):
+    allow_warnings(
+        "soft_noboot|did not stop watchdog|was reset by its watchdog|watchdog-mux.service: |Failed to start"
+    )
+    node = new_lab(nodes=1, kernel="uml").node("n1")
+
+    node.run(["modprobe", "softdog", "soft_noboot=1"])
+    assert (
+        "with soft_noboot it never resets"
+        in node.run(["/opt/quorate/.venv/bin/python", "-c", CLIENT, ""], check=False).stderr
+    )
+    node.run(["rmmod", "softdog"])
+
+    node.python(CLIENT, "client.close()")
+    assert status(node).splitlines()[:2] == [
+        "armed: /dev/watchdog (Software Watchdog)",
+        "timeouts: device 10 s, clients 60 s",
+    ]
+    node.systemctl("kill", "watchdog-mux")
+    wait_for(lambda: status(node) == STANDBY, timeout=60, what="the multiplexer's exit")
+    assert node.read_file("/sys/class/watchdog/watchdog0/state") == "inactive\n"
+
+    node.python(CLIENT, "client.expect_reset('withdrawn'); client.close()")
+    node.run(["sleep", "15"])  # longer than the device's timeout
+    node.reboot()
+    assert node.watchdog_resets() == []
+    assert node.run(["ls", "/var/lib/watchdog-mux"]).stdout == ""
+
+    node.python(CLIENT, "client.expect_reset('lost quorum')")
+    wait_for_reset(node, 1)
+    assert wait_for_report(node).endswith("exited without disarming its watchdog: lost quorum")
