@@ -145,6 +145,7 @@ _SYSTEMD: Final = "needs systemd; the lab's tests do it"
 _NETWORK: Final = "would change this machine; test_api_node_changes.py does it with a stand-in for ifreload"
 _CONSOLE: Final = "starts a shell on this machine; the tests of consoles do it"
 _NO_ENTRY: Final = "needs an entry in the cluster's files; test_what_clients_read.py does it"
+_FENCING: Final = "needs a fence agent; test_ha_fencing.py and the lab's tests do it"
 _REFUSED: Final = "always refused: not supported"
 _MEMBERS: Final = "needs several members; tests with a stand-in for Corosync do it"
 _VM: Final = "needs QEMU; test_vm_operations.py and the lab's tests of VMs do it"
@@ -191,6 +192,15 @@ WITHOUT_SUCCESS: Final = {
     "GET /nodes/{node}/vncwebsocket": _CONSOLE,
     f"PUT {_CONTENT}/{{volume}}": "needs a backup; test_storage_changes.py does it",
     "GET /cluster/backup/{id}": _NO_ENTRY,
+    "GET /cluster/ha/fencing/agents/{agent}": _FENCING,
+    "GET /cluster/ha/fencing/devices/{device}": _FENCING,
+    "POST /cluster/ha/fencing/devices": _FENCING,
+    "PUT /cluster/ha/fencing/devices/{device}": _FENCING,
+    "DELETE /cluster/ha/fencing/devices/{device}": _FENCING,
+    "PUT /cluster/ha/fencing/devices/{device}/nodes/{node}": _FENCING,
+    "DELETE /cluster/ha/fencing/devices/{device}/nodes/{node}": _FENCING,
+    "POST /cluster/ha/fencing/test": _FENCING,
+    "POST /cluster/ha/fencing/confirm-off": _FENCING,
     "GET /cluster/ha/resources/{sid}": _NO_ENTRY,
     "GET /cluster/ha/rules/{rule}": _NO_ENTRY,
     "GET /nodes/{node}/replication/{id}": _NO_ENTRY,

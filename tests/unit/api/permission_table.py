@@ -47,6 +47,7 @@ def needs(
 
 
 AUDIT = needs("/", "Sys.Audit")
+FENCING = needs("/", "Sys.Console & Sys.PowerMgmt")
 READ_USER = needs("/access/groups", "User.Modify", "Sys.Audit", own=True)
 READ_TOKENS = needs("/access/groups", "User.Modify", own=True)
 OWN_OR_USER_MODIFY = needs("/access/groups", "User.Modify", own=True, not_on_root=True)
@@ -77,6 +78,8 @@ VM_CONFIG = needs("/vms/100", *(f"VM.Config.{part}" for part in _PARTS))
 
 SAMPLES: Final[dict[str, str]] = {
     "address": "10.0.0.9",
+    "agent": "fence_ipmilan",
+    "device": "bmc",
     "authid": "other@pve",
     "certificates": "a certificate",
     "clustername": "lab",
@@ -192,6 +195,19 @@ EXPECTED: Final[dict[str, Expected]] = {
     "GET /cluster/backup-info": LOGGED_IN,
     "GET /cluster/backup-info/not-backed-up": LOGGED_IN,  # the handler: guests
     "GET /cluster/ha": LOGGED_IN,
+    "GET /cluster/ha/fencing": LOGGED_IN,
+    "GET /cluster/ha/fencing/agents": AUDIT,
+    "GET /cluster/ha/fencing/agents/{agent}": AUDIT,
+    "GET /cluster/ha/fencing/devices": AUDIT,
+    "GET /cluster/ha/fencing/devices/{device}": AUDIT,
+    "GET /cluster/ha/fencing/status": AUDIT,
+    "POST /cluster/ha/fencing/devices": FENCING,
+    "PUT /cluster/ha/fencing/devices/{device}": FENCING,
+    "DELETE /cluster/ha/fencing/devices/{device}": FENCING,
+    "PUT /cluster/ha/fencing/devices/{device}/nodes/{node}": FENCING,
+    "DELETE /cluster/ha/fencing/devices/{device}/nodes/{node}": FENCING,
+    "POST /cluster/ha/fencing/test": FENCING,
+    "POST /cluster/ha/fencing/confirm-off": FENCING,
     "GET /cluster/ha/resources": AUDIT,
     "GET /cluster/ha/resources/{sid}": AUDIT,
     "GET /cluster/ha/rules": AUDIT,

@@ -28,6 +28,7 @@ _INDEX_PATHS: Final = {
     "/cluster": "name",
     "/cluster/backup-info": "subdir",
     "/cluster/ha": "id",
+    "/cluster/ha/fencing": "name",
     "/cluster/ha/status": "name",
     "/cluster/notifications": "name",
     "/cluster/notifications/endpoints": "name",

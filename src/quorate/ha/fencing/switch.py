@@ -1,0 +1,126 @@
+"""Runs the agents of all of a node's fence devices, side by side.
+
+As a program, ``python -m quorate.ha.fencing.switch ROOT NODE ACTION`` prints a summary and exits with 0 if
+all succeeded. The CRM starts it so that no agent can delay its rounds.
+"""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, Literal
+
+from quorate.base.commands import CommandError, Result, run_command
+from quorate.base.settings import Settings
+from quorate.cfs.client import Cfs, CfsError
+from quorate.config.fence import FENCE_FILE, WHOLE_DEVICE, Connection, Options, is_secret
+from quorate.ha.engine.fencer import AGENT_SECONDS
+from quorate.ha.fencing.agents import load_agent
+from quorate.ha.fencing.devices import FenceFiles, read_fence_files
+from quorate.ha.fencing.errors import FenceError
+
+MAX_MESSAGE: Final = 300
+"""Characters of an agent's output that are shown."""
+STATUS_OFF: Final = 2
+"""The exit status of ``status`` for a node that is off, and also of any action with bad arguments."""
+
+Power = Literal["on", "off", "unknown"]
+
+
+@dataclass(frozen=True, slots=True)
+class DeviceResult:
+    device: str
+    power: Power
+    seconds: float
+    message: str | None = None
+
+
+def run_devices(cfs: Cfs, settings: Settings, node: str, action: str, timeout: float) -> list[DeviceResult]:
+    """Run ``action`` on each device of a node. Raises FenceError if it has none, or CfsError."""
+    files = read_fence_files(cfs)
+    if (problem := files.config.blocker(node)) is not None:
+        raise FenceError(str(problem))
+    connections = files.config.connections_of(node)
+    if not connections:
+        raise FenceError(f"node '{node}' has no fence device; add one with 'ha-manager fence add'")
+    with ThreadPoolExecutor(len(connections)) as pool:
+        return list(pool.map(lambda outlet: _run(settings, files, outlet, action, timeout), connections))
+
+
+def _run(
+    settings: Settings, files: FenceFiles, connection: Connection, action: str, timeout: float
+) -> DeviceResult:
+    started = time.monotonic()
+    device = files.config.devices[connection.device]
+    secrets = files.secrets.get(device.name, {})
+    options: dict[str, str] = {}
+    line = device.line
+    try:
+        agent = load_agent(settings, device.agent)
+        options |= agent.validate(device.options) | agent.validate(secrets.get(WHOLE_DEVICE, {}))
+        line = connection.line
+        options |= agent.validate(connection.options) | agent.validate(secrets.get(connection.node, {}))
+        agent.require_complete(options)
+        result = run_command([str(agent.path)], stdin=_stdin(options, action), timeout=timeout, check=False)
+    except FenceError as err:
+        message = f"{FENCE_FILE}, line {line}: {err}"
+    except CommandError as err:
+        message = f"{device.agent} {err.reason}"
+    else:
+        if (power := _power(result, action)) != "unknown":
+            return DeviceResult(device.name, power, time.monotonic() - started)
+        message = f"{device.agent} exited with status {result.status}: {_last_words(result, options)}"
+    return DeviceResult(device.name, "unknown", time.monotonic() - started, message)
+
+
+def _stdin(options: Options, action: str) -> str:
+    """Return the agent's input. Agents strip white space and one pair of quotes from each value."""
+    lines = []
+    for key, value in {**options, "action": action}.items():
+        assert value.isprintable(), "parse_options admits no line break"
+        quote = '"' if value != value.strip(' "') else ""
+        lines.append(f"{key}={quote}{value}{quote}\n")
+    return "".join(lines)
+
+
+def _power(result: Result, action: str) -> Power:
+    if action == "status" and result.status == STATUS_OFF and "status: off" in result.stdout.lower():
+        return "off"
+    if result.status != 0:
+        return "unknown"
+    return "off" if action == "off" else "on"
+
+
+def _last_words(result: Result, options: Options) -> str:
+    """Return the agent's error messages in one line, without secrets."""
+    text = f"{result.stdout}\n{result.stderr}"
+    for key, value in options.items():
+        if is_secret(key) and value:
+            text = text.replace(value, "***")
+    lines = [line.strip() for line in text.splitlines() if line.strip()]
+    errors = [line.partition("ERROR:")[2].strip() for line in lines if "ERROR:" in line]
+    return "; ".join(dict.fromkeys(filter(None, errors or lines[-1:])))[:MAX_MESSAGE] or "no output"
+
+
+def main(argv: Sequence[str]) -> int:
+    root, node, action = argv
+    settings = Settings(Path(root))
+    try:
+        results = run_devices(Cfs(settings), settings, node, action, AGENT_SECONDS)
+    except (FenceError, CfsError) as err:
+        print(err)
+        return 1
+    failed = [result for result in results if result.power != ("on" if action == "on" else "off")]
+    if failed:
+        print("; ".join(f"{result.device}: {result.message or 'the power is on'}" for result in failed))
+        return 1
+    print(", ".join(result.device for result in results))
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))
