@@ -201,6 +201,21 @@ WITHOUT_SUCCESS: Final = {
     "DELETE /cluster/ha/fencing/devices/{device}/nodes/{node}": _FENCING,
     "POST /cluster/ha/fencing/test": _FENCING,
     "POST /cluster/ha/fencing/confirm-off": _FENCING,
+    **{
+        call.replace(" ", " /cluster/ha/"): "needs guests or old groups; test_ha_operations.py has them"
+        for call in (
+            *(
+                "GET groups",
+                "POST groups",
+                "GET groups/{group}",
+                "PUT groups/{group}",
+                "DELETE groups/{group}",
+            ),
+            *("POST resources", "PUT resources/{sid}", "DELETE resources/{sid}", "POST resources/{sid}/stop"),
+            *("POST resources/{sid}/migrate", "POST resources/{sid}/relocate"),
+            *("POST rules", "PUT rules/{rule}", "DELETE rules/{rule}"),
+        )
+    },
     "GET /cluster/ha/resources/{sid}": _NO_ENTRY,
     "GET /cluster/ha/rules/{rule}": _NO_ENTRY,
     "GET /nodes/{node}/replication/{id}": _NO_ENTRY,

@@ -52,33 +52,33 @@ class ResourceStore:
         """Append a command for the master, such as ``stop vm:100 60``."""
         with self.locked():
             try:
-                text = ha_commands.append_command(self._text(ha.COMMANDS_FILE), line)
+                text = ha_commands.append_command(self.text(ha.COMMANDS_FILE), line)
             except ValueError as err:
                 raise HaError(str(err)) from err
-            self._write(ha.COMMANDS_FILE, text)
+            self.write(ha.COMMANDS_FILE, text)
 
     def remove_commands(self, lines: Sequence[str], *, timeout: float = 0) -> None:
         """Remove processed commands from the front of the queue. Does not wait for the lock by default."""
         with self.locked(timeout):
             text = decode(self.content(ha.COMMANDS_FILE))
-            self._write(ha.COMMANDS_FILE, ha_commands.remove_commands(text, lines))
+            self.write(ha.COMMANDS_FILE, ha_commands.remove_commands(text, lines))
 
     def add_resource(self, sid: str, values: Mapping[str, object]) -> None:
         """Put a guest under HA. ``values`` are keys of ``resources.cfg``, such as ``state``."""
         with self.locked():
-            text = self._text(ha.RESOURCES_FILE)
+            text = self.text(ha.RESOURCES_FILE)
             if sid in HaFile(ha.RESOURCES, text).entries:
                 raise HaError(f"resource ID '{sid}' already defined")
             kind, _, name = sid.partition(":")
-            self._write(ha.RESOURCES_FILE, ha_changes.add_entry(ha.RESOURCES, text, kind, name, values))
+            self.write(ha.RESOURCES_FILE, ha_changes.add_entry(ha.RESOURCES, text, kind, name, values))
 
     def update_resource(self, sid: str, values: Mapping[str, object], delete: Collection[str] = ()) -> None:
         """Set and delete keys of a resource. A broken resource must be valid afterwards."""
         with self.locked():
-            file = HaFile(ha.RESOURCES, self._text(ha.RESOURCES_FILE))
+            file = HaFile(ha.RESOURCES, self.text(ha.RESOURCES_FILE))
             if sid not in file.entries:
                 raise HaError(f"no such resource '{sid}'")
-            self._write(ha.RESOURCES_FILE, ha_changes.update_entry(file, sid, values, delete))
+            self.write(ha.RESOURCES_FILE, ha_changes.update_entry(file, sid, values, delete))
 
     def set_state(self, sid: str, state: str, *, timeout: float = LOCK_ACQUIRE_SECONDS) -> None:
         """Set a resource's requested state."""
@@ -88,14 +88,14 @@ class ResourceStore:
     def remove_resource(self, sid: str, *, purge: bool = True) -> bool:
         """Remove a resource, and with ``purge`` its place in rules. Return False if it did not exist."""
         with self.locked():
-            file = HaFile(ha.RESOURCES, self._text(ha.RESOURCES_FILE))
+            file = HaFile(ha.RESOURCES, self.text(ha.RESOURCES_FILE))
             entry = file.entries.get(sid)
             # The resource goes first: without its rules it could be moved to a node that they forbid.
             if entry is not None:
                 file.delete(entry)
-                self._write(ha.RESOURCES_FILE, file.to_text())
+                self.write(ha.RESOURCES_FILE, file.to_text())
             if purge:
-                self._write(ha.RULES_FILE, ha_changes.remove_from_rules(self._text(ha.RULES_FILE), sid))
+                self.write(ha.RULES_FILE, ha_changes.remove_from_rules(self.text(ha.RULES_FILE), sid))
             return entry is not None
 
     def check_not_in_error(self, sid: str) -> None:
@@ -104,10 +104,12 @@ class ResourceStore:
         if ha.states({sid: {"state": "started"}}, manager)[sid] == "error":
             raise HaError(f"service '{sid}' in error state, must be disabled and fixed first")
 
-    def _text(self, path: str) -> str:
+    def text(self, path: str) -> str:
+        """Read a file for editing: bytes that are not UTF-8 are written back unchanged."""
         return decode(self.content(path), errors="surrogateescape")
 
-    def _write(self, path: str, text: str) -> None:
+    def write(self, path: str, text: str) -> None:
+        """Replace a file if its content changes. The caller holds the lock."""
         assert self._held is not None
         content = encode(text)
         if content != self.content(path):

@@ -27,7 +27,7 @@ _LIST_ITEM: Final = re.compile(r",|(?:vm|ct):[0-9]")
 _ENCODED: Final = re.compile(r"[^\x20-\x24\x26-\x39\x3b-\x7e]+")
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, eq=False)
 class Format:
     """The declaration of one HA file."""
 

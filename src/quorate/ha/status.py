@@ -10,6 +10,8 @@ FRESH_SECONDS: Final = 30
 DRIFT_SECONDS: Final = 2
 DEFAULTS: Final = {"state": "started", "max_restart": 1, "max_relocate": 1, "failback": True}
 """Of a resource whose section does not say it."""
+INACTIVE_STATES: Final = ("stopped", "freeze", "error", "request_start")
+"""Service states for which an LRM needs neither its lock nor its watchdog."""
 
 _ACTIVE: Final = "active"
 _KEYS: Final = ("group", "max_restart", "max_relocate", "failback", "comment")
@@ -20,7 +22,8 @@ Entry = dict[str, object]
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Files:
     """``manager``: ha/manager_status; ``agents``: each node's lrm_status, where it can be read;
-    ``resources``: ha/resources.cfg; ``guests``: ids of those that exist; ``clock``: shows a time as text."""
+    ``resources``: ha/resources.cfg; ``guests``: ids of those that exist; ``clock``: shows a time as text;
+    ``set_aside``: SIDs that a broken line affects."""
 
     node: str
     quorate: bool
@@ -30,6 +33,8 @@ class Files:
     agents: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     resources: Mapping[str, Mapping[str, object]] = field(default_factory=dict)
     guests: frozenset[str] = frozenset()
+    scheduler: str = "basic"
+    set_aside: frozenset[str] = frozenset()
 
 
 def status(files: Files) -> list[Entry]:
@@ -47,6 +52,11 @@ def status(files: Files) -> list[Entry]:
     ]
 
 
+def is_fresh(timestamp: int | None, now: float) -> bool:
+    """Return whether a daemon published its status recently. A clock that runs ahead counts as recent."""
+    return timestamp is not None and now - timestamp < FRESH_SECONDS
+
+
 def _freshness(files: Files, timestamp: object) -> str:
     age = files.now - _seconds(timestamp)
     if age < -DRIFT_SECONDS:
@@ -62,6 +72,8 @@ def _master(files: Files, master: str) -> Entry:
     text = f"{master} ({fresh}, {files.clock(_seconds(timestamp))})"
     if disarm := files.manager.get("disarm"):
         text += f" - {disarm.get('state')}, resource mode: {disarm.get('mode')}"
+    if files.scheduler != "basic":
+        text += f" - {files.scheduler} load CRS"
     return {
         "id": "master",
         "type": "master",
@@ -109,7 +121,7 @@ def _agent(files: Files, node: str) -> Entry:
 def _has_services(files: Files, node: str) -> bool:
     tracked = (files.manager.get("service_status") or {}).values()
     return any(
-        service.get("node") == node and service.get("state") not in ("stopped", "ignored", "error")
+        node in (service.get("node"), service.get("target")) and service.get("state") not in INACTIVE_STATES
         for service in tracked
     )
 
@@ -147,6 +159,7 @@ def _service_state(files: Files, sid: str, tracked: Mapping[str, Any] | None) ->
         (wanted == "ignored", "ignored"),
         (sid not in files.guests, "not found"),
         (tracked is None, "queued"),
+        (sid in files.set_aside, state),
         (state == "stopped" and wanted == "started", "starting"),
         (state == "stopped" and wanted == "disabled", "disabled"),
         (state == "started" and not (tracked or {}).get("running"), "starting"),

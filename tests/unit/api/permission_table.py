@@ -66,6 +66,7 @@ NOTIFY_ENDPOINT = needs(
     "Mapping.Modify & /:Sys.AccessNetwork",
     "Mapping.Modify & /:Sys.Audit & /:Sys.Modify",
 )
+HA_CHANGE = needs("/", "Sys.Console")
 NODE_AUDIT = needs("/nodes/n1", "Sys.Audit")
 NODE_CONSOLE = needs("/nodes/n1", "Sys.Console")
 NODE_SYSLOG = needs("/nodes/n1", "Sys.Syslog")
@@ -105,6 +106,7 @@ SAMPLES: Final[dict[str, str]] = {
     "server": "mail.example.org",
     "old": "n3",
     "new": "db",
+    "group": "old",
     "newid": "100",
     "node": "n1",
     "password": "long enough",
@@ -148,6 +150,11 @@ SAMPLES_OF: Final[dict[str, dict[str, str]]] = {
     "GET /nodes/{node}/replication/{id}/status": {"id": "100-0"},
     "POST /nodes/{node}/qemu/{vmid}/monitor": {"command": "info status"},
     "POST /storage": {"type": "dir"},
+    "POST /cluster/ha/groups": {"group": "old", "nodes": "n1"},
+    "POST /cluster/ha/rules": {"type": "node-affinity", "resources": "vm:100"},
+    "PUT /cluster/ha/rules/{rule}": {"type": "node-affinity"},
+    "POST /cluster/ha/status/disarm-ha": {"resource-mode": "freeze"},
+    "POST /cluster/ha/status/node-maintenance": {"enable": "1"},
     "PUT /nodes/{node}/storage/{storage}/content/{volume}": {
         "volume": "backup/vzdump-qemu-100-2026_12_01-02_00_05.vma"
     },
@@ -208,6 +215,23 @@ EXPECTED: Final[dict[str, Expected]] = {
     "DELETE /cluster/ha/fencing/devices/{device}/nodes/{node}": FENCING,
     "POST /cluster/ha/fencing/test": FENCING,
     "POST /cluster/ha/fencing/confirm-off": FENCING,
+    "GET /cluster/ha/groups": AUDIT,
+    "GET /cluster/ha/groups/{group}": AUDIT,
+    "POST /cluster/ha/groups": HA_CHANGE,
+    "PUT /cluster/ha/groups/{group}": HA_CHANGE,
+    "DELETE /cluster/ha/groups/{group}": HA_CHANGE,
+    "POST /cluster/ha/resources": HA_CHANGE,
+    "PUT /cluster/ha/resources/{sid}": HA_CHANGE,
+    "DELETE /cluster/ha/resources/{sid}": HA_CHANGE,
+    "POST /cluster/ha/resources/{sid}/migrate": HA_CHANGE,
+    "POST /cluster/ha/resources/{sid}/relocate": HA_CHANGE,
+    "POST /cluster/ha/resources/{sid}/stop": HA_CHANGE,
+    "POST /cluster/ha/rules": HA_CHANGE,
+    "PUT /cluster/ha/rules/{rule}": HA_CHANGE,
+    "DELETE /cluster/ha/rules/{rule}": HA_CHANGE,
+    "POST /cluster/ha/status/arm-ha": HA_CHANGE,
+    "POST /cluster/ha/status/disarm-ha": HA_CHANGE,
+    "POST /cluster/ha/status/node-maintenance": HA_CHANGE,
     "GET /cluster/ha/resources": AUDIT,
     "GET /cluster/ha/resources/{sid}": AUDIT,
     "GET /cluster/ha/rules": AUDIT,

@@ -324,8 +324,9 @@ def test_high_availability_that_nobody_uses(api):
     assert fencing["status"] == "standby (CRM watchdog standby)"
     assert api("GET", "/cluster/ha/resources") == []
     assert api("GET", "/cluster/ha/rules") == []
-    assert [entry["id"] for entry in api("GET", "/cluster/ha")] == ["resources", "rules", "status"]
-    assert [entry["name"] for entry in api("GET", "/cluster/ha/status")] == ["current", "manager_status"]
+    assert {entry["id"] for entry in api("GET", "/cluster/ha")} >= {"groups", "resources", "rules", "status"}
+    names = {entry["name"] for entry in api("GET", "/cluster/ha/status")}
+    assert names >= {"current", "manager_status", "disarm-ha", "arm-ha"}
     assert api("GET", "/cluster/backup-info") == [{"subdir": "not-backed-up"}]
 
 

@@ -1,56 +1,54 @@
-"""``/cluster/ha``: what lies in the files of high availability (guests 5). Changes nothing."""
+"""``/cluster/ha/status``: the state of HA, node maintenance, and disarming. Collects all HA operations."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
 from typing import Final
 
-from quorate.api.operations.files import read_content, read_object, read_text
-from quorate.cfs.client import Cfs, CfsError
-from quorate.config.ha import (
-    MANAGER_FILE,
-    RESOURCES_FILE,
-    RULE_TYPES,
-    RULES_FILE,
-    parse_resources,
-    parse_rules,
-    resource_id,
-)
+from quorate.api.operations.cluster import ha_groups, ha_resources, ha_rules
+from quorate.api.operations.cluster.ha_common import AUDIT, CHANGE, open_store
+from quorate.api.operations.files import read_object
+from quorate.cfs.client import CfsError
+from quorate.config import ha
+from quorate.ha import requests
+from quorate.ha.explanations import explain
 from quorate.ha.status import Files, status
-from quorate.node.files import digest_of
-from quorate.schema import AnyValue, ApiError, Array, Check, Context, Integer, Object, Operation, String
-
-_AUDIT: Final = Check("/", ("Sys.Audit",))
+from quorate.ha.status_facts import read_facts
+from quorate.schema import AnyValue, ApiError, Array, Boolean, Context, Integer, Object, Operation, String
 
 
 def ha_files(ctx: Context) -> Files:
-    """All that high availability wrote down. Raises `ApiError`."""
-    cfs = Cfs(ctx.settings)
-    manager = read_object(ctx, MANAGER_FILE)
+    """Read the configuration and the daemons' status files. Raises `ApiError`."""
+    store = open_store(ctx)
+    manager = read_object(ctx, ha.MANAGER_FILE)
+    nodes = manager.get("node_status")
     try:
-        guests = cfs.guests()
+        config, entries = store.config(), store.read(ha.RESOURCES)[0].entries
+        guests = frozenset(store.owners())
     except CfsError as err:
         raise ApiError(500, str(err)) from err
     return Files(
         node=ctx.node,
-        quorate=cfs.quorate(),
+        quorate=store.cfs.quorate(),
         now=int(time.time()),
         clock=time.ctime,
         manager=manager,
-        agents={node: read_object(ctx, f"nodes/{node}/lrm_status") for node in _nodes(manager)},
-        resources=parse_resources(read_text(ctx, RESOURCES_FILE)),
-        guests=frozenset(resource_id(guest.kind, vmid) for vmid, guest in guests.items()),
+        agents={
+            node: read_object(ctx, f"nodes/{node}/lrm_status")
+            for node in (nodes if isinstance(nodes, dict) else ())
+        },
+        resources={
+            sid: {**entry.values, "state": entry.texts.get("state", ha.requested_state(entry))}
+            for sid, entry in entries.items()
+        },
+        guests=guests,
+        scheduler=config.settings.scheduler,
+        set_aside=frozenset(config.set_aside),
     )
 
 
-def _nodes(manager: Mapping[str, object]) -> list[str]:
-    found = manager.get("node_status")
-    return list(found) if isinstance(found, dict) else []
-
-
 def _status(ctx: Context) -> list[dict[str, object]]:
-    return status(ha_files(ctx))
+    return explain(status(ha_files(ctx)), read_facts(open_store(ctx)))
 
 
 def _manager_status(ctx: Context) -> dict[str, object]:
@@ -59,69 +57,29 @@ def _manager_status(ctx: Context) -> dict[str, object]:
     return {"manager_status": files.manager, "quorum": quorum, "lrm_status": files.agents}
 
 
-def _resources(ctx: Context, type: str | None = None) -> list[dict[str, object]]:  # noqa: A002
-    content = read_content(ctx, RESOURCES_FILE)
-    found = parse_resources(read_text(ctx, RESOURCES_FILE))
-    return [
-        {**values, "sid": sid, "type": sid.partition(":")[0], "digest": digest_of(content)}
-        for sid, values in found.items()
-        if type in (None, sid.partition(":")[0])
-    ]
+def _disarm(ctx: Context, resource_mode: str | None = None) -> None:
+    open_store(ctx).queue_command(requests.disarm_line(resource_mode))
 
 
-def _resource(ctx: Context, sid: str) -> dict[str, object]:
-    for entry in _resources(ctx):
-        if sid in (entry["sid"], str(entry["sid"]).partition(":")[2]):
-            return entry
-    raise ApiError(500, f"no such resource '{sid}'")
+def _maintenance(ctx: Context, node: str, enable: bool) -> None:
+    requests.request_maintenance(open_store(ctx), node, enable=enable)
 
 
-def _rules(ctx: Context, type: str | None = None, resource: str | None = None) -> list[dict[str, object]]:  # noqa: A002
-    content = read_content(ctx, RULES_FILE)
-    found = []
-    for order, (name, (kind, values)) in enumerate(parse_rules(read_text(ctx, RULES_FILE)).items(), 1):
-        named = values["resources"]
-        assert isinstance(named, list)
-        if type in (None, kind) and (resource is None or resource in named):
-            shown = {
-                key: ",".join(value) if isinstance(value, list) else value for key, value in values.items()
-            }
-            found.append({**shown, "rule": name, "type": kind, "order": order, "digest": digest_of(content)})
-    return found
-
-
-def _rule(ctx: Context, rule: str) -> dict[str, object]:
-    for entry in _rules(ctx):
-        if entry["rule"] == rule:
-            return entry
-    raise ApiError(500, f"no such ha rule '{rule}'")
-
-
-_SID: Final = String(
-    description="ID of the resource, e.g. vm:100, or just the guest ID.",
-    pattern=r"((vm|ct):)?[1-9][0-9]{2,8}",
-)
-_DIGEST: Final = String(description="Digest of the file, to detect changes.")
-_MORE: Final = AnyValue(description="Other options from the file.")
-_RESOURCE: Final = Object(
-    properties={
-        "sid": String(description="Its id."),
-        "type": String(description="vm or ct.", enum=("vm", "ct")),
-        "state": String(description="Requested state."),
-        "digest": _DIGEST,
-    },
-    additional=_MORE,
-)
-_RULE: Final = Object(
-    properties={
-        "rule": String(description="Name of the rule."),
-        "type": String(description="Type of the rule.", enum=RULE_TYPES),
-        "resources": String(description="Comma-separated list of resources."),
-        "order": Integer(description="Position in the file."),
-        "digest": _DIGEST,
-    },
-    additional=_MORE,
-)
+_EXPLANATIONS: Final = {
+    "reason": String(description="Why it is in this state, or what it waits for.", optional=True),
+    "time_left": Integer(description="Expected rest of that wait.", unit="seconds", optional=True),
+    "warnings": Array(description="What needs attention.", optional=True),
+    "problems": Array(description="Fencing: broken lines and conflicting rules.", optional=True),
+    "power_fencing": Boolean(description="Fencing: power fencing is in effect.", optional=True),
+    "problem": String(description="Service: the broken line for which it is set aside.", optional=True),
+    "target": String(description="Service: the node to which it is moving.", optional=True),
+    "node_state": String(description="LRM: the node's state as the master sees it.", optional=True),
+    "maintenance": Boolean(description="LRM: maintenance is requested.", optional=True),
+    "unavailable": String(description="LRM: why the node takes no managed guests.", optional=True),
+    "can_reset": Boolean(description="LRM: a daemon has armed the node's watchdog.", optional=True),
+    "reset_reason": String(description="LRM: why the node can or cannot be reset.", optional=True),
+    "last_reset": String(description="LRM: time and cause of a recent watchdog reset.", optional=True),
+}
 
 OPERATIONS: Final = [
     Operation(
@@ -140,11 +98,12 @@ OPERATIONS: Final = [
                     "type": String(enum=("quorum", "master", "fencing", "lrm", "service")),
                     "node": String(description="Node of the entry."),
                     "status": String(description="Description of the state."),
+                    **_EXPLANATIONS,
                 },
                 additional=AnyValue(description="More properties, depending on the type."),
             )
         ),
-        permission=_AUDIT,
+        permission=AUDIT,
     ),
     Operation(
         method="GET",
@@ -153,49 +112,49 @@ OPERATIONS: Final = [
         description="Content of the HA manager's state files.",
         handler=_manager_status,
         returns=Object(properties={key: AnyValue() for key in ("manager_status", "quorum", "lrm_status")}),
-        permission=_AUDIT,
+        permission=AUDIT,
     ),
     Operation(
-        method="GET",
-        path="/cluster/ha/resources",
-        name="resources",
-        description="Guests that are managed by HA.",
-        handler=_resources,
-        parameters={"type": String(description="Only show this type.", enum=("vm", "ct"), optional=True)},
-        returns=Array(items=_RESOURCE, link="{sid}"),
-        permission=_AUDIT,
-    ),
-    Operation(
-        method="GET",
-        path="/cluster/ha/resources/{sid}",
-        name="read_resource",
-        description="Get a single entry.",
-        handler=_resource,
-        parameters={"sid": _SID},
-        returns=_RESOURCE,
-        permission=_AUDIT,
-    ),
-    Operation(
-        method="GET",
-        path="/cluster/ha/rules",
-        name="rules",
-        description="HA rules: on which nodes guests may run, and which of them together.",
-        handler=_rules,
+        method="POST",
+        path="/cluster/ha/status/disarm-ha",
+        name="disarm-ha",
+        description="Release all watchdogs for work on the cluster network. No guest is recovered then.",
+        handler=_disarm,
         parameters={
-            "type": String(description="Only show this type.", enum=RULE_TYPES, optional=True),
-            "resource": String(description="Only show rules for this resource.", optional=True),
+            "resource-mode": String(
+                description=(
+                    "'freeze' keeps the managed guests as they are; with 'ignore' you start, stop and migrate"
+                    " them directly."
+                ),
+                enum=("freeze", "ignore"),
+            )
         },
-        returns=Array(items=_RULE, link="{rule}"),
-        permission=_AUDIT,
+        permission=CHANGE,
+        protected=True,
     ),
     Operation(
-        method="GET",
-        path="/cluster/ha/rules/{rule}",
-        name="read_rule",
-        description="Get a single entry.",
-        handler=_rule,
-        parameters={"rule": String(description="Name of the rule.", format="pve-configid")},
-        returns=_RULE,
-        permission=_AUDIT,
+        method="POST",
+        path="/cluster/ha/status/arm-ha",
+        name="arm-ha",
+        description="Resume fencing and recovery after HA was disarmed.",
+        handler=_disarm,
+        permission=CHANGE,
+        protected=True,
     ),
+    Operation(
+        method="POST",
+        path="/cluster/ha/status/node-maintenance",
+        name="node-maintenance",
+        description="Move the managed guests off a node, or let them return.",
+        handler=_maintenance,
+        parameters={
+            "node": String(description="Name of the node.", format="pve-node"),
+            "enable": Boolean(description="1 starts the maintenance, 0 ends it."),
+        },
+        permission=CHANGE,
+        protected=True,
+    ),
+    *ha_resources.OPERATIONS,
+    *ha_rules.OPERATIONS,
+    *ha_groups.OPERATIONS,
 ]

@@ -1,0 +1,197 @@
+"""Adds reasons, remaining times and warnings to the entries of the HA status. Pure.
+
+The ``status`` texts stay the original's; everything here goes into keys of its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from quorate.config.ha import is_managed
+from quorate.config.ha_model import HaConfig
+from quorate.config.ha_state import AgentStatus, ManagerStatus
+from quorate.ha.engine.rules import apply_groups, check_rules
+from quorate.ha.status import INACTIVE_STATES, Entry, is_fresh
+
+MAX_PROBLEMS: Final = 20
+"""Broken lines in one status. A file in the wrong format has thousands, and the first ones show why."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LocalWatchdog:
+    """This node's multiplexer: the daemons that have armed it, or why it does not work."""
+
+    clients: Sequence[str] = ()
+    error: str | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PowerFencing:
+    in_effect: bool = False
+    problems: Sequence[str] = ()
+    activity: Mapping[str, str] = field(default_factory=dict)
+    """By node: who confirmed that it is off, or why its fence is waiting or has failed."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Facts:
+    node: str
+    now: float
+    quorate: bool
+    members: Mapping[str, bool]
+    config: HaConfig
+    manager: ManagerStatus
+    agents: Mapping[str, AgentStatus]
+    watchdog: LocalWatchdog | None = None
+    """None unless the multiplexer runs."""
+    power: PowerFencing = field(default_factory=PowerFencing)
+    last_resets: Mapping[str, str] = field(default_factory=dict)
+    lacks_third_vote: bool = False
+    """The cluster has two nodes and no QDevice."""
+
+    @property
+    def in_use(self) -> bool:
+        return any(is_managed(resource.state) for resource in self.config.resources.values())
+
+    @property
+    def has_master(self) -> bool:
+        return self.manager.master_node is not None and is_fresh(self.manager.timestamp, self.now)
+
+
+def explain(entries: Sequence[Entry], facts: Facts) -> list[Entry]:
+    """Return the entries with their explanations. Keys without a value are left out."""
+    explainers = {"quorum": _quorum, "fencing": _fencing, "lrm": _agent, "service": _service}
+    explained = []
+    for entry in entries:
+        explainer = explainers.get(str(entry["type"]))
+        extra = explainer(entry, facts) if explainer else {}
+        explained.append(entry | {key: value for key, value in extra.items() if value not in (None, [])})
+    return explained
+
+
+def _quorum(entry: Entry, facts: Facts) -> Entry:
+    if facts.quorate or not facts.in_use:
+        return {}
+    warnings = ["the entries below show the last state before quorum was lost"]
+    if facts.watchdog is not None and facts.watchdog.clients:
+        warnings.insert(0, "this node's watchdog resets it unless quorum returns within a minute of its loss")
+    return {"warnings": warnings}
+
+
+def _fencing(entry: Entry, facts: Facts) -> Entry:
+    reason = None
+    if facts.manager.disarm is not None:
+        reason = "no guest is recovered until 'ha-manager crm-command arm-ha'"
+    elif facts.in_use and facts.quorate and not facts.has_master:
+        reason = "no master is active, so nothing is started or recovered; if this lasts, check pve-ha-crm"
+    return {
+        "reason": reason,
+        "power_fencing": int(facts.power.in_effect),
+        "warnings": list(_cluster_warnings(facts)),
+        "problems": _problems(facts),
+    }
+
+
+def _cluster_warnings(facts: Facts) -> Iterator[str]:
+    if facts.lacks_third_vote and facts.in_use:
+        yield (
+            "two nodes without a QDevice: when one fails, the other cannot take over by itself, and may be"
+            " reset too; add a vote with 'pvecm qdevice setup'"
+        )
+    if facts.config.settings.power_fencing and not facts.power.in_effect:
+        yield "power fencing is not in effect: the watchdog alone fences"
+    yield from facts.power.problems
+
+
+def _problems(facts: Facts) -> list[str]:
+    """Return the broken lines that no service's entry shows, and the rules that conflict."""
+    shown = set(facts.config.set_aside.values())
+    problems = [str(problem) for problem in facts.config.problems if problem not in shown]
+    conflicts = check_rules(apply_groups(facts.config).rules, facts.members)
+    problems += [f"rule '{conflict.rule}' is ignored: {conflict.text}" for conflict in conflicts]
+    if len(problems) > MAX_PROBLEMS:
+        problems[MAX_PROBLEMS:] = [f"and {len(problems) - MAX_PROBLEMS} more"]
+    return problems
+
+
+def _agent(entry: Entry, facts: Facts) -> Entry:
+    node = str(entry["node"])
+    agent = facts.agents.get(node)
+    fresh = agent is not None and is_fresh(agent.timestamp, facts.now)
+    unavailable = agent.unavailable if agent is not None and fresh else None
+    reason = facts.manager.node_reasons.get(node) if facts.has_master else None
+    reasons = [
+        None if unavailable and unavailable in (reason or "") else reason,
+        facts.power.activity.get(node),
+    ]
+    warnings = []
+    if agent is not None and fresh and agent.state == "lost_agent_lock":
+        warnings.append("the LRM has lost its lock: the node is reset unless it gets the lock back")
+    elif not fresh and facts.members.get(node) and facts.quorate and facts.in_use:
+        warnings.append("the node is online, but its LRM does not report; check pve-ha-lrm there")
+    return {
+        "node_state": facts.manager.node_status.get(node),
+        "mode": agent and agent.mode,
+        "maintenance": int(bool(facts.manager.node_request.get(node, {}).get("maintenance"))),
+        "reason": "; ".join(filter(None, reasons)) or None,
+        "unavailable": unavailable,
+        "last_reset": facts.last_resets.get(node),
+        "warnings": warnings,
+        **_reset_risk(node, facts),
+    }
+
+
+def _reset_risk(node: str, facts: Facts) -> Entry:
+    """Say whether an HA daemon has armed a node's watchdog. Empty if the node's status is too old to tell."""
+    agent = facts.agents.get(node)
+    local = facts.watchdog if node == facts.node else None
+    if local is not None and local.error is None and not local.clients:
+        return {
+            "can_reset": 0,
+            "reset_reason": "no daemon has armed the watchdog; it only fires if the node hangs",
+        }
+    if agent is not None and is_fresh(agent.timestamp, facts.now):
+        if _holds_watchdog(node, agent, facts.manager):
+            reason = (
+                "its LRM has armed the watchdog, which fires a minute after quorum is lost or the LRM hangs"
+            )
+            return {"can_reset": 1, "reset_reason": reason}
+        disarm = facts.manager.disarm
+        if (
+            facts.has_master
+            and facts.manager.master_node == node
+            and not (disarm and disarm.state == "disarmed")
+        ):
+            return {"can_reset": 1, "reset_reason": "it is the master; the watchdog fires if its CRM hangs"}
+        if local is None or not local.clients:
+            return {"can_reset": 0, "reset_reason": "neither its LRM nor its CRM has armed the watchdog"}
+    if local is not None and local.clients:
+        return {"can_reset": 1, "reset_reason": f"the watchdog is armed by {', '.join(local.clients)}"}
+    return {}
+
+
+def _holds_watchdog(node: str, agent: AgentStatus, manager: ManagerStatus) -> bool:
+    if agent.state != "maintenance":
+        return agent.state != "wait_for_agent_lock"
+    services = manager.service_status.values()
+    return any(node in (each.node, each.target) and each.state not in INACTIVE_STATES for each in services)
+
+
+def _service(entry: Entry, facts: Facts) -> Entry:
+    sid = str(entry["sid"])
+    service, problem = facts.manager.service_status.get(sid), facts.config.set_aside.get(sid)
+    extra: Entry = {"target": service and service.target}
+    if problem is not None:
+        return {**extra, "problem": str(problem)}
+    if entry["state"] == "not found":
+        return {**extra, "reason": f"the guest does not exist; remove it with 'ha-manager remove {sid}'"}
+    if service is None or service.reason is None:
+        return extra
+    running_out = service.until is not None and service.until >= facts.now
+    return {
+        **extra,
+        "reason": service.reason,
+        "time_left": int((service.until or 0) - facts.now) if running_out else None,
+    }
