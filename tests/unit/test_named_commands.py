@@ -12,7 +12,7 @@ import pytest
 from lab.cli import _parser
 from quorate.api.operations.all import make_router
 from quorate.base.settings import Settings
-from quorate.cli import pvecm, pvesm, pveum, qm
+from quorate.cli import ha_manager, pvecm, pvesm, pveum, qm
 from quorate.cli.commandtree import CommandTree
 from quorate.cli.options import UsageError
 from quorate.schema import ApiError
@@ -23,10 +23,7 @@ METHODS = {"get": "GET", "create": "POST", "set": "PUT", "delete": "DELETE"}
 SHOWING = {"--output-format", "--verbose"}
 """Options of `pvesh` itself."""
 ROUTER = make_router()
-TREES = {
-    name: program.build_tree(Settings())
-    for name, program in {"pvecm": pvecm, "pvesm": pvesm, "pveum": pveum, "qm": qm}.items()
-}
+TREES = {program.PROGRAM: program.build_tree(Settings()) for program in (ha_manager, pvecm, pvesm, pveum, qm)}
 
 
 def code_of(page: Path) -> Iterator[str]:

@@ -37,7 +37,7 @@ class KnownNames:
 
     def of(self, kind: str) -> list[str]:
         """All that exists of what a parameter's format names, such as ``pve-node``."""
-        if kind == "pve-node":
+        if kind in ("pve-node", "pve-ha-node"):
             return self._ask("ls", "nodes").split()
         if kind == "pve-vmid":
             from quorate.tasks import local_node
@@ -47,6 +47,10 @@ class KnownNames:
             from quorate.config.storage import parse_storages
 
             return [*parse_storages(self._ask("cat", "storage.cfg"))]
+        if kind in ("pve-ha-resource-id", "pve-ha-resource-or-vm-id"):
+            from quorate.config.ha import RESOURCES_FILE, parse_resources
+
+            return [*parse_resources(self._ask("cat", RESOURCES_FILE))]
         if kind in _OF_USERS:
             from quorate.access.users import parse_user_config
 
