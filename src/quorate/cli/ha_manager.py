@@ -16,6 +16,7 @@ from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
 from quorate.cli import ha_manager_output as output
 from quorate.cli.commandtree import FAILED, Command, CommandFailed, CommandTree
+from quorate.cli.ha_manager_fencing import fencing_commands
 from quorate.cli.ha_manager_wait import STALL_SECONDS, WAIT, Follower, Request
 from quorate.cli.operation_commands import OUTPUT, Entry, by_name, call, operation_command
 from quorate.cli.program import run_command_line
@@ -71,7 +72,8 @@ def build_tree(settings: Settings) -> CommandTree:
         operation_command(settings, name, each, _BY_NAME[each.operation], group=2)
         for name, each in _PLAIN.items()
     )
-    return tree_with_help(PROGRAM, [*_reports(settings), *_requests(settings), *plain])
+    fencing = fencing_commands(settings, group=3)
+    return tree_with_help(PROGRAM, [*_reports(settings), *_requests(settings), *plain, *fencing])
 
 
 def _reports(settings: Settings) -> Iterator[Command]:
