@@ -55,6 +55,7 @@ class GuestFile:
     is; without it, drives of old versions that name a file alone stay as they are."""
 
     def __init__(self, text: str, vmid: int | None = None) -> None:
+        self.vmid = vmid
         self._mark, text = split_mark(text)
         self._grammar = replace(GRAMMAR, meaning=partial(_meaning, vmid))
         self.current = KeyValues([], self._grammar)

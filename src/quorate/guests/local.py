@@ -12,6 +12,7 @@ from quorate.config.guest import DIRECTORIES, PENDING, GuestFile, path_of
 from quorate.config.ha import RESOURCES_FILE
 from quorate.config.lines import decode, encode
 from quorate.guests.config import current_section
+from quorate.guests.managed import is_suspended
 from quorate.guests.startup import LocalGuest, Startup, StartupError, is_true, parse_managed, parse_startup
 from quorate.node.host import ClusterError, Host
 from quorate.node.locks import local_lock
@@ -112,9 +113,10 @@ def _names_storage(file: GuestFile, storage: str) -> bool:
 def managed_guests(cfs: Cfs, *, started: bool = False) -> set[int]:
     """Guests that the HA stack starts and stops; ``started``: those that it would start. Raises CfsError."""
     try:
-        return parse_managed(decode(cfs.read(RESOURCES_FILE)), started=started)
+        managed = parse_managed(decode(cfs.read(RESOURCES_FILE)), started=started)
     except FileNotFoundError:
         return set()
+    return set() if is_suspended(cfs) else managed
 
 
 def remove_backup_locks(settings: Settings, cfs: Cfs, node: str, warn: Warn) -> None:

@@ -98,7 +98,7 @@ def to_start(
 
 
 def to_stop(guests: Iterable[LocalGuest], *, only: Collection[int] | None) -> list[Group]:
-    """What ``stopall`` stops, if it runs, in the opposite order; who is managed by the HA stack as well."""
+    """What ``stopall`` stops, if it runs, in the opposite order."""
     chosen = [guest for guest in guests if not guest.template and (only is None or guest.vmid in only)]
     return _grouped(sorted(chosen, key=lambda guest: (guest.place, guest.vmid), reverse=True))
 

@@ -33,6 +33,7 @@ from quorate.tasks.tasklist import KEY as TASK_KEY, task_list
 
 _log = logging.getLogger(__name__)
 
+SIZE_KEY: Final = "static-info"
 FAILURES: Final = (OSError, CfsError, TaskStoreError, ValueError)
 """What a step may raise; a text of the file system that is no JSON is a ValueError."""
 
@@ -92,6 +93,7 @@ class Cycle:
             ("adjust the VMs' balloons", self._adjust_balloons),
             ("send the storages' usage", lambda: self._tell_storages(int(now))),
             ("send the task list", self._tell_tasks),
+            ("send the node's size", self._tell_size),
             ("send the version", self._tell_version),
             ("check the ticket key", self._check_key),
             ("look for a newer corosync.conf", self._lost_quorum.check),
@@ -127,7 +129,7 @@ class Cycle:
     def _tell_running(self) -> None:
         """Only changes: VMs tell it themselves when they start and end."""
         running = [vmid for vmid, _ in running_machines(self._settings)]
-        value = whereabouts.to_value(running)
+        value = whereabouts.to_value(whereabouts.active_vms(self._settings))
         if self._status.status_get(whereabouts.KEY) != value:
             self._status.status_set(whereabouts.KEY, value)
         self._strays.look(running)
@@ -169,6 +171,14 @@ class Cycle:
         """Only when the file system does not have it: it keeps it as long as it runs."""
         if self._status.status_get(VERSION_KEY) != self._version:
             self._status.status_set(VERSION_KEY, self._version)
+
+    def _tell_size(self) -> None:
+        """Publish the CPU count and memory size, for HA's static scheduler."""
+        if self._memory is None or self._readers.processors is None:
+            return
+        value = json.dumps({"cpus": self._readers.processors, "memory": self._memory.total}).encode() + b"\0"
+        if self._status.status_get(SIZE_KEY) != value:
+            self._status.status_set(SIZE_KEY, value)
 
     def _check_key(self) -> None:
         # Not mounted, or nothing can be changed: that is not this step's to say.

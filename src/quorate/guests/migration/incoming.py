@@ -52,8 +52,8 @@ class Node(Protocol):
         """Whether the file says ``lock: migrate``."""
 
     def is_taken_over(self) -> bool:
-        """Whether the file is here without this lock: somebody moved and unlocked it by hand, since nobody
-        settled the migration."""
+        """Whether the file is here without this lock: HA recovered the guest, or it was moved and unlocked
+        by hand."""
 
     def give_back(self) -> None:
         """Move the file back to the source."""
@@ -65,7 +65,7 @@ class Node(Protocol):
         """Remove ``lock: migrate``."""
 
     def kill(self) -> None:
-        """End the process, and return when it is gone."""
+        """Kill the process that the migration started, unless it was resumed; return when it is gone."""
 
     def check_disks(self) -> None:
         """Raises MigrationError if the guest's file is here without its disks: somebody moved it by hand."""
@@ -127,6 +127,7 @@ class Incoming:
         if stage is Stage.NONE:
             return True
         if stage is not Stage.OWNED and self._node.is_taken_over():
+            self._node.kill()
             self._node.forget()
             return True
         if stage is Stage.RECEIVING:
@@ -144,11 +145,13 @@ class Incoming:
 
     def _take(self, stage: Stage) -> Answer:
         """The file is here: so is the guest, unless its process died before it ever ran."""
-        if stage in (Stage.RECEIVING, Stage.HELD) and not self._run_first_time(stage):
-            if self._node.is_taken_over():
-                self._node.check_disks()
-                self._node.forget()
-                return Answer.RUNNING
+        is_unused = stage in (Stage.RECEIVING, Stage.HELD)
+        if is_unused and self._node.is_taken_over():  # the source may have run on after it sent the memory
+            self._node.kill()
+            self._node.check_disks()
+            self._node.forget()
+            return Answer.RUNNING
+        if is_unused and not self._run_first_time(stage):
             self._node.record(Stage.HELD)
             self._node.give_back()
             self._clear()

@@ -57,7 +57,7 @@ class Place(Enum):
     SOURCE = "source"
     TARGET = "target"
     OTHER = "another node"
-    """Somebody moved or removed it by hand."""
+    """HA recovered the guest, or its file was moved or removed by hand."""
 
 
 class Answer(Enum):
@@ -162,7 +162,10 @@ def migrate(source: Source, target: Target, *, running: bool, begin: Callable[[P
             raise
         return  # the file was moved though its move failed
     begin(Phase.FINISH)
-    if settle(source, target) is not Place.TARGET:
+    place = settle(source, target)
+    if place is Place.OTHER:
+        raise MigrationError("the guest was recovered by HA, moved or removed during the switch-over")
+    if place is Place.SOURCE:
         raise MigrationError("the target lost the guest before it ran there; it goes on here")
 
 

@@ -1,4 +1,4 @@
-"""Migrations that a crash of this node interrupted: settled at its next start, before guests are started."""
+"""Resolves interrupted migrations: at boot before guests are started, and before HA acts on a VM."""
 
 from __future__ import annotations
 
@@ -6,28 +6,95 @@ from collections.abc import Callable
 from contextlib import closing
 from typing import Final
 
+from quorate.base.settings import Settings
+from quorate.cfs.client import CfsError
+from quorate.guests import recovery_notes
+from quorate.guests.migration.edges import failing
 from quorate.guests.migration.incoming import Incoming
+from quorate.guests.migration.leftovers import discard_outdated, is_held, is_served
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.records import Arriving, Outgoing, recorded
 from quorate.guests.migration.target import Destination
-from quorate.guests.migration.task import migration_lock, settle_record
+from quorate.guests.migration.task import LOCK, migration_lock, settle_record
+from quorate.guests.migration.tunnel import SILENCE_SECONDS
+from quorate.guests.qemu.configuration import config_lock, read_config, read_content, write_config
+from quorate.guests.qemu.runtime import RuntimeFiles
 from quorate.node.host import Host
 
 PATIENCE: Final = 20.0
 """Seconds for each; the node's other guests wait meanwhile."""
+AGENT_SECONDS: Final = SILENCE_SECONDS + 15.0
+"""For the process that served a dead source to notice and finish; it may hold the VM's monitor."""
+POLL_SECONDS: Final = 0.2
 
 
 def settle_interrupted(host: Host, warn: Callable[[str], None]) -> None:
-    """Needs quorum. What cannot be settled now is told, and its guest stays locked."""
-    for vmid in recorded(Arriving, host.settings):
+    """Resolve all of this node's. Needs quorum. Warns about what cannot be resolved; that VM stays locked."""
+    try:
+        noted = recovery_notes.noted_guests(host.cfs, host.node)
+    except CfsError as err:
+        warn(f"interrupted migrations were not checked: {err}")
+        return
+    for vmid in sorted({*noted, *recorded(Arriving, host.settings), *recorded(Outgoing, host.settings)}):
+        if is_served(host.settings, vmid) or is_held(host.settings, LOCK.format(vmid)):
+            continue  # under way: HA moves guests back to a node as soon as it has booted
         try:
-            with closing(Destination(host, vmid)) as destination:
-                Incoming(destination, running=destination.running).decide()
-        except MigrationError as err:
-            warn(f"interrupted migration of VM {vmid} to this node: {err}")
-    for vmid in recorded(Outgoing, host.settings):
-        try:
-            with migration_lock(host, vmid):
-                settle_record(host, vmid, host.out.line, PATIENCE)
+            _settle(host, vmid)
         except MigrationError as err:
             warn(f"interrupted migration of VM {vmid}: {err}")
+
+
+def is_interrupted(settings: Settings, vmid: int) -> bool:
+    """Return whether a migration may have left the VM paused or locked here. Never blocks."""
+    return (
+        RuntimeFiles(settings, vmid).standby.exists()
+        or Arriving.path(settings, vmid).exists()
+        or (Outgoing.path(settings, vmid).exists() and not is_held(settings, LOCK.format(vmid)))
+    )
+
+
+def discard_after_recovery(host: Host, vmid: int) -> None:
+    """Discard what an HA recovery of the VM has outdated on this node. Raises MigrationError."""
+    with failing():
+        is_outdated = recovery_notes.is_outdated(host.cfs, vmid, host.node)
+    if is_outdated:
+        with migration_lock(host, vmid):
+            discard_outdated(host, vmid)
+
+
+def settle_owned(host: Host, vmid: int) -> None:
+    """Resolve any interrupted migration of a VM that this node owns. Raises MigrationError."""
+    with failing():
+        host.cfs.require_quorate()
+        read_content(host, vmid)
+    discard_after_recovery(host, vmid)
+    deadline = host.clock.monotonic() + AGENT_SECONDS
+    while Arriving.path(host.settings, vmid).exists() and is_served(host.settings, vmid):
+        if host.clock.monotonic() >= deadline:
+            raise MigrationError(f"a migration of VM {vmid} to this node has not finished")
+        host.clock.sleep(POLL_SECONDS)
+    _settle(host, vmid)
+
+
+def _settle(host: Host, vmid: int) -> None:
+    with migration_lock(host, vmid):
+        discard_outdated(host, vmid)
+        with closing(Destination(host, vmid)) as destination:
+            is_decided = Incoming(destination, running=destination.running).decide()
+        settle_record(host, vmid, host.out.line, PATIENCE)
+        with failing():
+            if is_decided and recovery_notes.read_note(host.cfs, vmid, host.node) is not None:
+                _finish_recovery_in_place(host, vmid)
+
+
+def _finish_recovery_in_place(host: Host, vmid: int) -> None:
+    """Remove the ``migrate`` lock that the recovery left to this node, if no record has accounted for it."""
+    guest = host.cfs.guests_fresh().get(vmid)
+    if guest is not None and (guest.node, guest.kind) == (host.node, "qemu"):
+        with config_lock(host, vmid):
+            file = read_config(host, vmid)
+            if file.current.values.get("lock") == "migrate":
+                del file.current.values["lock"]
+                write_config(host, vmid, file)
+                host.out.line(f"removed left over lock 'migrate' from VM {vmid}")
+    recovery_notes.remove_note(host.cfs, vmid, host.node)

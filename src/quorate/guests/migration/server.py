@@ -17,12 +17,17 @@ from types import FrameType
 from typing import Any, Final
 
 from quorate.base.lock import LockTimeoutError, file_lock
+from quorate.cfs.client import CfsError
+from quorate.guests import recovery_notes
 from quorate.guests.migration.edges import failing
 from quorate.guests.migration.hardware import offered_hardware
 from quorate.guests.migration.incoming import Incoming
+from quorate.guests.migration.leftovers import discard_outdated, discard_outgoing, serving
 from quorate.guests.migration.processors import missing, own_flags
 from quorate.guests.migration.protocol import CleanupError, MigrationError
+from quorate.guests.migration.records import Outgoing
 from quorate.guests.migration.target import EXTENSIONS, Destination, Start
+from quorate.guests.migration.task import migration_lock
 from quorate.guests.migration.tunnel import GREETING, SILENCE_SECONDS
 from quorate.guests.qemu.control import resume
 from quorate.node.host import Host
@@ -34,6 +39,8 @@ LOCK: Final = "/var/lock/pve-manager/pve-migrate-incoming-{}"
 LOCK_SECONDS: Final = 5.0
 SEEN_SECONDS: Final = 5.0
 """Until this node knows of the move that the source has just made."""
+OFFLINE_SECONDS: Final = 15
+"""A silent source that has also left the membership is given up after this time, so that HA need not wait."""
 
 
 def serve(host: Host, vmid: int | None) -> int:
@@ -43,8 +50,13 @@ def serve(host: Host, vmid: int | None) -> int:
     for number in (signal.SIGHUP, signal.SIGPIPE):
         signal.signal(number, signal.SIG_IGN)
     print(GREETING, flush=True)
-    agent = _Agent(host, vmid)
-    for line in _orders():
+    with serving(host.settings, vmid), closing(_Agent(host, vmid)) as agent:
+        _obey(agent)
+    return decide(host, vmid)
+
+
+def _obey(agent: _Agent) -> None:
+    for line in _orders(agent.is_source_offline):
         answer: dict[str, Any]
         try:
             order = json.loads(line)
@@ -59,20 +71,24 @@ def serve(host: Host, vmid: int | None) -> int:
             print(json.dumps(answer), flush=True)
         except OSError:
             break
-    agent.close()
-    return decide(host, vmid)
 
 
-def _orders() -> Iterator[str]:
+def _orders(is_source_offline: Callable[[], bool] = lambda: False) -> Iterator[str]:
     """What the source says, until it is gone, or silent for too long."""
+    silence = 0
 
     def silent(number: int, frame: FrameType | None) -> None:
-        raise TimeoutError
+        nonlocal silence
+        silence += OFFLINE_SECONDS
+        if silence >= SILENCE_SECONDS or is_source_offline():
+            raise TimeoutError
+        signal.alarm(OFFLINE_SECONDS)
 
     signal.signal(signal.SIGALRM, silent)
     try:
         while True:
-            signal.alarm(SILENCE_SECONDS)
+            silence = 0
+            signal.alarm(min(OFFLINE_SECONDS, SILENCE_SECONDS))
             line = sys.stdin.readline()
             signal.alarm(0)
             if not line:
@@ -113,6 +129,13 @@ class _Agent:
     def close(self) -> None:
         self._node.close()
 
+    def is_source_offline(self) -> bool:
+        try:
+            member = self._host.cfs.members().nodes.get(self._node.source or "")
+        except CfsError:
+            return False
+        return member is not None and not member.online
+
     def obey(self, name: str, values: dict[str, Any]) -> object:
         orders: dict[str, Callable[..., object]] = {
             "describe": lambda: {"features": EXTENSIONS, **offered_hardware(self._host)},
@@ -136,10 +159,26 @@ class _Agent:
         if not self._host.cfs.quorate():
             raise MigrationError("no quorum on target node")
         with self._exclusive():
-            if self._node.stage() and not self._incoming.decide():
-                raise MigrationError("an earlier migration of this guest to the node is not settled yet")
+            self._discard_earlier()
             self._node.expect(source, running=running, was_paused=was_paused)
             self._incoming.receive()
+
+    def _discard_earlier(self) -> None:
+        """The sender owns the guest, so any earlier migration of it from or to this node is over.
+
+        Resolving such a record later would mistake this migration's process and lock for its own.
+        """
+        host, vmid = self._host, self._vmid
+        with failing():
+            note = recovery_notes.read_note(host.cfs, vmid, host.node)
+            if note is not None or Outgoing.path(host.settings, vmid).exists():
+                with migration_lock(host, vmid):
+                    discard_outdated(host, vmid)
+                    discard_outgoing(host, vmid)
+                    recovery_notes.remove_note(host.cfs, vmid, host.node)
+                self._node = Destination(host, vmid)
+        if self._node.stage() and not self._incoming.decide():
+            self._incoming.drop()
 
     def start(self, wanted: dict[str, Any]) -> dict[str, Any]:
         self._node.wanted = Start(**wanted)

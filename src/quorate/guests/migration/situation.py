@@ -6,9 +6,8 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from quorate.config.guest import GuestFile
-from quorate.config.ha import RESOURCES_FILE, managed_resources
-from quorate.config.lines import decode
 from quorate.config.storage import Storage
+from quorate.guests.managed import find_managed
 from quorate.guests.migration.disks import (
     Disk,
     Plan,
@@ -91,14 +90,12 @@ def check_target(host: Host, target: str) -> None:
 
 
 def check_unmanaged(host: Host, vmid: int) -> None:
-    """The HA manager would start it again where it was. Raises MigrationError."""
-    try:
-        with failing():
-            resources = managed_resources(decode(host.cfs.read(RESOURCES_FILE)))
-    except FileNotFoundError:
-        return
-    if f"vm:{vmid}" in resources:
-        raise MigrationError(f"VM {vmid} is HA-managed, but no HA manager is available")
+    """Raise MigrationError if HA manages the VM, so that only HA may migrate it."""
+    with failing():
+        if find_managed(host, "qemu", vmid) is not None:
+            raise MigrationError(
+                f"VM {vmid} is HA-managed: migrate it with 'qm migrate' or 'ha-manager migrate'"
+            )
 
 
 def _names(names: Iterable[str]) -> str:

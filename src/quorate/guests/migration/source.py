@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from quorate.cfs.client import CfsError
 from quorate.config.guest import path_of
+from quorate.guests import recovery_notes
 from quorate.guests.migration.copy import copy_disk
 from quorate.guests.migration.disks import Plan, entries_of, rename_volumes, restore_entries, target_of
 from quorate.guests.migration.edges import KeptMonitor, failing, nbd_socket, remove_sockets
@@ -31,9 +32,11 @@ from quorate.guests.migration.transfer import cancel, mirror, proceed, send_memo
 from quorate.guests.migration.tunnel import ANSWER_SECONDS, Tunnel
 from quorate.guests.qemu.configuration import check_lock, config_lock, owner_of, read_config, write_config
 from quorate.guests.qemu.control import end_process
+from quorate.guests.qemu.image_locks import inherited_locks
 from quorate.guests.qemu.monitor import Monitor
 from quorate.guests.qemu.run_state import reactivate_disks
 from quorate.guests.qemu.runtime import RuntimeFiles, running_pid
+from quorate.guests.qemu.whereabouts import tell
 from quorate.node.host import ClusterError, Host
 from quorate.storage.directory import BLOCK
 from quorate.storage.names import StorageError
@@ -202,6 +205,8 @@ class Here:
         root = self._host.cfs.root
         source, target = (path_of(node, "qemu", self._vmid) for node in (self._host.node, record.target))
         try:
+            if record.running:
+                RuntimeFiles(self._host.settings, self._vmid).standby.touch()
             (root / source).rename(root / target)
         except OSError as err:
             if err.errno in UNTOUCHED:
@@ -219,6 +224,10 @@ class Here:
             if self._host.cfs.quorate():
                 with suppress(CfsError):
                     owner = owner_of(self._host, self._vmid)
+                    # After the owner, since a recovery writes its note first. The guest may have run on
+                    # the target, even if its config is here again.
+                    if recovery_notes.is_outdated(self._host.cfs, self._vmid, self._host.node):
+                        return Place.OTHER
                     if owner == self._host.node:
                         return Place.SOURCE
                     return Place.TARGET if owner == self._journey.record.target else Place.OTHER
@@ -245,6 +254,8 @@ class Here:
             else:
                 proceed(self._qmp, self._host.clock)
         self._qmp.close()
+        RuntimeFiles(self._host.settings, self._vmid).standby.unlink(missing_ok=True)
+        tell(self._host)
 
     def unlock(self) -> None:
         self._qmp.close()
@@ -385,6 +396,14 @@ class There:
             drives[disk.keys[0]] = {"storage": storage, "format": info.format, "size": str(info.size)}
         with failing():
             conf = dict(read_config(journey.host, journey.record.vmid).current.values)
+            unlocked = inherited_locks(journey.host, journey.record.vmid, conf)
+        if unlocked:
+            if "unlocked" not in journey.features:
+                raise MigrationError(
+                    f"a fenced node has left {', '.join(unlocked)} locked, and the older version on node"
+                    f" '{journey.record.target}' cannot open such disks: upgrade it first"
+                )
+            journey.say(f"keeping locking=off for {', '.join(unlocked)}: the image is still locked")
         if way.hardware is not None and not way.hardware.kvm:
             conf["kvm"] = "0"  # also where the target has KVM: the guest would see another CPU
         wanted = Start(
@@ -396,6 +415,7 @@ class There:
             drives=drives,
             config=conf,
             nbd_tls=way.type == "tls",
+            unlocked=unlocked,
         )
         values = {
             name: value
@@ -420,6 +440,16 @@ class There:
                 return answer
             except UnreachableError:
                 self._journey.wait(f"node '{self._journey.record.target}' has not answered")
+                if self._has_lost_guest():
+                    return Answer.NOT_MINE
+
+    def _has_lost_guest(self) -> bool:
+        """Return whether the config has left the target, as when HA recovers the guest from it."""
+        record = self._journey.record
+        try:
+            return owner_of(self._journey.host, record.vmid) != record.target
+        except CfsError:
+            return False
 
     def drop(self) -> None:
         left = self._ask("drop", again=True)

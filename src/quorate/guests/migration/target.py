@@ -12,13 +12,14 @@ from typing import Any, Final
 
 from quorate.cfs.client import CfsError
 from quorate.config.guest import path_of
+from quorate.guests import recovery_notes
 from quorate.guests.migration.allocation import reporting_growth
 from quorate.guests.migration.disks import disks_of, local_storages, storages_of
 from quorate.guests.migration.edges import KeptMonitor, failing, nbd_socket, remove_sockets
 from quorate.guests.migration.incoming import Stage
 from quorate.guests.migration.memory import TLS_OBJECT, capabilities, parameters_of_target
 from quorate.guests.migration.protocol import MigrationError, Place
-from quorate.guests.migration.records import Arriving
+from quorate.guests.migration.records import Arriving, Outgoing
 from quorate.guests.migration.tls import add_credentials
 from quorate.guests.power import GuestError
 from quorate.guests.qemu.announce import announce
@@ -40,8 +41,9 @@ LOADED_SECONDS: Final = 60.0
 """From the last byte until the process has digested everything."""
 KILL_SECONDS: Final = 10.0
 POLL_SECONDS: Final = 0.005
-EXTENSIONS: Final = ("config", "nbd_tls")
+EXTENSIONS: Final = ("config", "nbd_tls", "unlocked")
 """Fields of `Start` that version 0.1.0 refuses: a source sends them only if the target lists them."""
+LATE_LOCKS: Final = "late-block-activate"
 ARRIVED: Final = ("paused", "prelaunch", "postmigrate", "running", "shutdown", "suspended", "io-error")
 
 
@@ -61,6 +63,8 @@ class Start:
     """The guest's options. This node may not yet see the disks that the source has just renamed."""
     nbd_tls: bool = False
     """Disks arrive over TLS, not through SSH."""
+    unlocked: list[str] = field(default_factory=list)
+    """Disks that a fenced node has left locked, and that the source runs without locking."""
 
 
 class Destination:
@@ -81,6 +85,10 @@ class Destination:
     @property
     def running(self) -> bool:
         return self._record is not None and self._record.running
+
+    @property
+    def source(self) -> str | None:
+        return self._record.source if self._record is not None else None
 
     def expect(self, source: str, *, running: bool, was_paused: bool) -> None:
         """Who comes; written down with the first stage."""
@@ -114,7 +122,16 @@ class Destination:
             drives = self._allocate(conf, wanted.drives)
             conf |= drives
             with config_lock(host, vmid):
-                launch(host, vmid, conf, incoming="defer", machine=wanted.machine, cpu=wanted.cpu)
+                launch(
+                    host,
+                    vmid,
+                    conf,
+                    incoming="defer",
+                    machine=wanted.machine,
+                    cpu=wanted.cpu,
+                    standby=True,
+                    unlocked=wanted.unlocked,
+                )
             self.started = {"drives": drives, "uri": self._listen(wanted), "capabilities": self._capabilities}
             if drives:
                 self.started |= self._export(wanted, drives)
@@ -147,8 +164,7 @@ class Destination:
             return None
         if owner == self._host.node:
             return Place.TARGET
-        source = self._record.source if self._record is not None else None
-        return Place.SOURCE if owner is not None and owner == source else Place.OTHER
+        return Place.SOURCE if owner is not None and owner == self.source else Place.OTHER
 
     def is_locked(self) -> bool:
         with failing():
@@ -188,11 +204,18 @@ class Destination:
             else:
                 monitor.execute("cont")
                 self.resumed = self._host.clock.monotonic()
+                RuntimeFiles(self._host.settings, self._vmid).standby.unlink(missing_ok=True)
         return True
 
     def unlock(self) -> None:
         self.close()
+        if self._record is None and Outgoing.path(self._host.settings, self._vmid).exists():
+            return  # a late request: the lock is that of the guest's next migration
         with failing(), config_lock(self._host, self._vmid):
+            if self._record is not None:
+                RuntimeFiles(self._host.settings, self._vmid).standby.unlink(missing_ok=True)
+                tell(self._host)
+                recovery_notes.hand_over(self._host.cfs, self._vmid, self._record.source, self._host.node)
             file = read_config(self._host, self._vmid)
             if file.current.values.get("lock") == "migrate":
                 del file.current.values["lock"]
@@ -206,6 +229,8 @@ class Destination:
         self.close()
         # At once: while it waits for memory it hears nothing, and nothing of it is worth keeping.
         if (pid := running_pid(self._host.settings, self._vmid)) is not None:
+            if not RuntimeFiles(self._host.settings, self._vmid).standby.exists():
+                return  # the guest was started or resumed here since
             send_signal(self._host.settings, self._vmid, signal.SIGKILL)
             if not wait_for_end(pid, KILL_SECONDS):
                 raise MigrationError(f"process {pid} does not end: it hangs in the kernel")
@@ -277,6 +302,10 @@ class Destination:
         monitor = self._qmp.open()
         self._capabilities = [each["capability"] for each in monitor.execute("query-migrate-capabilities")]
         both = capabilities(wanted.capabilities, self._capabilities)
+        if not self._known.was_paused:
+            # Lock the images only when the guest resumes. If this node died before that, a file server
+            # would keep its locks, and the source could not resume the guest.
+            both = [entry | {"state": True} if entry["capability"] == LATE_LOCKS else entry for entry in both]
         monitor.execute("migrate-set-capabilities", {"capabilities": both})
         if wanted.type == "tls":
             add_credentials(self._host, self._qmp, "server")

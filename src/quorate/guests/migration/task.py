@@ -8,17 +8,19 @@ from __future__ import annotations
 
 import signal
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from types import FrameType
 from typing import Final
 
 from quorate.base.lock import LockTimeoutError, file_lock
+from quorate.guests.guest import MigrationOptions
 from quorate.guests.migration import disks
 from quorate.guests.migration.addresses import Usual, check_connection, target_address
 from quorate.guests.migration.edges import failing
 from quorate.guests.migration.hardware import running_hardware
+from quorate.guests.migration.leftovers import discard_outdated
 from quorate.guests.migration.memory import allowed_speed, limits
 from quorate.guests.migration.processors import model_of
 from quorate.guests.migration.protocol import MigrationError, Phase, Place, migrate, settle
@@ -39,21 +41,8 @@ SLICE: Final = 0.5
 Begin = Callable[[Phase], None]
 
 
-@dataclass(frozen=True, kw_only=True)
-class Wishes:
-    """What the caller asks for. None: as datacenter.cfg says."""
-
-    target: str
-    online: bool = False
-    type: str | None = None
-    network: str | None = None
-    with_local_disks: bool = False
-    mapping: Mapping[str, str] = field(default_factory=dict)
-    force: bool = False
-    bwlimit: float | None = None
-    """KiB/s, 0 for none."""
-    free: bool = False
-    """The caller may exceed the limits of cluster and storages."""
+Wishes = MigrationOptions
+"""Its released name."""
 
 
 def run(host: Host, vmid: int, wishes: Wishes, begin: Begin) -> None:
@@ -82,6 +71,7 @@ def settle_record(
     host: Host, vmid: int, say: Callable[[str], None], patience: float = DECISION_SECONDS
 ) -> Place | None:
     """Put both nodes in order after a migration of this guest that was interrupted; None: there was none."""
+    discard_outdated(host, vmid)
     record = Outgoing.load(host.settings, vmid)
     if record is None:
         return None

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
@@ -24,6 +24,7 @@ from quorate.schema.properties import properties
 PROGRAM: Final = "/usr/bin/qemu-system-x86_64"
 EVENT_SOCKET: Final = "/var/run/qmeventd.sock"
 MIN_MEMORY: Final = 16
+LOCKING_OFF: Final = "file.locking=off"
 
 _V2: Final = "+popcnt;+pni;+sse4.1;+sse4.2;+ssse3"
 _V3: Final = f"+aes;{_V2};+avx;+avx2;+bmi1;+bmi2;+f16c;+fma;+abm;+movbe;+xsave"
@@ -80,6 +81,15 @@ def command_line(
         raise
     except ValueError as err:
         raise CommandLineError(str(err)) from err
+
+
+def without_locking(argv: list[str], keys: Collection[str]) -> list[str]:
+    """Return the command line with image locking turned off for the drives with these keys."""
+    ids = {f"id=drive-{key}" for key in keys}
+    return [
+        f"{word},{LOCKING_OFF}" if option == "-drive" and not ids.isdisjoint(word.split(",")) else word
+        for option, word in zip(["", *argv], argv, strict=False)
+    ]
 
 
 def pretty(words: list[str]) -> str:

@@ -16,6 +16,7 @@ from typing import Final, TypeVar
 
 from quorate.cfs.client import CfsError, LockError
 from quorate.config.guest import GuestFile
+from quorate.guests import recovery_notes
 from quorate.guests.config import MIB
 from quorate.guests.power import GuestError
 from quorate.guests.qemu import cloud_drive
@@ -36,7 +37,8 @@ from quorate.guests.qemu.monitor import (
 from quorate.guests.qemu.run_state import reactivate_disks
 from quorate.guests.qemu.runtime import RuntimeFiles, running_pid, send_signal, wait_for_end
 from quorate.guests.qemu.saved_state import KEYS as STATE, SavedState, load, restore_run_state, save
-from quorate.guests.qemu.whereabouts import require_stopped_elsewhere, tell
+from quorate.guests.qemu.unattended import can_apply_pending, without_missing_isos
+from quorate.guests.qemu.whereabouts import active_vms, require_stopped_elsewhere, tell
 from quorate.guests.startup import StartupError, is_true, parse_startup
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
@@ -68,13 +70,17 @@ def start(
     machine: str | None = None,
     cpu: str | None = None,
     state: SavedState | None = None,
+    unattended: bool = False,
 ) -> None:
     """Start a VM with the changes that wait for it, or let it go on where it was suspended to disk.
 
     ``seconds``: how long QEMU may take; ``machine``, ``cpu``: others than its configuration says, this time;
-    ``state``: with this memory, which a snapshot has.
+    ``state``: with this memory, which a snapshot has; ``unattended``: for HA, which accepts a VM that is
+    running already, and prefers a start without ISO images or pending changes to none.
     """
     with config_lock(host, vmid):
+        if unattended and vmid in active_vms(host.settings):
+            return
         file = confirmed_config(host, vmid)
         suspended = file.current.values.get("lock") == SUSPENDED
         if not (skiplock or suspended):
@@ -87,11 +93,14 @@ def start(
         if suspended:
             state = SavedState.of(file.current.values)
         if state is None:
-            file = with_pending(host, vmid, file)
+            if not unattended or can_apply_pending(host, file):
+                file = with_pending(host, vmid, file)
             if file.current.values.get("vmgenid") == "1":  # "generate one", as older versions stored it
                 file.current.values["vmgenid"] = str(uuid.uuid4())
                 write_config(host, vmid, file)
-        conf = file.current.values
+        conf: Mapping[str, str] = file.current.values
+        if unattended and state is None:
+            conf = without_missing_isos(host, conf)
         activate_volumes(host, conf)
         if state is None:
             cloud_drive.write(host, vmid, conf)
@@ -137,6 +146,17 @@ def suspend_to_disk(host: Host, vmid: int, *, storage: str | None = None, skiplo
         announce(host, vmid, conf, None)
 
 
+def hibernate_from(host: Host, vmid: int, state: SavedState) -> None:
+    """Make the next start of a stopped VM resume from a snapshot's memory."""
+    with config_lock(host, vmid):
+        file = read_config(host, vmid)
+        check_lock(file)
+        if running_pid(host.settings, vmid) is not None:
+            raise GuestError(f"VM {vmid} already running")
+        file.current.values.update({**state.values(), "lock": SUSPENDED})
+        write_config(host, vmid, file)
+
+
 def _load(host: Host, vmid: int, file: GuestFile, state: SavedState) -> int:
     past: list[str] = []
     text = " - to start the VM without it, run 'qm unlock' first" if "lock" in file.current.values else ""
@@ -152,7 +172,7 @@ def _load(host: Host, vmid: int, file: GuestFile, state: SavedState) -> int:
 
 def _forget_state(host: Host, vmid: int, file: GuestFile) -> list[str]:
     """The memory that it was suspended with is past: loaded a second time, it would destroy what the guest
-    has written since. Returns the volume that had it."""
+    has written since. Returns the volume that had it, unless it is a snapshot's."""
     conf = file.current.values
     if "vmstate" not in conf:
         return []
@@ -160,7 +180,7 @@ def _forget_state(host: Host, vmid: int, file: GuestFile) -> list[str]:
     for key in (*STATE, *(["lock"] if conf.get("lock") == SUSPENDED else [])):
         conf.pop(key, None)
     write_config(host, vmid, file)
-    return [volume]
+    return [] if any(file[name].values.get("vmstate") == volume for name in file) else [volume]
 
 
 def confirmed_config(host: Host, vmid: int) -> GuestFile:
@@ -244,8 +264,11 @@ def shut_down(
         _after_end(host, vmid)
 
 
-def shut_down_with_node(host: Host, vmid: int, *, seconds: int) -> None:
-    """Shut the guest down even if another task holds the VM: the node's shutdown would cut its power."""
+def shut_down_with_node(host: Host, vmid: int, *, seconds: int | None) -> None:
+    """Shut the guest down even if another task holds the VM: the node's shutdown would cut its power.
+
+    It is stopped after ``seconds``; None means what its ``startup`` says.
+    """
     with contextlib.ExitStack() as stack:
         try:
             stack.enter_context(config_lock(host, vmid))
@@ -254,7 +277,11 @@ def shut_down_with_node(host: Host, vmid: int, *, seconds: int) -> None:
             host.out.warning(f"another task of VM {vmid} is running: shutting the guest down nevertheless")
             is_exclusive = False
         if (pid := running_pid(host.settings, vmid)) is not None:
-            _power_down(host, vmid, pid, read_config(host, vmid), seconds, force=True)
+            if seconds == 0:
+                end_process(host, vmid)
+            else:
+                file = read_config(host, vmid)
+                _power_down(host, vmid, pid, file, seconds or _limit(file), force=True)
             if is_exclusive:  # else that task may still write the config
                 _after_end(host, vmid)
 
@@ -298,11 +325,18 @@ def resume(host: Host, vmid: int, *, skiplock: bool = False, nocheck: bool = Fal
         if file is not None and not skiplock:
             check_lock(file)
         _require_running(host, vmid)
+        standby = RuntimeFiles(host.settings, vmid).standby
         try:
+            if standby.exists() and recovery_notes.is_outdated(host.cfs, vmid, host.node):
+                raise GuestError(
+                    f"VM {vmid} cannot be resumed: its process holds outdated memory from a migration"
+                    " that was interrupted before HA recovered the VM. Start the VM instead"
+                )
             with Monitor(host.settings, vmid) as monitor:
                 _resume(monitor)
-        except MonitorError as err:
+        except (MonitorError, CfsError) as err:
             raise GuestError(str(err)) from err
+        standby.unlink(missing_ok=True)
         if file is not None:
             announce(host, vmid, file.current.values, "running")
 

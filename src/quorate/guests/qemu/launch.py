@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import socket
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
@@ -25,10 +25,12 @@ from quorate.guests.qemu.command import (
     memory_of,
     uses_kvm,
     without_effect,
+    without_locking,
 )
 from quorate.guests.qemu.devices import tap_name
 from quorate.guests.qemu.drives import UNUSED, Drive, Nic, nics, volumes
 from quorate.guests.qemu.firmware import KEY, firmware_of, missing_file_error
+from quorate.guests.qemu.image_locks import excused_locks
 from quorate.guests.qemu.kvm import kvm_works
 from quorate.guests.qemu.runtime import DIRECTORY, RuntimeFiles, running_pid
 from quorate.guests.qemu.whereabouts import tell
@@ -42,6 +44,8 @@ SCOPE_SECONDS: Final = 10.0
 """How long systemd may take to notice that the VM's last process has ended."""
 STOP_UNIT: Final = "pve-guests-stop.service"
 """Shuts the guests down before the node, if it is active."""
+CLEANUP_UNIT: Final = "pve-guests-cleanup.service"
+"""Does the same for the guests that are left after HA has stopped."""
 TPM_SECONDS: Final = 5.0
 POLL_SECONDS: Final = 0.1
 MAX_SECTOR_SIZE: Final = 4096
@@ -73,11 +77,14 @@ def launch(
     machine: str | None = None,
     cpu: str | None = None,
     seconds: float | None = None,
+    standby: bool = False,
+    unlocked: Collection[str] = (),
 ) -> int:
     """Start QEMU with this configuration; its process. Raises GuestError, and then nothing runs.
 
     Hold the VM's lock. ``incoming``: ``unix:PATH``, ``defer``: it waits for the state of a VM that runs on
     another node. ``seconds``: how long it may take, else by its size. Activates the VM's storages.
+    ``standby``: it is the target of a migration, and opens the disks in ``unlocked`` without locking.
     """
     if running_pid(host.settings, vmid) is not None:
         raise GuestError(f"VM {vmid} already running")
@@ -98,10 +105,13 @@ def launch(
     for nic in bridges.values():
         _check_bridge(host, nic)
     _check_firmware(host, conf)
+    words = without_locking(words, unlocked if standby else excused_locks(host, vmid, conf))
     _arm_shutdown(host)
     _end_tpm(host, vmid)  # of a start that was killed
     RuntimeFiles(host.settings, vmid).remove()
     host.settings.at(DIRECTORY).mkdir(parents=True, exist_ok=True)
+    if standby:
+        RuntimeFiles(host.settings, vmid).standby.touch()
     try:
         _start_tpm(host, vmid, conf, is_new=incoming is None)
         result = _run(host, str(vmid), words, seconds or usual, share)
@@ -190,11 +200,14 @@ def _has_systemd(host: Host) -> bool:
 
 
 def _arm_shutdown(host: Host) -> None:
-    """Activate `STOP_UNIT` now: during a slow boot it still waits for the units it is ordered after."""
+    """Activate the shutdown units now: during a slow boot they still wait for units ordered before them."""
     if not _has_systemd(host):
         return
     try:
-        host.run(["systemctl", "start", "--job-mode=ignore-dependencies", STOP_UNIT], timeout=SCOPE_SECONDS)
+        host.run(
+            ["systemctl", "start", "--job-mode=ignore-dependencies", STOP_UNIT, CLEANUP_UNIT],
+            timeout=SCOPE_SECONDS,
+        )
     except CommandError as err:
         host.out.warning(f"the node's shutdown may kill this VM, check 'systemctl status {STOP_UNIT}': {err}")
 
@@ -203,7 +216,7 @@ def _run(host: Host, unit: str, words: list[str], seconds: float, properties: Se
     scope = []
     if _has_systemd(host):
         scope = ["systemd-run", "--scope", "--quiet", "--collect", "--slice=qemu", f"--unit={unit}"]
-        # At the node's shutdown STOP_UNIT shuts the guests down in their order, then stops the slice.
+        # At the node's shutdown the guests are shut down in their order before CLEANUP_UNIT stops the slice.
         scope += ["--property=DefaultDependencies=no"]
         scope += [*properties, f"--description=VM {unit}", "--"]
     end = host.clock.monotonic() + SCOPE_SECONDS

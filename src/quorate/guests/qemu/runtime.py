@@ -16,7 +16,7 @@ from quorate.guests.usage import is_machine
 
 DIRECTORY: Final = "/var/run/qemu-server"
 MAX_COMMAND_LINE: Final = 1 << 22
-_ENDED: Final = ("mon", "qmp", "pid", "vnc", "qga", "migrate", "swtpm", "activate", "saved")
+_ENDED: Final = ("mon", "qmp", "pid", "vnc", "qga", "migrate", "swtpm", "activate", "saved", "standby")
 """What is left in the directory after a kill."""
 
 
@@ -57,6 +57,11 @@ class RuntimeFiles:
     def migration(self) -> Path:
         """Socket on which an incoming migration is awaited, as both nodes name it."""
         return self.settings.at(f"/run/qemu-server/{self.vmid}.migrate")
+
+    @property
+    def standby(self) -> Path:
+        """Exists while the process is a migration's paused copy, which only that migration may resume."""
+        return self.path("standby")
 
     def remove(self) -> None:
         """Remove what a process that is gone left behind."""

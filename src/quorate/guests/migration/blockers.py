@@ -1,0 +1,50 @@
+"""Why a VM cannot run on another node, judged from its config and storage.cfg alone. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from quorate.config.guest import GuestFile
+from quorate.config.storage import Storage
+from quorate.guests.migration.disks import Disk, disks_of, local_resources, plan, unavailable
+from quorate.guests.migration.protocol import MigrationError
+from quorate.guests.qemu.drives import DISKS, Drive
+
+
+def node_blockers(
+    file: GuestFile, storages: Mapping[str, Storage], nodes: Iterable[str], *, owner: str, recovery: bool
+) -> dict[str, str]:
+    """Return the reason for each of ``nodes`` that cannot take the VM from its ``owner``.
+
+    A migration copies local disks. A ``recovery`` cannot, but needs only the disks that a start opens.
+    ``file`` must have its VMID.
+    """
+    others = [node for node in nodes if node != owner]
+    try:
+        disks = disks_of(file, storages)
+    except MigrationError as err:
+        return dict.fromkeys(others, str(err))
+    if recovery:
+        disks = [disk for disk in disks if _is_needed_to_start(disk)]
+        local = [disk.file for disk in disks if not disk.shared]
+        common = [f"has local disks: {', '.join(local)}"] if local else []
+    else:
+        assert file.vmid is not None
+        common = list(plan(disks, file.vmid, running=False, with_local_disks=True).refused)
+    if devices := local_resources(file.current.values):
+        common.append(f"uses local devices: {', '.join(devices)}")
+    reasons = {
+        node: [
+            *common,
+            *(f"storage '{name}' is not available" for name in unavailable(disks, storages, node)),
+        ]
+        for node in others
+    }
+    return {node: "; ".join(texts) for node, texts in reasons.items() if texts}
+
+
+def _is_needed_to_start(disk: Disk) -> bool:
+    """An HA start leaves the drive of a missing ISO image empty."""
+    drive = Drive(disk.file)
+    is_iso = disk.cdrom and drive.volume is not None and drive.content == "iso"
+    return not is_iso and any(key in DISKS for key in disk.keys)
