@@ -10,7 +10,7 @@ from functools import partial
 import pytest
 
 from lab.waiting import wait_for
-from quorate.api.operations.nodes.local_power import LocalPower
+from quorate.guests.node_actions import LocalPower
 from quorate.guests.qemu import control, monitor, saved_state
 from quorate.guests.qemu.configuration import config_lock, write_config
 from quorate.guests.startup import LocalGuest
@@ -171,7 +171,6 @@ def test_node_shutdown_asks_the_guest_although_another_task_holds_its_lock(vm, m
     vm.enter("running")
     vm.call("PUT", "config", lock="migrate")
     monkeypatch.setattr(control, "config_lock", partial(config_lock, seconds=0))
-    monkeypatch.setattr(LocalPower, "_task", lambda _self, _kind, guest, work: work(vm.host, guest.vmid))
     with config_lock(vm.host, VMID):
         LocalPower(vm.host, "root@pam").shut_down(LocalGuest(vmid=VMID, kind="qemu"), SECONDS, force=True)
     assert vm.state == "stopped"

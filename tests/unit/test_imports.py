@@ -37,6 +37,10 @@ doctor
 guests
 guests.lxc guests.qemu
 guests.migration
+guests.recovery guests.virtual_machine
+guests.registry
+guests.actions
+guests.node_actions
 replication
 ha
 console statd

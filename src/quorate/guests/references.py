@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from quorate.cfs.client import file_lock_id
+from quorate.cfs.ha_store import ResourceStore
 from quorate.config import backup_jobs, ha, replication
 from quorate.config.lines import decode, encode
 from quorate.config.sections import SectionFile
@@ -28,10 +29,12 @@ def check_unreferenced(host: Host, vmid: int) -> None:
 
 
 def purge(host: Host, vmid: int) -> None:
-    """Take the guest out of all of them. Raises CfsError."""
+    """Take the guest out of all of them. Raises CfsError or HaError."""
     host.out.line(f"purging VM {vmid} from related configurations..")
     _change(host, replication.FILE, lambda file: _remove_jobs(file, vmid))
-    _change(host, ha.RESOURCES_FILE, lambda file: _remove_resource(file, vmid))
+    if host.cfs.exists(ha.RESOURCES_FILE) or host.cfs.exists(ha.RULES_FILE):
+        for kind in _HA_TYPES:
+            ResourceStore(host.cfs, host.out.error).remove_resource(ha.resource_id(kind, vmid))
     _change(host, backup_jobs.FILE, lambda file: _leave_backups(file, vmid))
 
 
@@ -58,11 +61,6 @@ def _change(host: Host, path: str, change: Callable[[SectionFile], None]) -> Non
 def _remove_jobs(file: SectionFile, vmid: int) -> None:
     for name in [section.name for section in file if section.name.partition("-")[0] == str(vmid)]:
         file.remove(name)
-
-
-def _remove_resource(file: SectionFile, vmid: int) -> None:
-    if any(section.type in _HA_TYPES and section.name == str(vmid) for section in file):
-        file.remove(str(vmid))
 
 
 def _leave_backups(file: SectionFile, vmid: int) -> None:

@@ -10,6 +10,7 @@ import pytest
 from quorate.api.operations.nodes.qemu import migration
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, Guest, Member, Members
+from quorate.guests import actions
 from quorate.guests.migration import source
 from quorate.guests.migration.evacuation import Stayed
 from quorate.guests.migration.protocol import MigrationError
@@ -60,7 +61,8 @@ def api(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, begun: list[tuple[str, 
     monkeypatch.setattr(Cfs, "read_fresh", fresh)
     monkeypatch.setattr(Cfs, "guests_fresh", lambda _: {100: Guest("n1", "qemu")})
     monkeypatch.setattr(Cfs, "members", lambda _: Members("n1", 1, members, "lab", quorate=True))
-    monkeypatch.setattr(migration, "start_worker", start)
+    for module in (migration, actions):
+        monkeypatch.setattr(module, "start_worker", start)
     return Api(settings)
 
 

@@ -9,9 +9,10 @@ from typing import Any
 
 import pytest
 
-from quorate.api.operations.nodes import guests as node_guests, local_power
-from quorate.api.operations.nodes.local_power import LocalPower
+from quorate.api.operations.nodes import guests as node_guests
 from quorate.base.settings import Settings
+from quorate.guests import actions
+from quorate.guests.node_actions import LocalPower
 from quorate.guests.power import GuestError, Job, NoGuests
 from quorate.guests.qemu import control
 from quorate.guests.startup import LocalGuest
@@ -44,7 +45,7 @@ def started(monkeypatch: pytest.MonkeyPatch) -> list[tuple[Any, ...]]:
         return "UPID"
 
     monkeypatch.setattr(node_guests, "start_worker", start)
-    monkeypatch.setattr(node_guests, "LocalPower", lambda host, user: Refusing(host.settings))
+    monkeypatch.setattr(node_guests, "LocalPower", lambda host, user, **_: Refusing(host.settings))
     return tasks
 
 
@@ -85,17 +86,14 @@ def test_startall_is_a_task(
     ]
 
 
-def test_guests_that_an_ha_manager_would_start_are_told(
+def test_startall_leaves_managed_guests_to_ha(
     settings: Settings, started: list[tuple[Any, ...]], capsys: pytest.CaptureFixture[str]
 ) -> None:
     managed = settings.mountpoint / "ha/resources.cfg"
     managed.parent.mkdir()
     managed.write_text("vm: 100\n\tstate started\n\nvm: 101\n\tstate stopped\n\nvm: 102\n\n")
     Api(settings)("POST", "/nodes/n1/startall")
-    assert capsys.readouterr().err.endswith(
-        "WARN: not started, since no HA manager is available: VM 100, VM 102."
-        " Remove them from HA to have them started with the node\n"
-    )
+    assert capsys.readouterr().err.endswith("left to HA: VM 100, VM 101, VM 102\n")
 
 
 def test_at_the_nodes_shutdown_guests_end_in_order_though_a_lock_was_left(
@@ -104,7 +102,7 @@ def test_at_the_nodes_shutdown_guests_end_in_order_though_a_lock_was_left(
     asked: list[dict[str, object]] = []
     monkeypatch.setattr(control, "shut_down", lambda *_, **given: asked.append(given))
     monkeypatch.setattr(control, "shut_down_with_node", lambda *_, **__: asked.append({"skiplock": True}))
-    monkeypatch.setattr(local_power, "start_worker", lambda _kind, _id, _user, work, *_: work("UPID"))
+    monkeypatch.setattr(actions, "start_worker", lambda _kind, _id, _user, work, *_, **__: work("UPID"))
     guest = LocalGuest(vmid=100, kind="qemu")
     for user in ("root@pam", "bob@pve"):
         LocalPower(Host(settings=settings, node="n1"), user).shut_down(guest, 60, force=True)

@@ -14,7 +14,7 @@ import pytest
 from quorate.api.operations.nodes.qemu import common
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, CfsError, Guest
-from quorate.guests import references
+from quorate.guests import actions, references
 from quorate.guests.power import GuestError
 from quorate.guests.qemu import control
 from quorate.guests.qemu.configuration import config_lock
@@ -55,7 +55,8 @@ def api(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Api:
 
     monkeypatch.setattr(Cfs, "read_fresh", fresh)
     monkeypatch.setattr(Cfs, "guests_fresh", guests)
-    monkeypatch.setattr(common, "start_worker", run_now)
+    for module in (common, actions):
+        monkeypatch.setattr(module, "start_worker", run_now)
     return Api(settings)
 
 
@@ -122,7 +123,7 @@ def test_whoever_has_a_pool_may_make_a_vm_in_it_and_start_it(
     users = api.settings.mountpoint / "user.cfg"
     users.write_text(f"{users.read_text()}pool:lab::::\nacl:1:/pool/lab:bob@pve:PVEVMAdmin:\n")
     started: list[int] = []
-    monkeypatch.setattr(control, "start", lambda _, vmid: started.append(vmid))
+    monkeypatch.setattr(control, "start", lambda _, vmid, **_options: started.append(vmid))
     new = {"vmid": "102", "name": "web", "start": "1"}
     api("POST", "/nodes/n1/qemu", user="bob@pve", pool="lab", **new)
     assert started == [102]
@@ -393,8 +394,8 @@ def test_a_vm_with_uefi_has_a_disk_for_its_settings(api: Api, tmp_path: Path) ->
 
 def test_what_a_vm_cannot_have_is_refused_with_the_reason(api: Api) -> None:
     with pytest.raises(ApiError) as refused:
-        create(api, **{"ha-managed": "1"}, archive="local:backup/x", force="1", unique="1")
-    assert sorted(refused.value.errors or {}) == ["archive", "force", "ha-managed"]
+        create(api, archive="local:backup/x", force="1", unique="1")
+    assert sorted(refused.value.errors or {}) == ["archive", "force"]
     create(api, **{"ha-managed": "0"}, force="0")
     with pytest.raises(ApiError, match="VM 100 not running"):
         api("POST", f"{ONE}/status/suspend", todisk="1")

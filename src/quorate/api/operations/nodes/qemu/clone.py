@@ -11,6 +11,7 @@ from quorate.api.operations.nodes.qemu.common import (
     UPID,
     VMID,
     add_to_pool,
+    ha_resource,
     host_of,
     require_pool,
     run_task,
@@ -75,6 +76,11 @@ def _clone(
 
 def _make_template(ctx: Context, node: str, vmid: str, disk: str | None = None) -> str:
     require_disks(ctx, vmid, DISKS if disk is None else [disk])
+    if ha_resource(ctx, vmid) is not None:
+        raise ApiError(
+            500,
+            f"unable to create template, because HA manages the VM: run 'ha-manager remove vm:{vmid}' first",
+        )
     return run_task(ctx, "qmtemplate", vmid, partial(clone.make_template, disk=disk), quorum=True)
 
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Final
 
 from quorate.access import changes as access_changes
@@ -11,7 +12,8 @@ from quorate.access.store import change_users
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.cfs.client import CfsError
-from quorate.guests.local import managed_guests
+from quorate.guests.managed import ManagedGuest, find_managed
+from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.power import GuestError
 from quorate.guests.qemu.configuration import read_content
 from quorate.node.host import Host
@@ -63,22 +65,31 @@ def run_task(
     steps: type[Steps] | None = None,
 ) -> str:
     """Start a task for a VM of this node. What can be known before is refused before."""
-    host, number = host_of(ctx), int(vmid)
-    try:
-        if quorum:
-            host.cfs.require_quorate()
-        if exists:
-            read_content(host, number)
-    except (CfsError, GuestError) as err:
-        raise ApiError(500, str(err)) from err
+    host, number = checked_host(ctx, vmid, quorum=quorum, exists=exists), int(vmid)
     return str(start_worker(kind, vmid, ctx.user, lambda _: work(host, number), ctx.settings, steps=steps))
 
 
-def refuse_managed(ctx: Context, vmid: str, *, skiplock: bool) -> None:
-    """Raises ApiError for a VM that the HA stack starts and stops: it would undo what is done here."""
-    if not skiplock and int(vmid) in managed_guests(host_of(ctx).cfs):
-        raise ApiError(
-            500,
-            f"VM {vmid} is HA-managed, but no HA manager is available: remove it from HA first, or use"
-            " 'skiplock' as root",
-        )
+def checked_host(ctx: Context, vmid: str, *, quorum: bool = False, exists: bool = True) -> Host:
+    """Return this node, after checking that it has quorum and owns the VM. Raises ApiError."""
+    host = host_of(ctx)
+    with refusing():
+        if quorum:
+            host.cfs.require_quorate()
+        if exists:
+            read_content(host, int(vmid))
+    return host
+
+
+def ha_resource(ctx: Context, vmid: str) -> ManagedGuest | None:
+    """Return the VM's HA resource if HA manages it. Raises ApiError."""
+    with refusing():
+        return find_managed(host_of(ctx), "qemu", int(vmid))
+
+
+@contextmanager
+def refusing() -> Iterator[None]:
+    """Turn a refusal of the guests package into an ApiError."""
+    try:
+        yield
+    except (CfsError, GuestError, MigrationError) as err:
+        raise ApiError(500, str(err)) from err

@@ -24,9 +24,10 @@ from quorate.api.operations.nodes.qemu.common import (
 )
 from quorate.api.operations.nodes.qemu.rights import require_options
 from quorate.cfs.client import CfsError
-from quorate.guests import references
+from quorate.guests import actions, references
+from quorate.guests.managed import add_to_ha
 from quorate.guests.power import GuestError
-from quorate.guests.qemu import control, creation
+from quorate.guests.qemu import creation
 from quorate.guests.qemu.configuration import read_config, taken
 from quorate.guests.qemu.options import OPTIONS
 from quorate.node.host import Host
@@ -49,13 +50,14 @@ def _create(
     **options: object,
 ) -> str:
     refused = {
-        "ha-managed": "no HA manager is available, and the VM could not be started" if ha_managed else None,
         "archive": "backups cannot be restored" if archive else None,
         "force": "an existing VM is never overwritten: destroy it first" if force else None,
     }
     if errors := {name: why for name, why in refused.items() if why}:
         raise ApiError(400, "Parameter verification failed.", errors)
     values = texts_of(options)
+    if ha_managed:
+        require_privilege(ctx, "/", "Sys.Console")
     if pool is not None:
         require_pool(ctx, pool)
     if start and not (pool is not None and Caller.of(ctx).may(f"/pool/{pool}", "VM.PowerMgmt")):
@@ -74,8 +76,10 @@ def _create(
         creation.create(host, number, values, storage=storage)
         if pool is not None:
             add_to_pool(ctx, pool, vmid)
+        if ha_managed:
+            add_to_ha(host, "qemu", number)
         if start:
-            control.start(host, number)
+            actions.start_in_task(host, number)
 
     return run_task(ctx, "qmcreate", vmid, work, exists=False)
 
@@ -142,7 +146,7 @@ OPERATIONS: Final = [
             ),
             "pool": String(description="Add the VM to this pool.", format="pve-poolid", optional=True),
             "start": Boolean(description="Start the VM.", default=False, optional=True),
-            "ha-managed": Boolean(description="Refused: there is no HA manager.", optional=True),
+            "ha-managed": Boolean(description="Add the VM to HA. Needs Sys.Console on /.", optional=True),
             "archive": String(description="Refused: backups cannot be restored.", optional=True),
             "force": Boolean(description="Refused: no VM is overwritten.", optional=True),
             "unique": Boolean(

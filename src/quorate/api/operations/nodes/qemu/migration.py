@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
 from typing import Final
 
 from quorate.api.dispatch.caller import Caller
@@ -14,20 +12,21 @@ from quorate.api.operations.nodes.qemu.common import (
     PATH,
     UPID,
     host_of,
+    refusing,
 )
 from quorate.api.operations.nodes.storage_access import authorize
 from quorate.base.clock import Clock
 from quorate.cfs.client import Cfs
+from quorate.guests import actions
+from quorate.guests.guest import MigrationOptions
 from quorate.guests.local import local_guests
 from quorate.guests.migration import disks
 from quorate.guests.migration.addresses import TYPES
 from quorate.guests.migration.edges import failing
 from quorate.guests.migration.evacuation import evacuate
-from quorate.guests.migration.protocol import MigrationError, Phase
-from quorate.guests.migration.situation import Situation, check_target, check_unmanaged
-from quorate.guests.migration.task import Wishes, run
-from quorate.guests.power import GuestError, Job
-from quorate.guests.startup import LocalGuest
+from quorate.guests.migration.protocol import MigrationError
+from quorate.guests.migration.situation import Situation, check_target
+from quorate.guests.node_actions import LocalMover
 from quorate.schema import (
     AnyValue,
     ApiError,
@@ -43,24 +42,12 @@ from quorate.schema import (
 )
 from quorate.schema.permissions import Rights, Values
 from quorate.storage.access import Access
-from quorate.tasks import Steps, TaskError, TaskStore, Upid, start_worker, task_status, warn
-
-
-class MigrationSteps(Steps):
-    """Those of `Phase`."""
-
-    LOCK = Phase.LOCK.value
-    COPY = Phase.COPY.value
-    START = Phase.START.value
-    MIRROR = Phase.MIRROR.value
-    MEMORY = Phase.MEMORY.value
-    SWITCH = Phase.SWITCH.value
-    FINISH = Phase.FINISH.value
+from quorate.tasks import start_worker, warn
 
 
 def _preconditions(ctx: Context, node: str, vmid: str, target: str | None = None) -> dict[str, object]:
     host = host_of(ctx)
-    with _refusing():
+    with refusing():
         situation = Situation.of(host, int(vmid))
         with failing():
             members = host.cfs.members().nodes
@@ -120,18 +107,16 @@ def _migrate(
         raise _wrong({"targetstorage": f"failed to parse storage map: {err}"}) from err
     for storage in mapping.values():
         authorize(ctx, storage, Access.ALLOCATE)
-    with _refusing():
+    with refusing():
         check_target(host, target)
         situation = Situation.of(host, int(vmid))
         if situation.running and not online:
             raise MigrationError("can't migrate running VM without --online")
-        check_unmanaged(host, int(vmid))
     if online and not situation.running:
         host.out.error("VM isn't running. Doing offline migration instead.")
     caller = Caller.of(ctx)
-    wishes = Wishes(
+    options = MigrationOptions(
         target=target,
-        online=online,
         type=migration_type,
         network=migration_network,
         with_local_disks=with_local_disks,
@@ -140,8 +125,10 @@ def _migrate(
         bwlimit=bwlimit,
         free=caller.may("/storage", "Datastore.Allocate") or caller.may("/", "Sys.Modify"),
     )
-
-    return str(start_migration(ctx, int(vmid), wishes))
+    with refusing():
+        return str(
+            actions.migrate_task(host, int(vmid), target, online=online, options=options, user=ctx.user)
+        )
 
 
 def _migrate_all(
@@ -155,7 +142,7 @@ def _migrate_all(
 ) -> str:
     if target == ctx.node:
         raise _wrong({"target": "target is local node."})
-    with _refusing():
+    with refusing():
         check_target(host_of(ctx), target)
     configured = options_of(ctx.settings).get("max_workers")
     workers = max_workers or maxworkers or (configured if isinstance(configured, int) else None)
@@ -172,7 +159,7 @@ def _migrate_all(
         if not guests:
             print("no virtual guests matched, nothing to do..")
             return
-        mover = _Mover(ctx, target, with_local_disks=with_local_disks)
+        mover = LocalMover(host_of(ctx), ctx.user, target, with_local_disks=with_local_disks)
         stayed = evacuate(guests, mover, workers=workers, say=print, clock=Clock())
         print(f"{len(guests) - len(stayed)} moved, {len(stayed)} stay on this node")
         for each in stayed:
@@ -187,60 +174,8 @@ def _migrate_all(
     return str(start_worker("migrateall", "", ctx.user, work, ctx.settings))
 
 
-class _Mover:
-    """Migrates one guest after the other, each in a task of its own."""
-
-    def __init__(self, ctx: Context, target: str, *, with_local_disks: bool) -> None:
-        self._ctx, self._target, self._with_local_disks = ctx, target, with_local_disks
-
-    def obstacles(self, guest: LocalGuest) -> list[str]:
-        if guest.kind != "qemu":
-            return ["this version cannot migrate containers"]
-        host = host_of(self._ctx)
-        try:
-            check_unmanaged(host, guest.vmid)
-            situation = Situation.of(host, guest.vmid)
-        except MigrationError as err:
-            return [str(err)]
-        return list(situation.obstacles(self._target, with_local_disks=self._with_local_disks))
-
-    def move(self, guest: LocalGuest) -> Job:
-        wishes = Wishes(target=self._target, online=True, with_local_disks=self._with_local_disks)
-        try:
-            return _Task(start_migration(self._ctx, guest.vmid, wishes), self._ctx)
-        except TaskError as err:
-            raise GuestError(str(err)) from err
-
-
-class _Task:
-    def __init__(self, upid: Upid, ctx: Context) -> None:
-        self._upid, self._ctx = upid, ctx
-
-    def status(self) -> str | None:
-        if self._upid.is_running():
-            return None
-        return task_status(TaskStore(self._ctx.settings).log_path(self._upid))
-
-
-def start_migration(ctx: Context, vmid: int, wishes: Wishes) -> Upid:
-    """The task. Raises TaskError."""
-
-    def work(_upid: object) -> None:
-        run(host_of(ctx), vmid, wishes, lambda phase: MigrationSteps[phase.name].begin())
-
-    return start_worker("qmigrate", str(vmid), ctx.user, work, ctx.settings, steps=MigrationSteps)
-
-
 def _wrong(errors: dict[str, str]) -> ApiError:
     return ApiError(400, "Parameter verification failed.", errors)
-
-
-@contextmanager
-def _refusing() -> Iterator[None]:
-    try:
-        yield
-    except MigrationError as err:
-        raise ApiError(500, str(err)) from err
 
 
 def _may_migrate(rights: Rights, values: Values) -> bool:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any, Final
@@ -14,15 +13,19 @@ from quorate.api.operations.nodes.qemu.common import (
     PATH,
     SKIPLOCK,
     UPID,
-    refuse_managed,
+    checked_host,
+    ha_resource,
+    refusing,
     require_privilege,
     run_task,
 )
 from quorate.api.operations.nodes.qemu.rights import require_state_storage
+from quorate.guests import actions
+from quorate.guests.guest import StartOptions
 from quorate.guests.qemu import control
+from quorate.guests.qemu.configuration import read_config
 from quorate.guests.qemu.options import MACHINE
 from quorate.schema import ApiError, Boolean, Check, Context, Integer, Operation, Parameter, String
-from quorate.tasks import TaskError, TaskStore, stop_task
 
 MAX_SECONDS: Final = 24 * 3600
 INCOMING: Final = (
@@ -48,36 +51,35 @@ def _start(
             f"node '{ctx.node}' takes running VMs only from nodes that run quorate as well:"
             f" shut VM {vmid} down, and migrate it then",
         )
-    refuse_managed(ctx, vmid, skiplock=skiplock)
-    work = partial(control.start, skiplock=skiplock, seconds=timeout, machine=machine, cpu=force_cpu)
-    return run_task(ctx, "qmstart", vmid, work, quorum=True)
+    host = checked_host(ctx, vmid, quorum=True)
+    options = StartOptions(skiplock=skiplock, timeout=timeout, machine=machine, cpu=force_cpu)
+    with refusing():
+        return str(actions.start_task(host, int(vmid), options=options, user=ctx.user))
 
 
 def _stop(
     ctx: Context,
     node: str,
     vmid: str,
-    timeout: int = control.SHUTDOWN_SECONDS,
+    timeout: int | None = None,
     skiplock: bool = False,
     keepActive: bool = False,  # noqa: N803 - the parameter's name
     migratedfrom: str | None = None,
     overrule_shutdown: bool = False,
 ) -> str:
-    refuse_managed(ctx, vmid, skiplock=skiplock or migratedfrom is not None)
-    if overrule_shutdown:
-        _end_shutdowns(ctx, vmid)
-    work = partial(control.stop, skiplock=skiplock, seconds=timeout, owner=migratedfrom)
-    return run_task(ctx, "qmstop", vmid, work, exists=migratedfrom is None)
-
-
-def _end_shutdowns(ctx: Context, vmid: str) -> None:
-    """End the caller's tasks that wait for the guest to shut down: they hold its lock. With Sys.Modify on the
-    node, also others'."""
-    others = Caller.of(ctx).may(f"/nodes/{ctx.node}", "Sys.Modify")
-    for upid in (record.upid for record in TaskStore(ctx.settings).active() if record.running):
-        if (upid.type, upid.id) == ("qmshutdown", vmid) and (others or upid.user == ctx.user):
-            with suppress(TaskError):  # it has just ended
-                stop_task(upid, ctx.settings)
+    host = checked_host(ctx, vmid, exists=migratedfrom is None)
+    with refusing():
+        if overrule_shutdown:
+            if migratedfrom is None and ha_resource(ctx, vmid) is not None:
+                errors = {"overrule-shutdown": "Not applicable for HA resources."}
+                raise ApiError(400, "Parameter verification failed.", errors)
+            may_abort_all = Caller.of(ctx).may(f"/nodes/{ctx.node}", "Sys.Modify")
+            actions.abort_shutdowns(host, int(vmid), None if may_abort_all else ctx.user)
+        return str(
+            actions.stop_task(
+                host, int(vmid), timeout=timeout, skiplock=skiplock, owner=migratedfrom, user=ctx.user
+            )
+        )
 
 
 def _shutdown(
@@ -89,9 +91,13 @@ def _shutdown(
     skiplock: bool = False,
     keepActive: bool = False,  # noqa: N803
 ) -> str:
-    refuse_managed(ctx, vmid, skiplock=skiplock)
-    work = partial(control.shut_down, seconds=timeout, force=forceStop, skiplock=skiplock)
-    return run_task(ctx, "qmshutdown", vmid, work)
+    host = checked_host(ctx, vmid)
+    with refusing():
+        return str(
+            actions.shutdown_task(
+                host, int(vmid), timeout=timeout, force=forceStop, skiplock=skiplock, user=ctx.user
+            )
+        )
 
 
 def _reboot(ctx: Context, node: str, vmid: str, timeout: int | None = None) -> str:
@@ -123,12 +129,23 @@ def _suspend(
     if todisk:
         require_privilege(ctx, f"/vms/{vmid}", "VM.Config.Disk")
         require_state_storage(ctx, vmid, statestorage)
+        if ha_resource(ctx, vmid) is not None:
+            raise ApiError(500, "Cannot suspend HA managed VM to disk")
         work = partial(control.suspend_to_disk, storage=statestorage, skiplock=skiplock)
         return run_task(ctx, "qmsuspend", vmid, work, quorum=True)
     if statestorage is not None:
         text = "only with 'todisk'"
         raise ApiError(400, "Parameter verification failed.", {"statestorage": text})
     return _simple("qmsuspend", control.suspend, ctx, node, vmid, skiplock)
+
+
+def _resume(ctx: Context, node: str, vmid: str, skiplock: bool = False, **options: Any) -> str:
+    if not options.get("nocheck") and ha_resource(ctx, vmid) is not None:
+        host = checked_host(ctx, vmid)
+        with refusing():
+            if read_config(host, int(vmid)).current.values.get("lock") == control.SUSPENDED:
+                return str(actions.start_task(host, int(vmid), user=ctx.user))
+    return _simple("qmresume", control.resume, ctx, node, vmid, skiplock, **options)
 
 
 # -- declarations ---------------------------------------------------------------------------------------
@@ -229,7 +246,7 @@ OPERATIONS: Final = [
     _operation(
         "resume",
         "Resume a paused or hibernated VM.",
-        partial(_simple, "qmresume", control.resume),
+        _resume,
         skiplock=SKIPLOCK,
         nocheck=Boolean(description="Do not check the config.", root_only=True, optional=True),
     ),

@@ -8,6 +8,8 @@ from typing import Final
 from quorate.api.operations.nodes.qemu.common import ONE, PATH, UPID, host_of, require_privilege, run_task
 from quorate.api.operations.nodes.qemu.rights import require_state_storage
 from quorate.cfs.client import CfsError
+from quorate.guests import actions
+from quorate.guests.managed import find_managed
 from quorate.guests.power import GuestError
 from quorate.guests.qemu import control, snapshots
 from quorate.node.host import Host
@@ -39,8 +41,17 @@ def _roll_back(ctx: Context, node: str, vmid: str, snapname: str, start: bool = 
 
     def work(host: Host, number: int) -> None:
         state = snapshots.roll_back(host, number, snapname)
+        managed = find_managed(host, "qemu", number)
+        if managed is None:
+            if start or state is not None:
+                control.start(host, number, state=state)
+            return
+        if state is not None:
+            control.hibernate_from(host, number, state)  # only HA may start it, under its watchdog
         if start or state is not None:
-            control.start(host, number, state=state)
+            actions.start_in_task(host, number)
+        elif managed.state == "started":
+            host.out.line(f"HA starts VM {number} again, since its requested state is 'started'")
 
     return run_task(ctx, "qmrollback", vmid, work, quorum=True)
 

@@ -1,0 +1,183 @@
+"""Starts, stops or migrates the guests of a node, each in a task of its own. Call these inside a task."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass
+from functools import partial
+
+from quorate.base.settings import Settings
+from quorate.cfs.client import CfsError
+from quorate.guests import actions
+from quorate.guests.bulk import cold_start, start_when_storages_come, stop_all
+from quorate.guests.guest import MigrationOptions
+from quorate.guests.local import guests_on_storage, local_guests, managed_guests, remove_backup_locks
+from quorate.guests.migration.recovery import settle_interrupted
+from quorate.guests.power import GuestError, GuestPower, Job, NoGuests
+from quorate.guests.registry import load_guest
+from quorate.guests.startup import Group, LocalGuest, to_start, to_stop
+from quorate.node.host import Host
+from quorate.schema.permissions import ROOT
+from quorate.storage.names import StorageError
+from quorate.storage.storages import Storages
+from quorate.tasks import Steps, TaskError, TaskStore, Upid, task_status, warn
+
+
+class StartSteps(Steps):
+    WAIT = "Wait for quorum"
+    START = "Start the guests"
+
+
+def start_guests(
+    host: Host, power: GuestPower, *, only: set[int] | None, force: bool, workers: Callable[[], int]
+) -> Sequence[LocalGuest]:
+    """Clean up after the last boot and start the guests, once there is quorum; return those that failed.
+
+    ``force``: also those without ``onboot``. Guests that HA manages are left out unless they are in ``only``.
+    """
+    cfs = host.cfs
+
+    def plan(chosen: set[int] | None) -> list[Group] | None:
+        StartSteps.START.begin()
+        try:
+            for problem in Storages(host).mount_all().values():
+                _log(problem)
+            remove_backup_locks(host.settings, cfs, host.node, warn)
+            settle_interrupted(host, warn)
+            guests, managed = local_guests(cfs, host.node, warn), managed_guests(cfs)
+        except (CfsError, StorageError):
+            if cfs.quorate():
+                raise
+            return None
+        if chosen is None:
+            _log_left_to_ha([guest for guest in guests if guest.vmid in managed])
+        return to_start(guests, managed, force=force, only=chosen)
+
+    def start(chosen: set[int] | None) -> list[LocalGuest]:
+        return cold_start(
+            partial(plan, chosen), power, workers=workers(), quorate=cfs.quorate, say=_log, clock=host.clock
+        )
+
+    def missing_storages(guests: Sequence[LocalGuest]) -> set[str]:
+        vmids = {guest.vmid for guest in guests}
+        absent = Storages(host).mount_all() if guests else {}
+        return {name for name in absent if vmids.intersection(guests_on_storage(cfs, name))}
+
+    return start_when_storages_come(
+        start(only),
+        missing_storages,
+        lambda guests: start({guest.vmid for guest in guests}),
+        say=_log,
+        clock=host.clock,
+    )
+
+
+def stop_guests(
+    host: Host,
+    power: GuestPower,
+    *,
+    only: Collection[int] | None,
+    ignore_ha: bool,
+    workers: int,
+    timeout: int,
+    force: bool,
+) -> Sequence[LocalGuest]:
+    """Shut the guests down; return those that failed.
+
+    Guests that HA manages are left out, unless they are in ``only`` or ``ignore_ha`` is set.
+    """
+    guests = local_guests(host.cfs, host.node, warn)
+    if only is None and not ignore_ha:
+        managed = managed_guests(host.cfs)
+        _log_left_to_ha([guest for guest in guests if guest.vmid in managed])
+        guests = [guest for guest in guests if guest.vmid not in managed]
+    groups = to_stop(guests, only=only)
+    return stop_all(groups, power, workers=workers, timeout=timeout, force=force, say=_log, clock=host.clock)
+
+
+@dataclass(frozen=True, slots=True)
+class TaskJob:
+    """A task that starts, stops or migrates a guest. ``is_done``: whether HA has carried out its request."""
+
+    upid: Upid
+    settings: Settings
+    is_done: Callable[[], bool] = lambda: True
+
+    def status(self) -> str | None:
+        if self.upid.is_running():
+            return None
+        status = task_status(TaskStore(self.settings).log_path(self.upid))
+        return None if status == "OK" and not self.is_done() else status
+
+
+class LocalPower:
+    """`GuestPower` with tasks in the name of ``user``. ``ignore_ha``: shut managed guests down directly."""
+
+    def __init__(self, host: Host, user: str, *, ignore_ha: bool = False) -> None:
+        self._host, self._user, self._ignore_ha = host, user, ignore_ha
+        self._seen = NoGuests(host.settings)
+        self._managed: set[int] = set()
+
+    def begin(self) -> None:
+        self._seen.begin()
+        if not self._ignore_ha:
+            self._managed = managed_guests(self._host.cfs)
+
+    def is_running(self, guest: LocalGuest) -> bool:
+        return self._seen.is_running(guest)
+
+    def start(self, guest: LocalGuest) -> Job:
+        if guest.kind != "qemu":
+            return self._seen.start(guest)
+        return TaskJob(
+            _begin(partial(actions.start_task, self._host, guest.vmid, user=self._user)), self._host.settings
+        )
+
+    def shut_down(self, guest: LocalGuest, seconds: int, *, force: bool) -> Job:
+        if guest.kind != "qemu":
+            return self._seen.shut_down(guest, seconds, force=force)
+        # Else the node's shutdown would cut the power of a guest that an interrupted operation left locked
+        is_root = self._user == ROOT
+        is_direct = is_root and guest.vmid not in self._managed
+        task = partial(actions.shutdown_task, self._host, guest.vmid, timeout=seconds, force=force)
+        upid = _begin(partial(task, skiplock=is_root, user=self._user, from_ha=is_direct))
+        return TaskJob(upid, self._host.settings, lambda: not self.is_running(guest))
+
+
+class LocalMover:
+    """`Mover` with tasks in the name of ``user``."""
+
+    def __init__(self, host: Host, user: str, target: str, *, with_local_disks: bool) -> None:
+        self._host, self._user = host, user
+        self._options = MigrationOptions(target=target, with_local_disks=with_local_disks)
+
+    def obstacles(self, guest: LocalGuest) -> list[str]:
+        options = self._options
+        try:
+            loaded = load_guest(self._host, guest.vmid)
+        except GuestError as err:
+            return [str(err)]
+        return loaded.migration_blockers(options.target, with_local_disks=options.with_local_disks)
+
+    def move(self, guest: LocalGuest) -> Job:
+        task = partial(actions.migrate_task, self._host, guest.vmid, self._options.target, online=True)
+        return TaskJob(
+            _begin(partial(task, options=self._options, wait=True, user=self._user)), self._host.settings
+        )
+
+
+def _begin(task: Callable[[], Upid]) -> Upid:
+    try:
+        return task()
+    except (TaskError, CfsError) as err:
+        raise GuestError(str(err)) from err
+
+
+def _log_left_to_ha(guests: Sequence[LocalGuest]) -> None:
+    if guests:
+        _log(f"left to HA: {', '.join(guest.label for guest in guests)}")
+
+
+def _log(text: str) -> None:
+    print(text, file=sys.stderr, flush=True)
