@@ -1,0 +1,196 @@
+"""Reads what the engine needs to know about guests: size and load, where they cannot run, startup order.
+
+Everything comes from the local pmxcfs, so it is also available for the guests of a dead node.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping, Sequence
+from functools import lru_cache
+from typing import Final
+
+from quorate.cfs.client import Guest
+from quorate.cfs.state import State, number
+from quorate.config.guest import GuestFile, path_of
+from quorate.config.ha import resource_id
+from quorate.config.lines import decode
+from quorate.config.storage import FILE as STORAGE_FILE, Storage, parse_storages
+from quorate.guests.config import container, virtual_machine
+from quorate.guests.migration.blockers import node_blockers
+from quorate.guests.startup import MAX_SECONDS, StartupError, is_true, parse_startup
+from quorate.ha.engine.effects import StartupOrder
+from quorate.ha.engine.view import GuestLoad, Load, NodeLoad
+from quorate.ipc.shared import Changes
+from quorate.node.host import Host
+from quorate.rrd.layout import GUEST, NODE
+from quorate.schema.properties import properties
+
+STATIC_INFO_KEY: Final = "kv/static-info"
+
+_SIZE_KEYS: Final = ("memory", "sockets", "cores", "vcpus", "cpulimit")
+_CONTAINER_VOLUME: Final = re.compile(r"rootfs|mp\d+")
+_CONTAINER_DEVICE: Final = re.compile(r"dev\d+")
+
+
+class GuestFacts:
+    """Reads configs again only after they changed. All methods raise CfsError."""
+
+    def __init__(self, host: Host) -> None:
+        self._node = host.node
+        self._cfs = host.cfs
+        self._guests_version: object = None
+        self._guests: dict[str, tuple[int, Guest]] = {}
+        self._properties: dict[int, dict[str, str]] = {}
+        self._cluster_version: object = None
+        self._storages: Mapping[str, Storage] = {}
+        self._nodes: list[str] = []
+        self._blockers: dict[tuple[str, bool], tuple[Guest, Mapping[str, str]]] = {}
+
+    def load(self) -> Load:
+        """Return the size and last measured use of all nodes and guests."""
+        self._refresh_guests(self._cfs.changes())
+        state = State(members=self._cfs.members(), figures=self._cfs.rrd_dump())
+        online, sizes = state.nodes(), self._cfs.status_of_all(STATIC_INFO_KEY)
+        nodes = {node: _node_load(sizes.get(node), state.node_columns(node)) for node in online}
+        guests = {}
+        for sid, (vmid, guest) in self._guests.items():
+            values = self._properties.get(vmid, {})
+            size = _configured_size(guest.kind, tuple(map(values.get, _SIZE_KEYS)))
+            # The last sample of a dead node's guest still says "running".
+            columns = state.guest_columns(vmid) if online.get(guest.node) else None
+            guests[sid] = _guest_load(size, columns) if columns else size
+        return Load(nodes={node: load for node, load in nodes.items() if load is not None}, guests=guests)
+
+    def blockers(self, sid: str, *, recovery: bool) -> Mapping[str, str]:
+        """Return the nodes on which a guest cannot run, each with the reason; never its own node.
+
+        ``recovery``: its node is down, so its local disks cannot be copied.
+        """
+        changes = self._cfs.changes()
+        self._refresh_guests(changes)
+        self._refresh_cluster(changes)
+        if sid not in self._guests:
+            return {}
+        vmid, guest = self._guests[sid]
+        cached = self._blockers.get((sid, recovery))
+        if cached is None or cached[0] != guest:
+            cached = self._blockers[sid, recovery] = (guest, self._read_blockers(vmid, guest, recovery))
+        return cached[1]
+
+    def startup_order(self) -> dict[str, StartupOrder]:
+        """Return the ``startup`` option of this node's guests that have a valid one."""
+        self._refresh_guests(self._cfs.changes())
+        orders = {}
+        for sid, (vmid, guest) in self._guests.items():
+            if guest.node == self._node and (text := self._properties.get(vmid, {}).get("startup")):
+                try:
+                    order, _, down = parse_startup(text)
+                except StartupError:
+                    continue
+                orders[sid] = StartupOrder(order, None if down is None else min(down, MAX_SECONDS))
+        return orders
+
+    def names(self) -> dict[str, str]:
+        """Return the names of the guests that have one."""
+        self._refresh_guests(self._cfs.changes())
+        values = {sid: self._properties.get(vmid, {}) for sid, (vmid, _) in self._guests.items()}
+        return {
+            sid: name for sid, keys in values.items() if (name := keys.get("name") or keys.get("hostname"))
+        }
+
+    def _refresh_guests(self, changes: Changes) -> None:
+        version = (changes.starttime, changes.vmlist)
+        if version == self._guests_version:
+            return
+        guests = self._cfs.guests_fresh()
+        self._properties = self._cfs.guest_properties((*_SIZE_KEYS, "startup", "name", "hostname"))
+        self._guests = {resource_id(guest.kind, vmid): (vmid, guest) for vmid, guest in guests.items()}
+        self._blockers = {key: value for key, value in self._blockers.items() if key[0] in self._guests}
+        self._guests_version = version
+
+    def _refresh_cluster(self, changes: Changes) -> None:
+        version = (changes.starttime, changes.clinfo, changes.paths.get(STORAGE_FILE))
+        if version == self._cluster_version:
+            return
+        self._storages = parse_storages(decode(self._cfs.read_fresh(STORAGE_FILE) or b""))
+        self._nodes = sorted(self._cfs.members().nodes)
+        self._blockers.clear()
+        self._cluster_version = version
+
+    def _read_blockers(self, vmid: int, guest: Guest, recovery: bool) -> Mapping[str, str]:
+        others = [node for node in self._nodes if node != guest.node]
+        content = self._cfs.read_fresh(path_of(guest.node, guest.kind, vmid))
+        if content is None:
+            return dict.fromkeys(others, f"its config is no longer on node '{guest.node}'")
+        file = GuestFile(decode(content), vmid)
+        if guest.kind == "qemu":
+            return node_blockers(file, self._storages, others, owner=guest.node, recovery=recovery)
+        reasons = {
+            node: _container_blocker(file.current.values, self._storages, node, recovery) for node in others
+        }
+        return {node: reason for node, reason in reasons.items() if reason is not None}
+
+
+@lru_cache(maxsize=4096)
+def _configured_size(kind: str, values: tuple[str | None, ...]) -> GuestLoad:
+    """Cached because thousands of guests share a few sizes."""
+    text = "".join(f"{key}: {value}\n" for key, value in zip(_SIZE_KEYS, values, strict=True) if value)
+    config = virtual_machine(0, text) if kind == "qemu" else container(0, text)
+    return GuestLoad(max_cpu=config.maxcpu or 0.0, max_memory=config.maxmem)
+
+
+def _guest_load(size: GuestLoad, columns: Sequence[str]) -> GuestLoad:
+    sample = GUEST.known(columns)
+    if sample.get("status", "stopped") == "stopped":
+        return size
+    return GuestLoad(
+        max_cpu=size.max_cpu,
+        max_memory=size.max_memory,
+        cpu=_value(sample, "cpu") * _value(sample, "maxcpu"),
+        memory=int(_value(sample, "memhost") or _value(sample, "mem")),
+        running=True,
+    )
+
+
+def _node_load(static_info: bytes | None, columns: Sequence[str] | None) -> NodeLoad | None:
+    """Take the size from ``static-info``, else from the last sample."""
+    sample = NODE.known(columns or ())
+    try:
+        info = json.loads((static_info or b"").rstrip(b"\0"))
+        size = {"cpus": str(info["cpus"]), "memory": str(info["memory"])}
+    except (ValueError, TypeError, KeyError):
+        size = {}
+    cpus = _value(size, "cpus") or _value(sample, "maxcpu")
+    memory = _value(size, "memory") or _value(sample, "memtotal")
+    if not cpus or not memory:
+        return None
+    used_cpu, used_memory = _value(sample, "cpu") * cpus, int(_value(sample, "memused"))
+    return NodeLoad(max_cpu=cpus, max_memory=int(memory), cpu=used_cpu, memory=used_memory)
+
+
+def _value(sample: Mapping[str, str], key: str) -> float:
+    return max(number(sample.get(key, "")) or 0, 0)
+
+
+def _container_blocker(
+    config: Mapping[str, str], storages: Mapping[str, Storage], node: str, recovery: bool
+) -> str | None:
+    for key, value in sorted(config.items()):
+        if _CONTAINER_DEVICE.fullmatch(key):
+            return f"local device '{key}'"
+        if not _CONTAINER_VOLUME.fullmatch(key):
+            continue
+        options = properties(value, "volume")
+        volume, shared = options.get("volume", ""), is_true(options.get("shared"))
+        if volume.startswith("/"):
+            if not shared:
+                return f"local mount point '{volume}'"
+            continue
+        name = volume.partition(":")[0]
+        if name not in storages or not storages[name].is_for(node):
+            return f"storage '{name}' is not available"
+        if recovery and not storages[name].shared:
+            return f"local volume '{volume}'"
+    return None

@@ -1,0 +1,105 @@
+"""Sizes, loads, blockers and startup order of guests, as read from the cluster file system."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from quorate.cfs.client import Guest
+from quorate.ha.engine.effects import StartupOrder
+from quorate.ha.engine.view import GuestLoad, NodeLoad
+from quorate.ha.guest_facts import GuestFacts
+from tests.unit.api.cluster_world import QEMU_100, World
+
+MIB = 2**20
+VM, CT = "nodes/n1/qemu-server/100.conf", "nodes/n2/lxc/101.conf"
+STORAGES = b"nfs: nas\n\tserver nas\n\texport /x\n\tcontent images,rootdir,iso\n"
+
+
+class Cluster(World):
+    guests_fresh = World.guests
+
+    def read_fresh(self, path):
+        self._ask(path)
+        return self.files.get(path)
+
+
+@pytest.fixture
+def cluster():
+    return Cluster(files={"storage.cfg": STORAGES})
+
+
+@pytest.fixture
+def facts(cluster):
+    return GuestFacts(SimpleNamespace(node="n1", cfs=cluster))
+
+
+def test_load_combines_configured_sizes_with_samples(cluster, facts):
+    cluster.properties = {100: {"sockets": "2", "cores": "3", "memory": "current=2048"}}
+    cluster.values["kv/static-info"] = {"n2": b'{"cpus":16,"memory":4096}\0', "n1": b"[broken"}
+    load = facts.load()
+    assert load.guests == {
+        "vm:100": GuestLoad(max_cpu=6, max_memory=2048 * MIB, cpu=2, memory=900, running=True),
+        "ct:101": GuestLoad(max_cpu=0, max_memory=512 * MIB),
+    }
+    assert load.nodes["n1"] == NodeLoad(max_cpu=8, max_memory=1000, cpu=2, memory=400)
+    assert load.nodes["n2"] == NodeLoad(max_cpu=16, max_memory=4096)
+
+
+def test_guest_of_an_offline_node_does_not_run_despite_its_last_sample(cluster, facts):
+    cluster.found[102] = Guest("n3", "qemu")
+    cluster.usage["pve-vm-9.0/102"] = QEMU_100
+    assert not facts.load().guests["vm:102"].running
+
+
+@pytest.mark.parametrize(
+    ("config", "in_recovery", "in_migration"),
+    [
+        ("scsi0: nas:100/vm-100-disk-0.raw", None, None),
+        ("scsi0: local:100/vm-100-disk-0.raw", "local:100/vm-100-disk-0.raw", None),
+        ("scsi0: gone:100/vm-100-disk-0.raw", "gone", "gone"),
+        ("ide2: local:iso/a.iso,media=cdrom", None, "local:iso/a.iso"),
+        ("hostpci0: 0000:01:00.0", "hostpci0", "hostpci0"),
+    ],
+)
+def test_vm_blockers_name_their_cause(cluster, facts, config, in_recovery, in_migration):
+    cluster.files[VM] = config.encode()
+    for recovery, cause in ((True, in_recovery), (False, in_migration)):
+        blockers = facts.blockers("vm:100", recovery=recovery)
+        assert sorted(blockers) == (["n2", "n3"] if cause else [])
+        assert all(cause in reason for reason in blockers.values())
+
+
+@pytest.mark.parametrize(
+    ("config", "reason"),
+    [
+        ("rootfs: nas:101/vm-101-disk-0.raw,size=4G\nmp0: /srv,mp=/srv,shared=1", None),
+        ("rootfs: local:101/vm-101-disk-0.raw", "local volume 'local:101/vm-101-disk-0.raw'"),
+        ("rootfs: volume=gone:subvol-101-disk-0", "storage 'gone' is not available"),
+        ("mp0: /srv,mp=/srv", "local mount point '/srv'"),
+        ("dev0: /dev/ttyUSB0", "local device 'dev0'"),
+    ],
+)
+def test_container_blockers(cluster, facts, config, reason):
+    cluster.files[CT] = config.encode()
+    assert facts.blockers("ct:101", recovery=True).get("n1") == reason
+
+
+def test_blockers_are_read_again_only_after_a_change(cluster, facts):
+    cluster.files[VM] = b"scsi0: nas:100/vm-100-disk-0.raw\n"
+    assert facts.blockers("vm:100", recovery=True) == facts.blockers("vm:100", recovery=True) == {}
+    assert cluster.asked.count(VM) == 1
+
+    cluster.files["storage.cfg"] += b"\tnodes n1,n2\n"
+    cluster.storage += 1
+    assert list(facts.blockers("vm:100", recovery=True)) == ["n3"]
+
+    cluster.files[VM] = b"memory: 32\n"
+    cluster.found[100] = Guest("n1", "qemu", version=2)
+    cluster.vmlist += 1
+    assert facts.blockers("vm:100", recovery=True) == {}
+
+
+def test_startup_order_covers_valid_options_of_local_guests(cluster, facts):
+    cluster.found[102] = Guest("n1", "qemu")
+    cluster.properties = {100: {"startup": "2,down=30"}, 101: {"startup": "1"}, 102: {"startup": "soon"}}
+    assert facts.startup_order() == {"vm:100": StartupOrder(2, 30)}
