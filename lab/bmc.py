@@ -75,6 +75,10 @@ class Bmc:
         self._write_files(password)
         netns = self._record.switch_netns
         ip("-n", netns, "addr", "replace", f"{self.address}/24", "dev", "br0")
+        # A bridge without an address of its own changes it when a node is plugged in.
+        bridge = ["ip", "netns", "exec", netns, "cat", "/sys/class/net/br0/address"]
+        mac = subprocess.run(bridge, capture_output=True, text=True, check=True).stdout.strip()
+        ip("-n", netns, "link", "set", "br0", "address", mac)
         make_cgroup(self._cgroup)
         enter = 'echo 0 > "$1/cgroup.procs"; shift; exec "$@"'
         # Unlike 'ip netns exec', nsenter keeps the mount namespace, in which a node must be switched on.

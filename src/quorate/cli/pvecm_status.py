@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import sys
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Any, Final, NoReturn
 
 from quorate.base.commands import NOT_FOUND, CommandError, Result, run_command
@@ -58,7 +59,9 @@ def nodes(settings: Settings, params: Mapping[str, Any]) -> int:
 
 def expect(settings: Settings, params: Mapping[str, Any]) -> int:
     """Set the expected votes, if Corosync takes that number."""
+    from quorate.cfs.client import CfsError
     from quorate.cluster.expected import end_after, refused
+    from quorate.cluster.ha_nodes import expected_votes_warning
     from quorate.node.host import Host
 
     _require_cluster(settings)
@@ -71,6 +74,9 @@ def expect(settings: Settings, params: Mapping[str, Any]) -> int:
             end_after(host, params.get("for"))
         except CommandError as e:
             raise CommandFailed(f"{wanted} votes are expected, but without an end: {e}") from e
+        with suppress(CfsError):  # Corosync takes the number also while the file system is down
+            if (warning := expected_votes_warning(host)) is not None:
+                print(warning, file=sys.stderr)
     return status
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from quorate.cfs.log import record
 from quorate.cluster import conffile
+from quorate.cluster.ha_guard import ha_disarmed
 from quorate.cluster.link_change import wait_until_confirmed
 from quorate.cluster.planned import PlannedChange
 from quorate.cluster.quorum import require_quorum
@@ -45,7 +46,8 @@ def carry_out(host: Host, name: str, steps: type[Steps]) -> None:
     for step in steps:
         step.begin()
         host.out.line(str(step))
-    with config_change_lock(host):
-        written = conffile.activate(host, rename_cluster(conffile.read(host), name))
-    wait_until_confirmed(host, mark_of(to_text(written)))
+    with ha_disarmed(host):
+        with config_change_lock(host):
+            written = conffile.activate(host, rename_cluster(conffile.read(host), name))
+        wait_until_confirmed(host, mark_of(to_text(written)))
     record(host.settings, f"renamed the cluster to {name}")

@@ -11,7 +11,8 @@ from quorate.access import rotation
 from quorate.base.commands import CommandError
 from quorate.cfs.client import CfsError
 from quorate.cfs.log import record
-from quorate.cluster import certificates as certs, conffile, ssh, traces
+from quorate.cluster import certificates as certs, conffile, ha_nodes, ssh, traces
+from quorate.cluster.ha_guard import ha_disarmed
 from quorate.cluster.membership import votes_around_removal
 from quorate.cluster.quorum import require_quorum
 from quorate.cluster.trace_files import change_files, read_files
@@ -52,8 +53,9 @@ def plan(host: Host, node: str) -> dict[str, object]:
         planned = plan_removal(votes, after, node)
         result |= {"votes": after.present, "expected": after.expected, "needed": after.needed}
         result["warnings"] = planned.warnings
-        if planned.refusal is not None:
-            result["refusal"] = planned.refusal
+        refusal = planned.refusal or ha_nodes.removal_refusal(host, node, online=votes.nodes[node].online)
+        if refusal is not None:
+            result["refusal"] = refusal
         if node == host.node:
             result["refusal"] = "a node can't remove itself. Run the command on another one"
     return result
@@ -85,6 +87,7 @@ def clean_up(host: Host, node: str) -> list[Trace]:
         raise ClusterError(f"'{member}' is a member: run 'pvecm delnode {member}' first")
     require_quorum(host)
     addresses = _addresses(host, node)
+    ha_nodes.forget_node(host, node)
     change_files(host, lambda path, text: traces.clean(path, text, node, addresses))
     if guests := [vmid for vmid, guest in host.cfs.guests().items() if guest.node == node]:
         host.out.warning(
@@ -106,7 +109,8 @@ def renew_secrets(host: Host) -> None:
     require_quorum(host)
     others = _members(host)
     host.out.line("new key for Corosync")
-    _renew_corosync_key(host, others)
+    with ha_disarmed(host):
+        _renew_corosync_key(host, others)
     host.out.line("new keys for logins: everybody has to log in again")
     rotation.replace_now(host.settings)
     host.cfs.write(certs.WWW_KEY, certs.new_key(certs.KEY_BITS))

@@ -56,6 +56,9 @@ def install(
     """
     if (reason := refusal(conf, host.run)) is not None:
         raise ClusterError(f"corosync on this node would refuse the cluster's configuration: {reason}")
+    if host.settings.watchdog_active.exists():
+        # An LRM keeps its watchdog for a while after its last guest, and could not feed it during the join.
+        _systemctl(host, "try-restart", "pve-ha-lrm", "pve-ha-crm")
     # A forced join of a node that is still in a cluster: its Corosync would go on with the old configuration.
     clustered = host.settings.corosync_conf.exists() and _corosync_runs(host)
     units = ("pve-cluster", "corosync") if clustered else ("pve-cluster",)

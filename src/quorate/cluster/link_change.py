@@ -9,6 +9,7 @@ from quorate.base import findings
 from quorate.cfs.client import CfsError
 from quorate.cfs.conf_report import KEY, Report
 from quorate.cluster import conffile
+from quorate.cluster.ha_guard import ha_disarmed
 from quorate.cluster.link_move import under_way
 from quorate.cluster.link_plan import WHY_NOT, Connected, LinkPlan, Step, pairs_without
 from quorate.cluster.link_state import connected_links, not_there
@@ -60,6 +61,11 @@ def planned(host: Host, planner: Planner) -> PlannedChange:
 
 def carry_out(host: Host, plan: LinkPlan, steps: type[Steps]) -> None:
     """Raises ClusterError at the first unexpected state; then it tells where the cluster stands."""
+    with ha_disarmed(host):
+        _run_steps(host, plan, steps)
+
+
+def _run_steps(host: Host, plan: LinkPlan, steps: type[Steps]) -> None:
     expected = plan.steps[0].conf.digest  # of the file that was planned with
     resumes = under_way(conffile.read(host)) is not None
     for number, (step, shown) in enumerate(zip(plan.steps, steps, strict=True)):

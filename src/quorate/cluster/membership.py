@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 import syslog
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -12,7 +13,7 @@ from quorate.base.commands import CommandError
 from quorate.base.settings import JOIN_API_VERSION
 from quorate.cfs.client import CfsError, Members
 from quorate.cfs.log import record
-from quorate.cluster import conffile, nodefiles, qdevice_update, ssh
+from quorate.cluster import conffile, ha_guard, ha_nodes, nodefiles, qdevice_update, ssh
 from quorate.cluster.newer_conf import removed_text
 from quorate.cluster.node_entry import namesake_text
 from quorate.cluster.quorum import require_quorum
@@ -83,6 +84,8 @@ def add(host: Host, new: NewNode) -> Admission:
         else:
             votes, after = (count(each, members, host.node) for each in (conf, addition.conf))
             plan = plan_addition(votes, after, new.name)
+            if not after.enough:
+                ha_guard.disarm_until_quorate(host)
             found += [findings.warning("VOTES", text) for text in plan.warnings]
         authkey = host.settings.corosync_authkey.read_bytes()
         nodefiles.make_directories(host, new.name)
@@ -108,12 +111,33 @@ def remove(host: Host, name_or_address: str, *, take_back: bool = False) -> None
     entered a second one, which then did not come, would stay without quorum. Corosync counts a new entry from
     a second after it was written on: quorum may go while it is taken back, and is regained then.
     """
+    if not take_back:
+        _remove_member(host, name_or_address)
+        return
     try:
-        _remove(host, name_or_address, take_back=take_back)
+        _remove(host, name_or_address, take_back=True)
     except (ClusterError, CfsError):
-        if not take_back or host.cfs.quorate():
+        if host.cfs.quorate():
             raise
         _remove(host, name_or_address, take_back=True)
+
+
+def _remove_member(host: Host, name_or_address: str) -> None:
+    """Remove a node without resetting one, or leaving managed guests behind."""
+    name = find_node(conffile.read(host), name_or_address) if host.cfs.quorate() else None
+    if name is None or name == host.node:
+        _remove(host, name_or_address, take_back=False)  # reports why it is refused
+        return
+    member = host.cfs.members().nodes.get(name)
+    online = member is not None and member.online
+    if (refusal := ha_nodes.removal_refusal(host, name, online=online)) is not None:
+        raise ClusterError(refusal)
+    with ha_nodes.removing(host, name, (member and member.ip) or name) if online else nullcontext():
+        _remove(host, name, take_back=False)
+        try:
+            ha_nodes.forget_node(host, name)
+        except CfsError as e:
+            host.out.warning(f"{e}\nHA's files still name '{name}': run 'pvecm delnode {name} --cleanup'")
 
 
 def _remove(host: Host, name_or_address: str, *, take_back: bool) -> None:

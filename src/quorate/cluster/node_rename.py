@@ -15,14 +15,14 @@ from typing import Final
 from quorate.base.commands import CommandError
 from quorate.cfs.client import CfsError
 from quorate.cfs.log import record
-from quorate.cluster import conffile, nodefiles, ssh, traces
+from quorate.cluster import conffile, ha_nodes, nodefiles, ssh, traces
 from quorate.cluster.link_plan import unfinished
 from quorate.cluster.planned import PlannedChange
 from quorate.cluster.quorum import require_quorum
 from quorate.cluster.trace_files import change_files, read_files
 from quorate.cluster.undo import UndoList, taken_back
-from quorate.config.ha import RESOURCES_FILE, managed_resources, resource_id
-from quorate.config.lines import decode, encode
+from quorate.config.fence import LEAVING_FILE
+from quorate.config.lines import encode
 from quorate.corosync.conf import CorosyncConf, node_links
 from quorate.corosync.conf_edit import rename_node
 from quorate.hostsetup.ownaddress import name_address
@@ -38,9 +38,9 @@ from quorate.tasks.steps import Steps
 SERVICE_SECONDS: Final = 90.0
 QUORUM_SECONDS: Final = 60.0
 MEMBER_SECONDS: Final = 60.0
-MADE_ANEW: Final = frozenset({"pve-ssl.pem", "pve-ssl.key", "ssh_known_hosts", "lrm_status"})
+MADE_ANEW: Final = frozenset({"pve-ssl.pem", "pve-ssl.key", "ssh_known_hosts", "lrm_status", LEAVING_FILE})
 """Files of a node that are about its name."""
-SERVICES: Final = ("pvestatd", "qmeventd", "pvescheduler", "spiceproxy", "pve-firewall")
+SERVICES: Final = ("pvestatd", "qmeventd", "pvescheduler", "spiceproxy", "pve-firewall", *ha_nodes.DAEMONS)
 """They remember their node's name; not every host has them all."""
 
 
@@ -101,7 +101,8 @@ def plan(host: Host, old: str, new: str) -> PlannedChange:
     if listed == old and (left := unfinished(conf)):
         raise ClusterError(left)  # its notes in the file know the nodes by their names
     guests = {vmid: guest for vmid, guest in host.cfs.guests().items() if guest.node == old}
-    _refuse_ha(host, {vmid: guest.kind for vmid, guest in guests.items()})
+    if (refusal := ha_nodes.rename_refusal(host, old)) is not None:
+        raise ClusterError(refusal)
     _refuse_tasks(host)
     _refuse_taken(host, new, is_new=listed == old)
     if listed == new:
@@ -164,6 +165,11 @@ def listed_name(conf: CorosyncConf, old: str, new: str) -> str:
 
 def carry_out(host: Host, old: str, new: str, steps: Mapping[Part, Steps]) -> None:
     """Raises ClusterError at the first part that fails."""
+    with ha_nodes.renaming(host, old, new):
+        _run_parts(host, old, new, steps)
+
+
+def _run_parts(host: Host, old: str, new: str, steps: Mapping[Part, Steps]) -> None:
     renamed = replace(host, node=new)
     actions: dict[Part, Callable[[], None]] = {
         Part.LIST: lambda: _enter(host, old, new),
@@ -194,18 +200,6 @@ def take_over(host: Host, old: str, new: str) -> None:
 
 
 # -- refusals -----------------------------------------------------------------------------------------------
-
-
-def _refuse_ha(host: Host, guests: Mapping[int, str]) -> None:
-    if not host.cfs.exists(RESOURCES_FILE):
-        return
-    managed = managed_resources(decode(host.cfs.read(RESOURCES_FILE)))
-    mine = [name for vmid, kind in sorted(guests.items()) if (name := resource_id(kind, vmid)) in managed]
-    if mine:
-        raise ClusterError(
-            f"HA manages {', '.join(mine)} on this node, and would take the node for failed: migrate them, or"
-            " take them out of HA until it has its new name"
-        )
 
 
 def _refuse_tasks(host: Host) -> None:

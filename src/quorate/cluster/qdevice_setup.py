@@ -12,6 +12,7 @@ from typing import Final
 from quorate.base.commands import CommandError, Result
 from quorate.cfs.client import Members
 from quorate.cluster import conffile, ssh
+from quorate.cluster.ha_guard import ha_disarmed
 from quorate.cluster.qdevice_files import KEY_FILE, read_answer
 from quorate.cluster.undo import UndoList, taken_back
 from quorate.cluster.votes import count
@@ -64,7 +65,7 @@ def setup(host: Host, address: str, *, force: bool, answer: bytes | None = None)
         _require_server(host, address, conf.cluster_name or "")
     _clear_store(host, force=force)
     undo = UndoList()
-    with taken_back(undo, host.out.line, "The QDevice's setup"):
+    with ha_disarmed(host), taken_back(undo, host.out.line, "The QDevice's setup"):
         undo.add(
             "remove the QDevice's certificates",
             lambda: on_all(host, nodes, FORGET),
@@ -114,7 +115,8 @@ def remove(host: Host) -> None:
     nodes = sorted(_all_online(host).nodes)
     if "device" not in conffile.read(host).quorum and not host.settings.qdevice_store.exists():
         raise ClusterError("No QDevice configured!")
-    _unconfigure(host, nodes)
+    with ha_disarmed(host):
+        _unconfigure(host, nodes)
     # This node last: by its certificates the next attempt knows that something is left
     own_last = sorted(nodes, key=lambda node: node == host.node)
     on_all(host, own_last, FORGET)

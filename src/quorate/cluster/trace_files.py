@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from quorate.cfs.client import file_lock_id
+from quorate.cfs.ha_store import HA_LOCK
 from quorate.cluster.traces import FILES
 from quorate.config.lines import decode, encode
 from quorate.node.host import Host
@@ -26,7 +27,7 @@ def change_files(host: Host, change: Callable[[str, str], str]) -> None:
     for path, text in read_files(host).items():
         if change(path, text) == text:
             continue
-        with host.cfs.lock(file_lock_id(path)) as held:
+        with host.cfs.lock(HA_LOCK if path.startswith("ha/") else file_lock_id(path)) as held:
             before = decode(host.cfs.read(path), errors="surrogateescape")
             after = change(path, before)
             if after != before:

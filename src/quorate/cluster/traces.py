@@ -12,6 +12,7 @@ from typing import Final
 
 from quorate.access.user_file import move_rule, rule_below
 from quorate.cluster.ssh import is_host_line_of
+from quorate.config import notifications
 from quorate.config.lines import split_lines, split_mark
 from quorate.schema.formats import split_list
 
@@ -33,6 +34,7 @@ FILES: Final = (
     "sdn/zones.cfg",
     "sdn/controllers.cfg",
     "ceph.conf",
+    notifications.FILE,
 )
 """Where the product and its original name nodes."""
 _NODE_LIST: Final = re.compile(r"(\s+nodes[\s:=]+)(\S.*?)((?:\s+#.*)?\s*)")
@@ -78,6 +80,8 @@ def rename(path: str, text: str, old: str, new: str) -> str:
     SSH's known hosts lose their lines of the old name: the node itself enters the new one. To SSH, names in
     capitals are the same.
     """
+    if path == notifications.FILE:
+        return notifications.rename_node(text, old, new)
     refers = _referring(path, old, ())
     word = _word(old)
 

@@ -74,6 +74,7 @@ def _run(
         if (power := _power(result, action)) != "unknown":
             return DeviceResult(device.name, power, time.monotonic() - started)
         message = f"{device.agent} exited with status {result.status}: {_last_words(result, options)}"
+        message += "; check its address, user name and password"
     return DeviceResult(device.name, "unknown", time.monotonic() - started, message)
 
 
