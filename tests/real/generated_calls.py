@@ -212,7 +212,11 @@ WITHOUT_SUCCESS: Final = {
                 "DELETE groups/{group}",
             ),
             *("POST resources", "PUT resources/{sid}", "DELETE resources/{sid}", "POST resources/{sid}/stop"),
-            *("POST resources/{sid}/migrate", "POST resources/{sid}/relocate"),
+            *(
+                "POST resources/{sid}/migrate",
+                "POST resources/{sid}/relocate",
+                "GET resources/{sid}/warnings",
+            ),
             *("POST rules", "PUT rules/{rule}", "DELETE rules/{rule}"),
         )
     },

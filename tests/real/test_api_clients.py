@@ -95,6 +95,31 @@ def _scrape(url):
             time.sleep(0.1)
 
 
+# -- proxmoxer ------------------------------------------------------------------------------------------
+
+
+@pytest.mark.filterwarnings("ignore:Unverified HTTPS request")
+def test_proxmoxer_manages_an_ha_resource(host):
+    from proxmoxer import ProxmoxAPI
+    from proxmoxer.core import ResourceException
+
+    def calls():
+        login = {"user": "admin@pve", "password": ADMIN_PASSWORD, "timeout": SECONDS}
+        ha = ProxmoxAPI("127.0.0.1", port=host.port, verify_ssl=False, **login).cluster.ha
+        assert "cannot fail it over" in ha.resources("101").warnings.get()[0]
+        ha.resources.post(sid="101", state="stopped")
+        ha.resources("ct:101").put(failback=0, digest=ha.resources("101").get()["digest"])
+        assert ha.resources("ct:101").get()["failback"] == 0
+        assert "ct:101 (---, queued)" in [entry["status"] for entry in ha.status.current.get()]
+        with pytest.raises(ResourceException, match="Rule 'alone' is invalid"):
+            ha.rules.post(rule="alone", type="resource-affinity", affinity="negative", resources="ct:101")
+        assert ha.resources("101").migrate.post(node=NODE) == {"sid": "ct:101", "requested-node": NODE}
+        ha.resources("ct:101").delete()
+        assert ha.resources.get(type="ct") == []
+
+    host.within(calls)
+
+
 # -- Ansible --------------------------------------------------------------------------------------------
 
 
@@ -134,6 +159,17 @@ MODULES = {
         "type": "group",
         "ugid": "ops",
         "roleid": "PVEAuditor",
+    },
+    "proxmox_cluster_ha_resources": {"state": "present", "name": "vm:100", "max_restart": 2},
+    "proxmox_cluster_ha_rules": {
+        "state": "present",
+        "name": "pin-web",
+        "type": "node-affinity",
+        "resources": ["vm:100"],
+        "nodes": [f"{NODE}:2"],
+        "strict": False,
+        "disable": False,
+        "comment": "by Ansible: 100%",
     },
 }
 

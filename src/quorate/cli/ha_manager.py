@@ -17,7 +17,7 @@ from quorate.cfs.client import CfsError
 from quorate.cli import ha_manager_output as output
 from quorate.cli.commandtree import FAILED, Command, CommandFailed, CommandTree
 from quorate.cli.ha_manager_fencing import fencing_commands
-from quorate.cli.ha_manager_wait import STALL_SECONDS, WAIT, Follower, Request
+from quorate.cli.ha_manager_wait import STALL_SECONDS, WAIT, Follower, Request, await_first_report
 from quorate.cli.operation_commands import OUTPUT, Entry, by_name, call, operation_command
 from quorate.cli.program import run_command_line
 from quorate.cli.root_commands import run_tree, tree_with_help
@@ -178,8 +178,17 @@ def _rules(settings: Settings, params: Params) -> None:
 
 
 def _add(store: HaStore, params: Params) -> Request:
+    sid = params["sid"]
     _call(store.host.settings, f"POST {_RESOURCES}", params)
-    return Request(partial(progress.resource_settled, sid=params["sid"]))
+    if ha.is_managed(params.get("state", "started")):
+        try:
+            await_first_report(store, sid)
+            warnings = _call(store.host.settings, f"GET {_RESOURCE}/warnings", {"sid": sid})
+        except (CommandFailed, CfsError) as err:
+            warnings = [f"{sid} was added, but it is unknown whether it can be recovered: {err}"]
+        for warning in warnings:
+            print(f"warning: {warning}", file=sys.stderr)
+    return Request(partial(progress.resource_settled, sid=sid))
 
 
 def _set(store: HaStore, params: Params) -> Request:

@@ -19,6 +19,8 @@ from quorate.schema import Boolean, Integer, Parameters
 POLL_SECONDS: Final = 0.25
 STALL_SECONDS: Final = 180
 """Longer than the election of a new master after a node failure."""
+FIRST_REPORT_SECONDS: Final = 3.0
+"""For a dormant LRM to wake up with the first resource, try its watchdog and publish the result."""
 
 WAIT: Final[Parameters] = {
     "wait": Boolean(
@@ -34,6 +36,19 @@ WAIT: Final[Parameters] = {
         requires="wait",
     ),
 }
+
+
+def await_first_report(store: HaStore, sid: str) -> None:
+    """Wait briefly until the LRM of a new resource's node has armed its watchdog, or has reported why not."""
+    owner, clock = store.owners().get(sid), store.host.clock
+    deadline = clock.monotonic() + FIRST_REPORT_SECONDS
+    while owner is not None and store.members().get(owner) and clock.monotonic() < deadline:
+        agent, service = store.agents().get(owner), store.manager().service_status.get(sid)
+        if agent is not None and is_fresh(agent.timestamp, time.time()):
+            is_idle = service is not None and service.state == "stopped"
+            if agent.unavailable or agent.state != "wait_for_agent_lock" or is_idle:
+                return
+        clock.sleep(POLL_SECONDS)
 
 
 @dataclass(frozen=True, slots=True)

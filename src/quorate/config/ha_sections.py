@@ -285,7 +285,8 @@ class HaFile(SectionFile):
         text = str(value).strip()
         if key == "comment" and self.format.encoded_comments:
             text = _ENCODED.sub(_percent_encode, text)
-        return text or None
+        # Ansible sets a resource's comment to "" and expects to read that back.
+        return text if key == "comment" and self.format.typed_ids else text or None
 
 
 def quote(text: str) -> str:

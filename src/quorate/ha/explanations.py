@@ -44,6 +44,8 @@ class Facts:
     config: HaConfig
     manager: ManagerStatus
     agents: Mapping[str, AgentStatus]
+    manager_problem: str | None = None
+    """Why ``manager_status`` cannot be read."""
     watchdog: LocalWatchdog | None = None
     """None unless the multiplexer runs."""
     power: PowerFencing = field(default_factory=PowerFencing)
@@ -108,7 +110,8 @@ def _cluster_warnings(facts: Facts) -> Iterator[str]:
 def _problems(facts: Facts) -> list[str]:
     """Return the broken lines that no service's entry shows, and the rules that conflict."""
     shown = set(facts.config.set_aside.values())
-    problems = [str(problem) for problem in facts.config.problems if problem not in shown]
+    problems = [facts.manager_problem] if facts.manager_problem else []
+    problems += [str(problem) for problem in facts.config.problems if problem not in shown]
     conflicts = check_rules(apply_groups(facts.config).rules, facts.members)
     problems += [f"rule '{conflict.rule}' is ignored: {conflict.text}" for conflict in conflicts]
     if len(problems) > MAX_PROBLEMS:

@@ -1,11 +1,19 @@
-"""Collects what the HA status explains, and the warnings for a guest that is put under HA."""
+"""Collects what the HA status explains: the daemons' files, the watchdog, fence devices and votes."""
 
 from __future__ import annotations
 
 import time
+from collections.abc import Mapping
 
 from quorate.base.settings import Settings
-from quorate.ha.explanations import Facts, LocalWatchdog
+from quorate.config.fence import FENCE_FILE
+from quorate.config.ha import MANAGER_FILE
+from quorate.config.ha_model import HaSettings
+from quorate.config.ha_state import AgentStatus, parse_manager_status
+from quorate.ha.explanations import Facts, LocalWatchdog, PowerFencing
+from quorate.ha.fencing.confirmations import recorded_nodes
+from quorate.ha.fencing.devices import read_fence_config
+from quorate.ha.fencing.status import read_fencing_status
 from quorate.ha.fencing.votes import read_vote_config
 from quorate.ha.store import HaStore
 from quorate.ha.watchdog.resets import last_reset
@@ -15,6 +23,7 @@ from quorate.ha.watchdog.state import read_status
 def read_facts(store: HaStore) -> Facts:
     """Read the state of this node and the cluster. Needs no privileges. Raises CfsError."""
     members, now = store.members(), time.time()
+    config, manager, agents = store.config(), store.manager(), store.agents()
     resets = {node: last_reset(store.cfs, node) for node in members}
     votes = read_vote_config(store.host) if len(members) == 2 else None
     return Facts(
@@ -22,9 +31,11 @@ def read_facts(store: HaStore) -> Facts:
         now=now,
         quorate=store.cfs.quorate(),
         members=members,
-        config=store.config(),
-        manager=store.manager(),
-        agents=store.agents(),
+        config=config,
+        manager=manager,
+        manager_problem=None if manager.master_node else _status_file_problem(store),
+        agents=agents,
+        power=_power_fencing(store, config.settings, agents),
         watchdog=_local_watchdog(store.host.settings),
         last_resets={
             node: each.describe(node) for node, each in resets.items() if each and each.is_recent(now)
@@ -38,3 +49,28 @@ def _local_watchdog(settings: Settings) -> LocalWatchdog | None:
     if status is None or not (status.error or status.is_armed(time.monotonic())):
         return None
     return LocalWatchdog(clients=status.clients, error=status.error)
+
+
+def _power_fencing(store: HaStore, settings: HaSettings, agents: Mapping[str, AgentStatus]) -> PowerFencing:
+    if not (settings.power_fencing or store.cfs.exists(FENCE_FILE) or recorded_nodes(store.cfs)):
+        return PowerFencing()
+    status = read_fencing_status(store.host, settings)
+    config = read_fence_config(store.cfs)
+    usable = any(each.devices and config.blocker(each.node) is None for each in status.nodes)
+    problems = list(status.problems)
+    originals = sorted(node for node, agent in agents.items() if not agent.protocol)
+    if status.enabled and originals:
+        problems.append(f"the LRM of {', '.join(originals)} does not support power fencing")
+    return PowerFencing(
+        in_effect=status.enabled and usable and not originals,
+        problems=problems,
+        activity={each.node: each.activity for each in status.nodes if each.activity},
+    )
+
+
+def _status_file_problem(store: HaStore) -> str | None:
+    try:
+        parse_manager_status(store.content(MANAGER_FILE))
+    except ValueError as err:
+        return f"{MANAGER_FILE} cannot be read: {err}"
+    return None

@@ -234,6 +234,7 @@ EXPECTED: Final[dict[str, Expected]] = {
     "POST /cluster/ha/status/node-maintenance": HA_CHANGE,
     "GET /cluster/ha/resources": AUDIT,
     "GET /cluster/ha/resources/{sid}": AUDIT,
+    "GET /cluster/ha/resources/{sid}/warnings": AUDIT,
     "GET /cluster/ha/rules": AUDIT,
     "GET /cluster/ha/rules/{rule}": AUDIT,
     "GET /cluster/ha/status": LOGGED_IN,

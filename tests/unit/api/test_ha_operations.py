@@ -6,6 +6,7 @@ import time
 import pytest
 
 from quorate.cfs.client import LockError
+from quorate.ha.guest_facts import GuestFacts
 from quorate.ha.store import HaStore
 from quorate.ha.watchdog.state import MuxStatus, write_status
 from quorate.node.host import Host
@@ -40,7 +41,7 @@ def entries(api):
 
 def test_resource_is_added_changed_and_removed(api, world):
     api("POST", "/cluster/ha/resources", sid="100", state="enabled", max_restart=3, comment="web")
-    api("POST", "/cluster/ha/resources", sid="102", comment="")
+    api("POST", "/cluster/ha/resources", sid="102")
     assert (
         world.read("ha/resources.cfg")
         == "vm: 100\n\tcomment web\n\tmax_restart 3\n\tstate started\n\nct: 102\n\n"
@@ -306,6 +307,50 @@ def test_status_warns_of_two_nodes_without_a_qdevice(api, world, device, warned)
         f"totem {{\nconfig_version: 2\n}}\nnodelist {{\n{nodes}}}\nquorum {{\n{device}}}\n"
     )
     assert any("QDevice" in text for text in entries(api)["fencing"].get("warnings", ())) == warned
+
+
+@pytest.mark.parametrize("content", ["{broken", '{"service_status": {"vm:100": 7}, "disarm": "yes"}'])
+def test_status_survives_a_damaged_manager_status(api, world, content):
+    world.write("ha/resources.cfg", THREE)
+    world.write("ha/manager_status", content)
+    status = entries(api)
+    assert status["service:vm:100"]["state"] == "queued"
+    assert ("problems" in status["fencing"]) == (content == "{broken")
+
+
+def test_status_says_whether_power_fencing_is_in_effect(api, world):
+    world.write("datacenter.cfg", "fencing: both\n")
+    fencing = entries(api)["fencing"]
+    assert (fencing["power_fencing"], "the watchdog alone" in fencing["warnings"][0]) == (0, True)
+    world.write("ha/fence.cfg", "device bmc fence_ipmilan ip=192.0.2.1\nconnect bmc node=n1\n")
+    world.write("../../usr/sbin/fence_ipmilan", "")
+    assert entries(api)["fencing"]["power_fencing"] == 1
+    world.set_agent("n2", protocol=0)
+    assert entries(api)["fencing"]["power_fencing"] == 0
+
+
+@pytest.mark.parametrize(
+    ("blockers", "unavailable", "expected"),
+    [
+        ({}, None, []),
+        ({"n2": "no storage"}, None, ["vm:100 cannot be recovered on every node (n2: no storage)"]),
+        (
+            {"n2": "no storage"},
+            "n3",
+            ["if node 'n1' fails, vm:100 stays down until that node returns (n2: no storage; n3: no device)"],
+        ),
+        (
+            {},
+            "n1",
+            ["HA cannot start, stop or protect vm:100 until node 'n1' has a working watchdog: no device"],
+        ),
+    ],
+)
+def test_warnings_say_what_ha_cannot_do_for_a_guest(api, world, monkeypatch, blockers, unavailable, expected):
+    monkeypatch.setattr(GuestFacts, "blockers", lambda self, sid, recovery: blockers)
+    if unavailable:
+        world.set_agent(unavailable, "wait_for_agent_lock", unavailable="no device")
+    assert api("GET", "/cluster/ha/resources/100/warnings") == expected
 
 
 def test_rebalance_tuning_needs_auto_rebalance(api):

@@ -133,6 +133,15 @@ def test_rules_block_a_migration_and_show_conflicts(run, world):
     assert run("rules remove apart") == (0, "", "")
 
 
+def test_add_warns_once_the_dormant_lrm_reports_its_missing_watchdog(run, world, clock):
+    world.set_members(n1=True)
+    world.write("nodes/n1/lrm_status", "")
+    clock.steps = [lambda: world.set_agent("n1", "wait_for_agent_lock", unavailable="no device")]
+    status, _, err = run("add 102")
+    assert (status, "ct:102" in world.config().resources) == (0, True)
+    assert err.startswith("warning: HA cannot start, stop or protect ct:102 until node 'n1' has a working")
+
+
 def test_unknown_vmid_is_refused(run):
     assert run("add 999") == (255, "", "unable to detect SID from VMID - VM/CT 999 does not exist\n")
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from dataclasses import replace
 from typing import Final
 
 from quorate.api.operations.cluster import ha_groups, ha_resources, ha_rules
@@ -10,6 +11,7 @@ from quorate.api.operations.cluster.ha_common import AUDIT, CHANGE, open_store
 from quorate.api.operations.files import read_object
 from quorate.cfs.client import CfsError
 from quorate.config import ha
+from quorate.config.ha_state import manager_status_json
 from quorate.ha import requests
 from quorate.ha.explanations import explain
 from quorate.ha.status import Files, status
@@ -48,7 +50,9 @@ def ha_files(ctx: Context) -> Files:
 
 
 def _status(ctx: Context) -> list[dict[str, object]]:
-    return explain(status(ha_files(ctx)), read_facts(open_store(ctx)))
+    facts = read_facts(open_store(ctx))
+    # The parsed status has no values of the wrong type, and is the one that the explanations refer to.
+    return explain(status(replace(ha_files(ctx), manager=manager_status_json(facts.manager))), facts)
 
 
 def _manager_status(ctx: Context) -> dict[str, object]:

@@ -90,6 +90,13 @@ def _stop(ctx: Context, sid: str, timeout: int = DEFAULT_STOP_TIMEOUT) -> None:
     requests.request_stop(store, store.resolve(sid), timeout)
 
 
+def _warnings(ctx: Context, sid: str) -> list[str]:
+    from quorate.ha.readiness import resource_warnings  # loads the migration checks
+
+    store = open_store(ctx)
+    return resource_warnings(store, store.resolve(sid))
+
+
 _SID: Final[Parameters] = {
     "sid": String(
         description="ID of the resource, e.g. vm:100, or just the guest ID.",
@@ -217,6 +224,16 @@ OPERATIONS: Final = [
         },
         permission=CHANGE,
         protected=True,
+    ),
+    Operation(
+        method="GET",
+        path="/cluster/ha/resources/{sid}/warnings",
+        name="resource_warnings",
+        description="List what would keep HA from starting or recovering a guest, also before it is added.",
+        handler=_warnings,
+        parameters=_SID,
+        returns=Array(items=String(description="A warning.")),
+        permission=AUDIT,
     ),
     *(
         Operation(
