@@ -8,7 +8,7 @@ from collections.abc import Callable
 import pytest
 
 from tests.lab.conftest import Laboratories
-from tests.lab.guide import GUESTS, PAGES, Command, perform_and_count, place, read_guides
+from tests.lab.guide import PAGES, Command, perform_and_count, place, read_guides
 
 PROCEDURES = read_guides()
 TOPICS = {
@@ -27,7 +27,7 @@ TOPICS = {
 
 
 def test_all_procedures_are_there_and_have_commands() -> None:
-    assert {guide.name for guide in PROCEDURES if GUESTS not in guide.setting} == TOPICS
+    assert {guide.name for guide in PROCEDURES if "nodes" in guide.setting} == TOPICS
     for guide in PROCEDURES:
         commands = [step for step in guide.steps if isinstance(step, Command)]
         assert len(commands) >= 3, guide.name

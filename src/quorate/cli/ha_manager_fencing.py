@@ -99,17 +99,21 @@ def _change(settings: Settings, operation: Operation, params: dict[str, Any]) ->
     options = list(params.pop("options", ()))
     if "password" in params:
         options.append(f"password={params.pop('password')}")
-    call(settings, operation, {**params, "options": list(map(_with_secret, options))})
+    call(
+        settings,
+        operation,
+        {**params, "options": [_with_secret(option, params["device"]) for option in options]},
+    )
     return 0
 
 
-def _with_secret(option: str) -> str:
+def _with_secret(option: str, device: str) -> str:
     """Prompt for the value of a secret option that is given as ``KEY=-``."""
     name, _, value = option.partition("=")
     if value != ASK or not is_secret(option_name(name)):
         return option
     try:
-        return f"{name}={read_password(f'Enter the {name} of the device: ')}"
+        return f"{name}={read_password(f'Enter the {name} for {device}: ')}"
     except PromptError as err:
         raise CommandFailed(str(err)) from err
 
