@@ -77,6 +77,8 @@ PURE = [
     "quorate.schema",
     "quorate.doctor.rules",
     "quorate.config.fence",
+    "quorate.ha.engine.crm",
+    "quorate.ha.engine.lrm",
     "quorate.ha.engine.fencer",
     "quorate.ha.engine.trust",
     "quorate.config.notifications",

@@ -6,7 +6,7 @@ Keys that the original does not have are marked "ours". Its daemons ignore them,
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import IntEnum
 from typing import Any, Final, Literal, get_args
 
@@ -23,6 +23,9 @@ ServiceState = Literal[
 NodeState = Literal["online", "maintenance", "unknown", "fence", "gone"]
 AgentState = Literal["wait_for_agent_lock", "active", "maintenance", "lost_agent_lock"]
 AgentMode = Literal["active", "restart", "shutdown", "maintenance", "disarm"]
+
+MOVING: Final = frozenset({"migrate", "relocate", "request_start_balance"})
+"""The service states that have a ``target``."""
 
 
 class ExitCode(IntEnum):
@@ -62,6 +65,15 @@ class Service:
     extra: dict[str, Any] = field(default_factory=dict)
     """Unknown keys."""
 
+    def copy(self) -> Service:
+        # Spelled out: `dataclasses.replace` is three times slower, and a round copies every service.
+        return Service(
+            state=self.state, node=self.node, uid=self.uid, target=self.target, timeout=self.timeout,
+            cmd=self.cmd, failed_nodes=self.failed_nodes.copy(), maintenance_node=self.maintenance_node,
+            running=self.running, reason=self.reason, until=self.until, unprotected=self.unprotected,
+            extra=self.extra.copy(),
+        )  # fmt: skip
+
 
 @dataclass(slots=True, kw_only=True)
 class Disarm:
@@ -99,6 +111,24 @@ class ManagerStatus:
     extra: dict[str, Any] = field(default_factory=dict)
     """Unknown keys."""
 
+    def copy(self) -> ManagerStatus:
+        """Return a copy that later changes to this status do not affect."""
+        return replace(
+            self,
+            node_status=dict(self.node_status),
+            service_status={sid: service.copy() for sid, service in self.service_status.items()},
+            node_request={node: dict(request) for node, request in self.node_request.items()},
+            disarm=self.disarm and replace(self.disarm),
+            node_reasons=dict(self.node_reasons),
+            commands=list(self.commands),
+            applied=list(self.applied),
+            extra=dict(self.extra),
+        )
+
+    def wants_maintenance(self, node: str) -> bool:
+        """Return whether the administrator requested maintenance for a node."""
+        return self.node_request.get(node, {}).get("maintenance") not in (None, 0, "0", "")
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JobResult:
@@ -124,6 +154,8 @@ class AgentStatus:
     """Ours: the version of our additions. The original's LRM does not write it, so it reads as 0."""
     accepted: list[str] = field(default_factory=list)
     """Ours: UIDs without a result yet that the LRM's lock and watchdog cover, including incoming moves."""
+    waiting: dict[str, str] = field(default_factory=dict)
+    """Ours: by UID, why a job has not begun or will be tried again."""
     unavailable: str | None = None
     """Ours: why this node cannot run managed guests, such as a missing watchdog."""
     guests_stopped: bool = False
@@ -211,6 +243,7 @@ def parse_agent_status(data: bytes) -> AgentStatus:
         results={uid: result for uid, result in results if result is not None},
         protocol=_number(raw.pop("protocol", None)) or 0,
         accepted=_texts(raw.pop("accepted", None)),
+        waiting={uid: why for uid, why in _object(raw.pop("waiting", None)).items() if _text(why)},
         unavailable=_text(raw.pop("unavailable", None)),
         guests_stopped=bool(_number(raw.pop("guests_stopped", None))),
         extra=raw,
@@ -239,6 +272,7 @@ def agent_status_json(status: AgentStatus, *, messages: bool = True) -> dict[str
             timestamp=status.timestamp,
             protocol=status.protocol or None,
             accepted=status.accepted or None,
+            waiting=status.waiting if messages and status.waiting else None,
             unavailable=status.unavailable,
             guests_stopped=1 if status.guests_stopped else None,
         ),

@@ -45,6 +45,10 @@ class Policy:
     """Use confirmations that a node is off, and distrust a quorum without the majority."""
     follow_membership: bool = False
     """Follow renamed and removed nodes, and guests that were moved or destroyed behind the master's back."""
+    check_orders: bool = False
+    """Refuse commands, and skip orders, that cannot be carried out."""
+    prefer_room: bool = False
+    """Among nodes that the rules rank equally, prefer those with enough free memory."""
 
     def enable(self, *deviations: str) -> Policy:
         """Return a copy with these deviations on, each given as a flag name or as a number like ``D2``."""

@@ -44,6 +44,8 @@ class ClusterView:
     trust: QuorumTrust = field(default_factory=QuorumTrust)
     powered_off: frozenset[str] = frozenset()
     """Nodes that a fence agent or the administrator confirmed to be off, and that have not returned."""
+    stale: bool = False
+    """The members and owners could not be refreshed. Only simulated: a real `ReadView` fails instead."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

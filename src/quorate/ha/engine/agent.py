@@ -1,0 +1,278 @@
+"""An LRM's standing in the cluster: its state and mode, its lock and watchdog, and its ``lrm_status``."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Final
+
+from quorate.config.ha_model import HaConfig
+from quorate.config.ha_state import PROTOCOL, AgentMode, AgentState, AgentStatus, ManagerStatus
+from quorate.ha.engine.assignments import Assignments
+from quorate.ha.engine.effects import (
+    EffectError,
+    ExpectReset,
+    ForgetPoweredOff,
+    ReadView,
+    Report,
+    Steps,
+    WriteAgentStatus,
+    agent_lock,
+)
+from quorate.ha.engine.guarded_lock import GuardedLock
+from quorate.ha.engine.jobs import Jobs
+from quorate.ha.engine.policy import Policy
+from quorate.ha.engine.view import ClusterView
+
+MAX_IDLE_ROUNDS: Final = 60
+"""Regular rounds without a service (10 minutes) after which an LRM gives its lock and watchdog back."""
+
+
+class Agent:
+    """The state machine of the agent lock. Guests may only start while `is_protected`."""
+
+    def __init__(self, node: str, policy: Policy) -> None:
+        self.node = node
+        self.state: AgentState = "wait_for_agent_lock"
+        self.state_since = 0.0
+        self.mode: AgentMode = "active"
+        self.stopping = False
+        self.guests_stopped = False
+        self.lock = GuardedLock(agent_lock(node), policy)
+        self.jobs = Jobs(node, policy)
+        self.view = ClusterView(
+            wall_time=0, quorate=False, members={}, owners={}, config=HaConfig(), manager=None
+        )
+        """The last view that could be read."""
+        self.is_fresh = False
+        """Whether this round could read the view and ``manager_status``."""
+        self.assignments = Assignments(node, ManagerStatus(), policy)
+        self._policy = policy
+        self._accepted: set[str] = set()
+        self._idle_rounds = 0
+        self._published: AgentStatus | None = None
+        self._problems: dict[str, str | None] = {}
+        self._reset_reason: str | None = None
+
+    @property
+    def is_protected(self) -> bool:
+        return self.state in ("active", "maintenance") and self.lock.held and self.lock.armed
+
+    @property
+    def has_quorum(self) -> bool:
+        return self.view.quorate and not (self._policy.power_fencing and self.view.trust.contested)
+
+    @property
+    def expects_guests(self) -> bool:
+        """Whether a guest may arrive. An LRM that is stopping accepts no further ones."""
+        incoming = self.assignments.incoming.values()
+        if self.stopping and self._policy.confirm_protection:
+            return any(service.uid in self._accepted for service in incoming)
+        return bool(incoming)
+
+    @property
+    def has_active_services(self) -> bool:
+        return bool(self.assignments.active) or self.expects_guests
+
+    def read(self) -> Steps[None]:
+        """Read the view and derive the mode. After a failure the last view and orders stay in force."""
+        self.is_fresh = False
+        try:
+            self.view = yield from ReadView()
+        except EffectError as err:
+            yield from self._complain("read", f"cannot read the cluster state: {err}")
+            return
+        if (status := self.view.manager) is None:
+            yield from self._complain("read", "cannot read ha/manager_status")
+            return
+        self.is_fresh, self._problems["read"] = not self.view.stale, None
+        if status is not self.assignments.status:
+            self.assignments = Assignments(self.node, status, self._policy)
+        if not self.stopping:
+            wanted = self.assignments
+            self.mode = (
+                "maintenance"
+                if wanted.maintenance_requested
+                else "disarm"
+                if wanted.disarm_requested
+                else "active"
+            )
+
+    def advance(self, now: float, regular: bool) -> Steps[None]:
+        """Make the state transition of this round, taking or renewing the lock as it requires."""
+        before = self.state
+        if self.state == "wait_for_agent_lock":
+            if self.wants_lock() and (yield from self._hold(now)):
+                yield from self.enter("active", now)
+        elif self.state == "lost_agent_lock":
+            yield from self._regain(now)
+        elif self.state == "active":
+            yield from self._stay_active(now, regular)
+        else:
+            yield from self._stay_in_maintenance(now)
+        if not self._policy.event_driven or self.state == before:
+            return
+        # Go on at once: the view was read again after gaining the lock, and a lost lock may not matter.
+        if self.state == "active":
+            yield from self._stay_active(now, regular=False)
+        if self.state == "lost_agent_lock":
+            yield from self._close_if_unneeded(now)
+
+    def wants_lock(self) -> bool:
+        if self._policy.event_driven and (not self.is_fresh or self.stopping):
+            return False
+        return self.mode != "disarm" and self.has_active_services and self._may_hold()
+
+    def accept(self) -> None:
+        """Confirm the orders for which the master or a move's source needs to know that they are covered."""
+        if not self._policy.confirm_protection or not (self.is_protected and self.is_fresh):
+            return
+        assignments = self.assignments
+        incoming = {service.uid for service in assignments.incoming.values()}
+        local = (assignments.local[sid] for sid in assignments.active)
+        self._accepted = incoming & self._accepted if self.stopping else incoming
+        self._accepted.update(service.uid for service in local if service.unprotected)
+
+    def release(self) -> Steps[None]:
+        self._accepted = set()
+        yield from self.lock.release()
+
+    def enter(self, state: AgentState, now: float) -> Steps[None]:
+        old, self.state, self.state_since = self.state, state, now
+        self._idle_rounds = 0
+        if state == "lost_agent_lock":
+            self.lock.abandon()
+        yield from Report(f"status change {old} => {state}", ("lrm", old, state))
+
+    def publish(self, *, always: bool, state: AgentState | None = None) -> Steps[bool]:
+        """Write ``lrm_status`` if it changed or ``always``. Returns whether the file is up to date."""
+        if not self.view.quorate:
+            return False
+        self.jobs.retain(self.assignments)
+        ours, state = self._policy.confirm_protection, state or self.state
+        unavailable = self.lock.watchdog_error if self._policy.require_watchdog else None
+        if not self.has_quorum:
+            unavailable = unavailable or self.view.trust.reason or "its quorum is contested"
+        accepted = self._accepted - self.jobs.results.keys() if state != "wait_for_agent_lock" else set()
+        status = AgentStatus(
+            state=state,
+            mode=self.mode,
+            results=dict(self.jobs.results),
+            protocol=PROTOCOL if ours else 0,
+            accepted=sorted(accepted),
+            waiting=dict(self.jobs.waiting) if self._policy.explain else {},
+            unavailable=unavailable,
+            guests_stopped=self.guests_stopped,
+        )
+        if not always and status == self._published:
+            return True
+        self._published = None
+        try:
+            yield from WriteAgentStatus(replace(status, timestamp=self.view.wall_time))
+        except EffectError as err:
+            yield from self._complain("write", f"cannot write lrm_status: {err}")
+            return False
+        self._published, self._problems["write"] = status, None
+        return True
+
+    def announce_reset(self, reason: str | None = None) -> Steps[None]:
+        """Record why the watchdog is armed but not fed, or withdraw that."""
+        if reason is None and self.state == "lost_agent_lock" and self.lock.armed:
+            reason = self._why_unfed()
+        if not self._policy.explain or reason == self._reset_reason:
+            return
+        self._reset_reason = reason
+        if reason is not None:
+            yield from Report(f"the watchdog will reset this node: {reason}", level="warning")
+        try:
+            yield from ExpectReset(reason)
+        except EffectError as err:
+            yield from Report(f"cannot record the reason for a reset: {err}", level="warning")
+
+    def _why_unfed(self) -> str:
+        if self.assignments.fence_requested:
+            return "the HA master is fencing it, because it was offline for more than a minute"
+        if not self.view.quorate:
+            return "it lost the cluster quorum while it had active HA services"
+        if not self.has_quorum:
+            return self.view.trust.reason or "its quorum is contested, and it has active HA services"
+        return self.lock.watchdog_error or "its LRM could not renew its lock in the cluster file system"
+
+    def _may_hold(self) -> bool:
+        if self._policy.require_watchdog and self.lock.watchdog_error is not None:
+            return False
+        return self.has_quorum and not self.assignments.fence_requested
+
+    def _hold(self, now: float) -> Steps[bool]:
+        """Take or renew the lock and feed the watchdog, unless this node must let itself be fenced."""
+        if not self._may_hold():
+            return False
+        was_held, was_armed = self.lock.held, self.lock.armed
+        if not was_held and self._policy.power_fencing:
+            try:
+                yield from ForgetPoweredOff(self.node)
+            except EffectError as err:
+                yield from self._complain("forget", f"cannot remove the record that this node is off: {err}")
+                return False
+        holds = yield from self.lock.keep(now, arm=True)
+        if holds and not was_held and self._policy.event_driven:
+            yield from self.read()  # the master may have fenced this node and moved its guests since
+            holds = self._may_hold()
+        if not holds and not was_armed and self.lock.held:
+            yield from self.release()
+        return holds
+
+    def _stay_active(self, now: float, regular: bool) -> Steps[None]:
+        if not (yield from self._hold(now)):
+            yield from self.enter("lost_agent_lock", now)
+        elif self.mode == "maintenance":
+            yield from self.enter("maintenance", now)
+        elif self.mode == "disarm":
+            if not self.jobs.running:
+                yield from self._stand_down(now)
+        elif (
+            self.assignments.local
+            or self.jobs.running
+            or (self._policy.confirm_protection and self.expects_guests)
+        ):
+            self._idle_rounds = 0
+        elif regular:
+            self._idle_rounds += 1
+            if self._idle_rounds > MAX_IDLE_ROUNDS:
+                yield from self._stand_down(now)
+
+    def _stay_in_maintenance(self, now: float) -> Steps[None]:
+        busy = self.has_active_services or self.jobs.busy
+        if self.assignments.fence_requested:
+            yield from self.enter("lost_agent_lock", now)
+        elif self.mode == "disarm" and not busy:
+            yield from self._stand_down(now)
+        elif busy or self.mode != "maintenance":
+            if not (yield from self._hold(now)):
+                yield from self.enter("lost_agent_lock", now)
+            elif self.mode != "maintenance" and (not busy or self._policy.check_orders):
+                yield from self.enter("active", now)
+
+    def _regain(self, now: float) -> Steps[None]:
+        if (yield from self._hold(now)):
+            yield from self.enter("active", now)
+        elif self._policy.event_driven:
+            yield from self._close_if_unneeded(now)
+
+    def _close_if_unneeded(self, now: float) -> Steps[None]:
+        """Avoid a reset that would protect nothing."""
+        unneeded = not self.has_active_services and not self.jobs.busy
+        broken = self._policy.require_watchdog and self.lock.watchdog_error is not None
+        if not unneeded and broken and not self.assignments.fence_requested:
+            # The master must know that a free lock proves nothing before the lock is free.
+            unneeded = yield from self.publish(always=False, state="wait_for_agent_lock")
+        if unneeded:
+            yield from self._stand_down(now)
+
+    def _stand_down(self, now: float) -> Steps[None]:
+        yield from self.release()
+        yield from self.enter("wait_for_agent_lock", now)
+
+    def _complain(self, topic: str, problem: str) -> Steps[None]:
+        if problem != self._problems.get(topic):
+            self._problems[topic] = problem
+            yield from Report(problem, level="warning")

@@ -1,0 +1,117 @@
+"""A cluster lock together with the watchdog that resets the node before the lock can expire."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from quorate.ha.engine.effects import (
+    AcquireLock,
+    CloseWatchdog,
+    EffectError,
+    FeedWatchdog,
+    PrepareWatchdog,
+    ReleaseLock,
+    Report,
+    Steps,
+)
+from quorate.ha.engine.policy import Policy
+from quorate.ha.engine.timing import EARLY, RENEW_INTERVAL
+
+WATCHDOG_RETRY_INTERVAL: Final = 60.0
+"""Seconds. Preparing a watchdog starts a systemd unit, which should not fail every second."""
+
+
+class GuardedLock:
+    """The lock and watchdog of one daemon. The watchdog is only fed after the lock was renewed."""
+
+    def __init__(self, name: str, policy: Policy) -> None:
+        self.name = name
+        self.held = False
+        self.armed = False
+        self.watchdog_error: str | None = None
+        self._policy = policy
+        self._renewed_at = 0.0
+        self._attempted = False
+        self._prepared = False
+        self._retry_at: float | None = None
+
+    def begin_round(self) -> None:
+        self._attempted = False
+
+    def renewal_in(self, now: float) -> float:
+        """Return the seconds until the lock must be renewed."""
+        return self._renewed_at + RENEW_INTERVAL - now
+
+    def keep(self, now: float, *, arm: bool) -> Steps[bool]:
+        """Take the lock, or renew it if that is due; at most once per round.
+
+        Returns whether the lock is held and, with ``arm``, whether the watchdog covers it.
+        """
+        recent = self._policy.event_driven and self.held and self.renewal_in(now) > EARLY
+        if not recent and not self._attempted:
+            self._attempted = True
+            was_held, self.held = self.held, (yield from AcquireLock(self.name))
+            if not self.held:
+                if was_held:
+                    yield from Report(f"lost lock '{self.name}'", level="warning")
+                return False
+            self._renewed_at = now
+            if not was_held:
+                yield from Report(f"successfully acquired lock '{self.name}'")
+            if arm:
+                return (yield from self.feed(now))
+        return self.held and (not arm or (self.armed and self.watchdog_error is None))
+
+    def prepare(self, now: float) -> Steps[bool]:
+        """Make sure that this node has a working watchdog. After a failure, waits before it tries again."""
+        if self._prepared or not self._policy.require_watchdog:
+            return True
+        if self._retry_at is not None and now < self._retry_at:
+            return False
+        try:
+            yield from PrepareWatchdog()
+        except EffectError as err:
+            yield from self._fail(now, err)
+            return False
+        self._prepared, self.watchdog_error = True, None
+        return True
+
+    def feed(self, now: float) -> Steps[bool]:
+        """Arm or feed the watchdog, counting from the last renewal of the lock."""
+        try:
+            yield from FeedWatchdog(self._renewed_at)
+        except EffectError as err:
+            yield from self._fail(now, err)
+            return False
+        self.watchdog_error = None
+        if not self.armed:
+            self.armed = True
+            yield from Report("watchdog active")
+        return True
+
+    def abandon(self) -> None:
+        """Stop relying on the lock without removing it. The next `keep` takes it as a new one."""
+        self.held = False
+
+    def close_watchdog(self) -> Steps[None]:
+        if not self.armed:
+            return
+        try:
+            yield from CloseWatchdog()
+        except EffectError as err:
+            yield from Report(f"cannot close the watchdog, so this node may be reset: {err}", level="error")
+        else:
+            yield from Report("watchdog closed (disabled)")
+        self.armed = False
+
+    def release(self) -> Steps[None]:
+        """Close the watchdog and remove the lock."""
+        yield from self.close_watchdog()
+        self.held = False
+        yield from ReleaseLock(self.name)
+
+    def _fail(self, now: float, err: EffectError) -> Steps[None]:
+        self._prepared, self._retry_at = False, now + WATCHDOG_RETRY_INTERVAL
+        if (error := f"no working watchdog: {err}") != self.watchdog_error:
+            self.watchdog_error = error
+            yield from Report(error, level="error")

@@ -1,0 +1,157 @@
+"""Fencing a lost node by taking its agent lock, and recovering its services on other nodes."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Final
+
+from quorate.config.ha_state import Service
+from quorate.ha.engine.effects import (
+    AcquireLock,
+    EffectError,
+    NotifyFencing,
+    ReadLockAge,
+    ReadView,
+    ReleaseLock,
+    Report,
+    Steps,
+    TakeOverGuest,
+    agent_lock,
+)
+from quorate.ha.engine.master_state import MasterState, Wait
+from quorate.ha.engine.protection import distrust
+from quorate.ha.engine.timing import LOCK_LIFETIME
+
+MAX_TAKEOVERS: Final = 250
+"""Per round. Each one writes to pmxcfs, and the master must get back to its lock and watchdog."""
+
+
+class Fencing:
+    """The agent locks that one master waits for or holds."""
+
+    def __init__(self, master: MasterState) -> None:
+        self.waits: dict[str, Wait] = {}
+        """By node, for this round."""
+        self._master = master
+        self._held: set[str] = set()
+
+    def begin_round(self) -> None:
+        self.waits = {}
+
+    def fence_nodes(self) -> Steps[bool]:
+        """Try to fence every node that needs it. Returns True if that succeeded for one."""
+        master = self._master
+        fenced: dict[str, bool] = {}
+        for sid in sorted(sid for sid, service in master.services.items() if service.state == "fence"):
+            node = master.services[sid].node
+            if node not in fenced:
+                fenced[node] = yield from self._fence(node)
+            if fenced[node]:
+                master.services[sid].unprotected = False
+                yield from master.change(sid, "recovery")
+            else:
+                master.waits[sid] = self.waits[node]
+        for node, state in sorted(master.status.node_status.items()):
+            if state == "fence" and node not in fenced:
+                fenced[node] = yield from self._fence(node)
+        return any(fenced.values())
+
+    def release_locks(self) -> Steps[None]:
+        """Give a fenced node its lock back once its services are gone, or once it has returned."""
+        master = self._master
+        if not self._held:
+            return
+        waiting = {service.node for service in master.services.values() if service.state == "recovery"}
+        for node in sorted(self._held):
+            state = master.status.node_status.get(node)
+            if state != "fence" and (node not in waiting or state in ("online", "maintenance")):
+                self._held.remove(node)
+                yield from ReleaseLock(agent_lock(node))
+
+    def _fence(self, node: str) -> Steps[bool]:
+        master = self._master
+        if node in self.waits:
+            return False
+        if master.nodes.state(node) != "fence":
+            yield from master.nodes.change(node, "fence")
+            yield from self._notify(node, succeeded=False)
+        if (wait := (yield from self._take_lock(node))) is not None:
+            self.waits[node] = wait
+            master.hurry()
+            return False
+        yield from Report(f"fencing: acknowledged - got agent lock for node '{node}'", ("fenced", node))
+        yield from master.nodes.change(node, "unknown")
+        yield from self._notify(node, succeeded=True)
+        return True
+
+    def _take_lock(self, node: str) -> Steps[Wait | None]:
+        """Take a node's agent lock. Returns what to wait for unless the node is now known to be fenced."""
+        master, lock = self._master, agent_lock(node)
+        if (objection := distrust(master, node)) is not None:
+            return Wait(objection, alarming=True)
+        if not (yield from AcquireLock(lock)):
+            reason = f"waiting for the lock of node '{node}' to expire, which proves that the node was reset"
+            return Wait(reason, (yield from self._time_left(lock)))
+        if master.policy.release_fenced_lock:
+            self._held.add(node)
+        if not master.policy.event_driven:
+            return None
+        # Until it lost the lock, the node may have moved guests, and the partition may have changed.
+        try:
+            view = yield from ReadView()
+        except EffectError as err:
+            return Wait(f"got the lock of node '{node}', but cannot read the cluster state: {err}")
+        master.view = replace(master.view, owners=view.owners, trust=view.trust)
+        if not view.quorate or view.trust.contested:
+            return Wait(view.trust.reason or "this node has lost its quorum")
+        objection = distrust(master, node)
+        return None if objection is None else Wait(objection, alarming=True)
+
+    def _time_left(self, lock: str) -> Steps[float | None]:
+        if not self._master.policy.explain:
+            return None
+        try:
+            age = yield from ReadLockAge(lock)
+        except EffectError:
+            return None
+        return None if age is None else LOCK_LIFETIME - age
+
+    def _notify(self, node: str, *, succeeded: bool) -> Steps[None]:
+        try:
+            yield from NotifyFencing(node, succeeded, self._master.status.copy())
+        except EffectError as err:
+            yield from Report(f"cannot send the fencing notification: {err}", level="warning")
+
+
+def recover(master: MasterState, sid: str, service: Service) -> Steps[None]:
+    """Move a fenced service to the best node, or note why none fits."""
+    source, owner = service.node, master.owner(sid)
+    if master.policy.isolate_errors and owner is not None and owner != source:
+        yield from master.relocate(sid, owner)
+        yield from master.resume(sid)
+        return
+    if master.is_set_aside(sid):
+        return
+    if master.policy.event_driven and master.takeovers >= MAX_TAKEOVERS:
+        master.hurry(0)
+        return
+    selection = yield from master.chooser.select(sid, "best", recovery=True)
+    if (target := selection.node) is None:
+        if master.is_first(sid, "no node"):
+            message = f"recovering service '{sid}' from fenced node '{source}' failed, no recovery node found"
+            yield from Report(f"{message} ({selection.reason})", ("recover", sid, source, None), "warning")
+        master.waits[sid] = Wait(f"no recovery node found ({selection.reason})")
+        if master.requested(sid) == "disabled":
+            yield from master.change(sid, "stopped")
+        return
+    if master.is_first(sid, f"recover to {target}") or not master.policy.isolate_errors:
+        message = f"recover service '{sid}' from fenced node '{source}' to node '{target}'"
+        yield from Report(f"{message}, because {selection.reason}", ("recover", sid, source, target))
+    master.takeovers += 1
+    removed = yield from TakeOverGuest(sid, source, target)
+    master.note_owner(sid, target)
+    if removed is not None:
+        message = f"removed leftover lock '{removed}' from recovered service '{sid}' to allow its start"
+        yield from Report(message, ("unlock", sid, removed))
+    master.chooser.forget(sid)
+    yield from master.resume(sid, node=target, cause=f"recovered from fenced node '{source}'")

@@ -1,0 +1,341 @@
+"""The transitions of a service in the master's round, one function per service state."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from quorate.config.ha_state import MOVING, ExitCode, JobResult, Service, ServiceState
+from quorate.ha.engine.effects import Report, Steps
+from quorate.ha.engine.master_state import MasterState, Wait
+from quorate.ha.engine.protection import (
+    confirm_off_hint,
+    covers_move,
+    distrust,
+    fence_if_lost,
+    update_protection,
+)
+from quorate.ha.engine.recovery import recover
+from quorate.ha.engine.selection import Selection
+
+FREEZE_WARNING_DELAY: Final = 600.0
+"""Seconds offline after which a reboot no longer explains why a node's services are frozen."""
+
+
+def step_service(master: MasterState, sid: str) -> Steps[None]:
+    """Make one transition of a service."""
+    service, policy = master.services[sid], master.policy
+    master.waits.pop(sid, None)
+    if policy.confirm_protection:
+        update_protection(master, service)
+    if policy.follow_membership:
+        yield from _follow_owner(master, sid, service)
+    if policy.durable_commands and service.cmd is not None:
+        yield from _keep_stopped(master, sid, service)
+    if (step := _STEPS.get(service.state)) is not None:
+        yield from step(master, sid, service)
+    if (
+        service.state in ("started", "stopped", "request_stop")
+        and master.nodes.mode(service.node) == "restart"
+    ):
+        yield from master.change(sid, "freeze")
+
+
+def move_kind(sid: str) -> ServiceState:
+    """Return how the master moves a guest on its own: only VMs can move while they run."""
+    return "migrate" if sid.startswith("vm:") else "relocate"
+
+
+def _follow_owner(master: MasterState, sid: str, service: Service) -> Steps[None]:
+    """Follow a config that moved without an order, as after a node was renamed."""
+    owner, members = master.owner(sid), master.view.members
+    if service.maintenance_node is not None and service.maintenance_node not in members:
+        service.maintenance_node = None
+    if owner is None or owner == service.node:
+        return
+    interrupted = service.state in MOVING or service.state in ("fence", "recovery")
+    # A config that was taken from an unreachable node does not prove that the guest has stopped there.
+    may_run = service.state not in ("stopped", "recovery") and not master.nodes.is_member(service.node)
+    if service.node in members and (may_run or interrupted):
+        return
+    yield from master.relocate(sid, owner)
+    if interrupted:
+        yield from master.resume(sid)
+
+
+def _keep_stopped(master: MasterState, sid: str, service: Service) -> Steps[None]:
+    """Turn a stop command into the requested state, because a change of state may drop the command."""
+    if service.cmd is None or service.cmd[0] != "stop" or master.requested(sid) != "started":
+        return
+    yield from master.request_stopped(sid)
+    if service.state != "started" or master.nodes.state(service.node) not in ("online", "maintenance"):
+        service.cmd = None  # or it would undo a later start request
+
+
+def _stopped(master: MasterState, sid: str, service: Service) -> Steps[None]:
+    if (owner := master.owner(sid)) is not None and owner != service.node:
+        yield from master.relocate(sid, owner)
+    if master.is_set_aside(sid):
+        return
+    if service.cmd is not None and service.cmd[0] == "stop":
+        service.cmd = None
+        decision = ("command", ["stop", sid], "ignored", "already-stopped")
+        yield from Report(f"ignore service '{sid}' stop request - service already stopped", decision)
+    elif service.cmd is not None and (yield from _begin_queued_move(master, sid, service)):
+        return
+    requested = master.requested(sid)
+    if requested == "disabled":
+        return
+    if master.nodes.state(service.node) != "maintenance" and (yield from fence_if_lost(master, sid)):
+        return
+    if requested == "started" and _may_start(master, sid):
+        yield from master.change(sid, "request_start")
+
+
+def _request_start(master: MasterState, sid: str, service: Service) -> Steps[None]:
+    if master.is_set_aside(sid):
+        return
+    if master.policy.check_orders and master.requested(sid) != "started":
+        yield from master.change(sid, "request_stop")
+        return
+    # Not `stopped`: a guest that was just added may be running, and adding it must not stop it.
+    if not _may_start(master, sid):
+        return
+    can_move = not master.policy.check_orders or master.nodes.is_member(service.node)
+    if master.config.settings.rebalance_on_start and can_move:
+        selection = yield from master.chooser.select(sid, "best")
+        if selection.node != service.node and (selection.node is not None or not master.policy.strict_start):
+            cause = f"starting on node '{selection.node}', because {selection.reason}"
+            yield from master.change(sid, "request_start_balance", target=selection.node, cause=cause)
+            return
+    yield from master.change(sid, "started")
+
+
+def _may_start(master: MasterState, sid: str) -> bool:
+    rule = master.chooser.constraints.node_rules.get(sid)
+    if not master.policy.strict_start or rule is None or not rule.strict:
+        return True
+    if master.services[sid].node in rule.nodes or not rule.nodes.keys().isdisjoint(master.nodes.online()):
+        return True
+    master.waits[sid] = Wait(f"not started: no node of strict rule '{rule.name}' is online", alarming=True)
+    return False
+
+
+def _moving(master: MasterState, sid: str, service: Service) -> Steps[None]:
+    result, policy, nodes = master.result(service), master.policy, master.nodes
+    owner, target = master.owner(sid), service.target
+    if result is None:
+        # The source's job cannot end, or cannot report, but the config shows where the guest is.
+        has_moved = policy.isolate_errors and target is not None and owner == target
+        if has_moved and owner is not None and (not nodes.is_member(owner) or nodes.is_lost(service.node)):
+            yield from _arrive(master, sid, service)
+        else:
+            yield from fence_if_lost(master, sid)
+    elif result.exit_code == ExitCode.SUCCESS:
+        yield from _arrive(master, sid, service)
+    elif result.exit_code == ExitCode.IGNORED:
+        yield from master.resume(sid)
+    elif result.exit_code != ExitCode.WRONG_NODE:
+        reason = f"the move to node '{target}' failed: {_describe(result)}"
+        master.chooser.note_failed_move(sid, target, reason)
+        yield from Report(f"service '{sid}' - {reason}", level="warning")
+        yield from master.resume(sid)
+    elif policy.follow_owner_after_move:
+        if owner is not None and owner != service.node:
+            yield from master.relocate(sid, owner)
+        yield from master.resume(sid)
+    else:
+        yield from master.change(sid, "error", cause=f"the guest is not on node '{service.node}'")
+        yield from fence_if_lost(master, sid)
+
+
+def _arrive(master: MasterState, sid: str, service: Service) -> Steps[None]:
+    target = service.target or service.node
+    if master.policy.confirm_protection:
+        service.unprotected = not covers_move(master.view.agents.get(target), service.uid)
+    master.note_owner(sid, target)
+    master.chooser.forget(sid)
+    yield from master.resume(sid, node=target)
+
+
+def _started(master: MasterState, sid: str, service: Service) -> Steps[None]:
+    result, policy, nodes = master.result(service), master.policy, master.nodes
+    if (state := nodes.state(service.node)) != "online":
+        fenced = yield from fence_if_lost(master, sid)
+        if state != "maintenance" or (fenced and policy.fence_ends_step):
+            return
+        if policy.check_orders and not nodes.is_member(service.node):
+            return
+        service.maintenance_node = service.node
+    if master.is_set_aside(sid):
+        return
+    if master.requested(sid) != "started":
+        timeout = _stop_timeout(service) if policy.durable_commands else None
+        yield from master.change(sid, "request_stop", timeout=timeout)
+    elif service.cmd is not None and service.cmd[0] == "stop":
+        yield from master.request_stopped(sid)
+        yield from master.change(sid, "request_stop", timeout=_stop_timeout(service))
+    elif service.cmd is not None:
+        yield from _begin_queued_move(master, sid, service)
+    elif result is None or result.exit_code == ExitCode.SUCCESS:
+        if result is not None:
+            service.failed_nodes, service.running = [], True
+            master.causes.pop(sid, None)
+        yield from _keep_placed(master, sid, service)
+        if result is not None and master.regular and service.state in ("started", "fence"):
+            service.uid = master.new_uid()
+    elif result.exit_code == ExitCode.WRONG_NODE and policy.follow_membership:
+        if master.regular:  # no start was tried; the next view shows the new owner
+            service.uid = master.new_uid()
+    else:
+        yield from _start_failed(master, sid, service, result)
+
+
+def _keep_placed(master: MasterState, sid: str, service: Service) -> Steps[None]:
+    """Move a started service if maintenance or its rules ask for that."""
+    chooser = master.chooser
+    selection = chooser.select_unchecked(sid)
+    if (failed := chooser.failed_moves.get(sid)) is not None and chooser.is_paused(sid):
+        master.waits[sid] = Wait(failed.reason, failed.retry_at - master.now)
+        return
+    agent = master.view.agents.get(service.node)
+    if master.policy.check_orders and (agent is None or agent.unavailable is not None):
+        return  # its LRM would not carry out a move
+    if selection.node not in (None, service.node):
+        selection = yield from chooser.select(sid, "stay")
+    if selection.node is None:
+        master.waits[sid] = Wait(
+            f"it should leave node '{service.node}', but no node fits ({selection.reason})"
+        )
+    elif selection.node != service.node:
+        yield from _begin_move(master, sid, service, selection)
+    elif failed is not None:
+        chooser.forget(sid)
+    is_home = service.state == "started" and service.maintenance_node == service.node
+    if is_home and master.nodes.state(service.node) == "online":
+        service.maintenance_node = None
+
+
+def _start_failed(master: MasterState, sid: str, service: Service, result: JobResult) -> Steps[None]:
+    failure = f"the start on node '{service.node}' failed: {_describe(result)}"
+    if result.exit_code not in (ExitCode.FAILED, ExitCode.WRONG_NODE):
+        yield from master.change(sid, "error", cause=_error_cause(sid, failure))
+        return
+    service.running = False
+    service.failed_nodes.append(service.node)
+    if len(service.failed_nodes) > master.resource(sid).max_relocate:
+        tried = ", ".join(dict.fromkeys(service.failed_nodes))
+        yield from master.change(sid, "error", cause=_error_cause(sid, f"{failure} (tried on {tried})"))
+        return
+    service.uid = master.new_uid()  # first, so that the result counts once even if the selection fails
+    selection = yield from master.chooser.select(sid, "next")
+    if selection.node not in (None, service.node):
+        yield from _begin_move(master, sid, service, selection, failure)
+    else:
+        master.causes[sid] = f"{failure}; trying there again, because no other node fits"
+        yield from Report(f"service '{sid}': {master.causes[sid]}", level="warning")
+
+
+def _begin_move(
+    master: MasterState, sid: str, service: Service, selection: Selection, failure: str | None = None
+) -> Steps[None]:
+    if service.maintenance_node == selection.node or service.maintenance_node != service.node:
+        service.maintenance_node = None
+    cause = f"moving to node '{selection.node}', because {selection.reason}"
+    if failure is not None:
+        cause = f"{failure}; {cause}"
+    elif master.nodes.state(service.node) == "maintenance":
+        cause = f"node '{service.node}' is in maintenance; {cause}"
+    yield from master.change(sid, move_kind(sid), target=selection.node, cause=cause)
+
+
+def _begin_queued_move(master: MasterState, sid: str, service: Service) -> Steps[bool]:
+    """Begin the move that is queued in ``cmd``, or drop the command. Returns True if the move begins."""
+    (kind, target), service.cmd = service.cmd or ("", ""), None
+    if kind not in ("migrate", "relocate"):
+        problem = "unknown command"
+    elif master.status.node_status.get(target) != "online":
+        problem = f"node '{target}' not online"
+    elif target == service.node:
+        problem = f"service already on node '{target}'"
+    else:
+        state: ServiceState = "migrate" if kind == "migrate" else "relocate"
+        yield from master.change(sid, state, target=target)
+        return True
+    yield from Report(f"ignore service '{sid}' {kind} request - {problem}")
+    return False
+
+
+def _request_stop(master: MasterState, sid: str, service: Service) -> Steps[None]:
+    result = master.result(service)
+    if result is None:
+        yield from fence_if_lost(master, sid)
+    elif result.exit_code == ExitCode.SUCCESS:
+        yield from master.change(sid, "stopped")
+    elif result.exit_code == ExitCode.WRONG_NODE and master.policy.follow_membership:
+        if master.regular:
+            service.uid = master.new_uid()
+    else:
+        failure = f"the stop on node '{service.node}' failed: {_describe(result)}"
+        yield from master.change(sid, "error", cause=_error_cause(sid, failure))
+
+
+def _freeze(master: MasterState, sid: str, service: Service) -> Steps[None]:
+    node, nodes, policy = service.node, master.nodes, master.policy
+    mode, member = nodes.mode(node), nodes.is_member(node)
+    if mode == "active" or (policy.check_orders and mode == "maintenance" and member):
+        master.mark_unprotected(service)
+        yield from master.resume(sid)
+        return
+    if member or master.requested(sid) == "disabled":
+        return
+    agent, minutes = master.view.agents.get(node), master.config.settings.freeze_timeout
+    offline, left = nodes.offline_time(node), None
+    if policy.freeze_timeout and minutes and agent is not None and agent.guests_stopped:
+        left = minutes * 60 - offline
+    objection = distrust(master, node)
+    if nodes.is_powered_off(node) or (left is not None and left <= 0 and objection is None):
+        yield from master.change(sid, "fence")
+    elif left is not None:
+        master.waits[sid] = Wait(objection or f"frozen until node '{node}' returns, or else recovered", left)
+    elif offline >= FREEZE_WARNING_DELAY:
+        reason = f"WARNING: node '{node}' has not returned, and frozen services are not recovered"
+        master.waits[sid] = Wait(f"{reason}; {confirm_off_hint(node)}", alarming=True)
+    else:
+        master.waits[sid] = Wait(f"frozen until node '{node}' returns")
+
+
+def _error(master: MasterState, sid: str, service: Service) -> Steps[None]:
+    if master.requested(sid) == "disabled" and not master.is_set_aside(sid):
+        service.failed_nodes = []
+        master.mark_unprotected(service)  # an LRM gives its lock back even if such a guest runs
+        yield from master.change(sid, "stopped")
+
+
+def _stop_timeout(service: Service) -> int | None:
+    """Return the timeout of a queued stop command."""
+    kind, text = service.cmd or ("", "")
+    return int(text) if kind == "stop" and text.isascii() and text.isdigit() and len(text) < 10 else None
+
+
+def _describe(result: JobResult) -> str:
+    return result.message or f"exit code {int(result.exit_code)}"
+
+
+def _error_cause(sid: str, failure: str) -> str:
+    return f"{failure}; fix that, then run 'ha-manager set {sid} --state disabled' to clear the error"
+
+
+_STEPS: Final[dict[str, Callable[[MasterState, str, Service], Steps[None]]]] = {
+    "stopped": _stopped,
+    "request_start": _request_start,
+    "request_start_balance": _moving,
+    "migrate": _moving,
+    "relocate": _moving,
+    "started": _started,
+    "request_stop": _request_stop,
+    "recovery": recover,
+    "freeze": _freeze,
+    "error": _error,
+}
+"""A service leaves ``fence`` together with the others of its node, in `quorate.ha.engine.recovery`."""
