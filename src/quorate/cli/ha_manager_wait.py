@@ -73,6 +73,8 @@ class Follower:
         """Print each step and return when the goal is reached. Raises CommandFailed otherwise."""
         clock = self._store.host.clock
         shown: list[str] = []
+        history: set[str] = set()
+        is_repetition = False
         deadline = clock.monotonic() + self._timeout
         while True:
             try:
@@ -87,7 +89,11 @@ class Follower:
                     print(line, flush=True)
             if progress.result == "done":
                 return
-            if lines != shown or progress.result == "working":
+            if lines != shown:
+                # A move that fails and is retried changes the text without getting anywhere.
+                is_repetition = progress.text in history
+                history.add(progress.text)
+            if not is_repetition and (lines != shown or progress.result == "working"):
                 deadline = clock.monotonic() + self._timeout
             elif clock.monotonic() >= deadline:
                 raise CommandFailed(

@@ -24,7 +24,7 @@ def remove_commands(text: str, lines: Sequence[str]) -> str:
     """Return the queue without these commands at its front. An equal command further back stays."""
     queued = command_lines(text)
     count = 0
-    for line in lines:
+    for line in command_lines("\n".join(lines)):
         if count < len(queued) and queued[count] == line:
             count += 1
     return _to_text(queued[count:])

@@ -28,7 +28,7 @@ class Observation:
 
 @dataclass(frozen=True, slots=True)
 class Progress:
-    """``working`` is progress although ``text`` stays the same: a live LRM runs a job, or a timer runs."""
+    """``working`` is progress although ``text`` stays the same: a live LRM runs a job, or a lock expires."""
 
     result: Literal["done", "failed", "waiting", "working"]
     text: str
@@ -60,7 +60,7 @@ def resource_settled(
         return Progress("waiting", f"{sid}: queued")
     text = _describe(sid, service)
     if service.state == "error" and resource.state != "disabled":
-        return Progress("failed", f"{text}\nFix the cause, then run 'ha-manager set {sid} --state disabled'.")
+        return Progress("failed", text)
     if resource.state == "started" and not stop:
         settled = service.state == "started" and service.running
     else:
@@ -131,8 +131,8 @@ def _pending(seen: Observation, services: Mapping[str, Service]) -> Progress | N
 
 def _is_working(seen: Observation, service: Service) -> bool:
     """A migration or shutdown has its own time limits, so it counts as progress while its LRM is alive."""
-    if service.until is not None and service.until > seen.now:
-        return True
+    if service.state == "fence" and service.until is not None:
+        return service.until > seen.now
     agent = seen.agents.get(service.node)
     if (
         agent is None

@@ -20,10 +20,7 @@ def resource_warnings(store: HaStore, sid: str) -> list[str]:
     unavailable = _unavailable_nodes(store)
     warnings = []
     if owner in unavailable:
-        warnings.append(
-            f"HA cannot start, stop or protect {sid} until node '{owner}' has a working watchdog:"
-            f" {unavailable[owner]}"
-        )
+        warnings.append(f"HA cannot start, stop or protect {sid} on node '{owner}': {unavailable[owner]}")
     if not others:
         return [*warnings, f"there is no other node: HA restarts {sid} on '{owner}', but cannot fail it over"]
     blockers = {**unavailable, **GuestFacts(store.host).blockers(sid, recovery=True)}

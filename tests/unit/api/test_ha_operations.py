@@ -342,7 +342,7 @@ def test_status_says_whether_power_fencing_is_in_effect(api, world):
         (
             {},
             "n1",
-            ["HA cannot start, stop or protect vm:100 until node 'n1' has a working watchdog: no device"],
+            ["HA cannot start, stop or protect vm:100 on node 'n1': no device"],
         ),
     ],
 )

@@ -139,7 +139,7 @@ def test_add_warns_once_the_dormant_lrm_reports_its_missing_watchdog(run, world,
     clock.steps = [lambda: world.set_agent("n1", "wait_for_agent_lock", unavailable="no device")]
     status, _, err = run("add 102")
     assert (status, "ct:102" in world.config().resources) == (0, True)
-    assert err.startswith("warning: HA cannot start, stop or protect ct:102 until node 'n1' has a working")
+    assert err.startswith("warning: HA cannot start, stop or protect ct:102 on node 'n1': no device")
 
 
 def test_unknown_vmid_is_refused(run):
@@ -206,6 +206,15 @@ def test_wait_for_maintenance_names_the_guest_that_cannot_leave(run, world, cloc
     status, _, err = run("crm-command node-maintenance enable n1 --wait")
     assert status == 255
     assert "vm:100: started on n1 (no other node fits)" in err
+
+
+def test_wait_gives_up_on_a_move_that_keeps_failing(run, world, clock):
+    state = {"commands": outcome("enable-node-maintenance n1"), "node_status": {"n1": "maintenance"}}
+    moving = {"vm:100": {"state": "migrate", "node": "n1", "target": "n3"}}
+    failed = {"vm:100": {**running("n1"), "reason": "the move failed", "until": int(time.time()) + 1000}}
+    clock.steps = [partial(world.set_manager, services, **state) for services in (moving, failed)] * 20
+    status, _, err = run("crm-command node-maintenance enable n1 --wait")
+    assert (status, "no progress" in err, len(clock.steps) > 30) == (255, True, True)
 
 
 def test_completion_offers_resources_and_nodes(world):
