@@ -1,0 +1,25 @@
+"""``pve-ha-crm``: the cluster resource manager of HA."""
+
+from __future__ import annotations
+
+from quorate.base.settings import Settings
+from quorate.ha.daemons.startup import run_daemon
+from quorate.supervisor.command import daemon_command
+
+NAME = "pve-ha-crm"
+
+
+def entry() -> None:
+    daemon_command(
+        NAME, "The cluster resource manager of HA.", lambda settings: run_daemon(NAME, settings, _serve)
+    )
+
+
+def _serve(settings: Settings) -> None:
+    from quorate.ha.daemons.crm import serve  # not before HA is in use
+
+    serve(settings)
+
+
+if __name__ == "__main__":
+    entry()

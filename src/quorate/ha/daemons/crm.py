@@ -1,0 +1,92 @@
+"""The cluster resource manager, ``pve-ha-crm``. One of a cluster's CRMs is the master."""
+
+from __future__ import annotations
+
+import secrets
+from contextlib import closing, suppress
+from typing import Final
+
+from quorate.base.settings import Settings
+from quorate.config.ha import COMMANDS_FILE, MANAGER_FILE
+from quorate.config.ha_state import dump_manager_status
+from quorate.guests.power import GuestError
+from quorate.guests.recovery import take_over
+from quorate.ha.daemons.executor import Executor, Handlers
+from quorate.ha.daemons.fence_notice import fencing_event
+from quorate.ha.daemons.loop import file_versions, run_loop
+from quorate.ha.engine import effects
+from quorate.ha.engine.crm import Crm
+from quorate.ha.engine.effects import MANAGER_LOCK, EffectError, RoundResult, drive
+from quorate.ha.engine.policy import PRODUCTION
+from quorate.ha.fencing import PowerFencer
+from quorate.ha.guest_facts import GuestFacts
+from quorate.ha.store import HaError, HaStore
+from quorate.ha.view_reader import CONFIG_FILES, agent_file
+from quorate.node.host import Host
+from quorate.notify import send_detached
+
+UID_BYTES: Final = 16
+"""22 characters, as in the original."""
+
+
+def serve(settings: Settings) -> None:
+    """Run until SIGTERM."""
+    with closing(CrmDaemon(Host(settings=settings))) as daemon:
+        run_loop(daemon)
+
+
+class CrmDaemon:
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        self._cfs = host.cfs
+        self._engine = Crm(host.node, PRODUCTION, lambda: secrets.token_urlsafe(UID_BYTES))
+        self._fencer = PowerFencer(host)
+        self._executor = Executor(host, "pve-ha-crm", self._handlers(), (HaError, GuestError))
+
+    def round(self, now: float) -> RoundResult:
+        return drive(self._engine.round(now), self._executor.perform)
+
+    def request_stop(self) -> None:
+        self._engine.request_stop()
+
+    def poll(self, now: float) -> object:
+        view = self._executor.view
+        paths = [COMMANDS_FILE, *CONFIG_FILES.values()]
+        if view is not None:
+            self._fencer.poll(now, view)
+            if view.manager is not None and view.manager.master_node == self._host.node:
+                paths += map(agent_file, view.members)
+        return file_versions(self._cfs, paths)
+
+    def close(self) -> None:
+        """Give up the watchdog and the manager lock.
+
+        This also runs after a bug. A CRM that has exited cannot write any more, so it needs no reset; and the
+        same bug would reset one master after the other.
+        """
+        with suppress(EffectError):  # too late: the multiplexer has logged why the node is being reset
+            self._executor.perform(effects.CloseWatchdog())
+        self._executor.perform(effects.ReleaseLock(MANAGER_LOCK))
+        self._fencer.close()
+
+    def _handlers(self) -> Handlers:
+        host, store, facts = self._host, HaStore(self._host), GuestFacts(self._host)
+        return {
+            effects.ReadLoad: lambda _: facts.load(),
+            effects.ReadBlockers: lambda effect: facts.blockers(effect.sid, recovery=effect.recovery),
+            effects.WriteManagerStatus: self._write_status,
+            effects.RemoveCommands: lambda effect: store.remove_commands(effect.lines),
+            effects.RequestStopped: lambda effect: store.set_state(effect.sid, "stopped", timeout=0),
+            effects.ConvertGroups: lambda _: store.convert_groups(),
+            effects.TakeOverGuest: lambda effect: take_over(
+                host, int(effect.sid.partition(":")[2]), effect.source, effect.target
+            ),
+            effects.NotifyFencing: lambda effect: send_detached(
+                host.settings, fencing_event(effect, host.node)
+            ),
+        }
+
+    def _write_status(self, effect: effects.WriteManagerStatus) -> None:
+        self._cfs.require_quorate()
+        self._cfs.make_directory("ha")
+        self._cfs.write(MANAGER_FILE, dump_manager_status(effect.status))

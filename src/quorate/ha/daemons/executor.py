@@ -1,0 +1,90 @@
+"""Carries out the effects that both daemons have: the view, locks, the watchdog and the log."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+from quorate.cfs.client import CfsError
+from quorate.cfs.lease import Lease, lock_age
+from quorate.ha.engine import effects
+from quorate.ha.engine.effects import Effect, EffectError
+from quorate.ha.engine.view import ClusterView
+from quorate.ha.fencing import forget_powered_off
+from quorate.ha.view_reader import ViewReader
+from quorate.ha.watchdog.client import WatchdogClient, WatchdogError
+from quorate.node.host import Host
+
+_log = logging.getLogger(__name__)
+
+_LEVELS: Final = {"info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
+
+Handlers = Mapping[type[Effect[Any]], Callable[[Any], object]]
+
+
+class Executor:
+    """``handlers`` are the daemon's own effects, and ``errors`` the exceptions that mean they failed."""
+
+    def __init__(
+        self, host: Host, name: str, handlers: Handlers, errors: tuple[type[Exception], ...]
+    ) -> None:
+        self.view: ClusterView | None = None
+        """The latest view, or None if it could not be read."""
+        self._cfs = host.cfs
+        self._reader = ViewReader(host)
+        self._watchdog = WatchdogClient(host.settings, name)
+        self._leases: dict[str, Lease] = {}
+        self._held: set[str] = set()
+        self._errors: tuple[type[Exception], ...] = (CfsError, WatchdogError, OSError, *errors)
+        self._handlers: Handlers = {
+            effects.ReadView: self._read_view,
+            effects.AcquireLock: self._acquire_lock,
+            effects.ReleaseLock: self._release_lock,
+            effects.ReadLockAge: self._read_lock_age,
+            effects.PrepareWatchdog: lambda _: self._watchdog.prepare(),
+            effects.FeedWatchdog: lambda effect: self._watchdog.feed(effect.since),
+            effects.CloseWatchdog: lambda _: self._watchdog.close(),
+            effects.ExpectReset: lambda effect: self._watchdog.expect_reset(effect.reason),
+            effects.ForgetPoweredOff: lambda effect: forget_powered_off(self._cfs, effect.node),
+            effects.Report: lambda effect: _log.log(_LEVELS[effect.level], "%s", effect.message),
+            **handlers,
+        }
+
+    def perform(self, effect: Effect[Any]) -> object:
+        """Return the effect's result. Raises EffectError."""
+        try:
+            return self._handlers[type(effect)](effect)
+        except self._errors as err:
+            raise EffectError(str(err)) from err
+
+    def _read_view(self, _: effects.ReadView) -> ClusterView:
+        self.view = None
+        self.view = self._reader.read()
+        return self.view
+
+    def _acquire_lock(self, effect: effects.AcquireLock) -> bool:
+        lease = self._lease(effect.name)
+        was_held = effect.name in self._held
+        if lease.acquire():
+            self._held.add(effect.name)
+            return True
+        self._held.discard(effect.name)
+        if was_held:
+            _log.info("unable to renew lock '%s': %s", effect.name, lease.error)
+        return False
+
+    def _release_lock(self, effect: effects.ReleaseLock) -> None:
+        self._held.discard(effect.name)
+        self._lease(effect.name).release()
+
+    def _lease(self, name: str) -> Lease:
+        if name not in self._leases:
+            self._leases[name] = Lease(self._cfs, name)
+        return self._leases[name]
+
+    def _read_lock_age(self, effect: effects.ReadLockAge) -> float | None:
+        try:
+            return lock_age(self._cfs, effect.name)
+        except CfsError:
+            return None

@@ -1,0 +1,131 @@
+"""What an LRM job does: start, stop or move one guest through the normal guest tasks.
+
+The result is what the guest is found to be afterwards, not the task's exit status.
+"""
+
+from __future__ import annotations
+
+import logging
+from typing import Final
+
+from quorate.cfs.client import CfsError
+from quorate.config.ha_state import ExitCode
+from quorate.guests import actions
+from quorate.guests.power import GuestError
+from quorate.guests.registry import load_guest
+from quorate.ha.engine.effects import FinishedJob, Job
+from quorate.node.host import Host
+from quorate.tasks import TaskError, TaskStore, Upid, stop_task, task_status
+
+_log = logging.getLogger(__name__)
+
+SHUTDOWN_SECONDS: Final = 60
+"""Before a guest is stopped by force, unless the order has its own timeout."""
+START_STALL_SECONDS: Final = 300.0
+"""A start task that logs nothing for this long hangs, usually on its storage."""
+STOP_GRACE_SECONDS: Final = 60.0
+POLL_SECONDS: Final = 0.1
+
+_STOPS: Final = ("request_stop", "stopped")
+_ERRORS: Final = (CfsError, GuestError, TaskError, OSError)
+
+
+def immediate_result(host: Host, job: Job) -> FinishedJob | None:
+    """Return the result of a job that has nothing to do. Never waits for a guest or its storage."""
+    if job.state != "started" and job.state not in _STOPS:
+        return None
+    try:
+        is_done = _is_running(host, job) if job.state == "started" else _is_stopped(host, job)
+    except _ERRORS:
+        return None  # `run_job` finds and reports the cause
+    return FinishedJob(job, ExitCode.SUCCESS) if is_done else None
+
+
+def run_job(host: Host, job: Job) -> FinishedJob:
+    """Carry out the job and wait for its end."""
+    try:
+        owner = _owner(host, job)
+        if job.target is not None and owner == job.target:
+            return FinishedJob(job, ExitCode.SUCCESS)
+        if owner != host.node:
+            place = f"is on node '{owner}'" if owner else "does not exist"
+            return FinishedJob(job, ExitCode.WRONG_NODE, f"the guest {place}")
+        if job.state == "started":
+            return _start(host, job)
+        return _stop(host, job) if job.state in _STOPS else _move(host, job)
+    except _ERRORS as err:
+        return FinishedJob(job, ExitCode.FAILED, str(err))
+
+
+def _start(host: Host, job: Job) -> FinishedJob:
+    status = "OK"
+    if not _is_running(host, job):
+        _log.info("starting service %s", job.sid)
+        status = _wait(host, actions.start_task(host, _vmid(job), from_ha=True), START_STALL_SECONDS)
+    return _verdict(job, _is_running(host, job), status, "the guest stopped right after its start")
+
+
+def _stop(host: Host, job: Job) -> FinishedJob:
+    status = "OK"
+    if not _is_stopped(host, job):
+        timeout = SHUTDOWN_SECONDS if job.timeout is None else job.timeout
+        _log.info("stopping service %s (timeout=%d)", job.sid, timeout)
+        if timeout == 0:
+            task = actions.stop_task(host, _vmid(job), from_ha=True)
+        else:
+            task = actions.shutdown_task(host, _vmid(job), timeout=timeout, force=True, from_ha=True)
+        status = _wait(host, task, timeout + STOP_GRACE_SECONDS)
+    return _verdict(job, _is_stopped(host, job), status, "the guest is still running")
+
+
+def _move(host: Host, job: Job) -> FinishedJob:
+    if job.target is None:
+        return FinishedJob(job, ExitCode.BAD_PARAMETER, "the order has no target node")
+    is_running = _is_running(host, job)
+    if is_running and job.state == "request_start_balance":
+        return FinishedJob(job, ExitCode.IGNORED)
+    _log.info("service %s - start %s to node '%s'", job.sid, job.state, job.target)
+    online = is_running and job.state == "migrate"
+    task = actions.migrate_task(host, _vmid(job), job.target, online=online, from_ha=True)
+    status = _wait(host, task, None)  # a migration has its own limits on lack of progress
+    return _verdict(job, _owner(host, job) == job.target, status, "the guest is still on this node")
+
+
+def _verdict(job: Job, succeeded: bool, task_result: str, otherwise: str) -> FinishedJob:
+    if succeeded:
+        return FinishedJob(job, ExitCode.SUCCESS)
+    task_failed = task_result != "OK" and not task_result.startswith("WARNINGS: ")
+    return FinishedJob(job, ExitCode.FAILED, task_result if task_failed else otherwise)
+
+
+def _wait(host: Host, task: Upid, stall_limit: float | None) -> str:
+    """Return the task's status. Stop the task if its log does not grow for ``stall_limit`` seconds."""
+    log = TaskStore(host.settings).log_path(task)
+    size, since = 0, host.clock.monotonic()
+    while task.is_running():
+        host.clock.sleep(POLL_SECONDS)
+        now = host.clock.monotonic()
+        if (current := log.stat().st_size) != size:
+            size, since = current, now
+        elif stall_limit is not None and now - since > stall_limit:
+            stop_task(task, host.settings)
+            return f"the task was stopped after {stall_limit:.0f} s without progress; check the storage"
+    return task_status(log)
+
+
+def _is_running(host: Host, job: Job) -> bool:
+    return load_guest(host, _vmid(job)).is_running()
+
+
+def _is_stopped(host: Host, job: Job) -> bool:
+    """An interrupted migration can leave a guest that neither runs nor is stopped."""
+    return load_guest(host, _vmid(job)).is_stopped()
+
+
+def _owner(host: Host, job: Job) -> str | None:
+    guest = host.cfs.guests_fresh().get(_vmid(job))
+    return None if guest is None else guest.node
+
+
+def _vmid(job: Job) -> int:
+    return int(job.sid.partition(":")[2])

@@ -1,0 +1,93 @@
+"""The local resource manager, ``pve-ha-lrm``. It carries out the master's orders for this node's guests."""
+
+from __future__ import annotations
+
+import logging
+from typing import Final
+
+from quorate.base.commands import CommandError
+from quorate.base.settings import Settings
+from quorate.config.ha import MANAGER_FILE
+from quorate.config.ha_state import dump_agent_status
+from quorate.guests.power import GuestError
+from quorate.ha.daemons.executor import Executor, Handlers
+from quorate.ha.daemons.loop import file_versions, run_loop
+from quorate.ha.daemons.workers import Workers
+from quorate.ha.engine import effects
+from quorate.ha.engine.effects import RoundResult, StopCause, drive
+from quorate.ha.engine.lrm import Lrm
+from quorate.ha.engine.policy import PRODUCTION
+from quorate.ha.guest_facts import GuestFacts
+from quorate.ha.view_reader import CONFIG_FILES, agent_file
+from quorate.node.host import Host
+
+_log = logging.getLogger(__name__)
+
+SYSTEMCTL_SECONDS: Final = 10.0
+"""The watchdog is not fed meanwhile."""
+RETRY_SECONDS: Final = 5.0
+
+
+def serve(settings: Settings) -> None:
+    """Run until SIGTERM, and then until the shutdown policy is carried out."""
+    run_loop(LrmDaemon(Host(settings=settings)))
+
+
+def stop_cause(jobs: str) -> StopCause:
+    """Tell from the output of ``systemctl list-jobs`` why the service is being stopped."""
+    units = {columns[1] for line in jobs.splitlines() if len(columns := line.split()) > 1}
+    if units & {"reboot.target", "kexec.target", "soft-reboot.target"}:
+        return "reboot"
+    return "poweroff" if "shutdown.target" in units else "restart"
+
+
+class LrmDaemon:
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        self._cfs = host.cfs
+        self._engine = Lrm(host.node, PRODUCTION)
+        self._workers = Workers(host)
+        self._executor = Executor(host, "pve-ha-lrm", self._handlers(), (GuestError,))
+        self._targets: list[str] = []
+
+    def round(self, now: float) -> RoundResult:
+        try:
+            result = drive(self._engine.round(now), self._executor.perform)
+        except Exception:  # noqa: BLE001 - exiting with an armed watchdog would reset the node
+            _log.exception("the round failed; trying again")
+            return RoundResult(wait=RETRY_SECONDS)
+        self._targets = self._move_targets()
+        return result
+
+    def request_stop(self) -> None:
+        argv = ["systemctl", "list-jobs", "--no-legend", "--full", "--plain"]
+        try:
+            jobs = self._host.run(argv, timeout=SYSTEMCTL_SECONDS).stdout
+        except CommandError as err:
+            _log.warning("unable to tell whether the node is shutting down, assuming it is not: %s", err)
+            jobs = ""
+        self._engine.request_stop(stop_cause(jobs))
+
+    def poll(self, now: float) -> object:
+        paths = [MANAGER_FILE, *CONFIG_FILES.values(), *map(agent_file, self._targets)]
+        return file_versions(self._cfs, paths), self._workers.poll()
+
+    def _move_targets(self) -> list[str]:
+        """Return the nodes whose LRM has to accept a guest from here."""
+        view = self._executor.view
+        services = view.manager.service_status.values() if view and view.manager else ()
+        return sorted(
+            {service.target for service in services if service.target and service.node == self._host.node}
+        )
+
+    def _handlers(self) -> Handlers:
+        facts = GuestFacts(self._host)
+        return {
+            effects.ReadStartupOrder: lambda _: facts.startup_order(),
+            effects.WriteAgentStatus: self._write_status,
+            effects.StartJob: lambda effect: self._workers.start(effect.job),
+            effects.CollectJobs: lambda _: self._workers.collect(),
+        }
+
+    def _write_status(self, effect: effects.WriteAgentStatus) -> None:
+        self._cfs.write(agent_file(self._host.node), dump_agent_status(effect.status))

@@ -1,0 +1,114 @@
+"""The daemons around the engine: when they wake up, and what a bug or a stop request does to them."""
+
+from __future__ import annotations
+
+import os
+import signal
+
+import pytest
+
+from quorate.base.settings import Settings
+from quorate.ha.daemons import crm, loop, lrm
+from quorate.ha.daemons.executor import Executor
+from quorate.ha.daemons.startup import is_ha_in_use
+from quorate.ha.engine import effects
+from quorate.ha.engine.effects import MANAGER_LOCK, RoundResult
+from quorate.node.host import Host
+
+LONGER_THAN_THE_TEST = 1e6
+
+
+@pytest.fixture
+def host(tmp_path):
+    return Host(settings=Settings(root=tmp_path), node="n1")
+
+
+@pytest.fixture(autouse=True)
+def restore_signals():
+    numbers = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD)
+    handlers = {number: signal.getsignal(number) for number in numbers}
+    yield
+    signal.set_wakeup_fd(-1)
+    for number, handler in handlers.items():
+        signal.signal(number, handler)
+
+
+def test_changed_input_and_sigterm_each_trigger_a_round():
+    class Daemon:
+        def __init__(self):
+            self.events, self.version = [], 0
+
+        def poll(self, now):
+            return self.version
+
+        def request_stop(self):
+            self.events.append("stop")
+
+        def round(self, now):
+            self.events.append("round")
+            if len(self.events) == 1:
+                self.version += 1  # during the round, after the engine has read its view
+            elif len(self.events) == 2:
+                os.kill(os.getpid(), signal.SIGTERM)
+            return RoundResult(LONGER_THAN_THE_TEST, exited="stop" in self.events)
+
+    daemon = Daemon()
+    loop.run_loop(daemon)
+    assert daemon.events == ["round", "round", "stop", "round"]
+
+
+def test_every_effect_has_a_handler(host):
+    daemons = (crm.CrmDaemon(host), lrm.LrmDaemon(host))
+    handled = {effect for daemon in daemons for effect in daemon._executor._handlers}
+    assert handled == {
+        each for each in effects.Effect.__subclasses__() if each.__module__ == effects.__name__
+    }
+
+
+def test_unmounted_file_system_is_an_error_and_not_an_empty_configuration(host):
+    host.settings.mountpoint.mkdir(parents=True)
+    with pytest.raises(effects.EffectError):
+        Executor(host, "test", {}, ()).perform(effects.ReadView())
+
+
+def broken_round(self, now):
+    raise KeyError("a bug")
+
+
+def test_crm_with_a_bug_disarms_its_watchdog_before_it_exits(host, monkeypatch):
+    performed = []
+    monkeypatch.setattr(crm.Crm, "round", broken_round)
+    monkeypatch.setattr(Executor, "perform", lambda self, effect: performed.append(effect))
+    with pytest.raises(KeyError):
+        crm.serve(host.settings)
+    assert performed == [effects.CloseWatchdog(), effects.ReleaseLock(MANAGER_LOCK)]
+
+
+def test_lrm_with_a_bug_keeps_running(host, monkeypatch, caplog):
+    monkeypatch.setattr(lrm.Lrm, "round", broken_round)
+    assert not lrm.LrmDaemon(host).round(0.0).exited
+    assert "a bug" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("units", "cause"),
+    [
+        ([], "restart"),
+        (["pve-ha-lrm.service", "my-reboot.target.service"], "restart"),
+        (["shutdown.target", "poweroff.target"], "poweroff"),
+        (["shutdown.target", "reboot.target"], "reboot"),
+        (["kexec.target", "shutdown.target"], "reboot"),
+    ],
+)
+def test_stop_cause_follows_systemds_jobs(units, cause):
+    assert lrm.stop_cause("".join(f"{n} {unit} start waiting\n" for n, unit in enumerate(units))) == cause
+
+
+def test_daemons_are_dormant_until_ha_is_configured(host):
+    assert not is_ha_in_use(host.settings)
+    resources = host.settings.mountpoint / "ha/resources.cfg"
+    resources.parent.mkdir(parents=True)
+    resources.touch()
+    assert not is_ha_in_use(host.settings)
+    resources.write_text("vm: 100\n")
+    assert is_ha_in_use(host.settings)

@@ -1,0 +1,121 @@
+"""LRM jobs in real worker processes and tasks, with a guest that is a file."""
+
+from __future__ import annotations
+
+import os
+import signal
+import time
+
+import pytest
+
+from lab import wait_for
+from quorate.base.settings import Settings
+from quorate.config.ha_state import ExitCode
+from quorate.guests.power import GuestError
+from quorate.ha.daemons import jobs
+from quorate.ha.daemons.workers import MAX_MESSAGE_BYTES, Workers
+from quorate.ha.engine.effects import Job
+from quorate.node.host import Host
+from quorate.tasks import start_worker
+
+
+class FileGuest:
+    """``work`` is what each of its tasks does."""
+
+    def __init__(self, root):
+        self.process, self.owner = root / "process", root / "owner"
+        self.owner.write_text("n1")
+        self.work = None
+
+    def is_running(self):
+        return self.process.exists()
+
+    def is_stopped(self):
+        return not self.process.exists()
+
+    def task(self, host, vmid, *args, **options):
+        return start_worker("test", str(vmid), "root@pam", lambda _: self.work(), host.settings)
+
+
+@pytest.fixture
+def guest(tmp_path, monkeypatch):
+    guest = FileGuest(tmp_path)
+    monkeypatch.setattr(jobs, "load_guest", lambda host, vmid: guest)
+    monkeypatch.setattr(jobs, "_owner", lambda host, job: guest.owner.read_text() or None)
+    monkeypatch.setattr(jobs, "POLL_SECONDS", 0.01)
+    for name in ("start_task", "stop_task", "shutdown_task", "migrate_task"):
+        monkeypatch.setattr(jobs.actions, name, guest.task)
+    return guest
+
+
+@pytest.fixture
+def workers(tmp_path):
+    return Workers(Host(settings=Settings(root=tmp_path), node="n1"))
+
+
+def run(workers, state, **values):
+    workers.start(Job(sid="vm:100", uid="uid", state=state, **values))
+    (result,) = wait_for(workers.collect, timeout=60, period=0.01, what="the job")
+    assert workers.collect() == []
+    return result.exit_code, result.message
+
+
+def fail(message):
+    raise GuestError(message)
+
+
+def test_job_with_nothing_to_do_needs_no_process(guest, workers):
+    assert run(workers, "request_stop") == (ExitCode.SUCCESS, None)
+    guest.process.touch()
+    assert run(workers, "started") == (ExitCode.SUCCESS, None)
+    assert workers.poll() == 0
+
+
+def test_start_stop_and_move(guest, workers):
+    guest.work = guest.process.touch
+    assert run(workers, "started") == (ExitCode.SUCCESS, None)
+    assert run(workers, "request_start_balance", target="n2") == (ExitCode.IGNORED, None)
+    guest.work = guest.process.unlink
+    assert run(workers, "request_stop", timeout=0) == (ExitCode.SUCCESS, None)
+    guest.work = lambda: guest.owner.write_text("n2")
+    assert run(workers, "migrate", target="n2") == (ExitCode.SUCCESS, None)
+    assert run(workers, "migrate", target="n2") == (ExitCode.SUCCESS, None)
+    assert run(workers, "started") == (ExitCode.WRONG_NODE, "the guest is on node 'n2'")
+
+
+@pytest.mark.parametrize(
+    ("state", "is_running", "message"),
+    [
+        ("started", False, "the guest stopped right after its start"),
+        ("request_stop", True, "the guest is still running"),
+        ("relocate", True, "the guest is still on this node"),
+    ],
+)
+def test_successful_task_without_effect_is_a_failure(guest, workers, state, is_running, message):
+    if is_running:
+        guest.process.touch()
+    guest.work = lambda: None
+    assert run(workers, state, target="n2" if state == "relocate" else None) == (ExitCode.FAILED, message)
+
+
+def test_error_of_the_task_is_reported_and_limited(guest, workers):
+    guest.work = lambda: fail("storage 'nas' is not online " + "ä" * 1000)
+    code, message = run(workers, "started")
+    assert code == ExitCode.FAILED
+    assert message.startswith("storage 'nas' is not online ää")
+    assert len(message.encode()) <= MAX_MESSAGE_BYTES
+
+
+def test_hanging_start_is_stopped(guest, workers, monkeypatch):
+    monkeypatch.setattr(jobs, "START_STALL_SECONDS", 0.1)
+    guest.work = lambda: time.sleep(600)
+    code, message = run(workers, "started")
+    assert code == ExitCode.FAILED
+    assert "without progress" in message
+
+
+def test_killed_worker_is_reported_as_crashed(guest, workers, monkeypatch):
+    monkeypatch.setattr(jobs, "_start", lambda host, job: os.kill(os.getpid(), signal.SIGKILL))
+    code, message = run(workers, "started")
+    assert code == ExitCode.CRASHED
+    assert "killed by signal 9" in message
