@@ -32,6 +32,10 @@ class StandInKernel(Kernel):
             raise OSError(errno.ENOTTY, os.strerror(errno.ENOTTY))
         return (self._directory / "identity").read_text(), MAGIC_CLOSE
 
+    def set_running(self, fd: int, running: bool) -> None:
+        if not running and (self._directory / "nowayout").exists():
+            raise OSError(errno.EBUSY, os.strerror(errno.EBUSY))
+
     def set_timeout(self, fd: int, timeout: int) -> None:
         raise OSError(errno.EOPNOTSUPP, os.strerror(errno.EOPNOTSUPP))
 

@@ -1,10 +1,12 @@
 """The watchdog on one node: with the lab's stand-in, and with the real softdog of User-Mode Linux."""
 
 import json
+import time
 
 import pytest
 
 from lab.waiting import wait_for
+from tests.lab.guide import PAGES, perform_and_count, read_guide
 
 CLIENT = """
 import sys, time
@@ -15,6 +17,8 @@ client.prepare()
 client.feed(time.monotonic())
 exec(sys.argv[1])
 """
+RESET_SECONDS = 50
+"""Once feeding stops, this is what is left of the lock's 120 s after the clients' timeout and one round."""
 STANDBY = "standby: watchdog-mux is not running, so it cannot reset this node\n"
 
 
@@ -23,9 +27,7 @@ def status(node):
 
 
 def wait_for_reset(node, count):
-    wait_for(
-        lambda: len(node.watchdog_resets()) == count, timeout=60 * node.slowness, what="the watchdog reset"
-    )
+    wait_for(lambda: len(node.watchdog_resets()) == count, timeout=RESET_SECONDS, what="the watchdog reset")
 
 
 def wait_for_report(node):
@@ -39,10 +41,13 @@ def wait_for_report(node):
     return reason
 
 
-def test_stand_in_resets_a_frozen_node_which_reports_it_after_the_boot(new_lab, allow_warnings):
+def test_stand_in_resets_a_frozen_node_which_reports_it_after_the_boot(
+    new_lab, allow_warnings, record_property
+):
     allow_warnings("was reset by its watchdog")
-    node = new_lab(nodes=1).node("n1")
-    assert status(node) == STANDBY
+    lab = new_lab(nodes=1)
+    node = lab.node("n1")
+    perform_and_count(lab, read_guide(PAGES / "watchdog.md"), record_property)
     assert node.run(["find", "/dev", "-type", "c", "-name", "watchdog*"]).stdout == ""
     node.python(CLIENT, "client.close()")
     assert status(node).startswith("armed: /dev/lab-watchdog/device (Lab Watchdog)\n")
@@ -66,13 +71,14 @@ def test_softdog_resets_only_after_a_client_died_and_the_cause_is_reported(new_l
     )
     node = new_lab(nodes=1, kernel="uml").node("n1")
 
-    node.run(["modprobe", "softdog", "soft_noboot=1"])
+    node.run(["modprobe", "softdog", "soft_noboot=1", "nowayout=0"])
     assert (
         "with soft_noboot it never resets"
         in node.run(["/opt/quorate/.venv/bin/python", "-c", CLIENT, ""], check=False).stderr
     )
-    node.run(["rmmod", "softdog"])
+    node.run(["rmmod", "softdog"])  # fails while the device is armed
 
+    node.run(["modprobe", "softdog", "nowayout=0"])
     node.python(CLIENT, "client.close()")
     assert status(node).splitlines()[:2] == [
         "armed: /dev/watchdog (Software Watchdog)",
@@ -80,14 +86,19 @@ def test_softdog_resets_only_after_a_client_died_and_the_cause_is_reported(new_l
     ]
     node.systemctl("kill", "watchdog-mux")
     wait_for(lambda: status(node) == STANDBY, timeout=60, what="the multiplexer's exit")
-    assert node.read_file("/sys/class/watchdog/watchdog0/state") == "inactive\n"
+    node.run(["rmmod", "softdog"])
 
+    # The multiplexer now loads softdog itself, and this kernel's default is nowayout
     node.python(CLIENT, "client.expect_reset('withdrawn'); client.close()")
+    node.systemctl("kill", "watchdog-mux")
     node.run(["sleep", "15"])  # longer than the device's timeout
+    assert status(node).startswith("armed")
     node.reboot()
     assert node.watchdog_resets() == []
     assert node.run(["ls", "/var/lib/watchdog-mux"]).stdout == ""
 
     node.python(CLIENT, "client.expect_reset('lost quorum')")
+    died = time.time()
     wait_for_reset(node, 1)
+    print(f"reset {node.watchdog_resets()[0] - died:.1f} s after the client died")
     assert wait_for_report(node).endswith("exited without disarming its watchdog: lost quorum")

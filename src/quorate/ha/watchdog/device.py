@@ -9,7 +9,7 @@ import time
 from pathlib import Path
 from typing import Final
 
-from quorate.ha.watchdog.kernel import ALARM_ONLY, MAGIC_CLOSE, Kernel, read_attribute
+from quorate.ha.watchdog.kernel import ALARM_ONLY, MAGIC_CLOSE, Kernel
 from quorate.ha.watchdog.options import Options
 from quorate.ha.watchdog.protocol import DEVICE_TIMEOUT, DISARM, MAX_DEVICE_TIMEOUT, MIN_DEVICE_TIMEOUT
 from quorate.ha.watchdog.state import WatchdogError
@@ -32,15 +32,10 @@ class Device:
         self.path = path
         self.identity, self._flags = kernel.identify(fd)
         self.attributes = kernel.attributes(fd, self.identity)
+        self.can_disarm = self._probe_disarming()
         self.timeout = self._negotiate_timeout()
         problem = self._find_problem(softdog_noboot)
         self.problem = problem and f"cannot use the watchdog {path} ({self.identity}): {problem}"
-
-    @property
-    def can_disarm(self) -> bool:
-        if self.identity == IPMI:
-            return self._kernel.parameter("ipmi_watchdog", "nowayout") not in ("Y", "1")
-        return self.attributes is None or read_attribute(self.attributes / "nowayout") != "1"
 
     def feed(self) -> None:
         """Raises OSError."""
@@ -52,6 +47,17 @@ class Device:
             any(self._try_timeout(timeout) for timeout in SHUTDOWN_TIMEOUTS)
         os.write(self._fd, DISARM)
         os.close(self._fd)
+
+    def _probe_disarming(self) -> bool:
+        """Stop and restart the device to detect ``nowayout``, which not every kernel shows in sysfs."""
+        if self.identity == IPMI:  # its ioctl ignores nowayout, but closing it does not
+            return self._kernel.parameter("ipmi_watchdog", "nowayout") not in ("Y", "1")
+        try:
+            self._kernel.set_running(self._fd, False)
+        except OSError:
+            return False
+        self._kernel.set_running(self._fd, True)
+        return True
 
     def _negotiate_timeout(self) -> int:
         """Request the shortest timeout from DEVICE_TIMEOUT up, and return the real one (0 if unknown)."""
@@ -75,7 +81,7 @@ class Device:
             return "with action=none it never resets the node; load ipmi_watchdog with action=power_cycle"
         if self._flags & ALARM_ONLY:
             return f"it only raises an alarm and does not reset the node; {other}"
-        if self.attributes and not self._flags & MAGIC_CLOSE and self.can_disarm:
+        if self.identity != IPMI and not self._flags & MAGIC_CLOSE and self.can_disarm:
             return f"it would stop if watchdog-mux crashed; load its module with nowayout=1, or {other}"
         if not self.timeout:
             return f"it does not report its timeout; {other}"
@@ -104,7 +110,7 @@ def open_device(kernel: Kernel, options: Options) -> Device:
         return Device(kernel, path, fd, softdog_noboot=softdog_noboot)
     except OSError as err:
         os.close(fd)
-        raise WatchdogError(f"{path} is not a watchdog device: {err.strerror}") from err
+        raise WatchdogError(f"{path} is not a working watchdog device: {err.strerror}") from err
 
 
 def _find_device(kernel: Kernel, options: Options) -> Path:

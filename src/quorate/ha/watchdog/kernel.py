@@ -18,6 +18,9 @@ CARD_RESET: Final = 0x0020
 MAGIC_CLOSE: Final = 0x0100
 ALARM_ONLY: Final = 0x0400
 _GET_SUPPORT: Final = 0x80285700
+_SET_OPTIONS: Final = 0x80045704
+_DISABLE_CARD: Final = 1
+_ENABLE_CARD: Final = 2
 _SET_TIMEOUT: Final = 0xC0045706
 _GET_TIMEOUT: Final = 0x80045707
 _INFO: Final = struct.Struct("II32s")
@@ -52,6 +55,9 @@ class Kernel:
         """Return the driver's name and option flags."""
         flags, _, name = _INFO.unpack(fcntl.ioctl(fd, _GET_SUPPORT, bytes(_INFO.size)))
         return name.partition(b"\0")[0].decode(errors="replace"), flags
+
+    def set_running(self, fd: int, running: bool) -> None:
+        fcntl.ioctl(fd, _SET_OPTIONS, _INT.pack(_ENABLE_CARD if running else _DISABLE_CARD))
 
     def set_timeout(self, fd: int, timeout: int) -> None:
         fcntl.ioctl(fd, _SET_TIMEOUT, _INT.pack(timeout))

@@ -19,7 +19,7 @@ class FakeKernel(Kernel):
 
     def __init__(self, root):
         super().__init__(Settings(root))
-        self.loaded = []
+        self.loaded, self.nowayout, self.running = [], False, True
         self.write("/dev/kmsg", "")
 
     def write(self, path, text=""):
@@ -32,6 +32,11 @@ class FakeKernel(Kernel):
 
     def identify(self, fd):
         return self.identity, self.flags
+
+    def set_running(self, fd, running):
+        if self.nowayout and not running:
+            raise OSError(errno.EBUSY, "Device or resource busy")
+        self.running = running
 
     def set_timeout(self, fd, timeout):
         if timeout not in self.accepted:
@@ -64,6 +69,8 @@ def test_existing_device_is_used_without_loading_a_module(kernel):
     kernel.write("/dev/watchdog")
     opened = inspect(kernel, module="ipmi_watchdog")
     assert (opened.problem, opened.timeout, kernel.loaded) == (None, 10, [])
+    assert opened.can_disarm
+    assert kernel.running
     assert opened.path.read_bytes() == b"V"
 
 
@@ -142,13 +149,13 @@ def test_busy_device_names_the_likely_user(kernel, monkeypatch):
 
 def test_file_that_is_no_watchdog_is_not_written(kernel):
     kernel.write("/data", "precious")
-    with pytest.raises(WatchdogError, match="is not a watchdog device"):
+    with pytest.raises(WatchdogError, match="is not a working watchdog device"):
         open_device(Kernel(kernel.settings), Options(device="/data"))
     assert kernel.settings.at("/data").read_text() == "precious"
 
 
 def test_device_that_cannot_be_stopped_gets_a_long_timeout_for_the_shutdown(kernel):
-    kernel.write("/sys/class/watchdog/watchdog0/nowayout", "1\n")
+    kernel.nowayout = True
     assert not inspect(kernel).can_disarm
     assert kernel.timeout == 600
 
