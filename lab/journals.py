@@ -130,7 +130,7 @@ def _message(entry: Mapping[str, object]) -> str:
 def _matches() -> list[str]:
     """journalctl's matches: what our units write, what systemd writes about them, and pmxcfs by hand."""
     units = (*DAEMONS, *HA_DAEMONS, GUESTS, f"{GUESTS}-stop", f"{GUESTS}-cleanup")
-    units += ("watchdog-mux", "watchdog-report")
+    units += ("watchdog-mux", "watchdog-report", "pve-ha-pause")
     fields = [f"{field}={unit}.service" for unit in units for field in ("_SYSTEMD_UNIT", "UNIT")]
     fields += [f"SYSLOG_IDENTIFIER={name}" for name in ("pmxcfs", "pvecm", "pvedaemon", "pveproxy")]
     words = []

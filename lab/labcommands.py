@@ -24,7 +24,7 @@ LOOPBACK = "127.0.0.1"
 """The password of the nodes is known: nobody but this machine's users may reach them."""
 PACKAGES = ROOT / "dist"
 """Where `./dev package` puts the Debian package; plain hosts see it."""
-SERVICES = ("pve-cluster", "corosync", "pvedaemon", "pveproxy")
+SERVICES = ("pve-cluster", "corosync", "pvedaemon", "pveproxy", "pve-ha-crm", "pve-ha-lrm", "watchdog-mux")
 POWER = {
     "on": ("power_on", "switch nodes on"),
     "off": ("power_off", "shut nodes down"),
@@ -126,7 +126,9 @@ def show_list(_: argparse.Namespace) -> int:
         stale = "  (left behind; ./dev down removes it)" if lab.record.is_stale() else ""
         print(f"{name}: {lab.record.links} links, {lab.hardware.kernel} kernel{stale}")
         for node in lab.nodes:
-            print(f"  {node.name}  {'on ' if node.is_on else 'off'}  {node.address()}")
+            resets = len(node.watchdog_resets())
+            note = f"  watchdog resets: {resets}" if resets else ""
+            print(f"  {node.name}  {'on ' if node.is_on else 'off'}  {node.address()}{note}")
     return 0
 
 

@@ -175,3 +175,16 @@ def test_setup_arms_the_shutdown_unit_and_never_stops_it(brought: Path, tmp_path
     machine.installation.remove()
     verbs = [argv[1] for argv in machine.asked if {"pve-guests-stop.service", "qemu.slice"} & set(argv)]
     assert verbs == ["enable", "start", "enable", "start", "disable"]
+
+
+def test_ha_daemons_are_restarted_last_and_stopped_first(brought: Path, tmp_path: Path) -> None:
+    machine = Machine(tmp_path / "host")
+    machine.set_up()
+    units = ["pve-ha-lrm.service", "pve-ha-crm.service"]
+    assert machine.asked[-2:] == [["systemctl", "restart", unit] for unit in units]
+    machine.asked.clear()
+    machine.installation.remove()
+    assert machine.asked[:3] == [
+        *(["systemctl", "stop", unit] for unit in units),
+        ["systemctl", "kill", "watchdog-mux.service"],
+    ]

@@ -21,13 +21,16 @@ PROGRAMS = (
 )
 
 
-def run(tmp_path: Path, script: str, *words: str) -> list[str]:
+def run(tmp_path: Path, script: str, *words: str, hanging: str = "") -> list[str]:
     """The calls of a script, whose places are below ``tmp_path``."""
     programs, home, calls = tmp_path / "programs", tmp_path / "home", tmp_path / "calls"
     programs.mkdir()
     for name in PROGRAMS:
         (programs / name).write_text(f'#!/bin/sh\necho "{name} $*" >>{calls}\n')
         (programs / name).chmod(0o755)
+    if hanging:  # timeout(1) reports this with status 124
+        with (programs / "deb-systemd-invoke").open("a") as program:
+            program.write(f'[ "$2" != {hanging} ] || exit 124\n')
     (home / "bin").mkdir(parents=True)
     (home / "bin/python3").symlink_to("../../../bin/python3.11")
     text = (DEBIAN / script).read_text().replace("@UNITS@", " ".join(enabled_units(DEBIAN)))
@@ -70,3 +73,24 @@ def test_an_upgrade_that_broke_off_has_stopped_nothing(tmp_path: Path) -> None:
 def test_scripts_arm_the_shutdown_unit_and_never_start_or_stop_guests(tmp_path, script, words, expected):
     invoked = [line.partition(" ") for line in run(tmp_path, script, *words) if "pve-guests" in line]
     assert [rest for program, _, rest in invoked if program != "deb-systemd-helper"] == expected
+
+
+@pytest.mark.parametrize("hanging", ["", "pve-ha-lrm.service"])
+def test_upgrade_restarts_the_lrm_then_the_crm_last_and_leaves_the_multiplexer(tmp_path, hanging):
+    called = run(tmp_path, "postinst", "configure", "0.1.0", hanging=hanging)
+    assert called[-2:] == [f"deb-systemd-invoke restart pve-ha-{name}.service" for name in ("lrm", "crm")]
+    assert [line for line in called if "watchdog-mux" in line] == []
+
+
+def test_removal_disarms_the_watchdog_before_anything_else(tmp_path):
+    assert run(tmp_path, "prerm", "remove")[:3] == [
+        "deb-systemd-invoke stop pve-ha-lrm.service",
+        "deb-systemd-invoke stop pve-ha-crm.service",
+        "systemctl kill watchdog-mux.service",
+    ]
+
+
+def test_removal_is_cancelled_if_the_lrm_does_not_stop(tmp_path):
+    with pytest.raises(subprocess.CalledProcessError):
+        run(tmp_path, "prerm", "remove", hanging="pve-ha-lrm.service")
+    assert (tmp_path / "calls").read_text() == "deb-systemd-invoke stop pve-ha-lrm.service\n"
