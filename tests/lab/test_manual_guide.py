@@ -24,10 +24,14 @@ TOPICS = {
     "remove-a-node.md",
     "separate-a-node.md",
 }
+RUN_ELSEWHERE = {
+    "watchdog.md",
+}
+"""Pages that their subsystem's test runs, in a lab that it needs anyway."""
 
 
 def test_all_procedures_are_there_and_have_commands() -> None:
-    assert {guide.name for guide in PROCEDURES if "nodes" in guide.setting} == TOPICS
+    assert {guide.name for guide in PROCEDURES if "nodes" in guide.setting} == TOPICS | RUN_ELSEWHERE
     for guide in PROCEDURES:
         commands = [step for step in guide.steps if isinstance(step, Command)]
         assert len(commands) >= 3, guide.name
