@@ -267,3 +267,13 @@ def test_stand_in_is_disarmed_only_by_the_magic_close(unplugged, written, resets
     unplugged.plug_in(timeout=0.2)
     unplugged.settings.at("/watchdog/device").write_bytes(written)
     assert unplugged.reset.wait(30 if resets else 0.5) == resets
+
+
+def test_multiplexer_loads_none_of_the_cluster_code():
+    program = "import sys, quorate.cli.watchdog_mux; print(*sys.modules)"
+    modules = subprocess.run(
+        [sys.executable, "-c", program], capture_output=True, text=True, check=True
+    ).stdout
+    packages = {name.split(".")[1] for name in modules.split() if name.startswith("quorate.")}
+    assert packages == {"base", "cli", "ha", "released"}
+    assert not {"asyncio", "cffi", "ssl"} & set(modules.split())
