@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import select
 import threading
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
@@ -52,13 +53,13 @@ class PartitionTracker:
             return self._partition
 
     def _drain(self, quorum: Quorum) -> None:
-        try:
+        """Read all notifications. If that fails, drop the connection rather than report an old state."""
+        with suppress(CsError):
             for _ in range(MAX_EVENTS):
                 if not quorum.dispatch():
-                    break
-        except CsError:
-            quorum.close()
-            self._quorum = self._partition = None
+                    return
+        quorum.close()
+        self._quorum = self._partition = None
 
     def _on_change(self, quorate: bool, _ring: int) -> None:
         assert self._quorum is not None
