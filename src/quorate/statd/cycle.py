@@ -33,7 +33,7 @@ from quorate.tasks.tasklist import KEY as TASK_KEY, task_list
 
 _log = logging.getLogger(__name__)
 
-SIZE_KEY: Final = "static-info"
+SIZE_KEY: Final = "kv/static-info"
 FAILURES: Final = (OSError, CfsError, TaskStoreError, ValueError)
 """What a step may raise; a text of the file system that is no JSON is a ValueError."""
 

@@ -17,9 +17,10 @@ from quorate.base.prober import Answer, Prober, Question
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, CfsError, CfsUnavailableError, Guest
 from quorate.guests.qemu.monitors import Monitors
+from quorate.ha.guest_facts import STATIC_INFO_KEY
 from quorate.ipc.client import Client
 from quorate.ipc.shared import Changes, SharedClient
-from quorate.node.usage import NodeUsage
+from quorate.node.usage import Memory, NodeUsage, Space
 from quorate.statd import cycle as cycle_module, daemon as daemon_module
 from quorate.statd.cycle import Cycle, Readers
 from quorate.statd.daemon import INTERVAL, keep_time
@@ -93,6 +94,19 @@ def make(settings: Settings, told: cycle_module.Status) -> Cycle:
     guests = GuestReader(settings, prober, Monitors(settings))
     readers = Readers(node=lambda: NodeUsage(uptime=1), guests=guests, prober=prober, processors=2)
     return Cycle(settings, "n1", told, readers, {"version": "9"})
+
+
+def test_node_size_is_published_once_for_the_ha_scheduler(settings: Settings, told: Told) -> None:
+    prober = Programs()
+    usage = NodeUsage(uptime=1, memory=Memory(Space(1 << 20, 0), 1 << 20, Space(0, 0)))
+    guests = GuestReader(settings, prober, Monitors(settings))
+    cycle = Cycle(
+        settings, "n1", told, Readers(node=lambda: usage, guests=guests, prober=prober, processors=2), {}
+    )
+    cycle.run(1, 1)
+    cycle.run(11, 11)
+    assert json.loads(told.values[STATIC_INFO_KEY].rstrip(b"\0")) == {"cpus": 2, "memory": 1 << 20}
+    assert told.calls.count(STATIC_INFO_KEY) == 1
 
 
 def test_a_round(settings: Settings, told: Told) -> None:
