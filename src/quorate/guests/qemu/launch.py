@@ -119,7 +119,7 @@ def launch(
             host.out.error(result.stderr.strip())
         pid = running_pid(host.settings, vmid)
         if result.status != 0 or pid is None:
-            raise GuestError(f"start failed: QEMU exited with code {result.status}")
+            raise GuestError(f"start failed: QEMU exited with code {result.status}{_cause(result.stderr)}")
     except BaseException:
         _end_tpm(host, vmid)
         raise
@@ -137,6 +137,12 @@ def activate_storages(host: Host, conf: Mapping[str, str]) -> None:
             Storages(host).activate(storage)
     except StorageError as err:
         raise GuestError(str(err)) from err
+
+
+def _cause(stderr: str) -> str:
+    """Return QEMU's error message for the task's last line, which is all that the HA status shows."""
+    lines = [line for line in stderr.splitlines() if line.startswith("qemu") and ": warning: " not in line]
+    return f": {lines[-1].split(': ', 1)[-1]}" if lines else ""
 
 
 def _is_safe_for_io_uring(host: Host, volume: str) -> bool:
