@@ -11,12 +11,14 @@ from quorate.api.operations.nodes.qemu.common import (
     ONE,
     PATH,
     UPID,
+    ha_resource,
     host_of,
     refusing,
 )
 from quorate.api.operations.nodes.storage_access import authorize
 from quorate.base.clock import Clock
 from quorate.cfs.client import Cfs
+from quorate.config.ha import resource_id
 from quorate.guests import actions
 from quorate.guests.guest import MigrationOptions
 from quorate.guests.local import local_guests
@@ -27,6 +29,8 @@ from quorate.guests.migration.evacuation import evacuate
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.situation import Situation, check_target
 from quorate.guests.node_actions import LocalMover
+from quorate.ha.moves import MovePlanner, MovePreview
+from quorate.ha.store import HaStore
 from quorate.schema import (
     AnyValue,
     ApiError,
@@ -51,11 +55,13 @@ def _preconditions(ctx: Context, node: str, vmid: str, target: str | None = None
         situation = Situation.of(host, int(vmid))
         with failing():
             members = host.cfs.members().nodes
+    others = [other for other in sorted(members) if other != ctx.node and target in (None, other)]
+    previews = _preview_ha_moves(ctx, vmid, others)
     lacking = {
-        other: _lack(situation, other, is_online=member.online)
-        for other, member in sorted(members.items())
-        if other != ctx.node and target in (None, other)
+        other: _lack(situation, other, previews.get(other), is_online=members[other].online)
+        for other in others
     }
+    dependent = sorted({sid for preview in previews.values() for sid in preview.comigrated})
     plan = situation.plan(with_local_disks=True)
     return {
         "running": int(situation.running),
@@ -73,14 +79,33 @@ def _preconditions(ctx: Context, node: str, vmid: str, target: str | None = None
         "local_resources": situation.resources,
         "mapped-resources": [],
         "obstacles": list(plan.refused),
+        **({"dependent-ha-resources": dependent} if dependent else {}),
     }
 
 
-def _lack(situation: Situation, node: str, *, is_online: bool) -> dict[str, object]:
+def _preview_ha_moves(ctx: Context, vmid: str, nodes: list[str]) -> dict[str, MovePreview]:
+    """Return what the HA rules mean for a move to each node; nothing for a VM that HA does not manage."""
+    managed = ha_resource(ctx, vmid)
+    if managed is None:
+        return {}
+    store = HaStore(host_of(ctx))
+    planner = MovePlanner(store.config(), store.manager(), store.members(), store.owners())
+    return {node: planner.preview(managed.sid, node) for node in nodes}
+
+
+def _lack(
+    situation: Situation, node: str, preview: MovePreview | None, *, is_online: bool
+) -> dict[str, object]:
     """Why a node cannot take the VM; empty if it can."""
     found: dict[str, object] = {} if is_online else {"offline": 1}
     if storages := situation.lacking(node, shared_only=True):
         found["unavailable_storages"] = storages
+    if preview is not None:
+        blocking = [{"sid": sid, "cause": "resource-affinity"} for sid in preview.blocking]
+        if preview.forbidden_by is not None:
+            blocking.append({"sid": resource_id("qemu", situation.vmid), "cause": "node-affinity"})
+        if blocking:
+            found["blocking-ha-resources"] = blocking
     return found
 
 
@@ -226,6 +251,9 @@ OPERATIONS: Final = [
                     items=String(), description="Options that use devices of the node and prevent migration."
                 ),
                 "mapped-resources": Array(items=String(), description="Always empty."),
+                "dependent-ha-resources": Array(
+                    items=String(), description="HA resources that move with the VM.", optional=True
+                ),
                 "obstacles": Array(items=String(), description="Disks that cannot be migrated, and why."),
             }
         ),
@@ -239,7 +267,7 @@ OPERATIONS: Final = [
         name="migrate_vm",
         description=(
             "Migrate a virtual machine to another node, with 'online' while it runs. If the migration fails, "
-            "it continues to run on its node."
+            "it continues to run on its node. For a VM that HA manages, the task requests the move from HA."
         ),
         handler=_migrate,
         parameters={
