@@ -1,0 +1,233 @@
+"""Recovery of a guest from a fenced node, and what the nodes then do with their leftovers."""
+
+import pytest
+
+from quorate.cfs.client import Cfs, Member, Members
+from quorate.config.guest import GuestFile
+from quorate.config.storage import parse_storages
+from quorate.guests import recovery_notes
+from quorate.guests.migration import leftovers, server, source
+from quorate.guests.migration.blockers import node_blockers
+from quorate.guests.migration.incoming import Incoming, Stage
+from quorate.guests.migration.protocol import Answer, Place
+from quorate.guests.migration.records import Arriving, Outgoing
+from quorate.guests.migration.recovery import settle_interrupted, settle_owned
+from quorate.guests.migration.source import Here, Journey, Way
+from quorate.guests.migration.target import Destination
+from quorate.guests.power import GuestError
+from quorate.guests.qemu import whereabouts
+from quorate.guests.recovery import take_over
+from quorate.node.host import Host
+from tests.unit.api.test_vm_operations import api as api, text_of
+from tests.unit.guests.test_whereabouts import passing
+
+STORAGES = (
+    "dir: disks\n\tpath /disks\n\tcontent images\n\n"
+    "dir: nas\n\tpath /nas\n\tcontent images\n\tshared 1\n\tnodes n1,n2\n"
+)
+LOCAL, SHARED = "disks:100/vm-100-disk-0.raw", "nas:100/vm-100-disk-0.raw"
+
+
+@pytest.fixture
+def host(api, monkeypatch):
+    """Node n1; all nodes are online, and no node can be reached by SSH."""
+    (api.settings.mountpoint / "storage.cfg").write_text(STORAGES)
+    members = {name: Member(number, online=True) for number, name in enumerate(("n1", "n2", "n3"), 1)}
+    monkeypatch.setattr(Cfs, "members", lambda _: Members("n1", 1, members, "lab", quorate=True))
+    monkeypatch.setattr(source, "Tunnel", lambda *_: pytest.fail("contacted another node"))
+    return Host(settings=api.settings, node="n1", clock=passing())
+
+
+def put(host, node, text):
+    (host.cfs.root / f"nodes/{node}/qemu-server/100.conf").write_text(text)
+
+
+def local_disk(host):
+    path = host.settings.at("/disks/images/100/vm-100-disk-0.raw")
+    path.parent.mkdir(parents=True)
+    path.write_bytes(bytes(4096))
+    return path
+
+
+def outgoing(host, **values):
+    record = Outgoing(vmid=100, target="n2", address="", running=True, local=[LOCAL], **values)
+    record.save(host.settings)
+    return record
+
+
+def has_record(host):
+    return any(kind.path(host.settings, 100).exists() for kind in (Arriving, Outgoing))
+
+
+@pytest.mark.parametrize(
+    ("config", "removed"),
+    [
+        ("lock: migrate\n", "migrate"),
+        ("lock: snapshot\n", "snapshot"),
+        ("lock: create\n", None),
+        ("", None),
+        (f"lock: suspended\nvmstate: {SHARED}\n", None),
+        (f"lock: suspended\nvmstate: {LOCAL}\n", "suspended"),
+    ],
+)
+def test_take_over_moves_the_config_and_removes_dead_locks(api, host, config, removed):
+    rest = "unknown: kept\n\n[old]\nlock: backup\n"
+    put(host, "n1", config + rest)
+    assert take_over(host, 100, "n1", "n3") == removed
+    assert text_of(api, node="n3") == config.replace(f"lock: {removed}\n", "") + rest
+    assert take_over(host, 100, "n1", "n3") is None
+
+
+def test_take_over_refuses_a_guest_of_another_node(api, host):
+    put(host, "n2", "lock: migrate\n")
+    with pytest.raises(GuestError, match="it belongs to 'n2'"):
+        take_over(host, 100, "n3", "n1")
+    assert text_of(api, node="n2") == "lock: migrate\n"
+
+
+def test_take_over_releases_the_lock_of_an_interrupted_start(host):
+    put(host, "n2", "")
+    lock = host.cfs.root / "priv/lock/vm-100"
+    lock.mkdir(parents=True)
+    take_over(host, 100, "n2", "n1")
+    assert not lock.exists()
+
+
+def test_recovery_in_place_restores_the_disk_names_before_it_unlocks(api, host, monkeypatch):
+    monkeypatch.setattr(source.There, "drop", lambda _: None)
+    put(host, "n1", "lock: migrate\nscsi0: disks:100/vm-100-disk-7.raw\n")
+    outgoing(host, original={"": {"scsi0": LOCAL}})
+    assert take_over(host, 100, "n1", "n1") is None
+    settle_owned(host, 100)
+    assert text_of(api) == f"scsi0: {LOCAL}\n"
+
+
+def test_recovery_in_place_removes_a_migrate_lock_without_a_record(api, host):
+    put(host, "n1", "lock: migrate\n")
+    take_over(host, 100, "n1", "n1")
+    settle_owned(host, 100)
+    assert (text_of(api), recovery_notes.noted_guests(host.cfs, "n1")) == ("", [])
+
+
+@pytest.mark.parametrize("new_owner", ["n2", "n3"])
+@pytest.mark.parametrize("role", ["source", "source after the memory", "target"])
+def test_returning_node_drops_its_record_and_keeps_its_disks(host, role, new_owner):
+    put(host, "n1", f"lock: migrate\nunused0: {LOCAL}\n")
+    disk = local_disk(host)
+    if role == "target":
+        Arriving(vmid=100, source="n2", running=True, stage=Stage.HELD).save(host.settings)
+    else:
+        outgoing(host, may_have_moved=role != "source")
+    take_over(host, 100, "n1", new_owner)
+    settle_interrupted(host, pytest.fail)
+    assert (disk.exists(), has_record(host)) == (True, False)
+    assert recovery_notes.fenced_nodes(host.cfs, 100, new_owner) == []
+
+
+def test_source_does_not_resume_a_guest_that_was_recovered_from_the_target(host):
+    put(host, "n2", "lock: migrate\n")
+    here = Here(Journey(host, outgoing(host, may_have_moved=True), Way(), print))
+    assert here.place() is Place.TARGET
+    take_over(host, 100, "n2", "n1")
+    assert here.place() is Place.OTHER
+
+
+def test_target_does_not_resume_when_the_recovery_overtakes_its_check(host, monkeypatch):
+    put(host, "n2", "lock: migrate\n")
+    Arriving(vmid=100, source="n2", running=True, stage=Stage.HELD).save(host.settings)
+
+    class Overtaken(Destination):
+        def place(self):
+            take_over(host, 100, "n2", "n1")
+            return super().place()
+
+        def is_complete(self):
+            return True
+
+        def cont(self):
+            pytest.fail("resumed outdated memory")
+
+    assert Incoming(Overtaken(host, 100), running=True).decide()
+    assert not has_record(host)
+
+
+def test_incoming_migration_discards_an_old_record_first(host):
+    """HA can move a guest back before its returned source has looked at its records."""
+    put(host, "n2", "lock: migrate\n")
+    disk = local_disk(host)
+    outgoing(host, may_have_moved=True)
+    server._Agent(host, 100).receive("n2", running=True, was_paused=False)
+    assert Outgoing.load(host.settings, 100) is None
+    assert (disk.exists(), Arriving.load(host.settings, 100).before) == (True, [LOCAL])
+
+
+def test_boot_leaves_a_migration_alone_that_is_under_way(host):
+    put(host, "n2", "lock: migrate\n")
+    Arriving(vmid=100, source="n2", running=True, stage=Stage.RECEIVING).save(host.settings)
+    with leftovers.serving(host.settings, 100):
+        settle_interrupted(host, pytest.fail)
+    assert has_record(host)
+    settle_interrupted(host, pytest.fail)
+    assert not has_record(host)
+
+
+def test_late_resume_request_keeps_the_lock_of_the_next_migration(api, host):
+    put(host, "n1", "lock: migrate\n")
+    outgoing(host)
+    assert Incoming(Destination(host, 100), running=False).resume() is Answer.RUNNING
+    assert text_of(api) == "lock: migrate\n"
+
+
+def test_permission_to_ignore_locks_follows_a_second_recovery(host):
+    put(host, "n1", "")
+    take_over(host, 100, "n1", "n2")
+    take_over(host, 100, "n2", "n3")
+    assert [recovery_notes.fenced_nodes(host.cfs, 100, node) for node in ("n2", "n3")] == [[], ["n1", "n2"]]
+
+
+@pytest.mark.parametrize("is_current", [False, True])
+def test_report_of_a_rebooted_fenced_node_counts_only_if_it_is_current(host, monkeypatch, is_current):
+    put(host, "n2", "")
+    take_over(host, 100, "n2", "n1")
+    monkeypatch.setattr(Cfs, "status_of_all", lambda *_: {"n2": whereabouts.to_value([100])})
+    monkeypatch.setattr(
+        Cfs, "rrd_dump", lambda _: {"pve-node-9.0/n2": [str(host.clock.monotonic() * is_current)]}
+    )
+    if is_current:
+        with pytest.raises(GuestError, match="still runs on node 'n2'"):
+            whereabouts.require_stopped_elsewhere(host, 100)
+    else:
+        whereabouts.require_stopped_elsewhere(host, 100)
+
+
+@pytest.mark.parametrize(
+    ("config", "recovery", "migration"),
+    [
+        (f"scsi0: {SHARED}\n", None, None),
+        (f"scsi0: {LOCAL}\n", f"has local disks: {LOCAL}", None),
+        (f"efidisk0: {LOCAL}\n", f"has local disks: {LOCAL}", None),
+        (f"unused0: {LOCAL}\n[PENDING]\nscsi1: disks:100/vm-100-disk-1.raw\n", None, None),
+        (
+            "ide2: local:iso/a.iso,media=cdrom\n",
+            None,
+            "can't migrate local disk 'local:iso/a.iso': local cdrom image",
+        ),
+        ("scsi0: /dev/sdb,shared=1\n", None, None),
+        ("usb0: host=1-1\n", "uses local devices: usb0", "uses local devices: usb0"),
+    ],
+)
+def test_blockers_of_recovery_and_migration(config, recovery, migration):
+    def reason(**kind):
+        blockers = node_blockers(
+            GuestFile(config, 100), parse_storages(STORAGES), ["n1", "n2"], owner="n1", **kind
+        )
+        assert "n1" not in blockers
+        return blockers.get("n2")
+
+    assert (reason(recovery=True), reason(recovery=False)) == (recovery, migration)
+
+
+def test_node_without_the_storage_is_blocked():
+    file, storages = GuestFile(f"scsi0: {SHARED}\n", 100), parse_storages(STORAGES)
+    blockers = node_blockers(file, storages, ["n2", "n3"], owner="n1", recovery=True)
+    assert blockers == {"n3": "storage 'nas' is not available"}
