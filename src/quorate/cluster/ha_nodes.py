@@ -19,6 +19,8 @@ DAEMON_SECONDS: Final = 90.0
 ONLINE_SECONDS: Final = 60.0
 RENAME_MARKER: Final = "ha/disarmed-for-rename"
 """Tells the command that resumes a rename that it has to arm HA."""
+_MAINTENANCE: Final = b"maintenance\n"
+"""The marker's content if the node was in maintenance."""
 
 
 def managed_guests(host: Host, node: str) -> list[str]:
@@ -99,8 +101,10 @@ def renaming(host: Host, old: str, new: str) -> Iterator[None]:
     resumed = host.cfs.exists(RENAME_MARKER) and ha_guard.read_manager(host).disarm is not None
     # Only when it is armed after 'ignore' does the master look up where each guest is.
     must_arm = ha_guard.disarm(host, "ignore") or resumed
+    # The master drops the request as soon as the old name is gone.
+    maintenance = _in_maintenance(host, old) or (resumed and host.cfs.read(RENAME_MARKER) == _MAINTENANCE)
     if must_arm:
-        host.cfs.write(RENAME_MARKER, f"{old} {new}\n".encode())
+        host.cfs.write(RENAME_MARKER, _MAINTENANCE if maintenance else b"")
     in_use = ha_guard.read_manager(host).master_node is not None
     daemons = [name for name in DAEMONS if in_use and (resumed or _is_active(host, name))]
     for name in daemons:
@@ -117,7 +121,7 @@ def renaming(host: Host, old: str, new: str) -> Iterator[None]:
             host.run(["systemctl", "start", name], timeout=DAEMON_SECONDS, check=False)
 
     commands = []
-    if _in_maintenance(host, old):
+    if maintenance:
         commands = [f"disable-node-maintenance {old}", f"enable-node-maintenance {new}"]
     if must_arm:
         ha_guard.wait_until(host, lambda: new in ha_guard.read_manager(host).node_status, ONLINE_SECONDS)

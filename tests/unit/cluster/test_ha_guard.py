@@ -146,6 +146,7 @@ def test_failed_rename_stays_disarmed_until_it_is_resumed(cluster):
     assert node_rename.plan(cluster.host, "n2", "db")
     with pytest.raises(ClusterError, match="HA stays disarmed"), ha_nodes.renaming(cluster.host, "n2", "db"):
         raise ClusterError("the disk is full")
+    del cluster.manager["node_request"]  # as the master does for a name that has left the cluster
     cluster.sleep(0)
     assert cluster.disarm == {"mode": "ignore", "state": "disarmed"}
     with ha_nodes.renaming(cluster.host, "n2", "db"):

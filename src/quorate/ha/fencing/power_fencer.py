@@ -28,6 +28,8 @@ from quorate.ha.fencing.status import REASONS_KEY
 from quorate.ha.fencing.votes import read_vote_config
 from quorate.node.host import Host
 
+IDLE_SECONDS: Final = 1.0
+"""Between two steps while all nodes are online."""
 CLEANUP_SECONDS: Final = 5.0
 """Between two searches for outdated records while the membership does not change."""
 STAYING_MARKER: Final = "/run/pve-ha-leave.staying"
@@ -48,11 +50,18 @@ class PowerFencer:
         self._killed: list[subprocess.Popen[bytes]] = []
         self._devices: dict[str, str] = {}
         """By node, the devices that last reported success."""
-        self._cleanup_due = 0.0
+        self._idle_until = self._cleanup_due = 0.0
         self._cleaned_for: object = None
 
-    def poll(self, now: float, view: ClusterView) -> None:
-        """Advance all fencing by one step. ``now`` is monotonic."""
+    def poll(self, now: float, view: ClusterView) -> frozenset[str]:
+        """Advance all fencing by one step. ``now`` is monotonic.
+
+        Returns the nodes that are confirmed off, by any node: a change of them is a reason for a round.
+        """
+        complete = all(view.members.values())
+        if complete and now < self._idle_until:
+            return frozenset()
+        self._idle_until = now + IDLE_SECONDS
         self._killed = [child for child in self._killed if child.poll() is None]
         drive(self._fencer.poll(now, view), self._perform)
         partition = read_partition()
@@ -60,6 +69,10 @@ class PowerFencer:
             with suppress(CfsError):  # the next poll tries again
                 self._remove_outdated_records()
                 self._cleanup_due, self._cleaned_for = now + CLEANUP_SECONDS, partition
+        try:
+            return frozenset() if complete else recorded_nodes(self._cfs)
+        except CfsError:
+            return frozenset()
 
     def close(self) -> None:
         """Kill running agents and release their locks."""
