@@ -201,6 +201,7 @@ WITHOUT_SUCCESS: Final = {
     "DELETE /cluster/ha/fencing/devices/{device}/nodes/{node}": _FENCING,
     "POST /cluster/ha/fencing/test": _FENCING,
     "POST /cluster/ha/fencing/confirm-off": _FENCING,
+    "GET /cluster/ha/status/what-if": "needs the name of a node; test_what_if.py has it",
     **{
         call.replace(" ", " /cluster/ha/"): "needs guests or old groups; test_ha_operations.py has them"
         for call in (

@@ -81,6 +81,7 @@ PURE = [
     "quorate.ha.engine.lrm",
     "quorate.ha.engine.fencer",
     "quorate.ha.engine.trust",
+    "quorate.ha.engine.what_if",
     "quorate.config.notifications",
     "quorate.notify.event",
     "quorate.notify.matchers",

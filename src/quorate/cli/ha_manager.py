@@ -18,6 +18,7 @@ from quorate.cli import ha_manager_output as output
 from quorate.cli.commandtree import FAILED, Command, CommandFailed, CommandTree
 from quorate.cli.ha_manager_fencing import fencing_commands
 from quorate.cli.ha_manager_wait import STALL_SECONDS, WAIT, Follower, Request, await_first_report
+from quorate.cli.ha_manager_what_if import what_if_command
 from quorate.cli.operation_commands import OUTPUT, Entry, by_name, call, operation_command
 from quorate.cli.program import run_command_line
 from quorate.cli.root_commands import run_tree, tree_with_help
@@ -73,7 +74,9 @@ def build_tree(settings: Settings) -> CommandTree:
         for name, each in _PLAIN.items()
     )
     fencing = fencing_commands(settings, group=3)
-    return tree_with_help(PROGRAM, [*_reports(settings), *_requests(settings), *plain, *fencing])
+    return tree_with_help(
+        PROGRAM, [*_reports(settings), *_requests(settings), *plain, *fencing, what_if_command(settings)]
+    )
 
 
 def _reports(settings: Settings) -> Iterator[Command]:

@@ -153,6 +153,7 @@ SAMPLES_OF: Final[dict[str, dict[str, str]]] = {
     "POST /cluster/ha/groups": {"group": "old", "nodes": "n1"},
     "POST /cluster/ha/rules": {"type": "node-affinity", "resources": "vm:100"},
     "PUT /cluster/ha/rules/{rule}": {"type": "node-affinity"},
+    "GET /cluster/ha/status/what-if": {"nodes": "n1"},
     "POST /cluster/ha/status/disarm-ha": {"resource-mode": "freeze"},
     "POST /cluster/ha/status/node-maintenance": {"enable": "1"},
     "PUT /nodes/{node}/storage/{storage}/content/{volume}": {
@@ -239,6 +240,7 @@ EXPECTED: Final[dict[str, Expected]] = {
     "GET /cluster/ha/rules/{rule}": AUDIT,
     "GET /cluster/ha/status": LOGGED_IN,
     "GET /cluster/ha/status/current": AUDIT,
+    "GET /cluster/ha/status/what-if": AUDIT,
     "GET /cluster/ha/status/manager_status": AUDIT,
     "GET /storage": LOGGED_IN,  # the handler: storages
     "GET /storage/{storage}": needs("/storage/local", "Datastore.Allocate"),

@@ -37,6 +37,7 @@ _MODULES: Final = {
     "nodes.guest_status": "nodes/*/lxc nodes/*/qemu",
     "cluster.ha": "cluster/ha",
     "cluster.ha_fencing": "cluster/ha",
+    "cluster.ha_preview": "cluster/ha",
     "cluster.join_tokens": "cluster/config",
     "nodes.nodes": "nodes nodes/*/version",
     "nodes.certificates": "nodes/*/certificates",

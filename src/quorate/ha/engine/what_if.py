@@ -1,0 +1,298 @@
+"""Predicts where guests would go if nodes failed, by running the master on a copy of the cluster's view."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field, replace
+from itertools import count
+from typing import Any, Final, Literal
+
+from quorate.config.ha_state import MOVING, AgentStatus, ManagerStatus, Service
+from quorate.ha.engine import effects
+from quorate.ha.engine.crm import Crm
+from quorate.ha.engine.nodes import FENCE_DELAY, SILENCE_LIMIT
+from quorate.ha.engine.policy import PRODUCTION
+from quorate.ha.engine.rules import apply_groups, compile_rules
+from quorate.ha.engine.schedulers import Usage
+from quorate.ha.engine.view import ClusterView, Load, QuorumTrust
+
+Cause = Literal[
+    "memory", "storage", "rules", "nodes", "quorum", "unprotected", "unmanaged", "disarmed", "error"
+]
+ReadBlockers = Callable[[str, bool], Mapping[str, str]]
+"""Takes the SID and ``recovery`` of the effect of that name."""
+
+MAX_ROUNDS: Final = 100
+"""The master recovers a limited number of guests per round; this covers the largest cluster."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Outage:
+    """The nodes that go down, and what the others are left with."""
+
+    nodes: frozenset[str]
+    quorate: bool = True
+    trust: QuorumTrust = field(default_factory=QuorumTrust)
+    powered_off: frozenset[str] = frozenset()
+    """The nodes that power fencing would confirm to be off."""
+    kind: Literal["failure", "shutdown", "evacuation"] = "failure"
+    """In a shutdown the LRM stops the guests first. In an evacuation it migrates them, with local disks."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class GuestForecast:
+    """What happens to one guest. ``moved``: it is stopped, and only its config moves."""
+
+    sid: str
+    node: str
+    outcome: Literal["down", "restarted", "moved"]
+    reason: str
+    target: str | None = None
+    cause: Cause | None = None
+    memory_shortfall: int = 0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TargetForecast:
+    """A remaining node: how many guests it has to start, and its memory in bytes afterwards."""
+
+    node: str
+    guests: int
+    max_memory: int | None
+    free_memory: int | None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Forecast:
+    outage: Outage
+    guests: tuple[GuestForecast, ...]
+    targets: tuple[TargetForecast, ...] = ()
+    reset_nodes: tuple[str, ...] = ()
+    """Remaining nodes that their watchdog resets because they lose quorum."""
+
+
+def what_if(view: ClusterView, load: Load, blockers: ReadBlockers, outage: Outage) -> Forecast:
+    """Return the fate of all managed guests, and of the running other ones, that the outage affects."""
+    status = view.manager or ManagerStatus()
+    survivors = sorted(node for node, online in view.members.items() if online and node not in outage.nodes)
+    quorate = outage.quorate and bool(survivors)
+    reset = () if quorate else _armed_nodes(view, survivors, outage)
+    affected = sorted(sid for sid, node in view.owners.items() if node in outage.nodes or node in reset)
+    simulation = _Simulation(view, load, blockers, outage)
+    if quorate and status.disarm is None and any(_is_managed(view, sid) for sid in affected):
+        simulation.run(survivors)
+
+    guests = []
+    for sid in affected:
+        resource, node = view.config.resources.get(sid), view.owners[sid]
+        running = sid in load.guests and load.guests[sid].running
+        if resource is None or resource.state == "ignored":
+            guest = _down(sid, node, "unmanaged", "it is not managed by HA") if running else None
+        elif resource.state == "disabled":
+            guest = None
+        elif not quorate:
+            guest = _down(sid, node, "quorum", _no_quorum(node, reset, survivors))
+        elif status.disarm is not None:
+            guest = _down(sid, node, "disarmed", "HA is disarmed")
+        else:
+            guest = simulation.forecast(sid)
+        stays_off = resource is not None and resource.state == "stopped" and not running
+        if guest is not None and not (stays_off and guest.outcome == "down"):
+            guests.append(guest)
+
+    usage = Usage("basic", survivors if quorate else (), status.service_status, view.owners, load)
+    guests, targets = _account_memory(guests, usage)
+    guests.sort(key=lambda guest: (guest.outcome != "down", guest.cause == "unmanaged", guest.cause is None))
+    return Forecast(outage=outage, guests=tuple(guests), targets=targets, reset_nodes=reset)
+
+
+class _Simulation:
+    """Runs a master whose effects change only this object."""
+
+    def __init__(self, view: ClusterView, load: Load, blockers: ReadBlockers, outage: Outage) -> None:
+        self._original = view
+        self._blockers = blockers
+        self._outage = outage
+        self._owners = dict(view.owners)
+        self._view = view
+        self._status = ManagerStatus()
+        self._survivors: list[str] = []
+        self._ruled: set[str] = set()
+        self._explanations: dict[str, str] = {}
+        lost = {
+            sid: replace(guest, running=False, cpu=0.0, memory=0)
+            for sid, guest in load.guests.items()
+            if view.owners.get(sid) in outage.nodes
+        }
+        self._load = replace(load, guests={**load.guests, **lost})
+
+    def run(self, survivors: list[str]) -> None:
+        self._survivors = survivors
+        self._prepare()
+        uids = count()
+        usable = [node for node in survivors if not self._view.agents.get(node, AgentStatus()).unavailable]
+        crm = Crm((usable or survivors)[0], PRODUCTION, lambda: f"what-if-{next(uids)}")
+        effects.drive(crm.round(0), self._perform)  # becomes master and notices the outage
+        for number in range(1, MAX_ROUNDS):
+            if effects.drive(crm.round(FENCE_DELAY + number), self._perform).wait > 0:
+                break
+
+    def forecast(self, sid: str) -> GuestForecast:
+        config, node = self._original.config, self._original.owners[sid]
+        service, target = self._status.service_status.get(sid), self._owners[sid]
+        if target not in self._outage.nodes:
+            if config.resources[sid].state == "stopped":
+                return GuestForecast(
+                    sid=sid, node=node, outcome="moved", target=target, reason="it stays off"
+                )
+            reason = self._explanations.get(sid, "")
+            if service is not None and service.target is not None:  # its partners make it move on at once
+                target, reason = service.target, service.reason or reason
+            return GuestForecast(sid=sid, node=node, outcome="restarted", target=target, reason=reason)
+        if sid in config.set_aside:
+            return _down(sid, node, "error", f"HA leaves it alone: {config.set_aside[sid]}")
+        if service is None:
+            return _down(sid, node, "nodes", "no remaining node can become the HA master")
+        return _down(
+            sid, node, self._cause(sid, service), service.reason or f"it is in state {service.state}"
+        )
+
+    def _cause(self, sid: str, service: Service) -> Cause:
+        if service.state in {"error", "freeze"}:
+            return "error"
+        if service.state != "recovery":
+            return "unprotected" if self._outage.trust.majority else "quorum"
+        usable = [
+            node
+            for node in self._survivors
+            if self._status.node_status.get(node) == "online"
+            and not self._view.agents.get(node, AgentStatus()).unavailable
+        ]
+        if not usable:
+            return "nodes"
+        blocked = self._blockers(sid, self._outage.kind != "evacuation")
+        if all(node in blocked for node in usable):
+            return "storage"
+        return "rules" if sid in self._ruled else "nodes"
+
+    def _prepare(self) -> None:
+        """Take the nodes offline, and untrack the services that cannot influence the result.
+
+        Untracked guests still count as load, and the rounds become much cheaper in a large cluster.
+        """
+        view, outage = self._original, self._outage
+        status, config = view.manager or ManagerStatus(), apply_groups(view.config)
+        constraints = compile_rules(config.rules, view.members)
+        related = constraints.together.keys() | constraints.apart.keys()
+        self._ruled = related | constraints.node_rules.keys()
+        survivors = set(self._survivors)
+        irrelevant = {
+            sid
+            for sid, service in status.service_status.items()
+            if service.node in survivors and sid not in related and self._is_settled(sid, service)
+        }
+        services = {
+            sid: replace(service, failed_nodes=list(service.failed_nodes), cmd=None)
+            for sid, service in status.service_status.items()
+            if sid not in irrelevant
+        }
+        self._status = replace(status, service_status=services, timestamp=view.wall_time)
+        agents = dict(view.agents)
+        for node, agent in view.agents.items():
+            if node in outage.nodes and outage.kind != "failure":
+                agents[node] = replace(agent, mode="shutdown", guests_stopped=True)
+            elif node in survivors and view.wall_time - (agent.timestamp or 0) > SILENCE_LIMIT:
+                # The real master knows this from its earlier rounds.
+                agents[node] = replace(agent, unavailable="its LRM has stopped reporting")
+        self._view = replace(
+            view,
+            members={node: node in survivors for node in view.members},
+            config=replace(
+                config,
+                resources={sid: entry for sid, entry in config.resources.items() if sid not in irrelevant},
+                settings=replace(config.settings, auto_rebalance=False),
+            ),
+            agents=agents,
+            commands=(),
+            trust=QuorumTrust() if outage.kind == "evacuation" else outage.trust,
+            powered_off=view.powered_off | outage.powered_off,
+        )
+
+    def _is_settled(self, sid: str, service: Service) -> bool:
+        guest = self._load.guests.get(sid)
+        return guest is not None and service.state == ("started" if guest.running else "stopped")
+
+    def _perform(self, effect: effects.Effect[Any]) -> object:
+        match effect:
+            case effects.ReadView():
+                return replace(self._view, manager=self._status, owners=dict(self._owners))
+            case effects.ReadLoad():
+                return self._load
+            case effects.ReadBlockers(sid, recovery):
+                return self._blockers(sid, recovery and self._outage.kind != "evacuation")
+            case effects.AcquireLock(name):
+                return all(name != effects.agent_lock(node) for node in self._survivors)
+            case effects.WriteManagerStatus(status):
+                self._status = status
+            case effects.TakeOverGuest(sid, _, target):
+                self._owners[sid] = target
+            case effects.Report(message, ("recover", str(sid), _, str())):
+                self._explanations[sid] = message.partition(", because ")[2]
+        return None
+
+
+def _is_managed(view: ClusterView, sid: str) -> bool:
+    return sid in view.config.resources and view.config.resources[sid].state != "ignored"
+
+
+def _armed_nodes(view: ClusterView, survivors: list[str], outage: Outage) -> tuple[str, ...]:
+    """Return the nodes whose LRM has armed the watchdog, or will for the guests of an evacuation."""
+    services = (view.manager or ManagerStatus()).service_status.values()
+    busy = {service.node for service in services if service.state in {"started", *MOVING}}
+    evacuated = outage.kind == "evacuation" and not busy.isdisjoint(outage.nodes)
+    armed = []
+    for node in survivors:
+        agent = view.agents.get(node, AgentStatus())
+        if agent.state == "maintenance":
+            is_armed = node in busy
+        else:
+            is_armed = agent.state != "wait_for_agent_lock" or (evacuated and agent.mode != "disarm")
+        if is_armed:
+            armed.append(node)
+    return tuple(armed)
+
+
+def _down(sid: str, node: str, cause: Cause, reason: str) -> GuestForecast:
+    return GuestForecast(sid=sid, node=node, outcome="down", cause=cause, reason=reason)
+
+
+def _no_quorum(node: str, reset: tuple[str, ...], survivors: list[str]) -> str:
+    if node in reset:
+        return "its node loses quorum and is reset by the watchdog"
+    return "the remaining nodes have no quorum" if survivors else "no node remains"
+
+
+def _account_memory(
+    guests: list[GuestForecast], usage: Usage
+) -> tuple[list[GuestForecast], tuple[TargetForecast, ...]]:
+    """Subtract the restarted guests from their targets' free memory, and mark those that do not fit."""
+    free = {node: usage.free_memory(node) for node in usage.nodes}
+    started = dict.fromkeys(usage.nodes, 0)
+    marked = []
+    for guest in guests:
+        shortfall = 0
+        if guest.outcome == "restarted" and guest.target is not None and guest.target in free:
+            started[guest.target] += 1
+            size, before = usage.load.guests.get(guest.sid), free[guest.target]
+            if size is not None and before is not None:
+                free[guest.target] = before - size.max_memory
+                shortfall = min(size.max_memory, max(0, size.max_memory - before))
+        reason = f"{guest.target} does not have enough free memory for it"
+        marked.append(
+            replace(guest, cause="memory", memory_shortfall=shortfall, reason=reason) if shortfall else guest
+        )
+    sizes = {node: size.max_memory for node, size in usage.load.nodes.items()}
+    return marked, tuple(
+        TargetForecast(node=node, guests=started[node], max_memory=sizes.get(node), free_memory=free[node])
+        for node in usage.nodes
+    )
