@@ -277,7 +277,7 @@ COMMANDS: Final = (
         "ok-to-stop",
         2,
         "pvecm_status.ok_to_stop",
-        "Check whether the cluster keeps its quorum while these nodes are off.",
+        "Check whether the cluster keeps its quorum without these nodes, and what HA does with their guests.",
         "nodes",
         parameters={
             "nodes": Array(

@@ -83,6 +83,7 @@ def expect(settings: Settings, params: Mapping[str, Any]) -> int:
 def ok_to_stop(settings: Settings, params: Mapping[str, Any]) -> int:
     """The exit status is 1 if the cluster would lose its quorum, 255 if that cannot be said."""
     from quorate.cluster.expected import cost_of_absence
+    from quorate.ha.stop_impact import describe_stop
     from quorate.node.host import ClusterError, Host
 
     host, nodes = Host(settings=settings), params.get("nodes") or []
@@ -92,6 +93,8 @@ def ok_to_stop(settings: Settings, params: Mapping[str, Any]) -> int:
     except ClusterError as e:
         raise CommandFailed(str(e)) from e
     print(cost or f"stopping {names} does not cost the cluster its quorum")
+    for line in describe_stop(host, nodes or [host.node]):
+        print(line)
     return COSTS_QUORUM if cost else 0
 
 

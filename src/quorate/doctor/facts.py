@@ -136,6 +136,8 @@ class Facts:
     split_risk: str = ""
     """Why parts of the cluster that do not reach each other could both have quorum."""
     quorum: Quorum | None = None
+    awaited_copies: Sequence[str] = ()
+    """Nodes whose pmxcfs this one waits for before it becomes writable."""
     links: Sequence[Link] = ()
     others: Mapping[str, Other] = field(default_factory=dict)
     """The other nodes of corosync.conf."""

@@ -9,7 +9,7 @@ import datetime
 import re
 import shlex
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 from quorate.base.findings import Severity
@@ -38,7 +38,11 @@ Rule = Callable[[Facts], Iterator[Trouble]]
 
 def troubles(facts: Facts) -> list[Trouble]:
     """All that is found; errors before warnings, else in the order of `Kind`."""
-    found = [trouble for rule in RULES for trouble in rule(facts)]
+    return by_urgency(trouble for rule in RULES for trouble in rule(facts))
+
+
+def by_urgency(found: Iterable[Trouble]) -> list[Trouble]:
+    """Sort problems: errors before warnings, then in the order of `Kind`."""
     order = list(Kind)
     return sorted(found, key=lambda each: (each.kind.severity is not Severity.ERROR, order.index(each.kind)))
 
@@ -212,6 +216,16 @@ def _qdevice(facts: Facts) -> Iterator[Trouble]:
         evidence = f"this node does not reach its server {server}, TCP port 5403"
         commands = [f"{server}# systemctl restart corosync-qnetd", "corosync-qdevice-tool -s"]
     yield Trouble(Kind.QDEVICE_SILENT, evidence, tuple(commands))
+
+
+def _awaited_copies(facts: Facts) -> Iterator[Trouble]:
+    if facts.awaited_copies and facts.quorum is not None and facts.quorum.quorate:
+        names = ", ".join(facts.awaited_copies)
+        commands = (
+            *(f"{name}# systemctl start pve-cluster" for name in facts.awaited_copies),
+            f"pvecm expected 1  # only if that is impossible: changes that only {names} has are lost",
+        )
+        yield Trouble(Kind.AWAITED_COPY, f"pmxcfs does not run on {names}", commands)
 
 
 def _split(facts: Facts) -> Iterator[Trouble]:
@@ -403,6 +417,7 @@ RULES: Final[tuple[Rule, ...]] = (
     _wrong_key,
     _removed_here,
     _quorum,
+    _awaited_copies,
     _split,
     _offline,
     _qdevice,

@@ -1,6 +1,6 @@
 """The troubles that `pvecm doctor` knows, with what each of them means. Pure.
 
-How they are recognised stands in `rules`.
+`rules` recognises them; those of HA are recognised by `quorate.ha.diagnosis`.
 """
 
 from __future__ import annotations
@@ -72,6 +72,11 @@ class Kind(Enum):
             "More than half of all votes must be present. Until then /etc/pve is read-only and no guest is"
             " started; those that run go on."
         ),
+    )
+    AWAITED_COPY = (
+        _ERROR,
+        "/etc/pve is read-only despite quorum",
+        "It waits for a node whose vote is part of the quorum, and whose copy of /etc/pve may be newer.",
     )
     SPLIT_POSSIBLE = (
         _WARNING,
@@ -159,6 +164,85 @@ class Kind(Enum):
             "The guest can read or write it. Before version 0.3.0, users without the privileges for it could"
             " attach it. If no administrator did, treat its content as disclosed and possibly changed."
         ),
+    )
+    HA_NO_MASTER = (
+        _ERROR,
+        "HA has no working master",
+        "Until a node takes over, no managed guest is started, stopped, migrated or recovered.",
+    )
+    HA_LRM_DOWN = (
+        _ERROR,
+        "the HA agent of a node does not work",
+        "The node does not start or stop managed guests. If its watchdog is armed, the node will be reset.",
+    )
+    HA_NO_WATCHDOG = (
+        _ERROR,
+        "a node cannot run managed guests",
+        "Without a working watchdog a node cannot be fenced, so HA starts no guest there.",
+    )
+    HA_SERVICE_ERROR = (
+        _ERROR,
+        "a managed guest is in state error",
+        "HA gave up on the guest, and does not touch it until it is disabled and enabled again.",
+    )
+    HA_SERVICE_WAITS = (
+        _ERROR,
+        "a managed guest is down and waits",
+        "The guest should run, but HA cannot start it anywhere at present.",
+    )
+    HA_NO_MAJORITY = (
+        _ERROR,
+        "the quorum is not a majority",
+        (
+            "It does not prove that the absent nodes were reset, so HA recovers no guest from them until they"
+            " are confirmed to be off."
+        ),
+    )
+    HA_CONFIG = (
+        _WARNING,
+        "part of the HA configuration is not in effect",
+        "HA leaves the resources that a broken line affects as they are, and ignores conflicting rules.",
+    )
+    HA_NO_FAILOVER = (
+        _WARNING,
+        "a node failure would leave a managed guest down",
+        "No other node can take the guest, so it would stay down until its node is back.",
+    )
+    HA_MEMORY = (
+        _WARNING,
+        "a node failure would overcommit the memory of other nodes",
+        (
+            "HA would start the guests anyway. They may fail to start, or make their new node swap or kill"
+            " processes."
+        ),
+    )
+    HA_QUORUM_AT_RISK = (
+        _WARNING,
+        "a node failure would stop HA",
+        (
+            "The remaining nodes would have no majority, and could not recover guests. Without quorum, the"
+            " watchdog also resets those that run managed guests. Two nodes need a QDevice."
+        ),
+    )
+    HA_POWER_FENCING = (
+        _WARNING,
+        "power fencing does not work for every node",
+        "Such a node is fenced by its watchdog, which takes more than two minutes.",
+    )
+    HA_DISARMED = (
+        _WARNING,
+        "HA is disarmed",
+        "No guest is recovered after a node failure until HA is armed again.",
+    )
+    HA_MAINTENANCE = (
+        _WARNING,
+        "a node is in HA maintenance",
+        "It takes no managed guests, not even after another node fails. This persists across reboots.",
+    )
+    HA_WATCHDOG_RESET = (
+        _WARNING,
+        "a node was recently reset by its watchdog",
+        "All its guests were stopped without a shutdown. Unless the cause is fixed, this may happen again.",
     )
 
     def __init__(self, severity: Severity, title: str, meaning: str) -> None:

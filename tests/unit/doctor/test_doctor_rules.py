@@ -64,6 +64,12 @@ NO_QUORUM = Quorum(votes=1, expected=3, needed=2, quorate=False)
 DOWN = Link(node="n2", number=1, connected=False, address="10.1.0.2", local_address="10.1.0.1")
 
 TABLE = {
+    "pmxcfs waits for a copy": (
+        changed(awaited_copies=["n2"]),
+        Kind.AWAITED_COPY,
+        "pmxcfs does not run on n2",
+        "n2# systemctl start pve-cluster",
+    ),
     "a host path in a snapshot": (
         changed(vm_findings=[VmFinding(vmid=201, section="old", key="efidisk0", name="/x", problem="path")]),
         Kind.VM_VOLUME_REVIEW,
@@ -329,7 +335,8 @@ def test_a_trouble_is_recognised_alone(name: str) -> None:
 
 
 def test_the_table_has_every_trouble() -> None:
-    assert {kind for _, kind, _, _ in TABLE.values()} == set(Kind)
+    """Those of HA are in tests/unit/ha/test_what_if.py."""
+    assert {kind for _, kind, _, _ in TABLE.values()} == {k for k in Kind if not k.name.startswith("HA_")}
 
 
 def test_the_guide_lists_every_trouble() -> None:

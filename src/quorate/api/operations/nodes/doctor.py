@@ -18,21 +18,26 @@ def _doctor(ctx: Context, node: str) -> dict[str, object]:
     from quorate.base.findings import Severity
     from quorate.doctor.gather import LOCAL_SECONDS, gather
     from quorate.doctor.look import Look
-    from quorate.doctor.rules import troubles
+    from quorate.doctor.rules import by_urgency, troubles
     from quorate.guests.qemu.review import review_configs, review_images
+    from quorate.ha.checkup import CHECKUP_SECONDS, Checkup, check_ha
 
-    # Started here because `doctor` may not import `guests`. Separately, because a storage may hang.
+    # Started here because `doctor` may not import `guests` or `ha`. Separately, because a storage may hang.
     host, deadline = host_of(ctx), time.monotonic() + LOCAL_SECONDS
     reviews = {
         "the VMs' configs": Look(partial(review_configs, host)),
         "the VMs' disk images": Look(partial(review_images, host)),
     }
-    facts = gather(host)
+    ha_look, ha_deadline = Look(partial(check_ha, host)), time.monotonic() + CHECKUP_SECONDS + LOCAL_SECONDS
+    facts, checkup = gather(host), Checkup()
     if facts.mounted:
         findings = [finding for review in reviews.values() for finding in review.result(deadline) or ()]
         failed = [f"{name}: {review.failure}" for name, review in reviews.items() if review.failure]
-        facts = replace(facts, vm_findings=findings, unchecked=[*facts.unchecked, *failed])
-    found = troubles(facts)
+        checkup = ha_look.result(ha_deadline) or Checkup(unchecked=(f"HA: {ha_look.failure}",))
+        facts = replace(
+            facts, vm_findings=findings, unchecked=[*facts.unchecked, *failed, *checkup.unchecked]
+        )
+    found = by_urgency([*troubles(facts), *checkup.troubles])
     severities = {trouble.kind.severity for trouble in found}
     return {
         "status": "error" if Severity.ERROR in severities else "warning" if severities else "ok",

@@ -1,0 +1,224 @@
+"""Recognizes the problems of HA for ``pvecm doctor``. Facts in, problems out."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+
+from quorate.config.ha_state import ManagerStatus, Service
+from quorate.doctor.troubles import Kind, Trouble
+from quorate.guests.sizes import render_bytes
+from quorate.ha.engine.rules import apply_groups, check_rules
+from quorate.ha.engine.view import ClusterView
+from quorate.ha.engine.what_if import Forecast
+from quorate.ha.preview import list_names
+from quorate.ha.status import is_fresh
+from quorate.ha.watchdog.resets import Reset
+
+FROZEN_SECONDS: Final = 600
+"""A reboot that takes longer has probably failed."""
+FENCE_SECONDS: Final = 300
+"""Twice what fencing by watchdog takes."""
+MAX_LINES: Final = 10
+"""Of one problem's evidence or commands: a dead node may have hundreds of guests."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HaFacts:
+    view: ClusterView
+    forecasts: Mapping[str, Forecast] = field(default_factory=dict)
+    """For the failure of each online node alone."""
+    fencing_problems: Sequence[str] = ()
+    resets: Mapping[str, Reset] = field(default_factory=dict)
+
+    @property
+    def manager(self) -> ManagerStatus:
+        return self.view.manager or ManagerStatus()
+
+
+def diagnose(facts: HaFacts) -> list[Trouble]:
+    """Return the problems. Without quorum the status files are stale, so they are not checked."""
+    checks: list[Callable[[HaFacts], Iterator[Trouble]]] = [_config, _resets]
+    if facts.view.config.resources and facts.view.quorate:
+        checks += [_master, _agents, _errors, _waiting, _majority, _failover, _memory, _quorum_at_risk]
+        checks += [_power_fencing, _disarmed, _maintenance]
+    return [trouble for check in checks for trouble in check(facts)]
+
+
+def _config(facts: HaFacts) -> Iterator[Trouble]:
+    config = facts.view.config
+    if config.problems:
+        files = sorted({problem.file for problem in config.problems})
+        yield Trouble(
+            Kind.HA_CONFIG,
+            _lines(map(str, config.problems)),
+            tuple(f"editor /etc/pve/{file}" for file in files),
+        )
+    if dropped := check_rules(apply_groups(config).rules, facts.view.members):
+        evidence = _lines(f"rule '{problem.rule}' is ignored: {problem.text}" for problem in dropped)
+        yield Trouble(Kind.HA_CONFIG, evidence, ("ha-manager rules config",))
+
+
+def _resets(facts: HaFacts) -> Iterator[Trouble]:
+    for node, reset in sorted(facts.resets.items()):
+        if reset.is_recent(facts.view.wall_time):
+            commands = (
+                f"{node}# journalctl -b -1 -u corosync -u pve-ha-lrm -u pve-ha-crm -u watchdog-mux",
+                f"rm /etc/pve/nodes/{node}/last_reset  # once the cause is fixed, to clear this warning",
+            )
+            yield Trouble(Kind.HA_WATCHDOG_RESET, reset.describe(node), commands)
+
+
+def _master(facts: HaFacts) -> Iterator[Trouble]:
+    master, timestamp = facts.manager.master_node, facts.manager.timestamp
+    commands = ("systemctl status pve-ha-crm", "journalctl -b -u pve-ha-crm")
+    if facts.view.manager is None:
+        yield Trouble(Kind.HA_NO_MASTER, "/etc/pve/ha/manager_status cannot be parsed", commands)
+    elif master is None or timestamp is None:
+        yield Trouble(Kind.HA_NO_MASTER, "resources are configured, but no node has become master", commands)
+    elif not is_fresh(timestamp, facts.view.wall_time):
+        evidence = f"the master {master} last wrote its status {facts.view.wall_time - timestamp} s ago"
+        yield Trouble(Kind.HA_NO_MASTER, evidence, commands)
+
+
+def _agents(facts: HaFacts) -> Iterator[Trouble]:
+    view = facts.view
+    for node in sorted(node for node, online in view.members.items() if online):
+        agent = view.agents.get(node)
+        commands = (f"{node}# systemctl status pve-ha-lrm", f"{node}# journalctl -b -u pve-ha-lrm")
+        if agent is None or agent.timestamp is None:
+            yield Trouble(Kind.HA_LRM_DOWN, f"the LRM of {node} has not written a status", commands)
+        elif not is_fresh(agent.timestamp, view.wall_time):
+            evidence = f"the LRM of {node} last wrote its status {view.wall_time - agent.timestamp} s ago"
+            yield Trouble(Kind.HA_LRM_DOWN, evidence, commands)
+        elif agent.state == "lost_agent_lock":
+            yield Trouble(Kind.HA_LRM_DOWN, f"the LRM of {node} has lost its lock", commands)
+        elif agent.unavailable:
+            journal = f"{node}# journalctl -b -u watchdog-mux -u pve-ha-lrm"
+            yield Trouble(Kind.HA_NO_WATCHDOG, f"{node}: {agent.unavailable}", (journal,))
+
+
+def _errors(facts: HaFacts) -> Iterator[Trouble]:
+    failed = {
+        sid: service for sid, service in facts.manager.service_status.items() if service.state == "error"
+    }
+    if failed:
+        sid = min(failed)
+        commands = (
+            f"ha-manager set {sid} --state disabled --wait",
+            f"ha-manager set {sid} --state started  # after fixing the cause",
+        )
+        yield Trouble(Kind.HA_SERVICE_ERROR, _describe(failed), commands)
+
+
+def _waiting(facts: HaFacts) -> Iterator[Trouble]:
+    resources = facts.view.config.resources
+    waiting = {
+        sid: service
+        for sid, service in facts.manager.service_status.items()
+        if sid in resources and resources[sid].state == "started" and _is_stuck(facts, service)
+    }
+    if waiting:
+        yield Trouble(Kind.HA_SERVICE_WAITS, _describe(waiting), ("ha-manager status --verbose",))
+
+
+def _is_stuck(facts: HaFacts, service: Service) -> bool:
+    """The status does not say since when a service waits, so count from its LRM's last report."""
+    if service.state == "recovery":
+        return True
+    if facts.manager.disarm is not None or service.state == "error":
+        return False
+    agent = facts.view.agents.get(service.node)
+    silence = facts.view.wall_time - ((agent and agent.timestamp) or 0)
+    if service.state == "freeze":
+        return silence > FROZEN_SECONDS
+    if service.state == "fence" or not facts.view.members.get(service.node):
+        return silence > FENCE_SECONDS
+    return service.state in {"stopped", "request_start"} and service.reason is not None
+
+
+def _majority(facts: HaFacts) -> Iterator[Trouble]:
+    trust = facts.view.trust
+    if not trust.majority:
+        yield Trouble(Kind.HA_NO_MAJORITY, trust.reason or "", ("pvecm status",))
+
+
+def _failover(facts: HaFacts) -> Iterator[Trouble]:
+    """The other causes are reported as problems of their own."""
+    resources = facts.view.config.resources
+    down = [
+        guest
+        for _, forecast in sorted(facts.forecasts.items())
+        for guest in forecast.guests
+        if guest.cause in {"storage", "rules", "nodes"} and resources[guest.sid].state == "started"
+    ]
+    if down:
+        evidence = _lines(f"{guest.sid} on {guest.node}: {guest.reason}" for guest in down)
+        yield Trouble(Kind.HA_NO_FAILOVER, evidence, _previews(guest.node for guest in down))
+
+
+def _memory(facts: HaFacts) -> Iterator[Trouble]:
+    short = [
+        (node, target.node, render_bytes(-target.free_memory))
+        for node, forecast in sorted(facts.forecasts.items())
+        for target in forecast.targets
+        if target.guests and target.free_memory is not None and target.free_memory < 0
+    ]
+    if short:
+        evidence = _lines(f"without {node}, {target} lacks {size}" for node, target, size in short)
+        yield Trouble(Kind.HA_MEMORY, evidence, _previews(node for node, _, _ in short))
+
+
+def _quorum_at_risk(facts: HaFacts) -> Iterator[Trouble]:
+    if not facts.view.trust.majority:
+        return
+    lines = {}
+    for node, forecast in sorted(facts.forecasts.items()):
+        if not forecast.outage.quorate:
+            reset = list_names(forecast.reset_nodes)
+            lines[node] = f"without {node} quorum is lost" + (f" and {reset} would be reset" if reset else "")
+        elif any(guest.cause == "quorum" for guest in forecast.guests):
+            lines[node] = (
+                f"without {node} the quorum is no majority, so its guests would wait for confirm-off"
+            )
+    if lines:
+        commands = _previews(list(lines)[:1])
+        if len(facts.view.members) == 2 and all(facts.view.members.values()):
+            commands += ("pvecm qdevice setup ADDRESS  # unless there is a QDevice already",)
+        yield Trouble(Kind.HA_QUORUM_AT_RISK, _lines(lines.values()), commands)
+
+
+def _power_fencing(facts: HaFacts) -> Iterator[Trouble]:
+    if facts.fencing_problems:
+        yield Trouble(Kind.HA_POWER_FENCING, _lines(facts.fencing_problems), ("ha-manager fence status",))
+
+
+def _disarmed(facts: HaFacts) -> Iterator[Trouble]:
+    if (disarm := facts.manager.disarm) is not None:
+        command = "ha-manager crm-command arm-ha  # once the work is done"
+        yield Trouble(Kind.HA_DISARMED, f"HA is {disarm.state}, with resource mode {disarm.mode}", (command,))
+
+
+def _maintenance(facts: HaFacts) -> Iterator[Trouble]:
+    for node, request in sorted(facts.manager.node_request.items()):
+        if request.get("maintenance") and facts.view.members.get(node):
+            command = f"ha-manager crm-command node-maintenance disable {node}  # once the work is done"
+            yield Trouble(Kind.HA_MAINTENANCE, f"{node} is online, but still in maintenance", (command,))
+
+
+def _describe(services: Mapping[str, Service]) -> str:
+    return _lines(
+        f"{sid} ({service.node}, {service.state})" + (f": {service.reason}" if service.reason else "")
+        for sid, service in sorted(services.items())
+    )
+
+
+def _previews(nodes: Iterable[str]) -> tuple[str, ...]:
+    return tuple(f"ha-manager what-if {node}" for node in dict.fromkeys(nodes))[:MAX_LINES]
+
+
+def _lines(lines: Iterable[str]) -> str:
+    listed = list(lines)
+    more = [f"and {len(listed) - MAX_LINES} more"] if len(listed) > MAX_LINES else []
+    return "\n".join(listed[:MAX_LINES] + more)

@@ -1,0 +1,307 @@
+"""The preview of an outage, and what ``what-if``, ``doctor`` and ``ok-to-stop`` make of it."""
+
+import copy
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from quorate.base.settings import Settings
+from quorate.cli.ha_manager_what_if import what_if_command
+from quorate.config.ha_model import HaConfig, HaSettings, NodeRule, Problem, Resource, ResourceRule
+from quorate.config.ha_state import AgentStatus, Disarm, ManagerStatus, Service
+from quorate.corosync.expected_votes import Count
+from quorate.doctor.troubles import Kind
+from quorate.ha import preview as preview_module, stop_impact
+from quorate.ha.diagnosis import HaFacts, diagnose
+from quorate.ha.engine.trust import Ballot
+from quorate.ha.engine.view import ClusterView, GuestLoad, Load, NodeLoad, QuorumTrust
+from quorate.ha.preview import Preview, Votes
+from quorate.ha.watchdog.resets import Reset
+from quorate.node.host import ClusterError
+from tests.unit.api.cluster_world import Api
+
+GIB = 2**30
+NOW = 1_800_000_000
+PROBLEM = Problem(file="ha/resources.cfg", line=3, cause="unknown state 'stared'")
+
+
+class Cluster(Preview):
+    """A healthy cluster with 16 GiB per node, and running managed guests of 4 GiB."""
+
+    def __init__(self, nodes=("n1", "n2", "n3"), guests=None, *, needed=None, device=0, **config):
+        owners = guests or {"vm:100": "n1", "vm:101": "n1", "vm:102": "n2"}
+        agents = {
+            node: AgentStatus(
+                state="active" if node in owners.values() else "wait_for_agent_lock",
+                timestamp=NOW,
+                protocol=1,
+            )
+            for node in nodes
+        }
+        self.services = {
+            sid: Service(state="started", node=node, uid=sid, running=True) for sid, node in owners.items()
+        }
+        self.resources = dict.fromkeys(owners, Resource())
+        self.view = ClusterView(
+            wall_time=NOW,
+            quorate=True,
+            members=dict.fromkeys(nodes, True),
+            owners=owners,
+            config=HaConfig(resources=self.resources, **config),
+            manager=ManagerStatus(
+                master_node=nodes[0],
+                timestamp=NOW,
+                node_status=dict.fromkeys(nodes, "online"),
+                service_status=self.services,
+            ),
+            agents=agents,
+        )
+        self.load = Load(
+            nodes=dict.fromkeys(nodes, NodeLoad(max_cpu=8, max_memory=16 * GIB)),
+            guests=dict.fromkeys(owners, GuestLoad(max_cpu=2, max_memory=4 * GIB, running=True)),
+        )
+        total = len(nodes) + device
+        ballot = Ballot(
+            votes=dict.fromkeys(nodes, 1), present=frozenset(nodes), device_votes=device, device_present=True
+        )
+        self.votes = Votes(ballot, Count(total, total, needed or total // 2 + 1))
+        self.fencing = SimpleNamespace(enabled=False, nodes=())
+        self.blocked = {}
+        self.guests = SimpleNamespace(
+            blockers=lambda sid, recovery: self.blocked.get(sid, {}) if recovery else {},
+            names=lambda: {"vm:100": "web"},
+        )
+        self.resets, self.fencing_problems = {}, ()
+
+    def fates(self, *nodes):
+        return {
+            guest.sid: (guest.outcome, guest.target, guest.cause) for guest in self.forecast(nodes).guests
+        }
+
+    def change(self, sid="vm:100", **values):
+        self.services[sid] = replace(self.services[sid], **{"running": False, **values})
+
+    def resize(self, sid, gib):
+        self.load.guests[sid] = replace(self.load.guests[sid], max_memory=gib * GIB)
+
+    def local_disk(self):
+        self.blocked["vm:100"] = dict.fromkeys(("n2", "n3"), "has local disks: local:100/a.raw")
+
+    def agent(self, node="n1", **values):
+        self.view.agents[node] = replace(self.view.agents[node], **values)
+
+    def set_view(self, **values):
+        self.view = replace(self.view, **values)
+
+    def manager(self, **values):
+        self.set_view(manager=replace(self.view.manager, **values))
+
+    def configure(self, **values):
+        self.set_view(config=replace(self.view.config, **values))
+
+    def troubles(self):
+        forecasts = {node: self.forecast([node]) for node, online in self.view.members.items() if online}
+        facts = HaFacts(
+            view=self.view, forecasts=forecasts, resets=self.resets, fencing_problems=self.fencing_problems
+        )
+        return {trouble.kind: trouble.evidence for trouble in diagnose(facts)}
+
+
+TWO = {"nodes": ("n1", "n2")}
+ONLY_N1 = NodeRule(name="pinned", resources=("vm:100",), nodes={"n1": 0}, strict=True)
+DISARMED = Disarm(mode="freeze", state="disarmed")
+
+
+def test_guests_of_the_failed_master_spread_out_and_the_view_is_unchanged():
+    cluster = Cluster()
+    before = copy.deepcopy(cluster.view)
+    assert cluster.fates("n1") == {"vm:100": ("restarted", "n3", None), "vm:101": ("restarted", "n2", None)}
+    assert [(t.node, t.guests, t.free_memory) for t in cluster.forecast(["n1"]).targets] == [
+        ("n2", 1, 8 * GIB),
+        ("n3", 1, 12 * GIB),
+    ]
+    assert cluster.view == before
+
+
+@pytest.mark.parametrize(
+    ("prepare", "cause", "reason"),
+    [
+        (Cluster.local_disk, "storage", "n2, n3: has local disks"),
+        (lambda c: c.configure(rules=(ONLY_N1,)), "rules", "strict rule 'pinned'"),
+        (lambda c: c.resources.pop("vm:100"), "unmanaged", "not managed"),
+        (lambda c: c.change(state="error"), "error", "error"),
+        (lambda c: c.configure(set_aside={"vm:100": PROBLEM}), "error", "line 3"),
+        (lambda c: c.manager(disarm=DISARMED), "disarmed", "disarmed"),
+        (lambda c: c.change(unprotected=True), "unprotected", "confirm-off"),
+        (lambda c: [c.agent(node, unavailable="no watchdog") for node in ("n2", "n3")], "nodes", "watchdog"),
+    ],
+)
+def test_guest_that_stays_down_has_cause_and_reason(prepare, cause, reason):
+    cluster = Cluster()
+    prepare(cluster)
+    guest = next(guest for guest in cluster.forecast(["n1"]).guests if guest.sid == "vm:100")
+    assert (guest.outcome, guest.cause) == ("down", cause)
+    assert reason in guest.reason
+
+
+def test_opponents_on_remaining_nodes_are_considered():
+    rule = ResourceRule(name="apart", resources=("vm:100", "vm:101", "vm:102"), affinity="negative")
+    cluster = Cluster(guests={"vm:100": "n1", "vm:101": "n2", "vm:102": "n3"}, rules=(rule,))
+    assert cluster.fates("n1") == {"vm:100": ("down", None, "rules")}
+
+
+def test_stopped_guest_is_moved_and_disabled_guest_is_left_out():
+    cluster = Cluster()
+    for sid, state in (("vm:100", "stopped"), ("vm:101", "disabled")):
+        cluster.resources[sid] = Resource(state=state)
+        cluster.change(sid, state="stopped")
+        cluster.load.guests[sid] = GuestLoad(max_memory=99 * GIB)
+    assert cluster.fates("n1") == {"vm:100": ("moved", "n3", None)}
+
+
+def test_guest_goes_where_it_fits_or_reports_the_missing_memory():
+    cluster = Cluster(guests={"vm:100": "n1", "vm:101": "n2", "vm:102": "n3", "vm:103": "n3"})
+    cluster.resize("vm:101", 14)
+    assert cluster.fates("n1") == {"vm:100": ("restarted", "n3", None)}
+    cluster.resize("vm:100", 10)
+    (guest,) = cluster.forecast(["n1"]).guests
+    assert (guest.outcome, guest.cause, guest.memory_shortfall) == ("restarted", "memory", 8 * GIB)
+
+
+def test_lost_quorum_also_takes_down_the_guests_of_armed_nodes():
+    cluster = Cluster()
+    assert cluster.forecast(["n1", "n3"]).reset_nodes == ("n2",)
+    assert set(cluster.fates("n1", "n3").items()) == {(s, ("down", None, "quorum")) for s in cluster.services}
+    assert cluster.forecast(["n1", "n2"]).reset_nodes == ()
+
+
+def test_two_nodes_recover_only_with_qdevice_or_power_fencing():
+    assert Cluster(**TWO, device=1).fates("n2") == {"vm:102": ("restarted", "n1", None)}
+    two_node_mode = Cluster(**TWO, needed=1, settings=HaSettings(power_fencing=True))
+    assert two_node_mode.fates("n2") == {"vm:102": ("down", None, "quorum")}
+    two_node_mode.fencing = SimpleNamespace(enabled=True, nodes=[SimpleNamespace(node="n2", devices=["bmc"])])
+    assert two_node_mode.fates("n2") == {"vm:102": ("restarted", "n1", None)}
+
+
+def test_unknown_node_is_refused():
+    with pytest.raises(ClusterError, match=r"no such node: n9\. The cluster has n1, n2, n3"):
+        Cluster().forecast(["n9"])
+
+
+def test_command_prints_the_forecast_and_fails_if_a_guest_stays_down(tmp_path, monkeypatch, capsys):
+    cluster = Cluster()
+    monkeypatch.setattr(preview_module, "Preview", lambda host: cluster)
+    command = what_if_command(Settings(root=tmp_path))
+    assert command.run({"nodes": ["n1"]}) == 0
+    assert capsys.readouterr().out.startswith("Without n1: 2 guests restarted\n")
+    cluster.local_disk()
+    assert command.run({"nodes": ["n1"]}) == 1
+    lines = [" ".join(line.split()) for line in capsys.readouterr().out.splitlines()]
+    assert lines[0] == "Without n1: 1 guest restarted, 1 guest down"
+    assert lines[3].startswith("vm:100 web n1 DOWN ")
+    assert lines[-1] == "n3 1 12.0 GiB of 16.0 GiB"
+
+
+def frozen(cluster, seconds):
+    cluster.change(state="freeze")
+    cluster.agent(timestamp=NOW - seconds, mode="restart")
+    cluster.view.members["n1"] = False
+
+
+PROBLEMS = [
+    (lambda c: c.manager(timestamp=NOW - 90), Kind.HA_NO_MASTER, "90 s ago"),
+    (lambda c: c.set_view(manager=ManagerStatus()), Kind.HA_NO_MASTER, "no node has become master"),
+    (lambda c: c.agent("n3", timestamp=NOW - 90), Kind.HA_LRM_DOWN, "LRM of n3"),
+    (lambda c: c.agent("n3", unavailable="no watchdog"), Kind.HA_NO_WATCHDOG, "n3: no watchdog"),
+    (lambda c: c.change(state="error", reason="why"), Kind.HA_SERVICE_ERROR, "vm:100 (n1, error): why"),
+    (lambda c: c.change(state="recovery"), Kind.HA_SERVICE_WAITS, "vm:100 (n1, recovery)"),
+    (lambda c: frozen(c, 700), Kind.HA_SERVICE_WAITS, "vm:100 (n1, freeze)"),
+    (lambda c: c.set_view(trust=QuorumTrust(majority=False, reason="1 of 3")), Kind.HA_NO_MAJORITY, "1 of 3"),
+    (lambda c: c.configure(problems=(PROBLEM,)), Kind.HA_CONFIG, "ha/resources.cfg, line 3"),
+    (
+        lambda c: c.configure(rules=(ONLY_N1, replace(ONLY_N1, name="b"))),
+        Kind.HA_CONFIG,
+        "'pinned' is ignored",
+    ),
+    (Cluster.local_disk, Kind.HA_NO_FAILOVER, "vm:100 on n1"),
+    (lambda c: c.resize("vm:102", 20), Kind.HA_MEMORY, "without n2, n3 lacks 4.0 GiB"),
+    (lambda c: c.__init__(**TWO), Kind.HA_QUORUM_AT_RISK, "without n1 quorum is lost and n2 would be reset"),
+    (lambda c: c.__init__(**TWO, needed=1), Kind.HA_QUORUM_AT_RISK, "no majority"),
+    (lambda c: setattr(c, "fencing_problems", ["n2 has no device"]), Kind.HA_POWER_FENCING, "n2 has no"),
+    (lambda c: c.manager(disarm=DISARMED), Kind.HA_DISARMED, "disarmed, with resource mode freeze"),
+    (lambda c: c.manager(node_request={"n3": {"maintenance": 1}}), Kind.HA_MAINTENANCE, "n3 is online"),
+    (lambda c: c.resets.update(n2=Reset(NOW - 60, "no quorum")), Kind.HA_WATCHDOG_RESET, "no quorum"),
+]
+
+
+@pytest.mark.parametrize(("prepare", "kind", "evidence"), PROBLEMS)
+def test_doctor_reports_each_problem_alone(prepare, kind, evidence):
+    cluster = Cluster()
+    prepare(cluster)
+    troubles = cluster.troubles()
+    assert list(troubles) == [kind]
+    assert evidence in troubles[kind]
+
+
+def test_every_ha_problem_has_a_case():
+    assert {kind for _, kind, _ in PROBLEMS} == {kind for kind in Kind if kind.name.startswith("HA_")}
+
+
+@pytest.mark.parametrize(
+    "prepare",
+    [
+        lambda c: None,
+        lambda c: c.__init__(**TWO, device=1),
+        lambda c: frozen(c, 120),
+        lambda c: c.resets.update(n2=Reset(NOW - 30 * 86400, "long ago")),
+        lambda c: c.set_view(config=HaConfig(), manager=ManagerStatus(), agents={}),
+        lambda c: c.set_view(quorate=False, wall_time=NOW + 500),
+    ],
+    ids=["healthy", "qdevice", "rebooting", "old reset", "no resources", "no quorum"],
+)
+def test_doctor_has_no_false_alarm(prepare):
+    cluster = Cluster()
+    prepare(cluster)
+    assert cluster.troubles() == {}
+
+
+@pytest.mark.parametrize(
+    ("policy", "expected"),
+    [
+        ("freeze", ["vm:100, vm:101 will be stopped until the node is back"]),
+        ("failover", ["vm:101 will be stopped, and restarted on n3", "vm:100 will stay DOWN: "]),
+        ("migrate", ["vm:101 will be migrated to n2", "vm:100 will be migrated to n3"]),
+        ("conditional", ["on a reboot, vm:100, vm:101", "on a power-off, vm:101", "on a power-off, vm:100"]),
+    ],
+)
+def test_ok_to_stop_follows_the_shutdown_policy(policy, expected):
+    cluster = Cluster(settings=HaSettings(shutdown_policy=policy))
+    cluster.local_disk()
+    heading, *lines = stop_impact.describe_impact(cluster, ["n1"])
+    assert heading == f"the shutdown policy is '{policy}'"
+    assert [line[: len(start)] for line, start in zip(lines, expected, strict=True)] == expected
+
+
+def test_ok_to_stop_names_the_nodes_that_would_be_reset():
+    cluster = Cluster()
+    assert list(stop_impact.describe_impact(cluster, ["n3"])) == []
+    assert "the watchdog RESETS n2 " in next(stop_impact.describe_impact(cluster, ["n1", "n3"]))
+
+
+def test_api_hides_names_and_unmanaged_guests_without_vm_audit(tmp_path, monkeypatch):
+    cluster = Cluster()
+    del cluster.resources["vm:101"]
+    monkeypatch.setattr(preview_module, "Preview", lambda host: cluster)
+    settings = Settings(root=tmp_path)
+    settings.mountpoint.mkdir(parents=True)
+    (settings.mountpoint / "user.cfg").write_text(
+        "user:bob@pve:1:0::::::\nrole:Watcher:Sys.Audit:\nacl:1:/:bob@pve:Watcher:\n"
+    )
+
+    def guests(user):
+        result = Api(settings)("GET", "/cluster/ha/status/what-if", user=user, nodes="n1")
+        return [(guest["sid"], guest.get("name")) for guest in result["guests"]]
+
+    assert guests("root@pam") == [("vm:101", None), ("vm:100", "web")]
+    assert guests("bob@pve") == [("vm:100", None)]
