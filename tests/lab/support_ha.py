@@ -8,7 +8,14 @@ from lab.ha import HaCluster
 from tests.lab.conftest import STEADY_TOKEN
 from tests.lab.support_warnings import KILLED_PMXCFS, MEMBERSHIP_CHANGE, SERVICE_RESTART
 
-FENCING = r"pve-ha-(crm|lrm)\S*: .*(lost lock|fenc|no quorum|lost_agent_lock)|watchdog-mux\S*: .*watchdog"
+FENCING = "|".join(
+    (
+        r"lost lock 'ha_|the watchdog will reset this node|was reset by its watchdog",
+        r"watchdog is about to expire|disable watchdog updates",
+        r"pve-ha-(crm|lrm)\S*: .*(cannot (read|write)|the round of the master failed|loop took too long)",
+        r"could not notify via target 'mail-to-root'",  # the nodes have no sendmail
+    )
+)
 NODE_FAILURE = "|".join((FENCING, MEMBERSHIP_CHANGE, KILLED_PMXCFS, SERVICE_RESTART))
 """The warnings of a cluster that loses a node and fences it."""
 

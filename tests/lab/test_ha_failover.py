@@ -1,0 +1,205 @@
+"""Failover by watchdog on real nodes, with the real timers: never two writers, and no flushed write lost.
+
+Run with ``-s`` to see how long each failover took.
+"""
+
+from __future__ import annotations
+
+import time
+from dataclasses import replace
+
+import pytest
+
+from lab import wait_for
+from lab.cluster import form_cluster, wait_mounted, wait_read_only, wait_writable
+from lab.ha import FAILOVER_SECONDS, LIGHT, SETTLE_SECONDS, HaCluster
+from tests.lab.support_ha import NODE_FAILURE, ha_cluster
+from tests.lab.test_qdevice import set_up_by_file
+
+long = pytest.mark.long
+pytestmark = pytest.mark.timeout(1200)
+
+WATCHDOG_SECONDS = 75
+"""A node whose watchdog was not fed has been reset by then."""
+OUTAGE_SECONDS = 30
+SLOW_MIGRATION = {"migrate_speed": 1, "memory": 128}
+"""1 MB/s: 64 MiB of ballast take about a minute."""
+
+
+@pytest.fixture
+def ha(laboratories, tmp_path, allow_warnings):
+    allow_warnings(NODE_FAILURE)
+    with ha_cluster(laboratories, tmp_path) as cluster:
+        yield cluster
+
+
+def recover(ha, vm, failed):
+    """Wait for the failover, and check the guest's writes across it. Return its new node."""
+    node, seconds = vm.wait_for_failover(failed)
+    print(f"\n{vm.sid} wrote on {node.name} {seconds:.0f} s after {failed.name} failed")
+    ha.wait_started(vm, node)
+    vm.verify(node)
+    assert [each.name for each in ha.nodes if each.watchdog_resets() and each.name != failed.name] == []
+    return node
+
+
+def rejoin(ha, vm, failed, owner):
+    """Bring the failed node back; it must leave the guest where it is."""
+    ha.lab.heal()
+    failed.power_on()
+    wait_writable(failed)
+    wait_for(
+        lambda: ha.manager_status(owner)["node_status"][failed.name] == "online",
+        timeout=SETTLE_SECONDS,
+        what=f"{failed.name} to be online",
+        seen=lambda: ha.describe(owner),
+    )
+    vm.verify(owner)
+    assert not vm.has_process(failed)
+
+
+def test_master_that_is_cut_off_is_reset_before_its_guest_runs_elsewhere(ha):
+    n3 = ha.nodes[2]
+    vm = ha.add_vm(100, n3, onboot=1)
+    ha.make_master(n3)
+    ha.lab.cut(n3.name)
+    wait_read_only(n3)
+    vm.wait_for_writes([n3])  # the storage is still there, so only fencing stops this writer
+    owner = recover(ha, vm, n3)
+    assert n3.watchdog_resets()
+    rejoin(ha, vm, n3, owner)
+    wait_for(
+        lambda: "reset" in owner.run(["ha-manager", "status"]).stdout,
+        timeout=SETTLE_SECONDS,
+        what="the cause of the reset in the status",
+        seen=lambda: ha.describe(owner),
+    )
+
+
+def lose_power(ha, node):
+    node.power_cut()
+
+
+def stop_sending(ha, node):
+    for other in ha.nodes[:2]:
+        ha.lab.cut_one_way(node.name, other.name)
+
+
+def stop_receiving(ha, node):
+    for other in ha.nodes[:2]:
+        ha.lab.cut_one_way(other.name, node.name)
+
+
+def freeze(ha, node):
+    node.freeze()
+
+
+def kill_lrm(ha, node):
+    node.boot_after_reset(False)
+    node.systemctl("kill", "--kill-whom=main", "-s", "KILL", "pve-ha-lrm")
+
+
+def hang_lrm(ha, node):
+    node.boot_after_reset(False)
+    node.systemctl("kill", "--kill-whom=main", "-s", "STOP", "pve-ha-lrm")
+
+
+def kill_pmxcfs_for_good(ha, node):
+    node.boot_after_reset(False)
+    node.systemctl("mask", "--runtime", "pve-cluster")
+    node.systemctl("kill", "-s", "KILL", "pve-cluster")
+
+
+@long
+@pytest.mark.parametrize(
+    ("fault", "is_master"),
+    [
+        (lose_power, False),
+        (lose_power, True),
+        (stop_sending, False),
+        (stop_receiving, True),
+        (freeze, False),
+        (kill_lrm, False),
+        (hang_lrm, False),
+        (kill_pmxcfs_for_good, True),
+    ],
+)
+def test_guest_of_failed_node_is_recovered(ha, fault, is_master):
+    n1, _, n3 = ha.nodes
+    vm = ha.add_vm(100, n3, onboot=1)
+    ha.make_master(n3 if is_master else n1)
+    fault(ha, n3)
+    owner = recover(ha, vm, n3)
+    assert bool(n3.watchdog_resets()) == (fault is not lose_power)
+    rejoin(ha, vm, n3, owner)
+    owner.run(["qm", "migrate", "100", n3.name, "--online"])
+    ha.wait_started(vm, n3)
+    vm.check()
+
+
+@long
+def test_network_outage_and_killed_pmxcfs_reset_nobody(ha):
+    vms = [ha.add_vm(100 + number, node) for number, node in enumerate(ha.nodes)]
+    ha.lab.split([[node.name] for node in ha.nodes])
+    keep_writing(ha, vms, OUTAGE_SECONDS)
+    ha.lab.heal()
+    keep_writing(ha, vms, WATCHDOG_SECONDS)
+    for node in ha.nodes:
+        node.systemctl("kill", "-s", "KILL", "pve-cluster")
+    keep_writing(ha, vms, WATCHDOG_SECONDS)
+    for vm, node in zip(vms, ha.nodes, strict=True):
+        ha.wait_started(vm, node)
+        passes = [report.passes for report in vm.reports()]
+        assert passes == sorted(passes), "the guest was restarted"
+        vm.verify(node)
+
+
+def keep_writing(ha, vms, seconds):
+    end = time.monotonic() + seconds
+    while time.monotonic() < end:
+        assert [node.name for node in ha.nodes if node.watchdog_resets()] == []
+        for vm, node in zip(vms, ha.nodes, strict=True):
+            vm.wait_for_writes([node])
+
+
+@long
+@pytest.mark.parametrize("victim", ["source", "target"])
+def test_node_dies_during_migration(ha, victim, allow_warnings):
+    allow_warnings(r"qmigrate|migration|service 'vm:100'")
+    n1, target, source = ha.nodes
+    vm = ha.add_vm(100, source, pace=replace(LIGHT, ballast_mib=64), **SLOW_MIGRATION)
+    ha.make_master(n1)
+    source.run(["qm", "migrate", "100", target.name, "--online"])
+    wait_for(
+        lambda: (
+            source.run(["grep", "-rq", "migration active", "/var/log/pve/tasks"], check=False).returncode == 0
+        ),
+        timeout=SETTLE_SECONDS,
+        what="the transfer of the RAM",
+        seen=lambda: ha.describe(n1),
+    )
+    if victim == "source":
+        source.power_cut()
+        rejoin(ha, vm, source, recover(ha, vm, source))
+    else:
+        target.power_cut()
+        ha.wait_service(vm.sid, n1, timeout=FAILOVER_SECONDS, state="started", node=source.name, running=1)
+        rejoin(ha, vm, target, source)
+
+
+@long
+def test_two_nodes_with_a_qdevice(new_lab, tmp_path, allow_warnings):
+    """The nodes lose each other, but both reach the QDevice. It chooses the one with the lower ID."""
+    allow_warnings(f"{NODE_FAILURE}|corosync-qdevice")
+    lab = new_lab(nodes=3)
+    n1, n2, server = lab.nodes
+    form_cluster(lab, ["n1", "n2"], token=None)
+    wait_mounted(server)
+    set_up_by_file(n1, server)
+    ha = HaCluster(lab, tmp_path, nodes=[n1, n2])
+    vm = ha.add_vm(100, n2)
+    ha.make_master(n2)
+    lab.split([["n1"], ["n2"]])
+    recover(ha, vm, n2)
+    assert n2.watchdog_resets()
+    rejoin(ha, vm, n2, n1)
