@@ -58,6 +58,8 @@ def resource_settled(
         return Progress("failed", f"{sid}: the guest does not exist")
     if service is None:
         return Progress("waiting", f"{sid}: queued")
+    if (service.reason or "").startswith("set aside"):
+        return Progress("waiting", f"{sid}: waiting for the HA master to read the repaired file")
     text = _describe(sid, service)
     if service.state == "error" and resource.state != "disabled":
         return Progress("failed", text)

@@ -217,6 +217,14 @@ def test_wait_gives_up_on_a_move_that_keeps_failing(run, world, clock):
     assert (status, "no progress" in err, len(clock.steps) > 30) == (255, True, True)
 
 
+def test_wait_after_a_repair_ends_when_the_master_manages_the_resource_again(run, world, clock):
+    world.write("ha/resources.cfg", "vm: 100\n\tstate stoped\n")
+    world.set_manager({"vm:100": {**running("n1"), "reason": "set aside: ha/resources.cfg, line 2"}})
+    clock.steps = [lambda: world.set_manager({"vm:100": running("n1")})]
+    status, out, _ = run("set 100 --state started --wait")
+    assert (status, out.splitlines()[-1]) == (0, "vm:100: started on n1")
+
+
 def test_completion_offers_resources_and_nodes(world):
     def complete(line):
         return ha_manager.build_tree(world.settings).completions(line, len(line), KnownNames(world.settings))
