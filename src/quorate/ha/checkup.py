@@ -5,9 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
+from quorate.config.ha import RESOURCES_FILE
 from quorate.doctor.troubles import Trouble
 from quorate.ha.diagnosis import HaFacts, diagnose
-from quorate.ha.preview import Preview, is_configured, list_names
+from quorate.ha.preview import Preview, list_names
 from quorate.ha.watchdog.resets import last_reset
 from quorate.node.host import ClusterError, Host
 
@@ -23,7 +24,7 @@ class Checkup:
 
 def check_ha(host: Host) -> Checkup:
     """Return nothing if the cluster has no HA resources. Raises CfsError."""
-    if not is_configured(host):
+    if not _is_configured(host):
         return Checkup()
     deadline = host.clock.monotonic() + CHECKUP_SECONDS
     preview = Preview(host)
@@ -45,3 +46,11 @@ def check_ha(host: Host) -> Checkup:
     )
     unchecked = (f"the effect of a failure of {list_names(pending)}: {cause}",) if pending else ()
     return Checkup(tuple(diagnose(facts)), unchecked)
+
+
+def _is_configured(host: Host) -> bool:
+    """Return whether ``resources.cfg`` has any content. Raises CfsError."""
+    try:
+        return bool(host.cfs.read(RESOURCES_FILE).strip())
+    except FileNotFoundError:
+        return False

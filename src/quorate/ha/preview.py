@@ -8,7 +8,6 @@ from functools import cached_property
 from typing import Final, Literal
 
 from quorate.base.commands import CommandError
-from quorate.config.ha import RESOURCES_FILE
 from quorate.corosync.expected_votes import STATUS, Count, parse_status
 from quorate.corosync.quorumtool import voters_of
 from quorate.guests.sizes import render_bytes
@@ -121,14 +120,6 @@ class Preview:
                     f"{target.node} would be overcommitted by {render_bytes(-target.free_memory)}"
                 )
         return warnings
-
-
-def is_configured(host: Host) -> bool:
-    """Return whether ``resources.cfg`` has any content. Raises CfsError."""
-    try:
-        return bool(host.cfs.read(RESOURCES_FILE).strip())
-    except FileNotFoundError:
-        return False
 
 
 def list_names(names: Iterable[str]) -> str:

@@ -7,9 +7,11 @@ from collections.abc import Collection, Iterator
 from functools import partial
 from typing import Final
 
+from quorate.config.ha import RESOURCES_FILE
 from quorate.doctor.look import Look
 from quorate.ha.engine.what_if import Forecast
-from quorate.ha.preview import MAX_NAMES, Preview, is_configured, list_names
+from quorate.ha.preview import MAX_NAMES, Preview, list_names
+from quorate.ha.watchdog.state import read_status
 from quorate.node.host import Host
 
 ANSWER_SECONDS: Final = 5.0
@@ -20,7 +22,11 @@ def describe_stop(host: Host, nodes: Collection[str]) -> list[str]:
     """Return lines for the administrator; none if no managed guest is affected. Never fails or hangs."""
     look = Look(partial(_read_and_describe, host, nodes))
     lines = look.result(time.monotonic() + ANSWER_SECONDS)
-    return [f"HA: the effect on managed guests is unknown: {look.failure}"] if lines is None else lines
+    if lines is not None:
+        return lines
+    # Without /etc/pve, only the running multiplexer shows that this node takes part in HA.
+    uses_ha = read_status(host.settings) is not None
+    return [f"HA: the effect on managed guests is unknown: {look.failure}"] if uses_ha else []
 
 
 def describe_impact(preview: Preview, nodes: Collection[str]) -> Iterator[str]:
@@ -63,7 +69,8 @@ def describe_impact(preview: Preview, nodes: Collection[str]) -> Iterator[str]:
 
 
 def _read_and_describe(host: Host, nodes: Collection[str]) -> list[str]:
-    if not host.cfs.mounted() or not is_configured(host):
+    # Not through the mount: a call on a hanging one can keep this process from exiting.
+    if not host.cfs.read_fresh(RESOURCES_FILE):
         return []
     return [f"HA: {line}" for line in describe_impact(Preview(host), nodes)]
 

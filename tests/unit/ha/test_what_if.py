@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from quorate.base.settings import Settings
+from quorate.cfs.client import CfsUnavailableError
 from quorate.cli.ha_manager_what_if import what_if_command
 from quorate.config.ha_model import HaConfig, HaSettings, NodeRule, Problem, Resource, ResourceRule
 from quorate.config.ha_state import AgentStatus, Disarm, ManagerStatus, Service
@@ -305,3 +306,14 @@ def test_api_hides_names_and_unmanaged_guests_without_vm_audit(tmp_path, monkeyp
 
     assert guests("root@pam") == [("vm:101", None), ("vm:100", "web")]
     assert guests("bob@pve") == [("vm:100", None)]
+
+
+@pytest.mark.parametrize(("mux_status", "count"), [(None, 0), (object(), 1)])
+def test_ok_to_stop_without_pmxcfs_mentions_ha_only_if_the_node_uses_it(monkeypatch, mux_status, count):
+    def read_fresh(path):
+        raise CfsUnavailableError("pmxcfs does not answer")
+
+    monkeypatch.setattr(stop_impact, "read_status", lambda settings: mux_status)
+    host = SimpleNamespace(settings=None, cfs=SimpleNamespace(read_fresh=read_fresh))
+    expected = ["HA: the effect on managed guests is unknown: pmxcfs does not answer"]
+    assert stop_impact.describe_stop(host, ["n1"]) == expected * count
