@@ -182,7 +182,7 @@ class Agent:
             return
         self._reset_reason = reason
         if reason is not None:
-            yield from Report(f"the watchdog will reset this node: {reason}", level="warning")
+            yield from Report(f"the watchdog is not fed and may reset this node: {reason}", level="warning")
         try:
             yield from ExpectReset(reason)
         except EffectError as err:

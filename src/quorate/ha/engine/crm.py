@@ -102,7 +102,7 @@ class Crm:
         elif not self._lock.held or (view is not None and not self._has_quorum(view)):
             self._lock.abandon()
             yield from self._enter("lost_manager_lock")
-        elif self._policy.survive_failed_reads and now - self._read_at > MAX_BLIND_TIME:
+        elif self._policy.event_driven and now - self._read_at > MAX_BLIND_TIME:
             yield from self._resign()
         elif view is None or not self._is_idle(view):
             self._idle_rounds = 0

@@ -134,9 +134,12 @@ class Jobs:
         if job.state == "started" and job.sid in self._pauses and now < self._pauses[job.sid][0] - EARLY:
             self.waiting[uid] = self._pauses[job.sid][1]
             return False
-        if job.state in MOVING and self._policy.confirm_protection and view.owners.get(job.sid) == self._node:
-            return self._is_accepted(job, uid, view, now)
-        return True
+        if job.state not in MOVING or not self._policy.confirm_protection:
+            return True
+        if view.owners.get(job.sid) != self._node:
+            self.fail(job, "the guest is not on this node", ExitCode.WRONG_NODE)
+            return False
+        return self._is_accepted(job, uid, view, now)
 
     def _is_accepted(self, job: Job, uid: str, view: ClusterView, now: float) -> bool:
         """A guest may only move to a node whose watchdog covers it from the moment it arrives."""

@@ -20,6 +20,8 @@ from quorate.ha.engine.view import ClusterView
 
 MAX_PASSES: Final = 20
 """Over all services in one round. The longest chain of transitions has fewer than ten."""
+ERROR_PAUSE: Final = 1.5
+"""Seconds for which a service is skipped after one of its effects failed."""
 
 
 class Master:
@@ -38,7 +40,8 @@ class Master:
         self._groups = GroupConversion()
         self._written: ManagerStatus | None = None
         self._placement_inputs: object = None
-        self._failed: set[str] = set()
+        self._failed: dict[str, tuple[float, Wait]] = {}
+        """By SID: until when the service is skipped, and why."""
         self._error: str | None = None
 
     @property
@@ -139,7 +142,7 @@ class Master:
         )
         skip_settled = master.policy.explain and not master.regular and inputs == self._placement_inputs
         self._placement_inputs = inputs
-        self._failed.clear()
+        self._failed = {sid: failed for sid, failed in self._failed.items() if master.now < failed[0]}
         sids = sorted(master.services)
         for _ in range(MAX_PASSES):
             changed = False
@@ -153,8 +156,11 @@ class Master:
                     changed |= service.state != state
             changed |= yield from self._fencing.fence_nodes()
             if not changed:
-                return
+                break
             skip_settled = False
+        for sid, (_, wait) in self._failed.items():
+            master.waits[sid] = wait
+            master.hurry()
 
     def _is_settled(self, service: Service) -> bool:
         """Recognize a service for which an extra round with unchanged inputs has nothing to do."""
@@ -173,5 +179,5 @@ class Master:
         except EffectError as err:
             if not master.policy.isolate_errors:
                 raise
-            self._failed.add(sid)
-            master.waits[sid] = Wait(f"set aside until the next round: {err}", alarming=True)
+            wait = Wait(f"set aside, to be tried again: {err}", alarming=True)
+            self._failed[sid] = (master.now + ERROR_PAUSE, wait)

@@ -58,7 +58,11 @@ class MasterState:
         """The configs that this round has moved away from fenced nodes."""
         self.waits: dict[str, Wait] = {}
         """By SID, for this round."""
-        self.causes = {sid: s.reason for sid, s in self.services.items() if s.reason and s.state == "error"}
+        self.causes = {
+            sid: service.reason
+            for sid, service in self.services.items()
+            if service.state == "error" and service.reason and not service.reason.startswith("set aside")
+        }
         """By SID: why the service entered its current state."""
         self._announced: dict[str, set[str]] = {}
         self._moved: dict[str, str] = {}
@@ -89,7 +93,6 @@ class MasterState:
         try:
             yield from RequestStopped(sid)
         except EffectError as err:
-            self.hurry()
             raise EffectError(f"cannot record the stop request in resources.cfg: {err}") from err
         self._stop_requests.add(sid)
 

@@ -65,7 +65,7 @@ def _explain(master: MasterState, sid: str, service: Service) -> Wait | None:
             master.causes.get(sid) or f"run 'ha-manager set {sid} --state disabled' to clear the error"
         )
     if master.status.disarm is not None and state not in MOVING and state not in ("fence", "recovery"):
-        return Wait("HA is disarmed")
+        return Wait("HA is disarmed" if master.status.disarm.state == "disarmed" else "HA is being disarmed")
     agent = master.view.agents.get(node)
     if state == "stopped":
         return None

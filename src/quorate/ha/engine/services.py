@@ -181,9 +181,9 @@ def _started(master: MasterState, sid: str, service: Service) -> Steps[None]:
         if result is not None:
             service.failed_nodes, service.running = [], True
             master.causes.pop(sid, None)
+            if master.regular:  # a new order makes the LRM check the guest again
+                service.uid = master.new_uid()
         yield from _keep_placed(master, sid, service)
-        if result is not None and master.regular and service.state in ("started", "fence"):
-            service.uid = master.new_uid()
     elif result.exit_code == ExitCode.WRONG_NODE and policy.follow_membership:
         if master.regular:  # no start was tried; the next view shows the new owner
             service.uid = master.new_uid()
@@ -291,7 +291,8 @@ def _freeze(master: MasterState, sid: str, service: Service) -> Steps[None]:
         return
     agent, minutes = master.view.agents.get(node), master.config.settings.freeze_timeout
     offline, left = nodes.offline_time(node), None
-    if policy.freeze_timeout and minutes and agent is not None and agent.guests_stopped:
+    is_stopped = agent is not None and agent.guests_stopped and not service.unprotected
+    if policy.freeze_timeout and minutes and is_stopped:
         left = minutes * 60 - offline
     objection = distrust(master, node)
     if nodes.is_powered_off(node) or (left is not None and left <= 0 and objection is None):

@@ -160,7 +160,7 @@ class Cluster:
             case effects.Report(message, decision):
                 self.record(node, decision, message)
             case effects.ReadView():
-                return self._view(node)
+                return self.view(node)
             case effects.ReadLoad():
                 return self._load()
             case effects.ReadBlockers(sid):
@@ -234,7 +234,7 @@ class Cluster:
         self.locks[name] = (holder, self.now)
         return True
 
-    def _view(self, node: Node) -> ClusterView:
+    def view(self, node: Node) -> ClusterView:
         if self.policy.event_driven and node.faults & {"rw", "update"}:
             raise EffectError("the cluster file system is not available")
         quorate = self.is_quorate(node)
@@ -262,8 +262,9 @@ class Cluster:
             if running := (sid, owner) in guests.running:
                 used[owner] = (used[owner][0] + load.cpu, used[owner][1] + load.memory)
             resource = self.config.resources.get(sid)
-            if sid not in tracked and (resource is None or resource.state != "started"):
-                running = False
+            should_run = resource is not None and resource.state == "started"
+            if sid not in tracked and (self.manager.disarm is not None or not should_run):
+                running = should_run  # it stays untracked in this round
             loads[sid] = replace(load, running=running)
         nodes = {}
         max_cpu, max_memory = (
