@@ -1,0 +1,321 @@
+"""Production behaviour of CRM and LRM when nodes, the network, pmxcfs or the watchdog fail."""
+
+from dataclasses import replace
+from itertools import pairwise
+
+import pytest
+
+from quorate.config.ha_state import AgentStatus
+from quorate.ha.engine import effects
+from quorate.ha.engine.policy import PRODUCTION
+from quorate.ha.engine.view import QuorumTrust
+from tests.support.ha_engine import Harness, failing
+
+SPREAD = {"vm:101": "node1", "vm:102": "node2", "vm:103": "node3"}
+
+
+@pytest.mark.parametrize(("node", "sid"), [("node1", "vm:101"), ("node3", "vm:103")], ids=["master", "slave"])
+@pytest.mark.parametrize("fault", ["power", "network"])
+def test_guest_of_a_lost_node_starts_within_seconds_of_the_locks_expiry(node, sid, fault):
+    cluster = Harness(SPREAD)
+    cluster.do(f"{fault} {node} off", then=115)
+    assert cluster.runs_on(sid) is None
+    cluster.advance(8)
+    assert cluster.runs_on(sid) not in (None, node)
+    assert effects.agent_lock(node) not in cluster.locks
+    assert [effect.succeeded for _, effect in cluster.requested(effects.NotifyFencing)] == [False, True]
+
+
+def test_waiting_service_shows_when_its_wait_ends():
+    cluster = Harness(SPREAD)
+    cluster.do("power node3 off", then=70)
+    expiry = cluster.locks["ha_agent_node3_lock"][1] + 120
+    assert "lock of node 'node3'" in cluster.service("vm:103").reason
+    assert cluster.service("vm:103").until == pytest.approx(expiry, abs=1)
+    assert cluster.service("vm:101").reason is None
+
+
+def test_steady_cluster_writes_once_per_regular_round_and_renews_more_often():
+    cluster = Harness(SPREAD)
+    cluster.effects.clear()
+    cluster.advance(100)
+    assert len(cluster.requested(effects.WriteManagerStatus)) == 10
+    assert len(cluster.requested(effects.WriteAgentStatus, "node2")) <= 20
+    for node, daemon in ("node1", "crm"), ("node2", "lrm"):
+        feeds = cluster.requested(effects.FeedWatchdog, node, daemon)
+        assert all(3 < later - earlier <= 5 for (earlier, _), (later, _) in pairwise(feeds))
+        assert [effect.since for _, effect in feeds] == [
+            time for time, _ in cluster.requested(effects.AcquireLock, node, daemon)
+        ]
+
+
+def test_lock_is_renewed_before_the_view_is_read():
+    cluster = Harness(SPREAD)
+    cluster.effects.clear()
+    cluster.advance(10)
+    for daemon in "crm", "lrm":
+        own = [(time, type(e)) for time, node, by, e in cluster.effects if (node, by) == ("node1", daemon)]
+        renewal = next(time for time, kind in own if kind is effects.AcquireLock)
+        first = [kind for time, kind in own if time == renewal][:3]
+        assert first == [effects.AcquireLock, effects.FeedWatchdog, effects.ReadView]
+
+
+def test_short_outage_of_the_whole_network_resets_and_moves_nothing():
+    cluster = Harness(SPREAD)
+    cluster.do(*(f"network node{n} off" for n in (1, 2, 3)), then=30)
+    assert "lost the cluster quorum" in cluster.nodes["node2"].reset_reason
+    assert "crm" not in cluster.nodes["node1"].watchdogs
+    cluster.do("network node1 on", "network node2 on", then=10)
+    cluster.do("network node3 on", then=200)
+    assert cluster.resets() == cluster.times("fenced") == []
+    assert cluster.nodes["node2"].reset_reason is None
+
+
+def test_failing_reads_reset_nobody_and_another_crm_takes_over():
+    cluster = Harness(SPREAD)
+    cluster.do("crm node1 enable-node-maintenance")
+    cluster.intercept = failing(effects.ReadView)
+    cluster.advance(30)
+    cluster.intercept = failing(effects.ReadView, on="node1")
+    cluster.advance(300)
+    assert cluster.resets() == []
+    assert cluster.manager.master_node == "node2"
+
+
+def test_node_without_active_services_is_not_reset_when_it_loses_quorum():
+    cluster = Harness(SPREAD)
+    cluster.do("service vm:103 stopped")
+    cluster.do("network node3 off", then=200)
+    assert cluster.resets() == []
+    assert cluster.service("vm:103").node != "node3"
+
+
+def test_node_that_returns_while_it_is_fenced_is_reset_with_the_reason():
+    cluster = Harness(SPREAD)
+    cluster.manager = replace(cluster.manager, node_status={**cluster.manager.node_status, "node3": "fence"})
+    cluster.do("skip-round crm 1", then=5)
+    assert "master is fencing it" in cluster.nodes["node3"].reset_reason
+
+
+def test_cold_start_gives_a_slow_node_its_minute():
+    cluster = Harness(SPREAD)
+    cluster.do(*(f"power node{n} off" for n in (1, 2, 3)), then=1000)
+    cluster.do("power node1 on", "power node2 on", then=50)
+    cluster.do("power node3 on", then=100)
+    assert cluster.times("fenced") == []
+    assert cluster.runs_on("vm:103") == "node3"
+
+
+def test_only_remaining_crm_finishes_the_fencing_of_its_own_node():
+    cluster = Harness(SPREAD)
+    cluster.do("power node3 off", then=70)
+    cluster.do("crm node1 stop", "crm node2 stop")
+    cluster.do("power node3 on", then=70)
+    assert cluster.manager.master_node == "node3"
+    assert cluster.runs_on("vm:103") is not None
+
+
+def add_unprotected_guest(cluster):
+    """Cut off a node that runs an unmanaged guest, and add that guest before the node is missed."""
+    cluster.do("network node3 off", "service vm:103 add node3 started 1", then=300)
+
+
+def test_guest_that_no_watchdog_covered_waits_for_confirm_off():
+    cluster = Harness({"vm:101": "node1"})
+    add_unprotected_guest(cluster)
+    assert cluster.runs_on("vm:103") == "node3"
+    assert "ha-manager confirm-off node3" in cluster.service("vm:103").reason
+    cluster.do("power node3 off", "confirm-off node3")
+    assert cluster.runs_on("vm:103") == "node2"
+
+
+def test_without_confirmed_protection_that_guest_runs_twice():
+    with pytest.raises(AssertionError, match="runs twice"):
+        add_unprotected_guest(Harness({"vm:101": "node1"}, policy=PRODUCTION.disable("confirm_protection")))
+
+
+def test_unprotected_guest_continues_in_place_when_its_node_returns():
+    cluster = Harness({"vm:101": "node1"})
+    add_unprotected_guest(cluster)
+    cluster.do("network node3 on")
+    service = cluster.service("vm:103")
+    assert (service.node, service.unprotected, service.reason) == ("node3", False, None)
+
+
+@pytest.mark.parametrize("mode", ["freeze", "ignore"])
+def test_arming_does_not_recover_guests_of_a_node_that_was_cut_off_meanwhile(mode):
+    cluster = Harness(SPREAD)
+    cluster.do(f"crm node1 disarm-ha {mode}")
+    assert cluster.manager.disarm.state == "disarmed"
+    assert not any(node.watchdogs for node in cluster.nodes.values())
+    cluster.do("network node3 off", then=100)
+    cluster.do("crm node1 arm-ha", then=700)
+    assert cluster.runs_on("vm:103") == "node3"
+    assert "confirm-off node3" in cluster.service("vm:103").reason
+    cluster.do("power node3 off", "confirm-off node3")
+    assert cluster.runs_on("vm:103") in ("node1", "node2")
+
+
+def test_thawed_guest_is_not_recovered_before_its_lrm_has_the_lock_again():
+    cluster = Harness(SPREAD)
+    cluster.intercept = lambda node, _, e: (
+        False if node == "node3" and isinstance(e, effects.AcquireLock) else None
+    )
+    cluster.do("restart-lrm node3")
+    assert cluster.service("vm:103").state == "started"
+    cluster.do("network node3 off", then=300)
+    assert cluster.runs_on("vm:103") == "node3"
+    assert cluster.times("fenced") == []
+
+
+def test_move_waits_for_the_targets_lrm_and_fails_after_a_minute():
+    cluster = Harness({"vm:101": "node1"})
+    cluster.intercept = lambda node, _, e: (
+        False if node == "node2" and isinstance(e, effects.AcquireLock) else None
+    )
+    cluster.queue("migrate vm:101 node2", then=55)
+    assert "waiting for the LRM of node 'node2'" in cluster.service("vm:101").reason
+    cluster.advance(10)
+    assert cluster.times("move") == []
+    assert "the LRM of node 'node2' did not accept the guest" in cluster.service("vm:101").reason
+
+
+def test_move_to_an_original_lrm_begins_once_it_is_active():
+    cluster = Harness({"vm:101": "node1"})
+    cluster.nodes["node2"].lrm = None
+    cluster.agents["node2"] = AgentStatus(timestamp=30)
+    cluster.queue("migrate vm:101 node2", then=10)
+    assert cluster.times("move") == []
+    cluster.agents["node2"] = AgentStatus(state="active", timestamp=40)
+    cluster.advance(2)
+    assert (cluster.service("vm:101").node, cluster.service("vm:101").unprotected) == ("node2", False)
+
+
+@pytest.mark.parametrize("dead", ["node2", "node3"], ids=["source", "target"])
+def test_guest_runs_again_after_a_node_dies_at_the_end_of_its_move(dead):
+    cluster = Harness({"vm:102": "node2", "vm:104": dead})
+    cluster.slow = lambda job: job.state == "migrate"
+    cluster.queue("migrate vm:102 node3")
+    cluster.guests.owners["vm:102"] = "node3"
+    cluster.guests.running ^= {("vm:102", "node2"), ("vm:102", "node3")}
+    cluster.do(f"power {dead} off", then=125)
+    cluster.finish_jobs()
+    assert {cluster.runs_on("vm:102"), cluster.runs_on("vm:104")}.isdisjoint({None, dead})
+
+
+def test_failed_takeover_delays_only_its_own_service():
+    def intercept(node, daemon, effect):
+        if isinstance(effect, effects.TakeOverGuest) and effect.sid == "vm:102":
+            raise effects.EffectError("permission denied")
+
+    cluster = Harness({"vm:102": "node3", "vm:103": "node3"})
+    cluster.intercept = intercept
+    cluster.do("power node3 off", then=130)
+    assert cluster.runs_on("vm:103") is not None
+    assert "permission denied" in cluster.service("vm:102").reason
+
+
+def test_guest_is_not_recovered_to_a_node_where_it_cannot_run():
+    cluster = Harness({"vm:102": "node3", "vm:103": "node3"})
+    cluster.blockers = {
+        "vm:102": {"node1": "no storage"},
+        "vm:103": dict.fromkeys(cluster.nodes, "local disk"),
+    }
+    assert cluster.requested(effects.ReadBlockers) == []
+    cluster.do("power node3 off", then=130)
+    assert cluster.runs_on("vm:102") == "node2"
+    assert cluster.service("vm:103").reason == "no recovery node found (node1, node2: local disk)"
+    cluster.do("power node3 on")
+    assert cluster.runs_on("vm:103") == "node3"
+
+
+@pytest.mark.parametrize("node", ["node1", "node3"], ids=["master", "slave"])
+def test_confirmed_off_node_is_recovered_at_once_and_forgotten_on_its_return(node):
+    cluster = Harness({"vm:100": node})
+    cluster.do(f"power {node} off", f"confirm-off {node}")
+    assert cluster.runs_on("vm:100") not in (None, node)
+    cluster.do(f"power {node} on", then=0)
+    cluster.powered_off.add(node)
+    cluster.advance(2)
+    assert cluster.powered_off == set()
+
+
+def test_lrm_takes_no_lock_while_it_cannot_forget_that_it_was_off():
+    cluster = Harness(SPREAD, boot=False)
+    cluster.intercept = failing(effects.ForgetPoweredOff, on="node3")
+    cluster.do(*(f"power node{n} on" for n in (1, 2, 3)), then=20)
+    assert (cluster.runs_on("vm:102"), cluster.runs_on("vm:103")) == ("node2", None)
+
+
+def test_minority_fences_only_nodes_that_are_confirmed_off():
+    cluster = Harness(SPREAD)
+    cluster.trust = QuorumTrust(majority=False, reason="expected votes were lowered")
+    cluster.do("power node3 off", then=300)
+    assert cluster.service("vm:103").reason == "expected votes were lowered"
+    cluster.do("confirm-off node3")
+    assert cluster.runs_on("vm:103") is not None
+
+
+def test_contested_quorum_counts_as_none():
+    cluster = Harness({"vm:101": "node1"})
+    cluster.trust = QuorumTrust(majority=False, contested=True, reason="the others may have a majority")
+    cluster.advance(20)
+    assert cluster.nodes["node1"].crm.state == "wait_for_quorum"
+    assert cluster.agents["node1"].unavailable == "the others may have a majority"
+    cluster.advance(60)
+    assert cluster.resets() == ["node1"]
+
+
+def test_node_without_watchdog_takes_no_guests_and_is_not_master():
+    cluster = Harness({"vm:101": "node1", "vm:103": "node3"}, boot=False)
+    cluster.do("watchdog node1 fail", *(f"power node{n} on" for n in (1, 2, 3)), then=30)
+    assert cluster.manager.master_node == "node2"
+    assert "ha_agent_node1_lock" not in cluster.locks
+    assert "no working watchdog" in cluster.service("vm:101").reason
+    assert "no working watchdog" in cluster.manager.node_reasons["node1"]
+    assert "no working watchdog" in cluster.queue("migrate vm:103 node1").reason
+    cluster.do("power node3 off", then=130)
+    assert (cluster.runs_on("vm:101"), cluster.runs_on("vm:103")) == (None, "node2")
+    assert len(cluster.requested(effects.PrepareWatchdog, "node1", "lrm")) == 3
+    cluster.do("watchdog node1 work", then=71)
+    assert cluster.runs_on("vm:101") == "node1"
+
+
+def test_guest_is_unprotected_once_its_nodes_watchdog_breaks():
+    cluster = Harness(SPREAD)
+    cluster.do("watchdog node1 fail", then=10)
+    assert cluster.manager.master_node != "node1"
+    assert "ha_agent_node1_lock" not in cluster.locks
+    cluster.do("network node1 off", then=300)
+    assert cluster.runs_on("vm:101") == "node1"
+    assert "confirm-off node1" in cluster.service("vm:101").reason
+
+
+def test_watchdog_is_not_prepared_without_resources():
+    cluster = Harness({})
+    assert cluster.queue("enable-node-maintenance node2").outcome == "accepted"
+    assert cluster.requested((effects.PrepareWatchdog, effects.FeedWatchdog)) == []
+
+
+def test_node_whose_lrm_is_silent_takes_no_guests():
+    cluster = Harness({"vm:101": "node1", "vm:103": "node3"})
+    cluster.nodes["node2"].lrm = None
+    cluster.do("power node3 off", then=130)
+    assert cluster.runs_on("vm:103") == "node1"
+    assert "stopped reporting" in cluster.manager.node_reasons["node2"]
+
+
+def test_master_restores_a_damaged_status_file():
+    cluster = Harness(SPREAD)
+
+    def intercept(node, daemon, effect):
+        if isinstance(effect, effects.WriteManagerStatus):
+            cluster.intercept = lambda *_: None
+        return (
+            replace(cluster.view(cluster.nodes[node]), manager=None) if effect == effects.ReadView() else None
+        )
+
+    cluster.intercept = intercept
+    cluster.do("service vm:103 stopped", then=5)
+    assert cluster.service("vm:103").state == "stopped"
+    assert cluster.times("crm", "master") == []
