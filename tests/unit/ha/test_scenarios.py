@@ -135,6 +135,13 @@ def test_classic_service_whose_node_dies_in_maintenance_is_ordered_away_after_fe
     assert steps[:3] == [["started", "fence"], ["fence", "migrate"], ["migrate", "fence"]]
 
 
+def test_classic_maintenance_request_has_no_effect_while_disarmed():
+    batches = ["crm node1 disarm-ha freeze"], ["crm node3 enable-node-maintenance"], ["crm node1 arm-ha"]
+    result = classic({"vm:103": "node3"}, *batches)
+    assert [d[3][0] for d in result if d[2] == "command"] == ["disarm-ha", "arm-ha"]
+    assert [d for d in result if d[2] == "node"] == []
+
+
 def run_cli(monkeypatch, capsys, argv, data):
     monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(data)))
     return main(argv), *capsys.readouterr()

@@ -205,7 +205,7 @@ def _set_maintenance(master: MasterState, node: str, enable: bool) -> _Verdict:
     if state == "maintenance" and (requested or not master.policy.check_orders):
         return _Verdict("ignored", f"node '{node}' is already in maintenance")
     if status.disarm is not None:
-        return _Verdict("refused", "HA is disarmed; run 'ha-manager crm-command arm-ha' first", "disarmed")
+        return _Verdict("refused", "HA is disarmed; run 'ha-manager crm-command arm-ha' first")
     if state not in ("online", "maintenance"):
         return _Verdict("refused", f"node '{node}' is not online", "node-not-online")
     status.node_request.setdefault(node, {})["maintenance"] = 1

@@ -75,6 +75,11 @@ def _decisions(events: Iterable[Event]) -> Iterator[Event]:
         match event.decision:
             case () | ("reason", *_):
                 continue
+            # The recorded format has no reason for these refusals.
+            case ("command", _, "refused" | "ignored", None):
+                continue
+            case ("groups", "refused", str(reason)) if not reason.startswith(("version:", "mode:")):
+                continue
             case ("disarm", "deferred", sid):
                 seen = deferred
             case ("suspend", sid):
