@@ -106,7 +106,7 @@ def test_proxmoxer_manages_an_ha_resource(host):
     def calls():
         login = {"user": "admin@pve", "password": ADMIN_PASSWORD, "timeout": SECONDS}
         ha = ProxmoxAPI("127.0.0.1", port=host.port, verify_ssl=False, **login).cluster.ha
-        assert "cannot fail it over" in ha.resources("101").warnings.get()[0]
+        assert "cannot fail it over" in ha.resources("101").warnings.get()[-1]
         ha.resources.post(sid="101", state="stopped")
         ha.resources("ct:101").put(failback=0, digest=ha.resources("101").get()["digest"])
         assert ha.resources("ct:101").get()["failback"] == 0

@@ -139,7 +139,8 @@ def test_add_warns_once_the_dormant_lrm_reports_its_missing_watchdog(run, world,
     clock.steps = [lambda: world.set_agent("n1", "wait_for_agent_lock", unavailable="no device")]
     status, _, err = run("add 102")
     assert (status, "ct:102" in world.config().resources) == (0, True)
-    assert err.startswith("warning: HA cannot start, stop or protect ct:102 on node 'n1': no device")
+    assert "warning: HA cannot start, stop or protect ct:102 on node 'n1': no device" in err
+    assert "cannot start, stop or migrate containers" in err
 
 
 def test_unknown_vmid_is_refused(run):
