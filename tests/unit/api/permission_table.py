@@ -163,6 +163,7 @@ SAMPLES_OF: Final[dict[str, dict[str, str]]] = {
 """Where the name alone does not say what fits."""
 
 FOR_ROOT: Final[dict[str, dict[str, str]]] = {
+    "POST /nodes/{node}/stopall": {"ignore-ha": "1"},
     "DELETE /nodes/{node}/qemu/{vmid}": {"skiplock": "1"},
     "PUT /nodes/{node}/qemu/{vmid}/config": {"skiplock": "1"},
     "POST /nodes/{node}/qemu/{vmid}/config": {"skiplock": "1"},
