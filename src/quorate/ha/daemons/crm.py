@@ -52,11 +52,12 @@ class CrmDaemon:
     def poll(self, now: float) -> object:
         view = self._executor.view
         paths = [COMMANDS_FILE, *CONFIG_FILES.values()]
+        confirmed_off = None
         if view is not None:
-            self._fencer.poll(now, view)
+            confirmed_off = self._fencer.poll(now, view)
             if view.manager is not None and view.manager.master_node == self._host.node:
                 paths += map(agent_file, view.members)
-        return file_versions(self._cfs, paths)
+        return file_versions(self._cfs, paths), confirmed_off
 
     def close(self) -> None:
         """Give up the watchdog and the manager lock.
