@@ -66,6 +66,18 @@ def test_shutdown_waits_for_vm_while_other_guests_are_still_starting(laboratorie
         assert_shutdown_waits_for_vm(node)
 
 
+def test_shutdown_waits_for_managed_vm_that_the_lrm_does_not_stop(laboratories):
+    with laboratories.lab(nodes=1) as lab:
+        node = lab.node("n1")
+        start_vm(node)
+        node.systemctl("stop", "pve-ha-lrm", "pve-ha-crm")
+        node.run(["ha-manager", "add", "vm:100"], timeout=SECONDS)
+        assert_shutdown_waits_for_vm(node)
+        journal = node.journal(None, "-o", "cat")
+        assert journal.index("left to HA: VM 100") < journal.index("Stopping VM 100")
+        assert re.search(TIMED_OUT, journal).end() < journal.rindex("Stopping pve-cluster.service")
+
+
 def packages():
     package = ensure_package()
     seen = {str(package.parent): SEEN, str(ensure_archive("logrotate")): ARCHIVES}
