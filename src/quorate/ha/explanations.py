@@ -11,8 +11,10 @@ from typing import Final
 
 from quorate.config.ha import is_managed
 from quorate.config.ha_model import HaConfig
-from quorate.config.ha_state import AgentStatus, ManagerStatus
+from quorate.config.ha_state import AgentStatus, ManagerStatus, Service
+from quorate.ha.engine.effects import MANAGER_LOCK, agent_lock
 from quorate.ha.engine.rules import apply_groups, check_rules
+from quorate.ha.engine.timing import LOCK_LIFETIME
 from quorate.ha.status import INACTIVE_STATES, Entry, is_fresh
 
 MAX_PROBLEMS: Final = 20
@@ -50,6 +52,8 @@ class Facts:
     """None unless the multiplexer runs."""
     power: PowerFencing = field(default_factory=PowerFencing)
     last_resets: Mapping[str, str] = field(default_factory=dict)
+    lock_ages: Mapping[str, float] = field(default_factory=dict)
+    """By name: seconds since the locks of offline nodes were renewed; empty unless the master is one."""
     lacks_third_vote: bool = False
     """The cluster has two nodes and no QDevice."""
 
@@ -59,12 +63,32 @@ class Facts:
 
     @property
     def has_master(self) -> bool:
-        return self.manager.master_node is not None and is_fresh(self.manager.timestamp, self.now)
+        fresh = self.manager.master_node is not None and is_fresh(self.manager.timestamp, self.now)
+        return fresh and not self.master_is_offline
+
+    @property
+    def master_is_offline(self) -> bool:
+        return self.is_offline(self.manager.master_node)
+
+    def is_offline(self, node: str | None) -> bool:
+        """Return whether this partition has quorum without a node of the cluster."""
+        return self.quorate and node is not None and not self.members.get(node, True)
+
+    def time_to_expiry(self, *locks: str) -> int | None:
+        """Estimate the seconds until all these locks have expired; None if none of them is held."""
+        ages = [self.lock_ages[name] for name in locks if name in self.lock_ages]
+        return max(0, round(LOCK_LIFETIME - min(ages))) if ages else None
 
 
 def explain(entries: Sequence[Entry], facts: Facts) -> list[Entry]:
     """Return the entries with their explanations. Keys without a value are left out."""
-    explainers = {"quorum": _quorum, "fencing": _fencing, "lrm": _agent, "service": _service}
+    explainers = {
+        "quorum": _quorum,
+        "master": _master,
+        "fencing": _fencing,
+        "lrm": _agent,
+        "service": _service,
+    }
     explained = []
     for entry in entries:
         explainer = explainers.get(str(entry["type"]))
@@ -82,11 +106,20 @@ def _quorum(entry: Entry, facts: Facts) -> Entry:
     return {"warnings": warnings}
 
 
+def _master(entry: Entry, facts: Facts) -> Entry:
+    if not (facts.master_is_offline and facts.in_use):
+        return {}
+    return {
+        "reason": f"node '{entry['node']}' is offline; another CRM takes over when the manager lock is free",
+        "time_left": facts.time_to_expiry(MANAGER_LOCK),
+    }
+
+
 def _fencing(entry: Entry, facts: Facts) -> Entry:
     reason = None
     if facts.manager.disarm is not None:
         reason = "no guest is recovered until 'ha-manager crm-command arm-ha'"
-    elif facts.in_use and facts.quorate and not facts.has_master:
+    elif facts.in_use and facts.quorate and not facts.has_master and not facts.master_is_offline:
         reason = "no master is active, so nothing is started or recovered; if this lasts, check pve-ha-crm"
     return {
         "reason": reason,
@@ -125,6 +158,11 @@ def _agent(entry: Entry, facts: Facts) -> Entry:
     fresh = agent is not None and is_fresh(agent.timestamp, facts.now)
     unavailable = agent.unavailable if agent is not None and fresh else None
     reason = facts.manager.node_reasons.get(node) if facts.has_master else None
+    if facts.is_offline(node) and facts.in_use:
+        reason = reason or "it is offline"
+        armed = agent is not None and _holds_watchdog(node, agent, facts.manager)
+        if armed and not facts.power.activity.get(node):
+            reason += "; its watchdog was armed, and resets it a minute after it lost quorum"
     reasons = [
         None if unavailable and unavailable in (reason or "") else reason,
         facts.power.activity.get(node),
@@ -190,6 +228,9 @@ def _service(entry: Entry, facts: Facts) -> Entry:
         return {**extra, "problem": str(problem)}
     if entry["state"] == "not found":
         return {**extra, "reason": f"the guest does not exist; remove it with 'ha-manager remove {sid}'"}
+    is_stranded = service is not None and facts.master_is_offline and facts.is_offline(service.node)
+    if service is not None and is_stranded and facts.manager.disarm is None:
+        return {**extra, **_stranded(sid, service, facts)}
     if service is None or service.reason is None:
         return extra
     running_out = service.until is not None and service.until >= facts.now
@@ -197,4 +238,18 @@ def _service(entry: Entry, facts: Facts) -> Entry:
         **extra,
         "reason": service.reason,
         "time_left": int((service.until or 0) - facts.now) if running_out else None,
+    }
+
+
+def _stranded(sid: str, service: Service, facts: Facts) -> Entry:
+    """Explain a service on an offline node while no master can, because the master is offline too."""
+    node, resource = service.node, facts.config.resources.get(sid)
+    reason = f"node '{node}' is offline"
+    if resource is None or resource.state == "disabled" or service.state in ("error", "freeze"):
+        return {"reason": f"{reason}; a guest in this state is not recovered"}
+    activity = facts.power.activity.get(node)
+    return {
+        "reason": f"{reason}; a new master recovers the guest once the node is fenced"
+        + (f" ({activity})" if activity else ""),
+        "time_left": facts.time_to_expiry(MANAGER_LOCK, agent_lock(node)),
     }

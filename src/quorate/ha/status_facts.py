@@ -6,10 +6,13 @@ import time
 from collections.abc import Mapping
 
 from quorate.base.settings import Settings
+from quorate.cfs.client import CfsError
+from quorate.cfs.lease import lock_age
 from quorate.config.fence import FENCE_FILE
 from quorate.config.ha import MANAGER_FILE
 from quorate.config.ha_model import HaSettings
-from quorate.config.ha_state import AgentStatus, parse_manager_status
+from quorate.config.ha_state import AgentStatus, ManagerStatus, parse_manager_status
+from quorate.ha.engine.effects import MANAGER_LOCK, agent_lock
 from quorate.ha.explanations import Facts, LocalWatchdog, PowerFencing
 from quorate.ha.fencing.confirmations import recorded_nodes
 from quorate.ha.fencing.devices import read_fence_config
@@ -40,8 +43,22 @@ def read_facts(store: HaStore) -> Facts:
         last_resets={
             node: each.describe(node) for node, each in resets.items() if each and each.is_recent(now)
         },
+        lock_ages=_lock_ages(store, members, manager, now),
         lacks_third_vote=votes is not None and not votes.device_votes,
     )
+
+
+def _lock_ages(
+    store: HaStore, members: Mapping[str, bool], manager: ManagerStatus, now: float
+) -> dict[str, float]:
+    if members.get(manager.master_node or "", True):
+        return {}
+    names = [MANAGER_LOCK, *(agent_lock(node) for node, online in members.items() if not online)]
+    try:
+        return {name: age for name in names if (age := lock_age(store.cfs, name)) is not None}
+    except CfsError:
+        # Without access to the locks: the master renewed its own when it last wrote its status.
+        return {} if manager.timestamp is None else {MANAGER_LOCK: max(0, now - manager.timestamp)}
 
 
 def _local_watchdog(settings: Settings) -> LocalWatchdog | None:

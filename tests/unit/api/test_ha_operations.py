@@ -6,6 +6,7 @@ import time
 import pytest
 
 from quorate.cfs.client import LockError
+from quorate.ha import status_facts
 from quorate.ha.guest_facts import GuestFacts
 from quorate.ha.store import HaStore
 from quorate.ha.watchdog.state import MuxStatus, write_status
@@ -273,7 +274,7 @@ def test_status_explains_waits_and_nodes(api, world):
     assert [status[f"lrm:{node}"].get("can_reset") for node in ("n1", "n2", "n3")] == [1, None, 0]
     assert status["lrm:n1"]["last_reset"].endswith("quorum was lost")
     assert (status["lrm:n2"]["reason"], status["lrm:n3"]["unavailable"]) == (
-        "it is offline",
+        "it is offline; its watchdog was armed, and resets it a minute after it lost quorum",
         "no watchdog device",
     )
 
@@ -284,6 +285,24 @@ def test_status_warns_of_a_stopped_lrm_and_a_missing_master(api, world):
     status = entries(api)
     assert "no master is active" in status["fencing"]["reason"]
     assert "check pve-ha-lrm" in status["lrm:n2"]["warnings"][0]
+
+
+@pytest.mark.parametrize("has_lock_access", [True, False])
+def test_status_explains_the_wait_for_a_new_master(api, world, monkeypatch, has_lock_access):
+    if has_lock_access:
+        monkeypatch.setattr(status_facts, "lock_age", lambda cfs, name: 20.0)
+    world.write("ha/resources.cfg", THREE)
+    world.set_members(n1=True, n2=True, n3=False)
+    services = {"vm:100": running("n3"), "vm:101": running("n2"), "ct:102": {"state": "error", "node": "n3"}}
+    world.set_manager(services, master_node="n3", timestamp=int(time.time()) - 20)
+    world.set_agent("n3")
+    status = entries(api)
+    assert "another CRM takes over" in status["master"]["reason"]
+    assert "a new master recovers the guest" in status["service:vm:100"]["reason"]
+    assert max(status[name]["time_left"] for name in ("master", "service:vm:100")) <= 100
+    assert "not recovered" in status["service:ct:102"]["reason"]
+    assert "its watchdog was armed" in status["lrm:n3"]["reason"]
+    assert "reason" not in status["fencing"] | status["service:vm:101"]
 
 
 def test_status_announces_the_reset_of_a_node_without_quorum(api, world):
