@@ -61,6 +61,7 @@ def gather(host: Host) -> Facts:
         unresolvable=here.unresolvable,
         split_risk=split_risk(here.conf) or "",
         quorum=_quorum(quorum, here) if quorum else None,
+        awaited_copies=pve.awaited_copies,
         links=[_link(each) for each in corosync.get("links", ())],
         others=others,
         removed=removed,

@@ -32,6 +32,7 @@ class Pve:
     host_keys: Mapping[str, str] = field(default_factory=dict)
     known_hosts: str = ""
     certificates: tuple[Certificate, ...] = ()
+    awaited_copies: tuple[str, ...] = ()
 
     def has_stale_key(self, node: str) -> bool:
         """Whether SSH would take the node for another one."""
@@ -62,7 +63,15 @@ def read_pve(host: Host) -> Pve:
         },
         known_hosts=_text(host, KNOWN_HOSTS),
         certificates=tuple(found for path in own if (found := _certificate(host, path)) is not None),
+        awaited_copies=_awaited_copies(host),
     )
+
+
+def _awaited_copies(host: Host) -> tuple[str, ...]:
+    try:
+        return () if host.cfs.quorate() else tuple(host.cfs.counters().get("awaited_copies", ()))
+    except CfsError:
+        return ()  # the mount works, so the other facts are still valid
 
 
 def knows_other_key(known_hosts: str, node: str, address: str, key: str) -> bool:
