@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import itertools
+import json
 import os
 import select
 import signal
@@ -54,6 +55,8 @@ class Daemon(Client):
         self.settings = settings
         self.nodeid, self.quorate, self.wall, self.mono = 1, True, NOW, 1000.0
         self.read_only_peer = False
+        self.replicated = True
+        self.awaited: list[str] = []
         self.expired_on_lowest = False
         self.sent: list[FsOp] = []
         self.intercept: dict[FsOp, Callable[[Callable[[], int]], int]] = {}
@@ -65,7 +68,11 @@ class Daemon(Client):
         self.app.tree = Tree.load(rows_of(self.app.tree), self.wall, self.mono)
         submitter = ClusterSubmitter(self.app, self, self, when_kept=lambda then: then(0))
         self._locks = LockOperations(
-            lambda: self.app.tree, lambda: self.nodeid, lambda: self.mono, submitter.remove_lock
+            lambda: self.app.tree,
+            lambda: self.nodeid,
+            lambda: self.mono,
+            submitter.remove_lock,
+            lambda: self.replicated,
         )
         virtual = VirtualEntries("node1", Texts())
         self._mount = Mount(
@@ -114,6 +121,8 @@ class Daemon(Client):
         self._mount.changed(self.app.tree.take_changes())
 
     def call(self, operation: int, body: bytes = b"") -> bytes:
+        if operation == Op.GET_COUNTERS:
+            return json.dumps({"awaited_copies": self.awaited}).encode()
         handler = {Op.GET_LOCK: self._locks.get, Op.REMOVE_LOCK: self._locks.remove}[operation]
         with self._mutex:
             error, payload = handler(Peer(1, 0, 0, self.read_only_peer), codec.pack_request(operation, body))
@@ -237,11 +246,24 @@ def test_lease_survives_a_restart_of_pmxcfs_and_creates_nothing_meanwhile(daemon
     assert daemon.lock.inode == inode
 
 
+def test_new_lock_counts_only_once_enough_daemons_have_it(daemon, lease) -> None:
+    daemon.replicated = False
+    assert not lease.acquire()
+    assert "too few nodes have the new lock" in lease.error
+    daemon.replicated = True
+    assert lease.acquire()
+    daemon.replicated = False
+    assert lease.acquire()
+
+
 def test_lease_survives_a_loss_of_quorum(daemon, lease) -> None:
     assert lease.acquire()
     daemon.set_quorum(False)
     assert not lease.acquire()
     assert lease.error == "no quorum"
+    daemon.awaited = ["n2"]
+    assert not lease.acquire()
+    assert "read-only until pve-cluster runs on n2" in lease.error
     daemon.set_quorum(True)
     assert lease.acquire()
 

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, NoReturn
 
 from quorate.pmxcfs.dfsm.effects import Mode, Send
+from quorate.pmxcfs.dfsm.member import READ_ONLY_SECONDS
 from quorate.pmxcfs.dfsm.requests import REQUEST_SECONDS
 from tests.simulation.opid import OpId, without_late
 
@@ -16,7 +17,7 @@ if TYPE_CHECKING:
     from tests.simulation.world import World
 
 SLACK_SECONDS = 2.0
-FORGOTTEN_SECONDS = 8.0
+FORGOTTEN_SECONDS = READ_ONLY_SECONDS + 3.0
 """Longer than a machine that has just started waits for nodes which the group does not list yet."""
 
 
@@ -100,7 +101,8 @@ class Checker:
     # Requests
 
     def sent(self, node: Node, send: Send) -> None:
-        """Never a normal message while not synced, but for sending again (W7); never without quorum (W6)."""
+        """Never a normal message while not synced, but for sending again (W7); never without quorum (W6);
+        after an absence, never before it has met enough copies (G5)."""
         op = (node.nodeid, node.pid, send.count)
         if op in self.numbered:
             return
@@ -109,6 +111,8 @@ class Checker:
             self.fail(node, f"sends normal message {send.count} in mode {node.effect_mode}")
         if not node.quorate:
             self.fail(node, f"sends normal message {send.count} without quorum")
+        if not node.eager and not node.has_met_copies():
+            self.fail(node, f"sends normal message {send.count} without the copies of live members")
 
     def answered(self, node: Node, token: object, op: OpId | None, result: int) -> None:
         """Success is only reported for what was applied here, be it by a copy of the message that an old ring

@@ -7,6 +7,7 @@ from typing import Any
 
 from quorate.corosync.address import Address
 from quorate.pmxcfs.base.wire import MessageType, StateHeader
+from quorate.pmxcfs.dfsm.copies import Voters
 from quorate.pmxcfs.dfsm.deadlines import Deadlines, Waiting
 from quorate.pmxcfs.dfsm.effects import Choice, Clock, Commit, Mode
 from quorate.pmxcfs.dfsm.queues import Queues
@@ -354,6 +355,17 @@ class StaysReadOnly(SimulatedMachine):
     recovery_type = _WaitsForOthers
 
 
+class _IgnoresMissingCopiesMember(SimulatedMember):
+    def _voters(self) -> Voters:
+        return Voters({self.own.nodeid: 1})
+
+
+class IgnoresMissingCopies(SimulatedMachine):
+    """Writes after a bounded wait, however many copies of live members are missing."""
+
+    member_type = _IgnoresMissingCopiesMember
+
+
 MUTATIONS: tuple[type[SimulatedMachine], ...] = (
     KeepsOwnEpoch,
     TakesAnyEpoch,
@@ -379,4 +391,5 @@ MUTATIONS: tuple[type[SimulatedMachine], ...] = (
     CountsTwice,
     CountsProcesses,
     StaysReadOnly,
+    IgnoresMissingCopies,
 )

@@ -79,6 +79,8 @@ class RecordingDcdb(Dcdb):
         own: bool,
         lowest: bool,
     ) -> Delivery:
+        if not own:
+            self.node.joins_a_writer()
         version = self.tree.root.version
         delivery = super().deliver(sender, subtype, time, payload, clock, own=own, lowest=lowest)
         if self.tree.root.version != version:
@@ -193,6 +195,8 @@ class Node(VirtualDaemon):
         self.quorate = False
         self.effect_mode = Mode.START
         self.synced_since = 0.0
+        self.live: frozenset[int] | None = None
+        self._met_copies = False
         self._writes = 0
         self._stored_version = 0
         self._item: Item | None = None
@@ -215,6 +219,18 @@ class Node(VirtualDaemon):
     @property
     def mode(self) -> Mode | None:
         return None if self.machine is None else self.machine.mode
+
+    def has_met_copies(self) -> bool:
+        """Whether, since it was last away, its group had a majority of the nodes or all live ones."""
+        if self.quorate and self.mode is Mode.SYNCED and not self._met_copies:
+            present = {member.nodeid for member in self.machine.members}
+            complete = self.live is None or self.live <= present
+            self._met_copies = complete or 2 * len(present) > len(self.world.nodeids)
+        return self._met_copies
+
+    def joins_a_writer(self) -> None:
+        """Another member wrote; it answers for the state that both have."""
+        self._met_copies = True
 
     # The process
 
@@ -246,7 +262,7 @@ class Node(VirtualDaemon):
         )
         self.unwritten = False
         self.hung = False
-        self.quorate = False
+        self.quorate = self._met_copies = False
         self.effect_mode = Mode.START
 
     def kill(self, steps_lost: int) -> None:
@@ -295,7 +311,8 @@ class Node(VirtualDaemon):
     # Events
 
     def told_quorum(self, quorate: bool, nodes: frozenset[int] | None, expected: int) -> None:
-        self.quorate = quorate
+        self.quorate, self.live = quorate, nodes
+        self._met_copies = self._met_copies and quorate
         if self.machine is not None:
             self.group.quorum(quorate, nodes, expected)
 
@@ -312,6 +329,7 @@ class Node(VirtualDaemon):
     def after_event(self) -> None:
         assert self.app is not None
         assert self._item is not None
+        self.has_met_copies()
         self.world.checker.shows(self)
         if self.app.tree.root.version != self._stored_version:
             self._stored_version = self.app.tree.root.version
@@ -337,6 +355,7 @@ class Node(VirtualDaemon):
     def tick(self) -> None:
         if self.machine is None or self.hung:
             return
+        self.has_met_copies()
         self.round()
         self.world.checker.bounded(self)
 

@@ -318,6 +318,14 @@ class Cfs:
             lambda daemon: daemon.use(lambda client: client.remove_lock(name, checksum)),
         )
 
+    def awaited_copies(self) -> list[str]:
+        """Return the nodes whose pmxcfs this node waits for, read-only in spite of quorum."""
+        return list(self.counters().get("awaited_copies", ()))
+
+    def accept_copies(self) -> None:
+        """Stop waiting for `awaited_copies`, at the risk of changes that only they have. For root only."""
+        self._ask("make the file system writable", lambda daemon: daemon.use(Client.accept_copies))
+
     def _ask(self, what: str, call: Callable[[SharedClient], T]) -> T:
         try:
             return call(self._daemon)

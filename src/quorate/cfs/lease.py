@@ -1,4 +1,4 @@
-"""Cluster locks that a daemon holds for a long time by renewing them, such as those of HA (ha 1.8).
+"""Cluster locks that a daemon holds for a long time by renewing them, such as those of HA.
 
 Only pmxcfs measures a lock's 120 s, on its monotonic clock. A holder never decides by time whether it still
 has the lock: it has it as long as the directory that it created exists.
@@ -65,7 +65,7 @@ class Lease:
         """
         try:
             if not self._cfs.quorate():
-                self.error = "no quorum" if self._cfs.mounted() else "the cluster file system is not mounted"
+                self.error = _why_read_only(self._cfs)
                 return False
             if self._held:
                 self._keep()
@@ -115,6 +115,10 @@ class Lease:
         if state is None:
             self._create()
         self._renew()
+        # A renewal needs no such check: a daemon that has missed it starts the timer again when it returns
+        state = self._cfs.lock_state(self.name)
+        if state is None or not state.replicated:
+            raise LockError("too few nodes have the new lock; check that pve-cluster runs on all members")
 
     def _renew(self) -> None:
         assert self._inode is not None
@@ -236,6 +240,15 @@ def _create_lock_directory(cfs: Cfs) -> None:
                 os.mkdir(directory, 0o700, dir_fd=root)
     finally:
         os.close(root)
+
+
+def _why_read_only(cfs: Cfs) -> str:
+    if not cfs.mounted():
+        return "the cluster file system is not mounted"
+    with suppress(CfsError):
+        if awaited := cfs.awaited_copies():
+            return f"the cluster file system is read-only until pve-cluster runs on {', '.join(awaited)}"
+    return "no quorum"
 
 
 def _describe_holder(state: LockState) -> str:

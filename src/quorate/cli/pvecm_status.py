@@ -62,11 +62,15 @@ def expect(settings: Settings, params: Mapping[str, Any]) -> int:
     from quorate.cfs.client import CfsError
     from quorate.cluster.expected import end_after, refused
     from quorate.cluster.ha_nodes import expected_votes_warning
+    from quorate.cluster.missing_copies import accept_present_copies
     from quorate.node.host import Host
 
     _require_cluster(settings)
     host, wanted = Host(settings=settings), params["expected"]
-    if (refusal := refused(host, wanted, _run_tool(settings, ["-s"]).stdout)) is not None:
+    votes = _run_tool(settings, ["-s"]).stdout
+    if accept_present_copies(host, wanted, votes):
+        return 0
+    if (refusal := refused(host, wanted, votes)) is not None:
         raise CommandFailed(refusal, 1)
     status = quorumtool(settings, ["-e", str(wanted)])
     if status == 0:

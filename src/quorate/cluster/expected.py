@@ -10,6 +10,7 @@ from quorate.base.commands import CommandError
 from quorate.cfs.client import CfsError
 from quorate.cluster import conffile
 from quorate.cluster.asking import ask_nodes
+from quorate.cluster.missing_copies import accept_present_copies
 from quorate.cluster.votes import Voter, Votes, configured_votes, plan_absence, plan_expected
 from quorate.corosync.conf import ConfError, parse, text_of
 from quorate.corosync.conf_changes import device_votes, node_votes
@@ -27,7 +28,10 @@ _SECONDS: Final = {"s": 1, "m": 60, "h": 3600}
 def expect(host: Host, wanted: int, time: str | None = None) -> None:
     """Have Corosync expect so many votes. Raises ClusterError, CfsError, CommandError."""
     conffile.require_cluster(host)
-    if (refusal := refused(host, wanted, host.run(STATUS, check=False).stdout)) is not None:
+    status = host.run(STATUS, check=False).stdout
+    if accept_present_copies(host, wanted, status):
+        return
+    if (refusal := refused(host, wanted, status)) is not None:
         raise ClusterError(refusal)
     host.run([STATUS[0], "-e", str(wanted)])
     end_after(host, time)

@@ -149,6 +149,10 @@ class Client:
         """Request the removal of a lock, provided that it still has this checksum. For root only."""
         self._or_none(Op.REMOVE_LOCK, operations.remove_lock(name, checksum))
 
+    def accept_copies(self) -> None:
+        """Make the daemon writable without the copies that it is waiting for. For root only."""
+        self.call(Op.ACCEPT_COPIES)
+
     def call(self, operation: int, body: bytes = b"") -> bytes:
         """Any operation: the payload. Raises IpcError."""
         request = codec.pack_request(operation, body)

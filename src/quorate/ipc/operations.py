@@ -17,7 +17,7 @@ MAX_PART: Final = 255
 _SIZES: Final = struct.Struct("<II")
 """Before each key and value of SET_STATUSES."""
 LOCK_CHECKSUM_BYTES: Final = 32
-_LOCK_STATE: Final = struct.Struct(f"<{LOCK_CHECKSUM_BYTES}sQId??")
+_LOCK_STATE: Final = struct.Struct(f"<{LOCK_CHECKSUM_BYTES}sQId???")
 
 
 class Op(IntEnum):
@@ -43,6 +43,8 @@ class Op(IntEnum):
     """Our own: the `LockState` of a directory in ``priv/lock``."""
     REMOVE_LOCK = 0x51524D34
     """Our own: remove such a directory if it still has a checksum. Does not wait for the delivery."""
+    ACCEPT_COPIES = 0x51524D35
+    """Our own: become writable without the copies of the database that the daemon is waiting for."""
 
 
 class LockState(NamedTuple):
@@ -58,6 +60,8 @@ class LockState(NamedTuple):
     local: bool
     """This node holds it."""
     expired: bool
+    replicated: bool
+    """Enough daemons have the lock that it survives the death of this one."""
 
     def pack(self) -> bytes:
         return _LOCK_STATE.pack(*self)

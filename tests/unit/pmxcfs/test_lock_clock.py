@@ -83,3 +83,31 @@ def test_a_lock_is_not_renewed_with_a_time_of_the_past() -> None:
     for seconds in (3600, 10):
         assert kernel.call("setattr", nodeid, setattr_body(Fattr.MTIME, mtime=NOW - seconds)) == EACCES
     assert kernel.call("setattr", nodeid, setattr_body(Fattr.MTIME, mtime=0)) == EACCES
+
+
+@pytest.mark.parametrize("renewed", [False, True])
+def test_lock_timer_follows_a_synchronisation(renewed: bool) -> None:
+    """It continues for an unchanged lock, and starts again if the synchronisation brings a renewal."""
+    away, other = Node(1), Node(2)
+    for node in (away, other):
+        for path in (b"priv", b"priv/lock", LOCK):
+            node.tree.mkdir(path, 2, node.wall, node.mono)
+        node.mono += 121
+    other.tree.mkdir(b"newer", 2, other.wall, other.mono)
+    if renewed:
+        assert other.tree.set_mtime(LOCK, 2, other.wall, other.mono) == 0  # within the same second
+    ring = Ring(away, other)
+    ring.confchg(1, 2, joined=[1])
+    ring.run()
+    assert away.tree.lookup(b"newer") is not None
+    ask(away, ring)
+    assert (other.tree.lookup(LOCK) is not None) == renewed
+
+
+def test_restarted_timers_give_a_lock_its_full_lifetime() -> None:
+    tree = Tree.new(0)
+    for path in (b"priv", b"priv/lock", LOCK):
+        tree.mkdir(path, 1, NOW, 0)
+    tree.restart_lock_timers(500)
+    assert not tree.lock_expired(LOCK, tree.lookup(LOCK), 620)
+    assert tree.lock_expired(LOCK, tree.lookup(LOCK), 621)

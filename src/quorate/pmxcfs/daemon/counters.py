@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from quorate.fuse.request_counter import BOUNDS, RequestCounts
@@ -39,6 +39,7 @@ def to_text(
     tree: TreeCounters,
     groups: Mapping[str, GroupCounters],
     ipc_clients: int,
+    awaited_copies: Sequence[str] = (),
 ) -> bytes:
     """``bounds``: upper limits in seconds of ``buckets``, which has one more for what took longer."""
     return json.dumps(
@@ -49,5 +50,6 @@ def to_text(
             "tree": tree._asdict(),
             "groups": {name: group._asdict() for name, group in groups.items()},
             "ipc_clients": ipc_clients,
+            "awaited_copies": awaited_copies,
         }
     ).encode()

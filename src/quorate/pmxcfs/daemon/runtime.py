@@ -29,11 +29,22 @@ from quorate.pmxcfs.daemon.corosync_conf_members import Members
 from quorate.pmxcfs.daemon.corosync_conf_writer import Propagator
 from quorate.pmxcfs.daemon.corosync_connections import ConfigurationService, QuorumService, Services
 from quorate.pmxcfs.daemon.group import Group
+from quorate.pmxcfs.daemon.outlived import read_outlived, write_outlived
 from quorate.pmxcfs.daemon.stall_guard import Watchdog
 from quorate.pmxcfs.daemon.startup import Identity, StartupError
 from quorate.pmxcfs.dcdb import dcdb
 from quorate.pmxcfs.dcdb.dcdb import Dcdb
-from quorate.pmxcfs.dfsm.effects import Clock, Committed, Effect, LostEntries, Message, Propagate, Reload
+from quorate.pmxcfs.dfsm.effects import (
+    Clock,
+    Committed,
+    CopiesAwaited,
+    Effect,
+    LostEntries,
+    Message,
+    Outlived,
+    Propagate,
+    Reload,
+)
 from quorate.pmxcfs.dfsm.machine import Machine
 from quorate.pmxcfs.ipc.locks import LockOperations
 from quorate.pmxcfs.ipc.operations import Operations
@@ -235,7 +246,7 @@ class Daemon:
         self.quorum = QuorumService(
             self.loop,
             logs.domain("quorum"),
-            changed=lambda: self._mount.quorum_changed(),
+            changed=self._quorum_changed,
             notified=self._tell_quorum,
         )
         self._rrd = RrdWriter(self.settings.rrd_dir, self.settings.rrdcached_socket, logs.domain("status"))
@@ -255,10 +266,13 @@ class Daemon:
             nodeid=lambda: self._database_group.machine.own.nodeid if self.cluster else 0,
             monotonic=time.monotonic,
             submit=submitter.remove_lock,
+            replicated=lambda: not self.cluster or self._database_group.machine.member.replicated,
         )
         self._ipc = IpcServer(
             self.loop,
-            Operations(self.status, lambda: self.tree, self._tell, self._counters, locks),
+            Operations(
+                self.status, lambda: self.tree, self._tell, self._counters, locks, self._accept_copies
+            ),
             gid=self.identity.gid,
             directory=self.settings.ipc_dir,
             log=logs.domain("ipcs"),
@@ -360,11 +374,14 @@ class Daemon:
             self.loop, self.quorum, configuration, [self._database_group, self._status_group]
         )
         self._expected: int | None = None
+        member = self._database_group.machine.member
+        member.outlived = read_outlived(self.settings.run_dir)
         return ClusterSubmitter(
             self._dcdb,
             self.quorum,
             self._database_group,
             when_kept=lambda then: self._persistence.when_kept(then),
+            awaits_copies=lambda: bool(member.awaited),
         )
 
     # Events
@@ -408,11 +425,18 @@ class Daemon:
             tree=counters.TreeCounters(len(tree), tree.total_size, tree.root.version, tree.error),
             groups=groups,
             ipc_clients=self._ipc.clients,
+            awaited_copies=self._awaited_copies(),
         )
 
     def _housekeeping(self) -> None:
         self._mount.push_old()
         self._mount.answer_interrupted()
+
+    def _quorum_changed(self) -> None:
+        self._mount.quorum_changed()
+        voters, members = self._database_group.machine.member.voters, self.quorum.members
+        if self.quorum.quorate and voters is not None and voters.may_have_missed_changes(members or set()):
+            self.tree.restart_lock_timers(time.monotonic())
 
     def _tell_quorum(self) -> None:
         for group in (self._database_group, self._status_group):
@@ -422,6 +446,7 @@ class Daemon:
         name = name_of_cluster(self.settings.corosync_conf) or info.name
         self.status.set_cluster_info(replace(info, name=name))
         self._expected = len(info.nodes)
+        self._database_group.machine.member.voters = info.voters
         self._tell_quorum()
 
     def _database_effect(self, effect: Effect) -> None:
@@ -437,6 +462,10 @@ class Daemon:
             self._persistence.save_first(lambda: self._save_lost(effect, reminder))
         elif isinstance(effect, Reload):
             self.loop.call_later(effect.delay, self._recovery.retry)
+        elif isinstance(effect, CopiesAwaited):
+            self._awaited_copies_changed()
+        elif isinstance(effect, Outlived):
+            write_outlived(self.settings.run_dir, effect.nodes, logs.domain("dcdb"))
 
     def _taken_over(self, old: Tree, new: Tree) -> None:
         self._persistence.replaced(old, new)
@@ -464,6 +493,32 @@ class Daemon:
                 "replaced by the cluster's newer state: %s; old versions kept in %s", summary(effect), path
             )
         return True
+
+    # Missing copies
+
+    def _awaited_copies(self) -> list[str]:
+        if not self.cluster:
+            return []
+        nodes = self.status.info.nodes if self.status.info is not None else {}
+        awaited = self._database_group.machine.member.awaited
+        return sorted(nodes[nodeid].name if nodeid in nodes else f"node {nodeid}" for nodeid in awaited)
+
+    def _awaited_copies_changed(self) -> None:
+        self._mount.quorum_changed()
+        if names := ", ".join(self._awaited_copies()):
+            logs.domain("dcdb").warning(
+                "/etc/pve is read-only: pmxcfs does not run on %s, whose votes make the quorum and whose copy"
+                " may be newer; start pve-cluster there, or accept the loss with 'pvecm expected 1'",
+                names,
+            )
+        else:
+            self.tree.restart_lock_timers(time.monotonic())
+            logs.domain("dcdb").info("no longer waiting for other copies")
+
+    def _accept_copies(self) -> None:
+        if names := ", ".join(self._awaited_copies()):
+            logs.domain("dcdb").warning("made writable by the administrator without the copy of %s", names)
+            self._database_group.run(self._database_group.machine.accept_copies())
 
     # A failing database
 

@@ -150,6 +150,20 @@ class Propagate:
 
 
 @dataclass(frozen=True, slots=True)
+class CopiesAwaited:
+    """The node is read-only until the daemons of these nodes join; if there are none, that has ended."""
+
+    nodes: frozenset[int]
+
+
+@dataclass(frozen=True, slots=True)
+class Outlived:
+    """Record for the next start that these nodes, and no others, left the group before this one."""
+
+    nodes: frozenset[int]
+
+
+@dataclass(frozen=True, slots=True)
 class Log:
     """One line for the log."""
 
@@ -157,7 +171,20 @@ class Log:
     text: str
 
 
-Effect = Send | LeaveGroup | Rejoin | Reload | Reply | ModeChanged | Committed | LostEntries | Propagate | Log
+Effect = (
+    Send
+    | LeaveGroup
+    | Rejoin
+    | Reload
+    | Reply
+    | ModeChanged
+    | Committed
+    | LostEntries
+    | Propagate
+    | CopiesAwaited
+    | Outlived
+    | Log
+)
 
 
 class Message(NamedTuple):

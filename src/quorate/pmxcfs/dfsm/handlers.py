@@ -143,6 +143,8 @@ class Synchronisation:
                 member.doubt(request)
             member.leave(clock, "a message was delivered without quorum", failure=False)
             return
+        if member.awaited and not own:  # a member that may write has this state and already builds on it
+            member.settle()
         delivery = member.app.deliver(
             sender, subtype, time, data[NORMAL_HEADER_SIZE:], clock, own=own, lowest=member.lowest
         )
@@ -343,6 +345,7 @@ class Synchronisation:
         member.resolve()
         for subtype, payload in member.app.synced(clock):
             member.submit_async(subtype, payload, clock)
+        member.check_copies(clock)
         member.send_held(clock)
 
     def _note_parting(self, table: Sequence[Address], joined: Sequence[tuple[int, int]]) -> None:

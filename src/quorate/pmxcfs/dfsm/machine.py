@@ -90,6 +90,7 @@ class Machine:
         member.cut_off()
         member.queues.clear()
         member.forget_members()
+        member.unsettle(None)
         member.joined = True
         member.leaving = False
         member.deadlines.joined_at = clock.mono
@@ -117,6 +118,7 @@ class Machine:
     ) -> list[Effect]:
         """A configuration change was dispatched (core 6.3)."""
         table = tuple(sorted(Address(nodeid, pid) for nodeid, pid in members))
+        self.member.record_outlived(self.member.outlived.difference(nodeid for nodeid, _ in members))
         self.synchronisation.configuration(table, joined, clock)
         return self.member.take_effects()
 
@@ -144,7 +146,7 @@ class Machine:
                 member.send(request, clock)
                 return member.take_effects()
         refusal = 0
-        if member.checks_quorum and not member.quorate:
+        if (member.checks_quorum and not member.quorate) or member.awaited:
             refusal = errno.EACCES
         elif token is not None and member.requests.recent_timeout and member.mode is not Mode.SYNCED:
             refusal = errno.EBUSY
@@ -201,7 +203,15 @@ class Machine:
         for token in member.requests.expire(clock.mono):
             member.out.append(Reply(token, -errno.EBUSY))
         member.deadlines.check(member, clock)
+        member.check_copies(clock)
         member.send_held(clock)
+        return member.take_effects()
+
+    def accept_copies(self) -> list[Effect]:
+        """The administrator's override: stop waiting for missing copies."""
+        member = self.member
+        if member.awaited:
+            member.settle()
         return member.take_effects()
 
     def verify(self, clock: Clock) -> list[Effect]:

@@ -13,15 +13,18 @@ from quorate.corosync.address import Address
 from quorate.pmxcfs.base import wire
 from quorate.pmxcfs.base.wire import MessageType
 from quorate.pmxcfs.dfsm.application import Application
+from quorate.pmxcfs.dfsm.copies import Voters
 from quorate.pmxcfs.dfsm.deadlines import Deadlines
 from quorate.pmxcfs.dfsm.effects import (
     Clock,
+    CopiesAwaited,
     Effect,
     LeaveGroup,
     Level,
     Log,
     Mode,
     ModeChanged,
+    Outlived,
     Rejoin,
     Reload,
     Reply,
@@ -50,12 +53,14 @@ MAX_FAILURES = 10
 """Counted in a row; by then both delays have their maximum, and 2.0 to the power of 1024 is no number."""
 
 SETTLE_SECONDS = 5.0
-"""How long a member keeps its own messages back for nodes that quorum counts and the group does not list.
+"""How long a member holds its messages back for nodes that quorum counts and the group does not list.
 
-Once it has started: when all daemons were killed at once, the first to return may hold an older state than
-the others stored; with new messages its version would overtake theirs (W24). And when quorum came back while
-the group has no more than half of the copies: this node may have been cut off, and the daemon that has what
-was acknowledged meanwhile is on its way back into the group."""
+After a start, a rejoin or the return of quorum, those nodes may have a newer state, and new messages would
+make this node's version overtake theirs (W24). Then it writes if the present copies suffice."""
+
+READ_ONLY_SECONDS = 15.0
+"""If they do not suffice, callers wait this long for a daemon that is only slow to start or to rejoin. Then
+the node is read-only."""
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -84,6 +89,11 @@ class Member:
         self.quorate = False
         self.quorum_nodes: frozenset[int] | None = None
         self.expected_nodes: int | None = None
+        self.voters: Voters | None = None
+        self.awaited: frozenset[int] = frozenset()
+        """Live Corosync members without whose copies this node is read-only."""
+        self.outlived: frozenset[int] = frozenset()
+        """Nodes that left the group before this one."""
 
         self.joined = False
         """``cpg_join`` was called and no leave completed since."""
@@ -99,7 +109,7 @@ class Member:
         self.deadlines = Deadlines()
         self.verification = Verification()
 
-        self._settling_since: float | None = None  # in sync for the first time, or back to quorum
+        self._settling_since: float | None = None  # in sync after joining, or back to quorum
         self._started = False  # it has settled once
         self._mark: object = None
         self._failures = 0
@@ -134,37 +144,84 @@ class Member:
 
     def quorum(self, quorate: bool, clock: Clock, nodes: frozenset[int] | None, expected: int | None) -> None:
         """What the quorum service says."""
+        if self.quorate and not quorate:
+            self._await(frozenset())
+            self.record_outlived(frozenset())
         regained = quorate and not self.quorate
         self.quorate = quorate
         self.quorum_nodes = nodes
         if expected is not None:
             self.expected_nodes = expected
-        if regained and self._started and self.has_updates:
+        if regained:
+            self.unsettle(clock.mono if self.synced else None)
+
+    # Copies of the data
+
+    def unsettle(self, since: float | None) -> None:
+        """Others may have changed the data without this node. ``since`` None: wait from the next sync on."""
+        if self.has_updates:
             self.settled = False
-            self._settling_since = clock.mono
+            self._settling_since = since
+
+    def settle(self) -> None:
+        """Take the state of the present members as the newest."""
+        self.settled = self._started = True
+        self._await(frozenset())
+
+    def check_copies(self, clock: Clock) -> None:
+        """Settle, or become read-only; once settled, note which nodes have left."""
+        voters = self.voters
+        if self.mode is not Mode.SYNCED or not self.quorate or not self.has_updates:
+            return
+        if self._settles(clock) and voters is not None and voters.tie_breaker:
+            self.record_outlived(voters.absent({member.nodeid for member in self.members}))
+
+    def record_outlived(self, nodes: frozenset[int]) -> None:
+        if nodes != self.outlived:
+            self.outlived = nodes
+            self.out.append(Outlived(nodes))
+
+    @property
+    def replicated(self) -> bool:
+        """Whether enough daemons have this node's state that killing them cannot make the others drop it."""
+        copies = {member.nodeid for member in self.round.synced}
+        missing = (self.quorum_nodes or frozenset()) - copies
+        return self.synced and self.settled and not self._voters().can_be_overtaken(copies, missing)
 
     def _settles(self, clock: Clock) -> bool:
-        """Whether all nodes that may hold a newer state had their chance to show it since the start."""
-        if not self.settled and self._settling_since is not None:
-            over = clock.mono - self._settling_since >= SETTLE_SECONDS
-            self.settled = over or not self._newer_elsewhere()
-            self._started = self._started or self.settled
-            return self.settled
-        return True
+        """Return whether held messages can be dealt with: sent, or refused for lack of quorum."""
+        if self.settled or self._settling_since is None or not self.quorate:
+            return True
+        copies = {member.nodeid for member in self.members if member not in self.round.left_out}
+        missing = (self.quorum_nodes or frozenset()) - copies
+        voters = self._voters()
+        waited = READ_ONLY_SECONDS if self.awaited else clock.mono - self._settling_since
+        at_once = not missing or (self._started and voters.majority(copies))
+        if at_once or (waited >= SETTLE_SECONDS and voters.suffice(copies, missing, self.outlived)):
+            self.settle()
+        elif waited >= READ_ONLY_SECONDS:
+            self._await(missing)
+            self.refuse_held(errno.EACCES)
+        return self.settled
 
-    def _newer_elsewhere(self) -> bool:
-        """Whether a node that quorum counts and the group does not list may hold a newer state."""
-        nodes = self.quorum_nodes
-        present = {member.nodeid for member in self.members}
-        if nodes is None or nodes <= present:
-            return False
-        return not self._started or 2 * len(present) <= (self.expected_nodes or len(nodes))
+    def _voters(self) -> Voters:
+        """Return the configured votes; until they are known, each node has one."""
+        if self.voters is not None:
+            return self.voters
+        known = {*(self.quorum_nodes or ()), *(member.nodeid for member in self.members)}
+        unknown = range(len(known) - (self.expected_nodes or 0), 0)
+        return Voters(dict.fromkeys((*known, *unknown), 1))
+
+    def _await(self, nodes: frozenset[int]) -> None:
+        if nodes != self.awaited:
+            self.awaited = nodes
+            self.out.append(CopiesAwaited(nodes))
 
     # Own messages
 
     def submit_async(self, subtype: int, payload: Sequence[bytes], clock: Clock) -> None:
         """Send a message that nobody waits for."""
-        if self.checks_quorum and not self.quorate:
+        if (self.checks_quorum and not self.quorate) or self.awaited:
             return
         if self.requests.hold(subtype, payload, None, clock.mono) is None:
             self.log(Level.WARNING, f"too many messages wait; one of type {subtype} is dropped")
@@ -198,13 +255,13 @@ class Member:
             self.out.append(Reply(request.token, result))
             request.token = None
 
-    def refuse_held(self) -> None:
+    def refuse_held(self, error: int = errno.EBUSY) -> None:
         """There is no way back soon for what waits."""
         waiting = []
         while self.requests.held:
             waiting.append(self.requests.take())
         for request in waiting:
-            self.reply(request, -errno.EBUSY)
+            self.reply(request, -error)
 
     def refuse_outdated(self, outdated: Callable[[int, Sequence[bytes]], bool]) -> None:
         """A foreign state was taken over: what waits must not change what it was not meant for."""

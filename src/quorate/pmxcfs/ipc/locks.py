@@ -27,6 +27,7 @@ class LockOperations:
     monotonic: Callable[[], float]
     submit: Callable[[Unlock], int]
     """Send the message without waiting for its delivery; returns 0 or the errno of a refusal."""
+    replicated: Callable[[], bool] = lambda: True
 
     def get(self, peer: Peer, message: bytes) -> Answer:
         """Return the `LockState` of the named lock."""
@@ -49,6 +50,7 @@ class LockOperations:
             age=now - first_seen,
             local=entry.writer == self.nodeid(),
             expired=expired,
+            replicated=self.replicated(),
         )
         return 0, state.pack()
 

@@ -52,12 +52,14 @@ class Operations:
         broadcast: Callable[[Message], None],
         counters: Callable[[], bytes] = lambda: b"{}",
         locks: LockOperations | None = None,
+        accept_copies: Callable[[], None] = lambda: None,
     ) -> None:
         """``tree`` returns the present one; ``broadcast`` tells the other nodes (nothing in local mode);
         ``counters``: what the daemon counts."""
         self._status = status
         self._tree = tree
         self._broadcast = broadcast
+        self._accept_copies = accept_copies
         self._scan = GuestScan()
         self._table: dict[int, Callable[[Peer, bytes], Answer | Work]] = {
             Op.GET_FS_VERSION: self._text(status.version),
@@ -74,6 +76,7 @@ class Operations:
             Op.GET_GUEST_CONFIG_PROPERTIES: self._guest_properties,
             Op.GET_COUNTERS: self._text(counters),
             Op.SET_STATUSES: self._set_statuses,
+            Op.ACCEPT_COPIES: self._accept,
         }
         if locks is not None:
             self._table |= {Op.GET_LOCK: locks.get, Op.REMOVE_LOCK: locks.remove}
@@ -117,6 +120,14 @@ class Operations:
             refused = refused or result
             yield
         return refused, b""
+
+    def _accept(self, peer: Peer, message: bytes) -> Answer:
+        if peer.read_only:
+            return _FORBIDDEN
+        if len(message) != REQUEST_BYTES:
+            return _INVALID
+        self._accept_copies()
+        return 0, b""
 
     def _get_status(self, peer: Peer, message: bytes) -> Answer:
         if len(message) < _NODE_END:

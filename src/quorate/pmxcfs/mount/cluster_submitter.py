@@ -48,7 +48,9 @@ class ClusterSubmitter:
         sender: Sender,
         *,
         when_kept: Callable[[Done], None],
+        awaits_copies: Callable[[], bool] = lambda: False,
     ) -> None:
+        self._awaits_copies = awaits_copies
         self._database = database
         self._quorum = quorum
         self._sender = sender
@@ -56,10 +58,10 @@ class ClusterSubmitter:
 
     @property
     def writable(self) -> bool:
-        return self._quorum.quorate and not self._database.tree.error
+        return not self.refusal()
 
     def refusal(self) -> int:
-        if not self._quorum.quorate:
+        if not self._quorum.quorate or self._awaits_copies():
             return errno.EACCES
         return errno.EIO if self._database.tree.error else 0
 

@@ -6,14 +6,21 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, NamedTuple, Protocol
 
 from quorate.corosync.member_name import member_name
+from quorate.pmxcfs.dfsm.copies import Voters
 
 NODES_PREFIX: Final = "nodelist.node."
 CONFIG_VERSION: Final = "totem.config_version"
 CLUSTER_NAME: Final = "totem.cluster_name"
+TIE_BREAKERS: Final = (
+    "quorum.device.model",
+    "quorum.two_node",
+    "quorum.auto_tie_breaker",
+    "quorum.last_man_standing",
+)
 
 Value = int | float | str | bytes
 
@@ -37,6 +44,7 @@ class ClusterInfo:
     name: str
     version: int
     nodes: Mapping[int, Node]
+    voters: Voters | None = field(default=None, compare=False)
 
     @classmethod
     def from_values(cls, values: Iterable[tuple[str, Value]]) -> ClusterInfo:
@@ -46,25 +54,30 @@ class ClusterInfo:
         """
         name: Value | None = None
         version: Value = 0
+        tie_breaker = False
         found: dict[str, dict[str, Value]] = {}
         for key, value in values:
             if key == CLUSTER_NAME:
                 name = value
             elif key == CONFIG_VERSION:
                 version = value
+            elif key in TIE_BREAKERS:
+                tie_breaker = tie_breaker or value not in (0, "0", "")
             elif key.startswith(NODES_PREFIX):
-                index, _, field = key.removeprefix(NODES_PREFIX).partition(".")
-                found.setdefault(index, {})[field] = value
+                index, _, option = key.removeprefix(NODES_PREFIX).partition(".")
+                found.setdefault(index, {})[option] = value
         if not isinstance(name, str) or not name:
             raise ClusterInfoError(
                 f"corosync's map has no {CLUSTER_NAME}: "
                 "set 'cluster_name' in the section totem of corosync.conf"
             )
         nodes = (_node(fields) for fields in found.values())
+        voters = (_node({"quorum_votes": 1, **fields}) for fields in found.values())  # Corosync's default
         return cls(
             name,
             version & 0xFFFFFFFF if isinstance(version, int) else 0,
             {node.nodeid: node for node in nodes if node is not None},
+            Voters({node.nodeid: node.votes for node in voters if node is not None}, tie_breaker),
         )
 
     def named(self, name: str) -> Node | None:
@@ -82,7 +95,7 @@ class Source(Protocol):
 def read(source: Source) -> ClusterInfo:
     """Read everything anew. Raises ClusterInfoError, and what the map service raises (CsError)."""
     values = source.iterate(NODES_PREFIX)
-    for key in (CLUSTER_NAME, CONFIG_VERSION):
+    for key in (CLUSTER_NAME, CONFIG_VERSION, *TIE_BREAKERS):
         value = source.find(key)
         if value is not None:
             values.append((key, value))

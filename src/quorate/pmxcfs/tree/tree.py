@@ -383,6 +383,11 @@ class Tree:
                     locks.append((LOCK_DIRECTORY + b"/" + entry.name, entry.lock_checksum()))
         self.locks = self.locks.rebuilt(locks, now)
 
+    def restart_lock_timers(self, now: float) -> None:
+        """Give every lock its full lifetime again, because this node may have missed renewals."""
+        self.locks = LockTable()
+        self.rebuild_locks(now)
+
     # Helpers
 
     def _write(

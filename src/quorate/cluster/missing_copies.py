@@ -1,0 +1,30 @@
+"""``pvecm expected`` as the override for a pmxcfs that waits for other members' copies (decision 92)."""
+
+from __future__ import annotations
+
+from quorate.cfs.client import CfsError
+from quorate.corosync.expected_votes import parse_status
+from quorate.node.host import Host
+
+
+def accept_present_copies(host: Host, wanted: int, status: str) -> bool:
+    """Make this node writable if it waits for copies and ``wanted`` discounts votes that are present.
+
+    Corosync refuses such a number, so its votes stay as they are. ``status`` is the output of its quorum
+    tool. Returns whether the request was dealt with in this way.
+    """
+    votes = parse_status(status)
+    if votes is None or wanted >= votes.present:
+        return False
+    try:
+        awaited = ", ".join(host.cfs.awaited_copies())
+        if not awaited:
+            return False
+        host.cfs.accept_copies()
+    except CfsError:
+        return False  # the caller goes on to report Corosync's refusal
+    host.out.warning(
+        f"/etc/pve is now writable without the copy of {awaited}; changes that only exist there can be lost."
+        " The expected votes are unchanged."
+    )
+    return True
