@@ -13,7 +13,8 @@ import pytest
 from lab import wait_for
 from lab.cluster import form_cluster, wait_mounted, wait_read_only, wait_writable
 from lab.ha import FAILOVER_SECONDS, LIGHT, SETTLE_SECONDS, HaCluster
-from tests.lab.support_ha import NODE_FAILURE, ha_cluster
+from tests.lab.conftest import STEADY_TOKEN
+from tests.lab.support_ha import NODE_FAILURE
 from tests.lab.test_qdevice import set_up_by_file
 
 long = pytest.mark.long
@@ -27,10 +28,9 @@ SLOW_MIGRATION = {"migrate_speed": 1, "memory": 128}
 
 
 @pytest.fixture
-def ha(laboratories, tmp_path, allow_warnings):
+def ha(new_cluster, tmp_path, allow_warnings):
     allow_warnings(NODE_FAILURE)
-    with ha_cluster(laboratories, tmp_path) as cluster:
-        yield cluster
+    return HaCluster(new_cluster(token=STEADY_TOKEN), tmp_path)
 
 
 def recover(ha, vm, failed):
@@ -91,6 +91,7 @@ def stop_receiving(ha, node):
 
 
 def freeze(ha, node):
+    node.boot_after_reset(False)
     node.freeze()
 
 
@@ -135,6 +136,18 @@ def test_guest_of_failed_node_is_recovered(ha, fault, is_master):
     owner.run(["qm", "migrate", "100", n3.name, "--online"])
     ha.wait_started(vm, n3)
     vm.check()
+
+
+@long
+def test_node_that_returns_within_a_minute_restarts_its_guest_itself(ha):
+    n1, _, n3 = ha.nodes
+    vm = ha.add_vm(100, n3)
+    ha.make_master(n1)
+    n3.power_cut()
+    n3.power_on()
+    vm.wait_for_writes([n3], timeout=FAILOVER_SECONDS)
+    vm.verify(n3)
+    assert vm.reports(n3) == vm.reports()
 
 
 @long

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+from types import SimpleNamespace
 
 import pytest
 
@@ -102,6 +103,19 @@ def test_lrm_with_a_bug_keeps_running(host, monkeypatch, caplog):
 )
 def test_stop_cause_follows_systemds_jobs(units, cause):
     assert lrm.stop_cause("".join(f"{n} {unit} start waiting\n" for n, unit in enumerate(units))) == cause
+
+
+def test_reboot_is_noticed_while_the_lrm_waits_to_restart(tmp_path, monkeypatch):
+    jobs, causes = ["", "7 reboot.target start waiting\n"], []
+    host = Host(
+        settings=Settings(root=tmp_path), node="n1", run=lambda *_, **__: SimpleNamespace(stdout=jobs.pop(0))
+    )
+    monkeypatch.setattr(lrm.Lrm, "request_stop", lambda self, cause: causes.append(cause))
+    daemon = lrm.LrmDaemon(host)
+    daemon.request_stop()
+    for _ in range(2):
+        daemon.round(host.clock.monotonic() + lrm.RETRY_SECONDS)
+    assert causes == ["restart", "reboot"]
 
 
 def test_daemons_are_dormant_until_ha_is_configured(host):

@@ -49,8 +49,11 @@ class LrmDaemon:
         self._workers = Workers(host)
         self._executor = Executor(host, "pve-ha-lrm", self._handlers(), (GuestError,))
         self._targets: list[str] = []
+        self._recheck_at: float | None = None
 
     def round(self, now: float) -> RoundResult:
+        if self._recheck_at is not None and now >= self._recheck_at:
+            self.request_stop()
         try:
             result = drive(self._engine.round(now), self._executor.perform)
         except Exception:  # noqa: BLE001 - exiting with an armed watchdog would reset the node
@@ -66,7 +69,10 @@ class LrmDaemon:
         except CommandError as err:
             _log.warning("unable to tell whether the node is shutting down, assuming it is not: %s", err)
             jobs = ""
-        self._engine.request_stop(stop_cause(jobs))
+        cause = stop_cause(jobs)
+        self._engine.request_stop(cause)
+        # A restart waits for the master, and systemd sends no second SIGTERM for a reboot meanwhile
+        self._recheck_at = self._host.clock.monotonic() + RETRY_SECONDS if cause == "restart" else None
 
     def poll(self, now: float) -> object:
         paths = [MANAGER_FILE, *CONFIG_FILES.values(), *map(agent_file, self._targets)]
