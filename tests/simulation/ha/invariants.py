@@ -1,0 +1,303 @@
+"""The invariants of HA. The world calls the checks as things happen.
+
+1. No guest runs on two nodes.
+2. HA starts a guest, or receives one by migration, only on a node that its watchdog resets before the agent
+   lock can expire. The LRM keeps lock and watchdog while a guest runs that the master counts on being
+   protected.
+3. Only the holder of the manager lock writes ``manager_status`` or takes a guest over.
+4. The master orders no move or recovery against a strict rule or a negative affinity.
+5. Without faults and commands the cluster comes to rest.
+6. After `HEALTH_SECONDS` without faults every guest is in its requested state, if a node is permitted.
+7. A node is reset only if it could not renew its lock for most of the watchdog's timeout, or a daemon was
+   killed. It is power-fenced only while it is no member.
+8. Restarting daemons resets no node and stops no guest.
+
+Each check names its exceptions. One applies to all: after the file system's history has forked in one of
+the ways that G3 and G5 list, a violation is reported as `KnownLimit`.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import TYPE_CHECKING, NoReturn
+
+from quorate.config.ha_model import NodeRule
+from quorate.config.ha_state import parse_manager_status
+from quorate.ha.engine.effects import MANAGER_LOCK, agent_lock
+from quorate.ha.engine.rules import check_rules, compile_rules
+from quorate.pmxcfs.tree.lock_timers import LOCK_LIFETIME
+
+if TYPE_CHECKING:
+    from tests.simulation.ha.cluster import Copy
+    from tests.simulation.ha.daemons import Daemon
+    from tests.simulation.ha.node import Node
+    from tests.simulation.ha.world import World
+
+HEALTH_SECONDS = 300.0
+REST_SECONDS = 45.0
+"""Longer than the balancer's three rounds."""
+FEED_SLACK = 20.0
+"""The part of a watchdog's timeout that a healthy node may need to feed it: a round before, one after."""
+MAX_ROUNDS = 600
+"""Of one daemon in a minute. More mean that the daemons wake each other without end."""
+MOVES = ("migrate", "relocate", "request_start_balance")
+
+
+class Violation(AssertionError):
+    def __init__(self, invariant: int, text: str) -> None:
+        super().__init__(f"invariant {invariant}: {text}")
+        self.invariant = invariant
+
+
+class KnownLimit(Exception):
+    """An invariant broke after the file system lost a change in a way that its guarantees allow."""
+
+
+class Invariants:
+    def __init__(self, world: World) -> None:
+        self.world, self.clock = world, world.clock
+        self.expects_rest = False
+        self.was_forced = False
+        self.fork: str | None = None
+        self._had_minority_writer = False
+        self._trusted = None
+        self._expiry: dict[tuple[str, str], float] = defaultdict(float)
+        """By lock and holder: the earliest time at which another node can take it."""
+        self._impaired: dict[str, list[list[float]]] = defaultdict(list)
+        self._pauses: dict[str, list[list[float]]] = defaultdict(list)
+        self._rounds: dict[tuple[Daemon, int], int] = defaultdict(int)
+        self._ordered_moves: set[str] = set()
+
+    def fail(self, invariant: int, text: str) -> NoReturn:
+        text = f"at {self.clock.now:.2f} s: {text}"
+        if self.fork is not None:
+            raise KnownLimit(f"{self.fork}; then invariant {invariant} broke {text}")
+        raise Violation(invariant, text)
+
+    # Forks of the file system's history
+
+    def lock_acquired(self, daemon: Daemon, name: str) -> None:
+        node, now = daemon.node, self.clock.now
+        receivers = [each for each in node.group if each.copy.lock(name) == node.copy.lock(name)]
+        if len(receivers) < len(node.group):
+            return  # the last write was lost, and the first one was recorded by nobody
+        self._expiry[name, node.name] = now + LOCK_LIFETIME - 1
+        self._had_minority_writer |= not self.world.cluster.is_replicated(node)
+        if node.trust().majority or node.view_fields()["powered_off"]:
+            if node.copy.files.get(("trusted",)) != self._trusted:
+                self._forked(f"{node.name} works with a copy that lacks confirmed changes")
+            self._trusted = self.world.serial()
+            for each in node.group:
+                each.copy.files["trusted",] = self._trusted
+
+    def copy_replaced(self, node: Node, newest: Copy) -> None:
+        if not self.was_forced and self.world.scenario.quorum != "two_node":
+            return
+        for sid, nodes in self.world.guests.running.items():
+            if node.name in nodes and node.copy.files["owner", sid] != newest.files["owner", sid]:
+                self._forked(f"a merge gave {sid}, which runs on {node.name}, to another node")
+
+    def _forked(self, how: str) -> None:
+        if not (self.was_forced or self._had_minority_writer or self.world.cluster.voters.tie_breaker):
+            self.fail(1, how)
+        self.world.log(f"FORK {how}")
+        self.fork = self.fork or how
+
+    # 1
+
+    def guest_runs(self, sid: str) -> None:
+        if len(nodes := self.world.guests.running[sid]) > 1:
+            self.fail(1, f"{sid} runs on {' and '.join(sorted(nodes))}")
+
+    # 2
+
+    def watchdog_fed(self, daemon: Daemon) -> None:
+        node = daemon.node
+        name = agent_lock(node.name) if daemon.kind == "lrm" else MANAGER_LOCK
+        if daemon.leases.get(name) is None or node.watchdog.deadline(daemon) > self._earliest_expiry(
+            node, name
+        ):
+            self.fail(
+                2 if daemon.kind == "lrm" else 3, f"{daemon} feeds its watchdog beyond its lock's expiry"
+            )
+
+    def _earliest_expiry(self, node: Node, name: str) -> float:
+        """Return when another member could take the lock that this node believes it has."""
+        seen = [
+            each.copy.seen[name] + LOCK_LIFETIME
+            for each in node.group
+            if (lock := each.copy.lock(name)) and lock.holder == node.name
+        ]
+        return max(self._expiry[name, node.name], min(seen, default=0.0))
+
+    def ha_starts_guest(self, sid: str, node: Node) -> None:
+        """Except for a job that outlasts the management of its guest."""
+        view = node.view_fields()
+        resource = view["config"].resources.get(sid)
+        if resource is None or resource.state == "ignored" or sid not in view["manager"].service_status:
+            return
+        if not any(daemon.kind == "lrm" for daemon in node.watchdog.fed) and node.watchdog.reset_at is None:
+            self.fail(2, f"{sid} starts on {node.name}, whose watchdog is not armed")
+
+    def protection_ends(self, daemon: Daemon, action: str) -> None:
+        """Judged by the view that the LRM read. A frozen, failed or disarmed service is not recovered."""
+        view = daemon.view
+        if view is None or view.manager.disarm is not None:
+            return
+        if daemon.node.watchdog.reset_at is not None:
+            return  # it has no working watchdog, and has published that; invariant 1 checks the outcome
+        for sid, service in view.manager.service_status.items():
+            is_counted_on = service.state == "started" and service.running and not service.unprotected
+            if is_counted_on and service.node == daemon.node.name in self.world.guests.running[sid]:
+                self.fail(2, f"{daemon} {action} while {sid} runs")
+
+    # 3 and 4
+
+    def _check_master(self, daemon: Daemon, action: str) -> None:
+        """Except in a disarmed cluster: its master has no watchdog, and may be paused for over 120 s."""
+        if not daemon.lease(MANAGER_LOCK).is_mine and not (daemon.view and daemon.view.manager.disarm):
+            self.fail(3, f"{daemon} {action} without the manager lock")
+
+    def guest_taken_over(self, daemon: Daemon, effect) -> None:
+        self._check_master(daemon, f"takes over {effect.sid}")
+        if effect.source != effect.target:
+            self._check_strict_rules(daemon, effect.sid, effect.target)
+        if self.expects_rest:
+            self.fail(5, f"{effect.sid} is recovered in a healthy cluster")
+
+    def master_writes(self, daemon: Daemon, data: bytes) -> None:
+        self._check_master(daemon, "writes manager_status")
+        before = daemon.node.view_fields()["manager"].service_status
+        after = parse_manager_status(data).service_status
+        for sid, service in after.items():
+            old = before.get(sid)
+            if old is None or daemon.view is None:
+                continue
+            if service.state in MOVES and (old.state, old.target) != (service.state, service.target):
+                self._check_strict_rules(daemon, sid, service.target)
+                self._check_separation(daemon, sid, service.target, before, after)
+            elif old.state in ("fence", "recovery") and daemon.view.owners[sid] == old.node != service.node:
+                self._check_separation(daemon, sid, service.node, before, after)
+            if self.expects_rest and (old.state, old.node) != (service.state, service.node):
+                self.fail(5, f"{sid} goes from {old.state} to {service.state} in a healthy cluster")
+
+    def _valid_rules(self, daemon: Daemon) -> list:
+        rules = daemon.view.config.rules
+        dropped = {problem.rule for problem in check_rules(rules, list(self.world.nodes))}
+        return [rule for rule in rules if rule.name not in dropped]
+
+    def _was_commanded(self, node: str) -> bool:
+        """Return whether the administrator has ordered a move there, which may also move partners."""
+        return any(
+            event[1] == "command" and event[0] <= self.clock.now and event[2].endswith(f" {node}")
+            for event in self.world.scenario.events
+        )
+
+    def _check_strict_rules(self, daemon: Daemon, sid: str, node: str) -> None:
+        """Except for moves by hand: the rules take the guest back afterwards."""
+        for rule in self._valid_rules(daemon):
+            forbids = isinstance(rule, NodeRule) and rule.strict and node not in rule.nodes
+            if forbids and sid in rule.resources and not self._was_commanded(node):
+                self.fail(4, f"{sid} is sent to {node}, against the strict rule {rule.name}")
+
+    def _check_separation(self, daemon: Daemon, sid: str, node: str, before, after) -> None:
+        """Except for an opponent that is stopped or leaving, or has only just been started there."""
+        for rule in self._valid_rules(daemon):
+            if getattr(rule, "affinity", None) != "negative" or sid not in rule.resources:
+                continue
+            for other in (set(rule.resources) & before.keys() & after.keys()) - {sid}:
+                old, new = before[other], after[other]
+                stays = (old.state, new.state, old.node, new.node) == ("started", "started", node, node)
+                if (stays and new.cmd is None) or (new.state in MOVES and new.target == node):
+                    self.fail(4, f"{sid} is sent to {node}, where its opponent {other} is or goes")
+
+    # 5 and 6
+
+    def round_began(self, daemon: Daemon) -> None:
+        key = daemon, int(self.clock.now // 60)
+        self._rounds[key] += 1
+        if self._rounds[key] > MAX_ROUNDS:
+            self.fail(5, f"{daemon} runs more than {MAX_ROUNDS} rounds in a minute")
+
+    def job_began(self, daemon: Daemon, job) -> None:
+        if self.expects_rest:
+            self.fail(5, f"{daemon} begins {job.state} of {job.sid} in a healthy cluster")
+        if self.world.scenario.only_restarts and job.state in ("request_stop", "stopped"):
+            resource = daemon.node.view_fields()["config"].resources.get(job.sid)
+            if resource is None or resource.state != "stopped":
+                self.fail(8, f"{daemon} stops {job.sid} because of a restart")
+
+    def check_guests_run(self) -> None:
+        node = self.world.newest()
+        view = node.view_fields()
+        if not node.writable or not view["trust"].majority:
+            return
+        if all(name in self.world.scenario.without_watchdog for name in node.ring):
+            return
+        for sid, resource in view["config"].resources.items():
+            is_running = bool(self.world.guests.running[sid])
+            if resource.state == "ignored" or is_running == (resource.state == "started"):
+                continue
+            service = view["manager"].service_status.get(sid)
+            if service is None or not self._may_stay_as_it_is(sid, service, node):
+                self.fail(6, f"{sid} is not {resource.state} after {HEALTH_SECONDS:.0f} s: {service}")
+
+    def _may_stay_as_it_is(self, sid: str, service, node: Node) -> bool:
+        scenario, view = self.world.scenario, node.view_fields()
+        if service.state == "error":
+            return self.world.guests.failures[sid] > 0
+        if service.node in scenario.without_watchdog:
+            return True  # that node's LRM may not touch the guest
+        # A reboot is waited for; local disks cannot move; an unprotected guest needs confirm-off
+        is_bound = service.state == "freeze" or sid in scenario.local_disks or service.unprotected
+        if is_bound and service.node not in node.ring:
+            return True
+        constraints = compile_rules(view["config"].rules, list(self.world.nodes))
+        services = view["manager"].service_status
+        taken = {services[other].node for other in constraints.opponents(sid) if other in services}
+        rule = constraints.node_rules.get(sid)
+        usable = [
+            name
+            for name in sorted(node.ring - set(scenario.without_watchdog))
+            if view["manager"].node_status.get(name) != "maintenance" and constraints.permits(sid, name)
+        ]
+        if rule is not None and usable:  # only the nodes of the highest priority are considered
+            best = max(rule.nodes.get(name, -1) for name in usable)
+            usable = [name for name in usable if rule.nodes.get(name, -1) == best]
+        return not set(usable) - taken
+
+    # 7 and 8
+
+    def note_health(self) -> None:
+        """Record since when each node cannot renew a lock."""
+        for name, node in self.world.nodes.items():
+            periods = self._impaired[name]
+            is_open = bool(periods) and periods[-1][1] == float("inf")
+            is_impaired = not node.writable or node.stalled or node.trust().contested
+            if is_impaired and not is_open:
+                periods.append([self.clock.now, float("inf")])
+            elif is_open and not is_impaired:
+                periods[-1][1] = self.clock.now
+
+    def note_pause(self, node: Node, seconds: float) -> None:
+        self._pauses[node.name].append([self.clock.now, self.clock.now + seconds])
+
+    def watchdog_expired(self, daemon: Daemon) -> None:
+        """Except at a shutdown after a failed stop, which the reset completes."""
+        node, now = daemon.node, self.clock.now
+        if self.world.scenario.only_restarts:
+            self.fail(8, f"{daemon} lets {node.name} be reset because of a restart")
+        if node.shutting_down and any(self.world.guests.failures.values()):
+            return
+        begin = now - node.watchdog.timeout
+        periods = self._impaired[node.name] + self._pauses[node.name]
+        impaired = sum(max(0.0, min(end, now) - max(start, begin)) for start, end in periods)
+        if impaired < node.watchdog.timeout - FEED_SLACK:
+            self.fail(7, f"{daemon} lets {node.name} be reset, which was impaired for only {impaired:.0f} s")
+
+    def power_fence_began(self, daemon: Daemon, victim: str) -> None:
+        """Except after a pause between the fencer's last check and the start of the agents."""
+        if self.world.scenario.only_restarts:
+            self.fail(8, f"{daemon} switches {victim} off because of a restart")
+        if victim in daemon.node.ring and self.clock.now - daemon.process.paused_until > 1:
+            self.fail(7, f"{daemon} switches off the member {victim}")

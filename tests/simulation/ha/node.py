@@ -1,0 +1,240 @@
+"""One node: its power, its watchdog, its services, and the view that its daemons read."""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from typing import TYPE_CHECKING
+
+from quorate.config.ha_state import parse_agent_status, parse_manager_status
+from quorate.ha.engine.effects import EffectError
+from quorate.ha.engine.trust import assess_trust
+from quorate.ha.engine.view import ClusterView, QuorumTrust
+from quorate.ha.watchdog.client import MAX_FIRST_FEED_AGE
+from quorate.ha.watchdog.protocol import client_timeout
+from tests.simulation.ha.clock import Process
+from tests.simulation.ha.cluster import FAILURE_SECONDS, JOIN_SECONDS, Copy
+from tests.simulation.ha.config import parse
+from tests.simulation.ha.daemons import CrmDaemon, Daemon, LrmDaemon
+
+if TYPE_CHECKING:
+    from tests.simulation.ha.world import World
+
+EPOCH = 1_800_000_000
+RESTART_SECONDS = 2.0
+"""``RestartSec`` of the units."""
+
+manager_status = lru_cache(maxsize=64)(parse_manager_status)
+agent_status = lru_cache(maxsize=64)(parse_agent_status)
+
+
+class Watchdog:
+    """The multiplexer and its device. The reset comes as late as it can."""
+
+    def __init__(self, node: Node) -> None:
+        self.node, self.clock = node, node.world.clock
+        self.device_seconds = node.world.scenario.device_seconds
+        self.timeout = client_timeout(self.device_seconds)
+        self.fed: dict[Daemon, float] = {}
+        self.reset_at: float | None = None
+
+    def prepare(self) -> None:
+        if self.node.name in self.node.world.scenario.without_watchdog:
+            raise EffectError("this node has no watchdog device")
+        if self.reset_at is not None:
+            raise EffectError("the watchdog has expired")
+
+    def feed(self, daemon: Daemon, since: float) -> None:
+        self.prepare()
+        if daemon not in self.fed and self.clock.now - since > MAX_FIRST_FEED_AGE:
+            raise EffectError("the lock was renewed too long ago")
+        self.fed[daemon] = since
+        left = max(0.0, since + self.timeout - self.clock.now)
+        self.clock.after(left, lambda: self.fed.get(daemon) == since and self.expire(daemon))
+
+    def close(self, daemon: Daemon) -> None:
+        if self.fed.pop(daemon, None) is not None and self.reset_at is not None:
+            raise EffectError("the watchdog has expired")
+
+    def expire(self, daemon: Daemon, *, killed: bool = False) -> None:
+        node = self.node
+        if self.reset_at is not None or node.watchdog is not self or not node.powered:
+            return
+        node.world.log(f"{daemon} lets its watchdog expire")
+        if not killed:
+            node.world.invariants.watchdog_expired(daemon)
+        self.reset_at = self.clock.now + 1 + self.device_seconds
+        self.clock.after(1 + self.device_seconds, lambda: node.watchdog is self and node.reset("watchdog"))
+
+    def deadline(self, daemon: Daemon | None) -> float | None:
+        """Return when the node is reset unless the daemon feeds again."""
+        if self.reset_at is None and daemon in self.fed:
+            return self.fed[daemon] + self.timeout + 1 + self.device_seconds
+        return self.reset_at
+
+
+class Node:
+    def __init__(self, world: World, name: str, files: dict) -> None:
+        self.world, self.name, self.clock = world, name, world.clock
+        self.copy = Copy(files)
+        self.powered = self.corosync = self.quorate = self.stalled = self.has_seen_all = False
+        self.shutting_down = False
+        self.ring: frozenset[str] = frozenset()
+        self.group: list[Node] = []
+        self.expected = 0
+        self.boots = 0
+        self.booted_at = self.wall_skew = self.bmc_dead_until = 0.0
+        self.cut_at_next_write: float | None = None
+        self.watchdog = Watchdog(self)
+        self.daemons: dict[str, Daemon] = {}
+        self.processes: list[Process] = []
+        self._view: dict | None = None
+
+    @property
+    def writable(self) -> bool:
+        return self.copy.up and self.quorate and self.copy.settled
+
+    def monotonic(self) -> float:
+        return self.clock.now - self.booted_at + 15.0
+
+    def spawn(self, code) -> Process:
+        self.processes = [each for each in self.processes if each.alive]
+        self.processes.append(Process(self.clock, code))
+        return self.processes[-1]
+
+    def after(self, seconds: float, action) -> None:
+        """Run ``action`` later, unless the node has lost power meanwhile."""
+        boot = self.boots
+        self.clock.after(seconds, lambda: self.powered and self.boots == boot and action())
+
+    # Power
+
+    def boot(self) -> None:
+        if self.powered:
+            return
+        self.world.log(f"{self.name} boots")
+        self.powered, self.shutting_down = True, False
+        self.boots += 1
+        self.booted_at = self.clock.now
+        self.watchdog = Watchdog(self)
+        self.copy.outlived = frozenset()
+        self.start_pmxcfs()
+        self.start_corosync()
+        for kind in ("crm", "lrm"):
+            self.after(self.world.jitter(self.name, kind, 1, 4), lambda kind=kind: self.start_daemon(kind))
+
+    def power_off(self, boot_after: float | None) -> None:
+        if not self.powered:
+            return
+        self.world.log(f"{self.name} is off")
+        self.powered = self.quorate = self.copy.up = False
+        for process in self.processes:
+            process.kill()
+        self.daemons.clear()
+        self.world.guests.node_died(self)
+        if self.corosync:
+            self.corosync = False
+            self.world.cluster.changed(FAILURE_SECONDS)
+        self.ring, self.group = frozenset(), []
+        if boot_after is not None:
+            self.boot_later(boot_after)
+
+    def boot_later(self, seconds: float) -> None:
+        boot = self.boots
+        self.clock.after(seconds, lambda: self.boots == boot and self.boot())
+
+    def reset(self, cause: str) -> None:
+        if self.powered:
+            self.world.resets.append((self.clock.now, self.name, cause))
+            self.power_off(self.world.scenario.boot_seconds)
+
+    def shut_down(self, cause: str, boot_after: float | None):
+        """Stop the units in systemd's order."""
+        self.shutting_down = True
+        for kind in ("lrm", "crm"):
+            if (daemon := self.daemons.get(kind)) is not None:
+                daemon.request_stop(cause)
+                while daemon.process.alive:
+                    yield 0.5
+        self.world.guests.node_died(self)
+        yield from self.announce_leave()
+        self.world.cluster.leave(self)
+        self.power_off(boot_after)
+
+    def announce_leave(self):
+        if (yield from self.world.cluster.ready(self)):
+            self.world.cluster.write(self, ("leaving", self.name), True)
+
+    # Services
+
+    def start_corosync(self) -> None:
+        if not self.corosync:
+            self.corosync, self.has_seen_all = True, False
+            self.expected = self.world.cluster.total_votes
+            self.world.cluster.changed(JOIN_SECONDS)
+
+    def start_pmxcfs(self) -> None:
+        if not self.copy.up:
+            self.copy.up, self.copy.settled = True, False
+            self.copy.restart_timers(self.clock.now)
+            self._regroup()
+
+    def stop_pmxcfs(self, seconds: float) -> None:
+        if self.copy.up:
+            self.copy.up = self.copy.settled = False
+            self._regroup()
+            self.after(seconds, self.start_pmxcfs)
+
+    def _regroup(self) -> None:
+        """Corosync reports a joining or leaving process only while its ring works."""
+        if self.stalled or not self.ring:
+            for each in self.world.nodes.values():
+                each.group = [member for member in each.group if member.copy.up]
+            self.inputs_changed(None)
+            self.world.invariants.note_health()
+        else:
+            self.world.cluster.recount()
+
+    def start_daemon(self, kind: str) -> None:
+        if not self.shutting_down:
+            self.daemons[kind] = {"crm": CrmDaemon, "lrm": LrmDaemon}[kind](self)
+
+    def daemon_ended(self, daemon: Daemon, *, killed: bool) -> None:
+        daemon.process.kill()
+        if daemon in self.watchdog.fed:
+            self.watchdog.expire(daemon, killed=killed)
+        self.after(RESTART_SECONDS if killed else 0.5, lambda: self.start_daemon(daemon.kind))
+
+    # The view
+
+    def inputs_changed(self, key) -> None:
+        """``key`` None: quorum or membership."""
+        if key is None or key[0] not in ("lock", "trusted"):
+            self._view = None
+            for daemon in self.daemons.values():
+                daemon.input_changed(key)
+
+    def trust(self) -> QuorumTrust:
+        return self.view_fields()["trust"]
+
+    def view(self) -> ClusterView:
+        if not self.copy.up:
+            raise EffectError("pmxcfs is not running")
+        return ClusterView(wall_time=int(EPOCH + self.clock.now + self.wall_skew), **self.view_fields())
+
+    def view_fields(self) -> dict:
+        if self._view is None:
+            files = self.copy.files
+            online = {each.name for each in self.group} | {self.name}
+            off = frozenset(key[1] for key in files if key[0] == "off") - self.ring - online
+            self._view = {
+                "quorate": self.writable,
+                "members": {name: name in online for name in self.world.nodes},
+                "owners": {key[1]: node for key, node in files.items() if key[0] == "owner"},
+                "config": parse(files["config",]),
+                "manager": manager_status(files.get(("manager",), b"")),
+                "agents": {key[1]: agent_status(data) for key, data in files.items() if key[0] == "agent"},
+                "commands": files.get(("commands",), ()),
+                "trust": assess_trust(self.world.cluster.ballot(self), off),
+                "powered_off": off,
+            }
+        return self._view

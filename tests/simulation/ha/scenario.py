@@ -1,0 +1,228 @@
+"""Scenarios as plain data, and their generation from a seed."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from random import Random
+
+from tests.simulation.ha.config import Config, Rule
+
+PROFILES = ("mixed", "mixed", "hardware", "processes", "administration", "migrations", "restarts")
+TRAPPED_EFFECTS = (
+    *("ReadView", "AcquireLock", "FeedWatchdog", "CloseWatchdog", "ReleaseLock", "StartJob"),
+    *("WriteManagerStatus", "WriteAgentStatus", "TakeOverGuest", "NotifyFencing", "RemoveCommands"),
+    *("StartAgents", "ConfirmOff"),
+)
+DURATIONS = (2, 10, 25, 45, 55, 65, 100, 115, 130, 200)
+"""Around the limits: the membership change, the watchdog and the lock."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Scenario:
+    seed: int = 0
+    nodes: int = 3
+    quorum: str = "majority"
+    """Or ``qdevice``, or ``two_node``."""
+    owners: tuple[tuple[str, str], ...] = ()
+    running: tuple[str, ...] = ()
+    """The guests that run before HA starts."""
+    local_disks: tuple[str, ...] = ()
+    config: Config = field(default_factory=Config)
+    without_watchdog: tuple[str, ...] = ()
+    device_seconds: int = 10
+    boot_seconds: float = 40
+    events: tuple[tuple, ...] = ()
+    """The time, a method of `Faults`, and its arguments."""
+    seconds: float = 60
+    """When the faults are repaired."""
+    stay_off: tuple[str, ...] = ()
+    """Nodes that the repair does not switch on."""
+
+    @property
+    def names(self) -> list[str]:
+        return [f"n{number}" for number in range(1, self.nodes + 1)]
+
+    @property
+    def power_fencing(self) -> bool:
+        return "fencing: both" in self.config.datacenter
+
+    @property
+    def only_restarts(self) -> bool:
+        is_restart = [event[1] == "restart" or event[1::3] == ("trap", "restart") for event in self.events]
+        return bool(is_restart) and all(is_restart)
+
+
+def generate(seed: int) -> Scenario:
+    return _Generator(seed).scenario()
+
+
+class _Generator:
+    def __init__(self, seed: int) -> None:
+        self.seed, self.random = seed, Random(seed)
+        self.choice = self.random.choice
+        self.size, self.quorum = self.choice(
+            [(3, "majority")] * 6
+            + [(2, "qdevice")] * 2
+            + [(2, "majority"), (2, "two_node"), (4, "majority"), (4, "qdevice"), (5, "majority")]
+        )
+        self.names = Scenario(nodes=self.size).names
+        self.sids = [f"vm:{100 + number}" for number in range(self.random.randint(2, 5))]
+
+    def scenario(self) -> Scenario:
+        profile = self.choice(PROFILES)
+        events, time = [], self.choice((3, 20, 45, 45))
+        for _ in range(self.random.randint(2, 9)):
+            time += self.choice((0.1, 1, 4, 10, 30, 60, 110)) * self.random.uniform(0.5, 1.5)
+            kind = self.choice(PROFILES[2:]) if profile == "mixed" or self.chance(0.25) else profile
+            for delay, *event in getattr(self, "restarts" if profile == "restarts" else kind)():
+                events.append((round(time + delay, 2), *event))
+        states = {sid: self.choice(("started",) * 6 + ("stopped", "ignored", None)) for sid in self.sids}
+        survives = self.size > 2 or self.quorum == "qdevice"
+        return Scenario(
+            seed=self.seed,
+            nodes=self.size,
+            quorum=self.quorum,
+            owners=tuple((sid, self.choice(self.names)) for sid in self.sids),
+            running=self.some(self.sids, 0.4),
+            local_disks=self.some(self.sids, 0.05),
+            config=Config(
+                states=tuple((sid, state) for sid, state in states.items() if state),
+                rules=self.rules() if self.chance(0.4) else (),
+                datacenter=self.datacenter(),
+                without_failback=self.some(self.sids, 0.15),
+            ),
+            without_watchdog=(self.choice(self.names),) if self.chance(0.1) else (),
+            device_seconds=self.choice((10, 10, 10, 30)),
+            boot_seconds=self.choice((8, 40, 90)),
+            events=tuple(sorted(events, key=lambda event: event[0])),
+            seconds=round(max(event[0] for event in events) + self.choice((20, 100, 220))),
+            stay_off=(self.choice(self.names),) if survives and self.chance(0.4) else (),
+        )
+
+    def chance(self, probability: float) -> bool:
+        return self.random.random() < probability
+
+    def some(self, items: list[str], probability: float) -> tuple[str, ...]:
+        return tuple(item for item in items if self.chance(probability))
+
+    def who(self) -> str:
+        return self.choice(("master", self.choice(self.sids), self.choice(self.names)))
+
+    def duration(self) -> float:
+        return round(self.choice(DURATIONS) * self.random.uniform(0.9, 1.1), 1)
+
+    def datacenter(self) -> str:
+        policy = self.choice(("conditional", "freeze", "failover", "migrate"))
+        text = f"ha: shutdown_policy={policy}"
+        text += ",fence-power-on=1" if self.chance(0.5) else ""
+        text += ",freeze-timeout=2\n" if self.chance(0.3) else "\n"
+        text += "fencing: both\n" if self.chance(0.35) else ""
+        scheduler = self.choice(("basic", "basic", "static", "dynamic"))
+        text += f"crs: ha={scheduler},ha-rebalance-on-start={int(self.chance(0.3))}"
+        return text + (",ha-auto-rebalance=1\n" if scheduler != "basic" and self.chance(0.3) else "\n")
+
+    def rules(self) -> tuple[Rule, ...]:
+        rules = []
+        for _ in range(self.random.randint(1, 2)):
+            kind = self.choice(("strict", "strict", "prefer", "negative", "negative", "positive"))
+            if kind in ("negative", "positive"):
+                rules.append(Rule(kind, tuple(self.random.sample(self.sids, 2))))
+            else:
+                nodes = self.random.sample(self.names, self.random.randint(1, 2))
+                nodes[0] += self.choice(("", ":2"))
+                rules.append(Rule(kind, (self.choice(self.sids),), tuple(nodes)))
+        return tuple(rules)
+
+    # Each of these returns events with times relative to the first
+
+    def hardware(self) -> list[tuple]:
+        who, seconds, later = self.who(), self.duration(), self.duration()
+        side = tuple(self.random.sample(self.names, self.size // 2))
+        return self.choice(
+            [
+                [(0, "power_loss", who, seconds)],
+                [(0, "power_loss", who, None)],
+                [(0, "power_loss", who, None), (later / 2, "confirm_off")],
+                [(0, "cut", who, seconds)],
+                [(0, "cut", who, 300)],
+                [(0, "cut", who, seconds), (seconds + 3, "cut_at_write", who, 200)],
+                [(0, "cut_at_write", who, seconds)],
+                [(0, "freeze", who, seconds)],
+                [(0, "split", side, seconds, self.chance(0.5))],
+                [(0, "split", side, 250, False), (10 + later / 4, "expected", side[0])],
+                [(0, "outage", seconds, min(seconds, 10))],
+                [(0, "dead_bmc", who, 300), (0, "cut", who, 250)],
+                [(0, "device_down", seconds)],
+                [(0, "set_clock", who, self.choice((-86400, -3600, -130, 130, 3600)))],
+                [
+                    *((0, "power_loss", name, None) for name in self.names[1:]),
+                    *((15, "expected", "n1"), (20 + later / 4, "confirm_off")),
+                ],
+            ]
+        )
+
+    def processes(self) -> list[tuple]:
+        who, kind, seconds = self.who(), self.choice(("crm", "lrm")), self.duration()
+        fault = self.choice(("pause", "pause", "kill", "power_loss", "cut", "cut_at_write", "kill_pmxcfs"))
+        trap = (0, "trap", self.choice(TRAPPED_EFFECTS), self.choice((0, 0, 1, 2, 3)), fault, seconds)
+        sid, operation = self.choice(self.sids), self.choice(("start", "start", "stop", "move"))
+        return self.choice(
+            [
+                [trap],
+                [trap, *self.hardware()],
+                [trap, *self.administration()],
+                [(0, "pause", who, kind, seconds)],
+                [(0, "kill", who, kind)],
+                [(0, "kill_pmxcfs", who, seconds)],
+                [(0, "crash_guest", sid)],
+                [(0, "fail_job", sid, operation, self.choice((1, 2, 5))), (0, "crash_guest", sid)],
+                [(0, "slow_job", sid, operation, min(seconds, 100)), (0, "crash_guest", sid)],
+                [(0, "lock_domain")],
+            ]
+        )
+
+    def administration(self) -> list[tuple]:
+        sid, node, seconds = self.choice(self.sids), self.choice(self.names), self.duration()
+        state = self.choice(("started", "started", "stopped", "disabled", "ignored", None))
+        disarm = (0, "command", f"disarm-ha {self.choice(('freeze', 'ignore'))}")
+        maintenance = (0, "command", f"enable-node-maintenance {node}")
+        return self.choice(
+            [
+                [(0, "set_state", sid, state)],
+                [(0, "set_state", sid, state), (seconds / 4, "set_state", sid, "started")],
+                [
+                    (0, "set_state", sid, None),
+                    (3, "start_by_hand", sid),
+                    (seconds, "set_state", sid, "started"),
+                ],
+                [(0, "cut", sid, 250), (seconds / 4, "set_state", sid, "started")],
+                [(0, "command", f"stop {sid} {self.choice((0, 60))}")],
+                [(0, "set_rules", self.rules())],
+                [(0, "break_lines", (self.choice((sid, "rules")),)), (seconds, "break_lines", ())],
+                [maintenance],
+                [maintenance, (seconds, "command", f"disable-node-maintenance {node}")],
+                [disarm, (seconds, "command", "arm-ha")],
+                [disarm, (15, "cut", self.who(), 300), (20 + seconds, "command", "arm-ha")],
+                [(0, "shutdown", self.who(), "reboot", self.choice((10, 40, 150)))],
+                [(0, "shutdown", self.who(), "poweroff", self.choice((None, seconds)))],
+            ]
+        )
+
+    def migrations(self) -> list[tuple]:
+        sid, seconds = self.choice(self.sids), self.duration()
+        line = f"{self.choice(('migrate', 'migrate', 'relocate'))} {sid} {self.choice(self.names)}"
+        phase, side = self.choice(("transfer", "paused", "handed over")), self.choice(("source", "target"))
+        fault = self.choice(("power_loss", "power_loss", "cut", "cut_at_write", "kill", "restart", "freeze"))
+        trouble = [
+            [],
+            [(0, "slow_job", sid, "move", min(seconds, 100))],
+            *[[(0, "move_trap", phase, side, fault, self.choice((seconds, 300)))]] * 3,
+        ]
+        return [*self.choice(trouble), (0, "command", line)]
+
+    def restarts(self) -> list[tuple]:
+        if self.chance(0.2):
+            return [(0, "trap", self.choice(TRAPPED_EFFECTS), self.choice((0, 1)), "restart", 0)]
+        kinds = self.choice((["crm"], ["lrm"], ["pmxcfs"], ["corosync"], ["pmxcfs", "lrm", "crm"]))
+        nodes = self.choice(([self.who()], self.names))
+        return [(self.random.uniform(0, 3), "restart", node, kind) for node in nodes for kind in kinds]

@@ -1,0 +1,100 @@
+"""Random HA scenarios keep the invariants, and deliberate bugs break each of them."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from tests.simulation.ha import mutants
+from tests.simulation.ha.config import Config, Rule
+from tests.simulation.ha.run import describe, shrink, violation_of
+from tests.simulation.ha.scenario import Scenario, generate
+from tests.simulation.ha.world import World
+from tests.support.seeds import seed_of_run
+
+SEEDS = 30
+MANY_SEEDS = 2000
+CHUNK = 100
+FIRST_OF_MANY = seed_of_run(SEEDS)
+REPLAY = ".venv/bin/python -m tests.simulation.ha.run --shrink --trace --seed"
+
+ONE_GUEST = Scenario(owners=(("vm:100", "n3"),), config=Config(states=(("vm:100", "started"),)), seconds=200)
+
+
+def with_events(*events: tuple, **changes) -> Scenario:
+    return replace(ONE_GUEST, events=events, **changes)
+
+
+def with_rule(rule: Rule, *events: tuple) -> Scenario:
+    config = Config(states=(("vm:100", "started"), ("vm:101", "started")), rules=(rule,))
+    return with_events(
+        *events, nodes=2, quorum="qdevice", owners=(("vm:100", "n2"), ("vm:101", "n1")), config=config
+    )
+
+
+EXPOSED_BY = {
+    mutants.FencesWithoutLock: with_events((30, "cut", "n3", 300), device_seconds=30),
+    mutants.RecoversUnprotectedGuests: with_events(
+        (30, "cut", "n3", 300), (40, "set_state", "vm:100", "started"), config=Config(), running=("vm:100",)
+    ),
+    mutants.TrustsForcedQuorum: with_events((30, "cut", "n3", 300), (40, "expected", "n3")),
+    mutants.NeverArms: ONE_GUEST,
+    mutants.FeedsFromNow: with_events(
+        (20, "set_state", "vm:100", "started"),
+        (30, "trap", "FeedWatchdog", 0, "pause", 55),
+        (29, "pause", "master", "crm", 8),
+    ),
+    mutants.RenewsOnce: with_events((30, "cut", "n3", 48), (70, "cut_at_write", "n3", 300)),
+    mutants.EverybodyIsMaster: ONE_GUEST,
+    mutants.IgnoresRules: with_rule(Rule("strict", ("vm:100",), ("n2",)), (30, "power_loss", "n2", None)),
+    mutants.IgnoresSeparation: with_rule(
+        Rule("negative", ("vm:100", "vm:101")), (30, "power_loss", "n2", None)
+    ),
+    mutants.KeepsMoving: with_events(seconds=10),
+    mutants.NeverRecovers: with_events((30, "power_loss", "n3", None), stay_off=("n3",), seconds=40),
+    mutants.LocksOutItself: with_events((30, "outage", 15, 0)),
+    mutants.RestartIsReboot: with_events((30, "restart", "n3", "lrm"), seconds=40),
+}
+
+
+def check_seeds(first: int, count: int) -> None:
+    for seed in range(first, first + count):
+        if (violation := violation_of(generate(seed))) is not None:
+            pytest.fail(f"{violation}\n{describe(shrink(generate(seed)))}\nreplay: {REPLAY} {seed}")
+
+
+@pytest.mark.parametrize("seed", range(SEEDS))
+def test_random_ha_scenario_keeps_the_invariants(seed: int) -> None:
+    check_seeds(seed, 1)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("first", range(FIRST_OF_MANY, FIRST_OF_MANY + MANY_SEEDS, CHUNK))
+def test_many_more_ha_scenarios(first: int) -> None:
+    check_seeds(first, CHUNK)
+
+
+@pytest.mark.parametrize("mutant", mutants.MUTANTS, ids=lambda mutant: mutant.__name__)
+def test_ha_mutant_breaks_its_invariant(mutant: type[mutants.Production]) -> None:
+    violation = violation_of(EXPOSED_BY[mutant], mutant)
+    assert violation is not None
+    assert violation.invariant == mutant.invariant, violation
+    World(EXPOSED_BY[mutant]).run()
+
+
+def test_every_invariant_has_a_mutant() -> None:
+    assert {mutant.invariant for mutant in mutants.MUTANTS} == set(range(1, 9))
+
+
+def test_seed_reproduces_its_run() -> None:
+    worlds = [World(generate(3), trace=True) for _ in range(2)]
+    for world in worlds:
+        world.clock.run_until(world.scenario.seconds)
+    assert worlds[0].trace == worlds[1].trace
+
+
+def test_shrinking_keeps_only_the_events_that_matter() -> None:
+    restart = (8, "restart", "n3", "lrm")
+    scenario = with_events((6, "restart", "n1", "crm"), restart, seconds=10)
+    assert shrink(scenario, mutants.RestartIsReboot).events == (restart,)
