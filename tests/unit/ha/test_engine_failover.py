@@ -5,7 +5,7 @@ from itertools import pairwise
 
 import pytest
 
-from quorate.config.ha_state import AgentStatus
+from quorate.config.ha_state import AgentStatus, Service
 from quorate.ha.engine import effects
 from quorate.ha.engine.policy import PRODUCTION
 from quorate.ha.engine.view import QuorumTrust
@@ -319,3 +319,35 @@ def test_master_restores_a_damaged_status_file():
     cluster.do("service vm:103 stopped", then=5)
     assert cluster.service("vm:103").state == "stopped"
     assert cluster.times("crm", "master") == []
+
+
+def test_start_is_not_balanced_away_from_a_node_without_watchdog():
+    services = {"vm:101": {"node": "node3", "state": "stopped"}, "vm:103": "node3"}
+    cluster = Harness(services, datacenter={"crs": {"ha-rebalance-on-start": 1}})
+    cluster.do("watchdog node3 fail", then=10)
+    cluster.do("service vm:101 started", then=10)
+    assert cluster.times("service", "vm:101", "request_start", "request_start_balance") == []
+
+
+@pytest.mark.parametrize("fault", ["watchdog", "stopped"])
+def test_move_is_cancelled_when_its_source_runs_no_jobs(fault):
+    cluster = Harness({"vm:102": "node2", "vm:103": {"node": "node3", "state": "stopped"}}, boot=False)
+    cluster.manager.service_status["vm:103"] = Service(state="stopped", node="node3", uid="old")
+    cluster.do(*(f"power node{n} on" for n in (1, 2, 3)), then=20)
+    if fault == "watchdog":
+        cluster.nodes["node3"].faults.add("watchdog")
+    else:
+        cluster.nodes["node3"].lrm = None
+    cluster.queue("migrate vm:103 node2", then=80)
+    assert "the move to node 'node2' was cancelled" in " ".join(e.message or "" for e in cluster.events)
+    cluster.do("restart-lrm node2")
+    assert cluster.service("vm:102").state == "started"
+
+
+def test_master_whose_lock_was_lost_in_a_merge_writes_nothing_more():
+    cluster = Harness(SPREAD)
+    cluster.do("power node3 off", then=2.5)  # just after a renewal
+    cluster.locks[effects.MANAGER_LOCK] = ("node3/crm", cluster.now)
+    cluster.effects.clear()
+    cluster.do("power node3 on", then=1)
+    assert cluster.requested(effects.WriteManagerStatus, "node1") == []

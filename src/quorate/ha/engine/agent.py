@@ -75,12 +75,14 @@ class Agent:
 
     def read(self) -> Steps[None]:
         """Read the view and derive the mode. After a failure the last view and orders stay in force."""
-        self.is_fresh = False
+        self.is_fresh, members = False, self.view.members
         try:
             self.view = yield from ReadView()
         except EffectError as err:
             yield from self._complain("read", f"cannot read the cluster state: {err}")
             return
+        if self.view.members != members:
+            self.lock.recheck()
         if (status := self.view.manager) is None:
             yield from self._complain("read", "cannot read ha/manager_status")
             return

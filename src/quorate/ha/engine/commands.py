@@ -173,13 +173,12 @@ def _check_move(master: MasterState, sid: str, target: str) -> _Verdict:
 
 def _find_move_problem(master: MasterState, sid: str, target: str) -> str | None:
     service, constraints = master.services[sid], master.chooser.constraints
-    agent = master.view.agents.get(service.node)
     if service.state in ("error", "fence", "recovery", "freeze"):
         return f"service '{sid}' cannot be moved in state '{service.state}'"
     if not master.nodes.is_member(service.node):
         return f"its node '{service.node}' is offline"
-    if agent is not None and agent.unavailable is not None:
-        return f"its node '{service.node}' runs no HA jobs: {agent.unavailable}"
+    if (blocker := master.nodes.why_no_jobs(service.node)) is not None:
+        return f"its node '{service.node}' runs no HA jobs: {blocker}"
     if target in master.nodes.unavailable:
         return f"node '{target}' takes no guests: {master.nodes.unavailable[target]}"
     if not constraints.permits(sid, target):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Final, Literal
 
 from quorate.config.ha_state import ManagerStatus
@@ -38,6 +38,7 @@ class Crm:
         self._read_at = 0.0
         self._problem: str | None = None
         self._quorate_since: float | None = None
+        self._members: Mapping[str, bool] = {}
         self._last_seen: dict[str, float] = {}
 
     def request_stop(self) -> None:
@@ -50,8 +51,12 @@ class Crm:
         self._lock.begin_round()
         if self.state == "master":
             yield from self._lock.keep(now, arm=self._lock.armed)
+        members = self._members
         view = yield from self._read(now)
         if self.state == "master":
+            if view is not None and (view.members != members or self._is_overwritten(view)):
+                self._lock.recheck()
+                yield from self._lock.keep(now, arm=self._lock.armed)
             yield from self._check_mastership(view, now, regular)
         elif not (self._stopping and self._policy.event_driven):
             view = yield from self._compete(view, now)
@@ -85,13 +90,16 @@ class Crm:
         self._problem = problem
         if view is None or view.stale:
             return None
-        self._read_at = now
+        self._read_at, self._members = now, view.members
         if not self._has_quorum(view):
             self._quorate_since = None
         else:
             self._quorate_since = now if self._quorate_since is None else self._quorate_since
             self._last_seen.update((node, now) for node, online in view.members.items() if online)
         return view
+
+    def _is_overwritten(self, view: ClusterView) -> bool:
+        return view.manager is not None and view.manager.master_node != self.node
 
     def _has_quorum(self, view: ClusterView) -> bool:
         return view.quorate and not (self._policy.power_fencing and view.trust.contested)

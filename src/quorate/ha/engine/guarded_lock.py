@@ -32,11 +32,17 @@ class GuardedLock:
         self._policy = policy
         self._renewed_at = 0.0
         self._attempted = False
+        self._in_doubt = False
         self._prepared = False
         self._retry_at: float | None = None
 
     def begin_round(self) -> None:
         self._attempted = False
+
+    def recheck(self) -> None:
+        """Make the next `keep` renew the lock: merging two partitions may have given it to another node."""
+        if self.held and self._policy.event_driven:
+            self._attempted, self._in_doubt = False, True
 
     def renewal_in(self, now: float) -> float:
         """Return the seconds until the lock must be renewed."""
@@ -48,8 +54,8 @@ class GuardedLock:
         Returns whether the lock is held and, with ``arm``, whether the watchdog covers it.
         """
         recent = self._policy.event_driven and self.held and self.renewal_in(now) > EARLY
-        if not recent and not self._attempted:
-            self._attempted = True
+        if (self._in_doubt or not recent) and not self._attempted:
+            self._attempted, self._in_doubt = True, False
             was_held, self.held = self.held, (yield from AcquireLock(self.name))
             if not self.held:
                 if was_held:

@@ -92,6 +92,19 @@ class Nodes:
         """Return whether it is time to fence a node."""
         return self.offline_time(node) >= FENCE_DELAY or self.is_powered_off(node)
 
+    def why_no_jobs(self, node: str) -> str | None:
+        """Return why the LRM of an online node does not hold its lock and is not about to take it."""
+        agent = self._view.agents.get(node)
+        if not self._policy.check_orders or not self.is_member(node):
+            return None
+        if agent is None:
+            return "its LRM has not reported yet"
+        if agent.state != "wait_for_agent_lock":
+            return None
+        newest = max(seen for _, seen in self._reports.values())
+        is_silent = newest - self._reports[node][1] > SILENCE_LIMIT
+        return agent.unavailable or ("its LRM is not running" if is_silent else None)
+
     def change(self, node: str, state: NodeState) -> Steps[None]:
         old, self._states[node] = self.state(node), state
         yield from Report(

@@ -102,6 +102,7 @@ def _request_start(master: MasterState, sid: str, service: Service) -> Steps[Non
     if not _may_start(master, sid):
         return
     can_move = not master.policy.check_orders or master.nodes.is_member(service.node)
+    can_move = can_move and master.nodes.why_no_jobs(service.node) is None
     if master.config.settings.rebalance_on_start and can_move:
         selection = yield from master.chooser.select(sid, "best")
         if selection.node != service.node and (selection.node is not None or not master.policy.strict_start):
@@ -127,8 +128,12 @@ def _moving(master: MasterState, sid: str, service: Service) -> Steps[None]:
     if result is None:
         # The source's job cannot end, or cannot report, but the config shows where the guest is.
         has_moved = policy.isolate_errors and target is not None and owner == target
-        if has_moved and owner is not None and (not nodes.is_member(owner) or nodes.is_lost(service.node)):
+        blocker = nodes.why_no_jobs(service.node)
+        if has_moved and (blocker or not nodes.is_member(target or "") or nodes.is_lost(service.node)):
             yield from _arrive(master, sid, service)
+        elif blocker is not None:  # or the target's LRM would wait for the guest for ever
+            reason = f"the move to node '{target}' was cancelled; node '{service.node}': {blocker}"
+            yield from _abort_move(master, sid, reason)
         else:
             yield from fence_if_lost(master, sid)
     elif result.exit_code == ExitCode.SUCCESS:
@@ -136,10 +141,7 @@ def _moving(master: MasterState, sid: str, service: Service) -> Steps[None]:
     elif result.exit_code == ExitCode.IGNORED:
         yield from master.resume(sid)
     elif result.exit_code != ExitCode.WRONG_NODE:
-        reason = f"the move to node '{target}' failed: {_describe(result)}"
-        master.chooser.note_failed_move(sid, target, reason)
-        yield from Report(f"service '{sid}' - {reason}", level="warning")
-        yield from master.resume(sid)
+        yield from _abort_move(master, sid, f"the move to node '{target}' failed: {_describe(result)}")
     elif policy.follow_owner_after_move:
         if owner is not None and owner != service.node:
             yield from master.relocate(sid, owner)
@@ -147,6 +149,12 @@ def _moving(master: MasterState, sid: str, service: Service) -> Steps[None]:
     else:
         yield from master.change(sid, "error", cause=f"the guest is not on node '{service.node}'")
         yield from fence_if_lost(master, sid)
+
+
+def _abort_move(master: MasterState, sid: str, reason: str) -> Steps[None]:
+    master.chooser.note_failed_move(sid, master.services[sid].target, reason)
+    yield from Report(f"service '{sid}' - {reason}", level="warning")
+    yield from master.resume(sid)
 
 
 def _arrive(master: MasterState, sid: str, service: Service) -> Steps[None]:
@@ -198,9 +206,8 @@ def _keep_placed(master: MasterState, sid: str, service: Service) -> Steps[None]
     if (failed := chooser.failed_moves.get(sid)) is not None and chooser.is_paused(sid):
         master.waits[sid] = Wait(failed.reason, failed.retry_at - master.now)
         return
-    agent = master.view.agents.get(service.node)
-    if master.policy.check_orders and (agent is None or agent.unavailable is not None):
-        return  # its LRM would not carry out a move
+    if selection.node != service.node and master.nodes.why_no_jobs(service.node) is not None:
+        return
     if selection.node not in (None, service.node):
         selection = yield from chooser.select(sid, "stay")
     if selection.node is None:
