@@ -47,6 +47,8 @@ from quorate.storage.volumes import (
     volumes,
 )
 
+ACTIVATE_SECONDS: Final = 10.0
+"""For the storage's directory to respond. In a failover many guests start at once on a busy node."""
 DELETE_TIMEOUT: Final = 60.0
 """Seconds to unlink an image. A deletion that is merely slow still completes after the error."""
 ABANDON_TIMEOUT: Final = 10.0
@@ -104,12 +106,16 @@ class DirectoryStorage:
     def activate(self) -> None:
         """Make sure that it can be used: mounted, there, and with its directories."""
         self._check_mounted()
-        with contextlib.closing(Prober()) as prober:
+        with contextlib.closing(Prober(wait_seconds=ACTIVATE_SECONDS)) as prober:
             question = space.directory(self.root)
             there = prober.ask([question])[question.name]
         usual = self.storage.options.get("mkdir", True)
         if there.failure is not None:
-            if there.late or not self.storage.options.get("create-base-path", usual):
+            if there.late:
+                raise self._inactive(
+                    f"directory '{self.root}' is unreachable: it did not respond within {ACTIVATE_SECONDS:g} s"
+                )
+            if not self.storage.options.get("create-base-path", usual):
                 raise self._inactive(f"directory '{self.root}' does not exist or is unreachable")
             self._make(self.root)
         if self.storage.options.get("create-subdirs", usual):

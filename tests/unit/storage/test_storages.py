@@ -4,6 +4,7 @@ import subprocess
 
 import pytest
 
+from quorate.base.prober import Question
 from quorate.storage import directory
 from quorate.storage.names import StorageError
 from tests.unit.storage.conftest import MIB, told
@@ -138,3 +139,11 @@ def test_a_base_stays_while_it_has_clones(world):
     (place / "all/images/107/vm-107-disk-0.qcow2").symlink_to("/mnt/usb/gone")
     assert storages.free(f"{base}/106/vm-106-disk-0.qcow2")
     assert storages.free(base)
+
+
+def test_storage_that_does_not_respond_is_reported_as_such(world, monkeypatch):
+    _, storages = world
+    monkeypatch.setattr(directory, "ACTIVATE_SECONDS", 0.01)
+    monkeypatch.setattr(directory.space, "directory", lambda path: Question("hanging", ("sleep", "60")))
+    with pytest.raises(StorageError, match=r"did not respond within 0\.01 s"):
+        storages.activate("files")
