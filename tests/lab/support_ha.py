@@ -10,7 +10,7 @@ from tests.lab.support_warnings import KILLED_PMXCFS, MEMBERSHIP_CHANGE, SERVICE
 
 FENCING = "|".join(
     (
-        r"lost lock 'ha_|the watchdog will reset this node|was reset by its watchdog",
+        r"lost lock 'ha_|the watchdog is not fed and may reset this node|was reset by its watchdog",
         r"watchdog is about to expire|disable watchdog updates",
         r"pve-ha-(crm|lrm)\S*: .*(cannot (read|write)|the round of the master failed|loop took too long)",
         r"could not notify via target 'mail-to-root'",  # the nodes have no sendmail

@@ -100,6 +100,11 @@ def kill_lrm(ha, node):
     node.systemctl("kill", "--kill-whom=main", "-s", "KILL", "pve-ha-lrm")
 
 
+def kill_crm(ha, node):
+    node.boot_after_reset(False)
+    node.systemctl("kill", "--kill-whom=main", "-s", "KILL", "pve-ha-crm")
+
+
 def hang_lrm(ha, node):
     node.boot_after_reset(False)
     node.systemctl("kill", "--kill-whom=main", "-s", "STOP", "pve-ha-lrm")
@@ -121,11 +126,13 @@ def kill_pmxcfs_for_good(ha, node):
         (stop_receiving, True),
         (freeze, False),
         (kill_lrm, False),
+        (kill_crm, True),
         (hang_lrm, False),
         (kill_pmxcfs_for_good, True),
     ],
 )
-def test_guest_of_failed_node_is_recovered(ha, fault, is_master):
+def test_guest_of_failed_node_is_recovered(ha, fault, is_master, allow_warnings):
+    allow_warnings(r"init\.scope: pve-ha-(crm|lrm)\.service|this node is about to be reset")
     n1, _, n3 = ha.nodes
     vm = ha.add_vm(100, n3, onboot=1)
     ha.make_master(n3 if is_master else n1)
