@@ -21,6 +21,7 @@ TOPICS = {
     "edit-corosync-conf.md",
     "external-vote.md",
     "lost-quorum.md",
+    "notifications.md",
     "remove-a-node.md",
     "separate-a-node.md",
 }
@@ -42,7 +43,7 @@ def test_sections_of_the_manual_lead_to_procedures() -> None:
     """Those that are marked as such."""
     lines = (PAGES / "proxmox-ve-manual.md").read_text().splitlines()
     marked = {match[1] for line in lines if (match := re.search(r"▸ \[[^]]+\]\(([\w-]+\.md)", line))}
-    assert marked == TOPICS - {"doctor.md"}
+    assert marked == TOPICS - {"doctor.md", "notifications.md"}
 
 
 @pytest.mark.parametrize("name", sorted(TOPICS))
