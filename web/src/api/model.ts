@@ -41,6 +41,14 @@ export type NetworkInterface = Row<ResultOf<"GET", "/nodes/{node}/network">>;
 export type Service = Row<ResultOf<"GET", "/nodes/{node}/services">>;
 export type Certificate = Row<ResultOf<"GET", "/nodes/{node}/certificates/info">>;
 
+export type { HaEntry } from "./haStatus";
+export type HaRule = Row<ResultOf<"GET", "/cluster/ha/rules">>;
+export type FenceDevice = Row<ResultOf<"GET", "/cluster/ha/fencing/devices">>;
+export type FenceOption = Row<ResultOf<"GET", "/cluster/ha/fencing/agents/{agent}">["options"]>;
+
+export type NotificationTarget = Row<ResultOf<"GET", "/cluster/notifications/targets">>;
+export type Matcher = Row<ResultOf<"GET", "/cluster/notifications/matchers">>;
+
 export type User = Row<ResultOf<"GET", "/access/users">>;
 export type Token = Row<NonNullable<User["tokens"]>>;
 export type Group = Row<ResultOf<"GET", "/access/groups">>;

@@ -13,6 +13,8 @@ import { Summary } from "./Summary";
 
 const Cluster = lazy(() => import("./Cluster"));
 const Options = lazy(() => import("./Options"));
+const HighAvailability = lazy(() => import("../ha/HighAvailability"));
+const Notifications = lazy(() => import("../notifications/Notifications"));
 const Users = lazy(() => import("../access/Users"));
 const Tokens = lazy(() => import("../access/Tokens"));
 const Groups = lazy(() => import("../access/Groups"));
@@ -27,6 +29,10 @@ export function DatacenterPage({ tab, live }: { tab: string; live: Live }): Reac
   if (audit) {
     tabs.push(["cluster", "Cluster", () => <Cluster live={live} />]);
     tabs.push(["options", "Options", () => <Options />]);
+    tabs.push(["ha", "HA", () => <HighAvailability tab={tab} live={live} />]);
+  }
+  if (["Mapping.Audit", "Mapping.Modify", "Mapping.Use"].some((privilege) => may("mapping", privilege))) {
+    tabs.push(["notifications", "Notifications", () => <Notifications />]);
   }
   tabs.push(["tasks", "Tasks", () => <TaskList live={live} />]);
   tabs.push(["log", "Cluster log", () => <ClusterLog />]);
@@ -35,7 +41,8 @@ export function DatacenterPage({ tab, live }: { tab: string; live: Live }): Reac
   tabs.push(["groups", "Groups", () => <Groups />]);
   tabs.push(["roles", "Roles", () => <Roles />]);
   tabs.push(["permissions", "Permissions", () => <Permissions />]);
-  const present = tabs.find(([key]) => key === tab) ?? tabs[0];
+  // "ha-rules" is a part of the tab "ha"
+  const present = tabs.find(([key]) => key === tab.split("-")[0]) ?? tabs[0];
   useTabInView(present?.[0]);
   return (
     <>
@@ -46,6 +53,7 @@ export function DatacenterPage({ tab, live }: { tab: string; live: Live }): Reac
         activeKey={present?.[0]}
         onSelect={(_, key) => go({ place: "datacenter", tab: String(key) })}
         aria-label="Datacenter"
+        className="q-many-tabs"
         component="nav"
       >
         {tabs.map(([key, label]) => (

@@ -15,11 +15,13 @@ import {
 } from "@patternfly/react-core";
 import { Suspense, type ReactElement } from "react";
 
+import { useHaStatus } from "../api/haStatus";
 import type { Live } from "../api/live";
 import type { Resource } from "../api/model";
 import { may } from "../api/session";
 import { go } from "../app/useRoute";
 import { bytes, duration, percent } from "../logic/format";
+import { explain } from "../logic/ha";
 import { formatRoute } from "../logic/route";
 import { isRemoved } from "../logic/tree";
 import { Boundary } from "../shared/Boundary";
@@ -79,8 +81,12 @@ export default function GuestPage({ id, tab, live }: { id: string; tab: string; 
 }
 
 function Summary({ guest }: { guest: Resource }): ReactElement {
+  const ha = useHaStatus(5, guest.hastate !== undefined && may("dc", "Sys.Audit"));
+  const service = ha.data?.find((entry) => entry.sid?.endsWith(`:${guest.vmid ?? ""}`));
+  const haState = [service?.state ?? guest.hastate, service && explain(service)].filter(Boolean).join(": ");
   const rows: [string, string][] = [
     ["Node", guest.node ?? "–"],
+    ["HA state", haState || "not managed"],
     ["CPU", `${percent(guest.cpu)} of ${guest.maxcpu ?? "?"}`],
     ["Memory", `${bytes(guest.mem)} of ${bytes(guest.maxmem)}`],
     ["Disk", bytes(guest.maxdisk)],

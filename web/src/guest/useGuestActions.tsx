@@ -1,6 +1,6 @@
 /* What can be done with a VM, for its page and for the tree: the same actions, and the dialogs that some of them ask. */
 
-import { useState, type ReactElement } from "react";
+import { Suspense, useState, type ReactElement } from "react";
 
 import { change } from "../api/client";
 import type { ApiFailure } from "../api/failure";
@@ -9,12 +9,16 @@ import { useRights } from "../api/rights";
 import { useTasks } from "../app/tasksContext";
 import { go } from "../app/useRoute";
 import { isOn, powerActions, type Command } from "../logic/guest";
+import { Boundary } from "../shared/Boundary";
 import { DeleteDialog } from "../shared/DeleteDialog";
+import { lazy } from "../shared/lazy";
 import type { RowAction } from "../shared/RowMenu";
 import { useSubmit } from "../shared/useSubmit";
 import { CloneDialog } from "./CloneDialog";
 import { EditDialog } from "./EditDialog";
 import { MigrateDialog } from "./MigrateDialog";
+
+const ManageGuestDialog = lazy(() => import("../ha/ManageGuestDialog"));
 
 interface Found {
   actions: RowAction[];
@@ -27,7 +31,7 @@ export function useGuestActions(guest: Resource | undefined): Found {
   const tasks = useTasks();
   const rights = useRights();
   const submit = useSubmit();
-  const [asked, setAsked] = useState<Command | "edit" | "remove" | "migrate" | "clone" | "template">();
+  const [asked, setAsked] = useState<Command | "edit" | "remove" | "migrate" | "clone" | "template" | "ha">();
   if (guest?.type !== "qemu" || guest.vmid === undefined || !guest.node) return { actions: [], failure: undefined, dialog: null };
   const one = { node: guest.node, vmid: String(guest.vmid) };
   const label = `VM ${guest.vmid}${guest.name ? ` (${guest.name})` : ""}`;
@@ -37,8 +41,8 @@ export function useGuestActions(guest: Resource | undefined): Found {
       tasks.open(await change("POST", "/nodes/{node}/qemu/{vmid}/status/suspend", { ...one, todisk: true }));
       return;
     }
-    // A shutdown that the guest does not react to would hold up its end
-    const more = command === "stop" ? { "overrule-shutdown": true } : {};
+    // A shutdown that the guest does not react to would hold up its end. HA refuses the parameter.
+    const more = command === "stop" && (guest.hastate ?? "ignored") === "ignored" ? { "overrule-shutdown": true } : {};
     tasks.open(await change("POST", `/nodes/{node}/qemu/{vmid}/status/${command}`, { ...one, ...more }));
   };
   const actions: RowAction[] = [];
@@ -53,6 +57,9 @@ export function useGuestActions(guest: Resource | undefined): Found {
   if (may("VM.Config.Options")) actions.push({ title: "Edit", onClick: () => setAsked("edit") });
   if (may("VM.Migrate")) actions.push({ title: "Migrate", onClick: () => setAsked("migrate") });
   if (may("VM.Clone")) actions.push({ title: "Clone", onClick: () => setAsked("clone") });
+  if (rights.on("/", "Sys.Audit") && rights.on("/", "Sys.Console") && guest.template !== 1) {
+    actions.push({ title: "Manage HA", onClick: () => setAsked("ha") });
+  }
   if (may("VM.Allocate") && guest.template !== 1) {
     actions.push({ title: "Make template", onClick: () => setAsked("template"), isDisabled: guest.status !== "stopped" });
   }
@@ -63,6 +70,14 @@ export function useGuestActions(guest: Resource | undefined): Found {
     dialog = <MigrateDialog {...one} label={label} onClose={close} />;
   } else if (asked === "edit") {
     dialog = <EditDialog {...one} label={label} onClose={close} />;
+  } else if (asked === "ha") {
+    dialog = (
+      <Boundary place={guest.id} what="The HA dialog">
+        <Suspense>
+          <ManageGuestDialog sid={`vm:${guest.vmid}`} onClose={close} />
+        </Suspense>
+      </Boundary>
+    );
   } else if (asked === "clone") {
     dialog = <CloneDialog {...one} label={label} isTemplate={guest.template === 1} onClose={close} />;
   } else if (asked === "template") {
@@ -79,8 +94,8 @@ export function useGuestActions(guest: Resource | undefined): Found {
     dialog = (
       <DeleteDialog
         what={label}
-        detail="Its disks are removed as well. This cannot be undone."
-        onDelete={async () => tasks.open(await change("DELETE", "/nodes/{node}/qemu/{vmid}", one))}
+        detail={`Its disks are removed as well${guest.hastate ? ", and so is its place in HA, rules and jobs" : ""}. This cannot be undone.`}
+        onDelete={async () => tasks.open(await change("DELETE", "/nodes/{node}/qemu/{vmid}", { ...one, purge: guest.hastate ? true : undefined }))}
         onClose={close}
       />
     );

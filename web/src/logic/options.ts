@@ -2,6 +2,7 @@
 
 import type { ClusterOptions } from "../api/model";
 import type { ParametersOf } from "../api/operations";
+import { decodeText, encodeText } from "./base64";
 import { printProperties, readProperties } from "./propertyString";
 import { cidr, integer, type Check } from "./validation";
 
@@ -56,7 +57,7 @@ function degrees(most: number): Check {
 
 const share: Check = (text) => {
   if (text === "") return undefined;
-  return Number.isFinite(Number(text)) && Number(text) >= 0 ? undefined : "A number that is not negative, such as 0.3.";
+  return Number(text) >= 0 && Number(text) <= 100 ? undefined : "A percentage from 0 to 100.";
 };
 
 function pattern(expression: RegExp, text: string): Check {
@@ -140,9 +141,42 @@ export const OPTION_ROWS: readonly OptionRow[] = [
         key: "shutdown_policy",
         label: "Shutdown policy",
         kind: "choice",
-        choices: [["", "Default (conditional)"], ...words("freeze", "failover", "migrate", "conditional")],
+        choices: [
+          ["", "Default (conditional)"],
+          ["conditional", "conditional: freeze on reboot, fail over on power-off"],
+          ["freeze", "freeze: guests stop and wait for their node"],
+          ["failover", "failover: guests stop and start on other nodes"],
+          ["migrate", "migrate: guests move to other nodes first"],
+        ],
+        help: "What happens to the managed guests of a node that shuts down.",
       },
+      {
+        key: "freeze-timeout",
+        label: "Freeze timeout (minutes)",
+        kind: "text",
+        placeholder: "none",
+        help: "Frozen guests are recovered if their node has not returned by then.",
+        check: integer(1, Number.MAX_SAFE_INTEGER),
+      },
+      { key: "fence-delay", label: "Delay before a power fence (seconds)", kind: "text", placeholder: "Default", check: LIMIT },
+      { key: "fence-power-on", label: "Power a fenced node on again", kind: "choice", choices: FLAG },
     ],
+  },
+  {
+    key: "fencing",
+    label: "HA Fencing",
+    unset: "Default (watchdog)",
+    fields: one({
+      label: "Fencing",
+      kind: "choice",
+      choices: [
+        ["", "Default (watchdog)"],
+        ["watchdog", "watchdog"],
+        ["both", "both: power fencing and watchdog"],
+        ["hardware", "hardware: the same as both"],
+      ],
+      help: "Power fencing switches a lost node off through its fence devices. That also stops its guests that HA does not manage.",
+    }),
   },
   {
     key: "crs",
@@ -151,25 +185,30 @@ export const OPTION_ROWS: readonly OptionRow[] = [
     fields: [
       { key: "ha", label: "Scheduling mode", kind: "choice", choices: [["", "Default (basic)"], ...SCHEDULING] },
       { key: "ha-rebalance-on-start", label: "Rebalance on start", kind: "choice", choices: FLAG },
-      { key: "ha-auto-rebalance", label: "Rebalance by itself", kind: "choice", choices: FLAG },
+      { key: "ha-auto-rebalance", label: "Rebalance automatically", kind: "choice", choices: FLAG },
       {
         key: "ha-auto-rebalance-threshold",
-        label: "Imbalance that starts it",
+        label: "Imbalance threshold (%)",
         kind: "text",
         placeholder: "Default",
         check: share,
       },
-      { key: "ha-auto-rebalance-method", label: "Method of rebalancing", kind: "text", placeholder: "Default" },
+      {
+        key: "ha-auto-rebalance-method",
+        label: "Rebalancing method",
+        kind: "choice",
+        choices: [["", "Default (bruteforce)"], ...words("bruteforce", "topsis")],
+      },
       {
         key: "ha-auto-rebalance-hold-duration",
-        label: "Rounds to wait before it",
+        label: "Rounds above the threshold",
         kind: "text",
         placeholder: "Default",
         check: integer(0, Number.MAX_SAFE_INTEGER),
       },
       {
         key: "ha-auto-rebalance-margin",
-        label: "Least improvement by it",
+        label: "Minimum improvement (%)",
         kind: "text",
         placeholder: "Default",
         check: share,
@@ -335,16 +374,4 @@ export function checkFields(row: OptionRow, values: FieldValues): Record<string,
     if (lower > upper) faults["upper"] = "The upper end lies below the lower one.";
   }
   return faults;
-}
-
-function encodeText(text: string): string {
-  return btoa(String.fromCharCode(...new TextEncoder().encode(text)));
-}
-
-function decodeText(text: string): string {
-  try {
-    return new TextDecoder().decode(Uint8Array.from(atob(text), (letter) => letter.charCodeAt(0)));
-  } catch {
-    return text;
-  }
 }

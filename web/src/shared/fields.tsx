@@ -142,7 +142,12 @@ export function PickField(props: Common & { value: string; onChange: (value: str
 
 /** Some of the choices; those that are chosen are shown also when they are not among them. */
 export function ManyField(
-  props: Common & { value: ReadonlySet<string>; onChange: (value: ReadonlySet<string>) => void; choices: readonly string[] },
+  props: Common & {
+    value: ReadonlySet<string>;
+    onChange: (value: ReadonlySet<string>) => void;
+    choices: readonly string[];
+    labelOf?: (choice: string) => string;
+  },
 ): ReactElement {
   const id = useId();
   const all = [...new Set([...props.choices, ...props.value])];
@@ -155,7 +160,7 @@ export function ManyField(
     <FormGroup label={props.label} fieldId={id} role="group">
       <div className="q-many">
         {all.map((name) => (
-          <Checkbox key={name} id={`${id}-${name}`} label={name} isChecked={props.value.has(name)} onChange={() => toggle(name)} />
+          <Checkbox key={name} id={`${id}-${name}`} label={props.labelOf?.(name) ?? name} isChecked={props.value.has(name)} onChange={() => toggle(name)} />
         ))}
         {all.length === 0 && <span className="q-subtle">There are none.</span>}
       </div>
