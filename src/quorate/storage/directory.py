@@ -112,9 +112,7 @@ class DirectoryStorage:
         usual = self.storage.options.get("mkdir", True)
         if there.failure is not None:
             if there.late:
-                raise self._inactive(
-                    f"directory '{self.root}' is unreachable: it did not respond within {ACTIVATE_SECONDS:g} s"
-                )
+                raise self._inactive(f"directory '{self.root}' did not respond within {ACTIVATE_SECONDS:g} s")
             if not self.storage.options.get("create-base-path", usual):
                 raise self._inactive(f"directory '{self.root}' does not exist or is unreachable")
             self._make(self.root)

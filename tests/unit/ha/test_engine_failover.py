@@ -7,6 +7,7 @@ import pytest
 
 from quorate.config.ha_state import AgentStatus, Service
 from quorate.ha.engine import effects
+from quorate.ha.engine.lrm import Lrm
 from quorate.ha.engine.policy import PRODUCTION
 from quorate.ha.engine.view import QuorumTrust
 from tests.support.ha_engine import Harness, failing
@@ -283,12 +284,23 @@ def test_node_without_watchdog_takes_no_guests_and_is_not_master():
 
 def test_guest_is_unprotected_once_its_nodes_watchdog_breaks():
     cluster = Harness(SPREAD)
-    cluster.do("watchdog node1 fail", then=10)
+    cluster.do("watchdog node1 fail", then=50)
     assert cluster.manager.master_node != "node1"
     assert "ha_agent_node1_lock" not in cluster.locks
     cluster.do("network node1 off", then=300)
     assert cluster.runs_on("vm:101") == "node1"
     assert "confirm-off node1" in cluster.service("vm:101").reason
+
+
+@pytest.mark.parametrize("is_lrm_restarted", [False, True])
+def test_guest_is_recovered_if_the_failed_watchdog_does_reset_its_node(is_lrm_restarted):
+    """Once a client has died, the multiplexer refuses all others until the reset."""
+    cluster = Harness(SPREAD)
+    if is_lrm_restarted:
+        cluster.nodes["node1"].lrm = Lrm("node1", PRODUCTION)
+    cluster.do("watchdog node1 fail", then=30)
+    cluster.do("power node1 off", then=130)
+    assert cluster.runs_on("vm:101") in ("node2", "node3")
 
 
 def test_watchdog_is_not_prepared_without_resources():
@@ -324,7 +336,7 @@ def test_master_restores_a_damaged_status_file():
 def test_start_is_not_balanced_away_from_a_node_without_watchdog():
     services = {"vm:101": {"node": "node3", "state": "stopped"}, "vm:103": "node3"}
     cluster = Harness(services, datacenter={"crs": {"ha-rebalance-on-start": 1}})
-    cluster.do("watchdog node3 fail", then=10)
+    cluster.do("watchdog node3 fail", then=50)
     cluster.do("service vm:101 started", then=10)
     assert cluster.times("service", "vm:101", "request_start", "request_start_balance") == []
 

@@ -73,6 +73,12 @@ class Agent:
     def has_active_services(self) -> bool:
         return bool(self.assignments.active) or self.expects_guests
 
+    @property
+    def _awaits_reset(self) -> bool:
+        """Whether the watchdog that covered this node's guests has failed, and may be about to fire."""
+        covered = (not self.assignments.local[sid].unprotected for sid in self.assignments.active)
+        return self._policy.require_watchdog and self.lock.may_be_reset and any(covered)
+
     def read(self) -> Steps[None]:
         """Read the view and derive the mode. After a failure the last view and orders stay in force."""
         self.is_fresh, members = False, self.view.members
@@ -152,6 +158,8 @@ class Agent:
         self.jobs.retain(self.assignments)
         ours, state = self._policy.confirm_protection, state or self.state
         unavailable = self.lock.watchdog_error if self._policy.require_watchdog else None
+        if state == "wait_for_agent_lock" and self._awaits_reset:
+            state = "lost_agent_lock"  # or the master would no longer count the reset as proof
         if not self.has_quorum:
             unavailable = unavailable or self.view.trust.reason or "its quorum is contested"
         accepted = self._accepted - self.jobs.results.keys() if state != "wait_for_agent_lock" else set()
@@ -264,7 +272,7 @@ class Agent:
         """Avoid a reset that would protect nothing."""
         unneeded = not self.has_active_services and not self.jobs.busy
         broken = self._policy.require_watchdog and self.lock.watchdog_error is not None
-        if not unneeded and broken and not self.assignments.fence_requested:
+        if not unneeded and broken and not (self.assignments.fence_requested or self._awaits_reset):
             # The master must know that a free lock proves nothing before the lock is free.
             unneeded = yield from self.publish(always=False, state="wait_for_agent_lock")
         if unneeded:

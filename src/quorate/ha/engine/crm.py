@@ -48,7 +48,7 @@ class Crm:
     def round(self, now: float) -> Steps[RoundResult]:
         """Run one round at the monotonic time ``now``."""
         regular = self._cadence.begin_round(now)
-        self._lock.begin_round()
+        self._lock.begin_round(now)
         if self.state == "master":
             yield from self._lock.keep(now, arm=self._lock.armed)
         members = self._members

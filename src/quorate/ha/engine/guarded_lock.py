@@ -19,6 +19,8 @@ from quorate.ha.engine.timing import EARLY, RENEW_INTERVAL
 
 WATCHDOG_RETRY_INTERVAL: Final = 60.0
 """Seconds. Preparing a watchdog starts a systemd unit, which should not fail every second."""
+RESET_WINDOW: Final = 40.0
+"""Seconds. An armed watchdog that can no longer be fed resets the node within its 30 s at most."""
 
 
 class GuardedLock:
@@ -29,6 +31,9 @@ class GuardedLock:
         self.held = False
         self.armed = False
         self.watchdog_error: str | None = None
+        self.may_be_reset = False
+        """The watchdog has only just failed, which is also how an imminent reset looks."""
+        self._failed_at = 0.0
         self._policy = policy
         self._renewed_at = 0.0
         self._attempted = False
@@ -36,8 +41,9 @@ class GuardedLock:
         self._prepared = False
         self._retry_at: float | None = None
 
-    def begin_round(self) -> None:
+    def begin_round(self, now: float) -> None:
         self._attempted = False
+        self.may_be_reset = self.watchdog_error is not None and now - self._failed_at < RESET_WINDOW
 
     def recheck(self) -> None:
         """Make the next `keep` renew the lock: merging two partitions may have given it to another node."""
@@ -118,6 +124,8 @@ class GuardedLock:
 
     def _fail(self, now: float, err: EffectError) -> Steps[None]:
         self._prepared, self._retry_at = False, now + WATCHDOG_RETRY_INTERVAL
+        if self.watchdog_error is None:
+            self.may_be_reset, self._failed_at = True, now
         if (error := f"no working watchdog: {err}") != self.watchdog_error:
             self.watchdog_error = error
             yield from Report(error, level="error")

@@ -49,7 +49,7 @@ class Lrm:
         """Run one round at the monotonic time ``now``."""
         agent, policy = self._agent, self._policy
         regular = self._cadence.begin_round(now)
-        agent.lock.begin_round()
+        agent.lock.begin_round(now)
         if policy.event_driven and agent.is_protected:
             yield from agent.lock.keep(now, arm=True)
         if not self.announced and not policy.event_driven:
