@@ -12,6 +12,8 @@ from quorate.ha.engine.fencer import SETTLE_SECONDS
 from tests.lab.guide import PAGES, Action, perform, read_guide
 from tests.lab.support_ha import NODE_FAILURE, ha_cluster
 
+DEAD_BMC = r"pve-ha-crm\S*: .*Connection timed out"
+NO_MAJORITY = r"only 1 of . configured votes are present"
 FENCE_WOULD_BE_DONE = 15
 """Seconds; the default delay, a poll and the agent take about seven."""
 
@@ -33,6 +35,7 @@ def wait_for_status(node, text):
 
 def test_guide_fences_the_master(laboratories, tmp_path, allow_warnings):
     allow_warnings(NODE_FAILURE)
+    allow_warnings(NO_MAJORITY)
     guide = read_guide(PAGES / "power-fencing.md")
     with ha_cluster(laboratories, tmp_path) as ha:
         n1, _, n3 = ha.nodes
@@ -98,6 +101,7 @@ def test_only_an_unplanned_leave_is_fenced(laboratories, tmp_path, allow_warning
 @pytest.mark.long
 def test_dead_bmc_leaves_the_node_to_its_watchdog(laboratories, tmp_path, allow_warnings):
     allow_warnings(NODE_FAILURE)
+    allow_warnings(DEAD_BMC)
     with ha_cluster(laboratories, tmp_path) as ha:
         n1, _, n3 = ha.nodes
         vm = ha.add_vm(100, n3)
@@ -116,6 +120,7 @@ def test_dead_bmc_leaves_the_node_to_its_watchdog(laboratories, tmp_path, allow_
 @pytest.mark.long
 def test_split_two_node_cluster_keeps_one_node(laboratories, tmp_path, allow_warnings):
     allow_warnings(NODE_FAILURE)
+    allow_warnings(NO_MAJORITY)
     with ha_cluster(laboratories, tmp_path, nodes=2) as ha:
         n1, n2 = ha.nodes
         edit = r"s/^quorum \{/&\n  two_node: 1/; s/config_version: /&9/"
@@ -141,6 +146,7 @@ def test_split_two_node_cluster_keeps_one_node(laboratories, tmp_path, allow_war
 @pytest.mark.long
 def test_forced_quorum_recovers_nothing_until_confirm_off(laboratories, tmp_path, allow_warnings):
     allow_warnings(NODE_FAILURE)
+    allow_warnings(NO_MAJORITY)
     with ha_cluster(laboratories, tmp_path, nodes=2) as ha:
         n1, n2 = ha.nodes
         vm = ha.add_vm(100, n2)
