@@ -23,6 +23,7 @@ export function MigrateDialog({ node, vmid, label, onClose }: { node: string; vm
     ...(found.data?.local_resources ?? []).map((option) => `It uses a device of ${node} (${option}).`),
   ];
   const disks = (found.data?.local_disks ?? []).filter((disk) => disk.cdrom !== 1);
+  const partners = found.data?.["dependent-ha-resources"] ?? [];
   const isRunning = found.data?.running === 1;
   const [wanted, setStorage] = useState("");
   const there = usePolled(disks.length > 0 && target !== "" ? "/nodes/{node}/storage" : null, { node: target, enabled: true, content: "images" });
@@ -69,6 +70,7 @@ export function MigrateDialog({ node, vmid, label, onClose }: { node: string; vm
               fault={errors["targetstorage"]}
             />
           )}
+          {partners.length > 0 && <Alert variant="info" isInline component="p" title={`An HA rule moves these with it: ${partners.join(", ")}`} />}
           {hindrances.map((text) => (
             <Alert key={text} variant="danger" isInline component="p" title={text} />
           ))}

@@ -108,6 +108,10 @@ export function lackOf(reasons: unknown): string {
   if (typeof reasons !== "object" || reasons === null) return "It cannot take the VM.";
   const texts = Object.entries(reasons).map(([what, names]) => {
     if (what === "offline") return "offline";
+    if (what === "blocking-ha-resources") {
+      const blockers = names as { sid: string; cause: string }[];
+      return blockers.map(({ sid, cause }) => (cause === "node-affinity" ? `an HA rule keeps ${sid} off it` : `an HA rule keeps it apart from ${sid}`)).join("; ");
+    }
     const list = Array.isArray(names) ? names.join(", ") : String(names);
     return what === "unavailable_storages" ? `no storage ${list}` : `${what.replaceAll(/[_-]/g, " ")}: ${list}`;
   });
