@@ -67,6 +67,14 @@ _CONTENT: Final = "/nodes/{node}/storage/{storage}/content"
 _MADE: Final = {"storage": "made"}
 _DISK: Final = {**_MADE, "volume": "100/vm-100-disk-0.raw"}
 
+_NOTIFICATIONS: Final = {
+    "endpoints/sendmail": {"mailto": "root"},
+    "endpoints/smtp": {"server": "127.0.0.1", "from-address": "root", "mailto": "root"},
+    "endpoints/gotify": {"server": "http://127.0.0.1", "token": "x"},
+    "endpoints/webhook": {"url": "http://127.0.0.1", "method": "post"},
+    "matchers": {"target": "mail-to-root"},
+}
+
 Call = tuple[str, dict[str, str], dict[str, str]]
 
 
@@ -135,6 +143,16 @@ def right_calls(password: str, console_ticket: str, running: str) -> list[Call]:
         ("PUT /nodes/{node}/network/{iface}", {"iface": "vmbr7"}, {"type": "bridge", "comments": "x"}),
         ("DELETE /nodes/{node}/network/{iface}", {"iface": "vmbr7"}, {}),
         ("DELETE /nodes/{node}/network", {}, {}),
+        *(
+            call
+            for path, values in _NOTIFICATIONS.items()
+            for call in (
+                (f"POST /cluster/notifications/{path}", {}, {"name": "made", **values}),
+                (f"PUT /cluster/notifications/{path}/{{name}}", {"name": "made"}, {"comment": "x"}),
+                (f"GET /cluster/notifications/{path}/{{name}}", {"name": "made"}, {}),
+                (f"DELETE /cluster/notifications/{path}/{{name}}", {"name": "made"}, {}),
+            )
+        ),
         ("DELETE /nodes/{node}/tasks/{upid}", {"node": NODE, "upid": running}, {}),
     ]
 
@@ -192,6 +210,7 @@ WITHOUT_SUCCESS: Final = {
     "GET /nodes/{node}/vncwebsocket": _CONSOLE,
     f"PUT {_CONTENT}/{{volume}}": "needs a backup; test_storage_changes.py does it",
     "GET /cluster/backup/{id}": _NO_ENTRY,
+    "POST /cluster/notifications/targets/{name}/test": "needs a server; test_notification_api.py has one",
     "GET /cluster/ha/fencing/agents/{agent}": _FENCING,
     "GET /cluster/ha/fencing/devices/{device}": _FENCING,
     "POST /cluster/ha/fencing/devices": _FENCING,
