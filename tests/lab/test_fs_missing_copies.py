@@ -16,6 +16,8 @@ from tests.lab.support_fs import PVE, agents, file_system_cluster, wait_converge
 KILLED = r"pve-cluster\.service: (Main process exited, code=killed|Failed with result 'signal')"
 READ_ONLY = r"/etc/pve is read-only: pmxcfs does not run on n1, whose votes make the quorum"
 OVERRIDDEN = r"made writable by the administrator without the copy of n1"
+OUTLIVED = "/run/pve-cluster/outlived-nodes"
+AWAITED = "from quorate.cfs.client import *; print(Cfs(Settings()).awaited_copies())"
 LEASE = """
 import sys
 from quorate.base.settings import Settings
@@ -66,8 +68,7 @@ def test_killing_daemons_in_turn_loses_nothing_and_the_override_works(pair: Lab,
 
     kill(n1)
     n2.systemctl("restart", "pve-cluster")
-    awaited = "from quorate.cfs.client import *; print(Cfs(Settings()).awaited_copies())"
-    wait_for(lambda: n2.python(awaited).strip() == "['n1']", timeout=60, what="n2 to report the missing copy")
+    wait_for(lambda: n2.python(AWAITED).strip() == "['n1']", timeout=60, what="n2 to report the missing copy")
     assert n2.run(["stat", "-c", "%a", f"{PVE}/alone"]).stdout.strip() == "555"
     n2.run(["pvecm", "expected", "1"])
     wait_writable(n2)
@@ -96,3 +97,27 @@ def test_lease_is_exclusive_between_nodes_and_survives_a_restart(pair: Lab) -> N
         assert evaluate(two, "lease.acquire(), lease.release()") == "(False, None)"
         assert evaluate(one, "lease.acquire(), lease.release(), lease.error") == "(True, None, None)"
         wait_for(lambda: evaluate(two, "lease.acquire()") == "True", timeout=30, what="the released lock")
+
+
+@pytest.mark.long
+def test_with_a_tie_breaker_only_the_daemon_that_died_last_is_writable(
+    pair: Lab, allow_warnings: Any
+) -> None:
+    for pattern in (KILLED, READ_ONLY):
+        allow_warnings(pattern)
+    n1, n2 = pair.nodes
+    for node in pair.nodes:
+        node.run(["corosync-cmapctl", "-s", "quorum.two_node", "u8", "1"])
+        node.systemctl("restart", "pve-cluster")
+        wait_ready(pair.nodes)
+    kill(n2)
+    wait_for(lambda: n1.run(["cat", OUTLIVED], check=False).stdout == "2", timeout=30, what="n1's record")
+    kill(n1)
+    start(n1)
+    wait_writable(n1)
+    kill(n1)
+    start(n2)
+    wait_for(lambda: n2.python(AWAITED).strip() == "['n1']", timeout=60, what="n2 to wait for n1")
+    start(n1)
+    wait_ready(pair.nodes)
+    assert n1.run(["test", "-e", OUTLIVED], check=False).returncode == 1

@@ -69,7 +69,7 @@ def read_pve(host: Host) -> Pve:
 
 def _awaited_copies(host: Host) -> tuple[str, ...]:
     try:
-        return () if host.cfs.quorate() else tuple(host.cfs.counters().get("awaited_copies", ()))
+        return () if host.cfs.quorate() else tuple(host.cfs.awaited_copies())
     except CfsError:
         return ()  # the mount works, so the other facts are still valid
 

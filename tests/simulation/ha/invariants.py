@@ -12,8 +12,8 @@
    killed. It is power-fenced only while it is no member.
 8. Restarting daemons resets no node and stops no guest.
 
-Each check names its exceptions. One applies to all: after the file system's history has forked in one of
-the ways that G3 and G5 list, a violation is reported as `KnownLimit`.
+Each check names its exceptions. One applies to 1 and 2: after the file system's history has forked in one of
+the ways that G3 and G5 list, their violation is reported as `KnownLimit`.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ class Invariants:
 
     def fail(self, invariant: int, text: str) -> NoReturn:
         text = f"at {self.clock.now:.2f} s: {text}"
-        if self.fork is not None:
+        if self.fork is not None and invariant in (1, 2):
             raise KnownLimit(f"{self.fork}; then invariant {invariant} broke {text}")
         raise Violation(invariant, text)
 

@@ -7,7 +7,8 @@ from random import Random
 
 from tests.simulation.ha.config import Config, Rule
 
-PROFILES = ("mixed", "mixed", "hardware", "processes", "administration", "migrations", "restarts")
+KINDS = ("hardware", "processes", "administration", "migrations", "restarts", "races")
+PROFILES = (*KINDS, "races", "mixed", "mixed")
 TRAPPED_EFFECTS = (
     *("ReadView", "AcquireLock", "FeedWatchdog", "CloseWatchdog", "ReleaseLock", "StartJob"),
     *("WriteManagerStatus", "WriteAgentStatus", "TakeOverGuest", "NotifyFencing", "RemoveCommands"),
@@ -71,11 +72,11 @@ class _Generator:
     def scenario(self) -> Scenario:
         profile = self.choice(PROFILES)
         events, time = [], self.choice((3, 20, 45, 45))
-        for _ in range(self.random.randint(2, 9)):
+        for _ in range(self.random.randint(2, 4 if profile == "races" else 9)):
             time += self.choice((0.1, 1, 4, 10, 30, 60, 110)) * self.random.uniform(0.5, 1.5)
-            kind = self.choice(PROFILES[2:]) if profile == "mixed" or self.chance(0.25) else profile
+            kind = self.choice(KINDS) if profile == "mixed" or self.chance(0.25) else profile
             for delay, *event in getattr(self, "restarts" if profile == "restarts" else kind)():
-                events.append((round(time + delay, 2), *event))
+                events.append((round(max(0, time + delay), 2), *event))
         states = {sid: self.choice(("started",) * 6 + ("stopped", "ignored", None)) for sid in self.sids}
         survives = self.size > 2 or self.quorum == "qdevice"
         return Scenario(
@@ -95,7 +96,10 @@ class _Generator:
             device_seconds=self.choice((10, 10, 10, 30)),
             boot_seconds=self.choice((8, 40, 90)),
             events=tuple(sorted(events, key=lambda event: event[0])),
-            seconds=round(max(event[0] for event in events) + self.choice((20, 100, 220))),
+            seconds=round(
+                max(event[0] for event in events)
+                + (220 if profile == "races" else self.choice((20, 100, 220)))
+            ),
             stay_off=(self.choice(self.names),) if survives and self.chance(0.4) else (),
         )
 
@@ -219,6 +223,17 @@ class _Generator:
             *[[(0, "move_trap", phase, side, fault, self.choice((seconds, 300)))]] * 3,
         ]
         return [*self.choice(trouble), (0, "command", line)]
+
+    def races(self) -> list[tuple]:
+        """A node is isolated or a daemon paused, for long, in the middle of an operation."""
+        events = self.choice((self.administration, self.administration, self.migrations, self.restarts))()
+        moment = self.choice(events)[0]
+        if self.chance(0.3):
+            return [*events, (moment + self.random.uniform(-6, 3), "cut", self.who(), 400)]
+        fault = self.choice(("cut", "cut", "cut_at_write", "kill_pmxcfs", "pause"))
+        seconds = self.choice((45, 130)) if fault == "pause" else 400
+        effect = self.choice(("Report", "Report", *TRAPPED_EFFECTS[1:8]))
+        return [(moment, "trap", effect, self.random.randrange(12), fault, seconds), *events]
 
     def restarts(self) -> list[tuple]:
         if self.chance(0.2):
