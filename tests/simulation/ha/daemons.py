@@ -327,11 +327,13 @@ class CrmDaemon(Daemon):
             if victim.powered:
                 self.world.resets.append((self.clock.now, name, "power fence"))
             victim.power_off(None)
+            victim.was_reset = False
             victim.boots += 1  # cancels a boot that is under way
         elif action == "on":
             victim.boot_later(self.world.scenario.boot_seconds)
         yield 1.0
-        self._results[name] = AgentsResult(action == "on" or not victim.powered, "ipmi")
+        is_off = not victim.powered and not victim.was_reset  # a reset leaves the chassis on
+        self._results[name] = AgentsResult(action == "on" or is_off, "ipmi")
 
     def PollAgents(self, effect):
         return self._results.pop(effect.node, None)

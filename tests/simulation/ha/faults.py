@@ -95,6 +95,11 @@ class Faults:
         if kind in node.daemons and node.daemons[kind].process.alive:
             node.daemon_ended(node.daemons[kind], killed=True)
 
+    def kill_multiplexer(self, who: str) -> None:
+        watchdog = self.node(who).watchdog
+        for daemon in list(watchdog.fed):
+            watchdog.expire(daemon, killed=True)
+
     def restart(self, who: str, kind: str) -> None:
         node = self.node(who)
         if kind in node.daemons:

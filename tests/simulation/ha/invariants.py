@@ -38,6 +38,8 @@ REST_SECONDS = 45.0
 """Longer than the balancer's three rounds."""
 FEED_SLACK = 20.0
 """The part of a watchdog's timeout that a healthy node may need to feed it: a round before, one after."""
+MAX_COMMAND_DELAY = 140.0
+"""A change may have to wait for a new master."""
 MAX_ROUNDS = 600
 """Of one daemon in a minute. More mean that the daemons wake each other without end."""
 MOVES = ("migrate", "relocate", "request_start_balance")
@@ -66,7 +68,8 @@ class Invariants:
         self._impaired: dict[str, list[list[float]]] = defaultdict(list)
         self._pauses: dict[str, list[list[float]]] = defaultdict(list)
         self._rounds: dict[tuple[Daemon, int], int] = defaultdict(int)
-        self._ordered_moves: set[str] = set()
+        self._covered: dict[tuple[str, str, float], float] = {}
+        """By guest, node and boot: when the node failed while the guest was known to be protected."""
 
     def fail(self, invariant: int, text: str) -> NoReturn:
         text = f"at {self.clock.now:.2f} s: {text}"
@@ -227,6 +230,22 @@ class Invariants:
             if resource is None or resource.state != "stopped":
                 self.fail(8, f"{daemon} stops {job.sid} because of a restart")
 
+    def node_fails(self, node: Node) -> None:
+        """The node loses power, or its reset has become inevitable."""
+        for sid, service in self.world.newest().view_fields()["manager"].service_status.items():
+            if service.node == node.name and service.running and not service.unprotected:
+                self._covered.setdefault((sid, node.name, node.booted_at), self.clock.now)
+
+    def _was_covered(self, sid: str, name: str) -> bool:
+        """Except if HA has forgotten that since, because it was disarmed or the resource was added again."""
+        since = self._covered.get((sid, name, self.world.nodes[name].booted_at))
+        return since is not None and not any(
+            event[1:] in (("set_state", sid, None), ("set_state", sid, "ignored"))
+            or (event[1] == "command" and event[2].startswith("disarm"))
+            for event in self.world.scenario.events
+            if event[0] > since - MAX_COMMAND_DELAY
+        )
+
     def check_guests_run(self) -> None:
         node = self.world.newest()
         view = node.view_fields()
@@ -248,8 +267,9 @@ class Invariants:
             return self.world.guests.failures[sid] > 0
         if service.node in scenario.without_watchdog:
             return True  # that node's LRM may not touch the guest
-        # A reboot is waited for; local disks cannot move; an unprotected guest needs confirm-off
-        is_bound = service.state == "freeze" or sid in scenario.local_disks or service.unprotected
+        # A reboot is waited for; local disks cannot move; a guest that was never covered needs confirm-off
+        needs_confirmation = service.unprotected and not self._was_covered(sid, service.node)
+        is_bound = service.state == "freeze" or sid in scenario.local_disks or needs_confirmation
         if is_bound and service.node not in node.ring:
             return True
         constraints = compile_rules(view["config"].rules, list(self.world.nodes))

@@ -137,6 +137,18 @@ class NeverRecovers(Production):
         return daemon.perform(effect)
 
 
+class DisownsDoomedGuests(Production):
+    """An LRM that starts on a node which is about to be reset reports that the node has no watchdog."""
+
+    invariant = 6
+
+    def perform(self, daemon, effect):
+        if isinstance(effect, effects.WriteAgentStatus) and daemon.node.watchdog.reset_at is not None:
+            status = replace(effect.status, state="wait_for_agent_lock", unavailable="no working watchdog")
+            effect = effects.WriteAgentStatus(status)
+        return daemon.perform(effect)
+
+
 class LocksOutItself(Production):
     """An LRM that once failed to renew its lock does not try again."""
 
@@ -162,5 +174,5 @@ class RestartIsReboot(Production):
 MUTANTS = (
     *(FencesWithoutLock, RecoversUnprotectedGuests, TrustsForcedQuorum, NeverArms, FeedsFromNow, RenewsOnce),
     *(EverybodyIsMaster, IgnoresRules, IgnoresSeparation, KeepsMoving, NeverRecovers, LocksOutItself),
-    RestartIsReboot,
+    *(DisownsDoomedGuests, RestartIsReboot),
 )

@@ -60,6 +60,7 @@ class Watchdog:
         if self.reset_at is not None or node.watchdog is not self or not node.powered:
             return
         node.world.log(f"{daemon} lets its watchdog expire")
+        node.world.invariants.node_fails(node)
         if not killed:
             node.world.invariants.watchdog_expired(daemon)
         self.reset_at = self.clock.now + 1 + self.device_seconds
@@ -77,7 +78,7 @@ class Node:
         self.world, self.name, self.clock = world, name, world.clock
         self.copy = Copy(files)
         self.powered = self.corosync = self.quorate = self.stalled = self.has_seen_all = False
-        self.shutting_down = False
+        self.shutting_down = self.was_reset = False
         self.ring: frozenset[str] = frozenset()
         self.group: list[Node] = []
         self.expected = 0
@@ -112,7 +113,7 @@ class Node:
         if self.powered:
             return
         self.world.log(f"{self.name} boots")
-        self.powered, self.shutting_down = True, False
+        self.powered, self.shutting_down, self.was_reset = True, False, False
         self.boots += 1
         self.booted_at = self.clock.now
         self.watchdog = Watchdog(self)
@@ -126,6 +127,7 @@ class Node:
         if not self.powered:
             return
         self.world.log(f"{self.name} is off")
+        self.world.invariants.node_fails(self)
         self.powered = self.quorate = self.copy.up = False
         for process in self.processes:
             process.kill()
@@ -145,7 +147,8 @@ class Node:
     def reset(self, cause: str) -> None:
         if self.powered:
             self.world.resets.append((self.clock.now, self.name, cause))
-            self.power_off(self.world.scenario.boot_seconds)
+            self.was_reset, scenario = True, self.world.scenario
+            self.power_off(None if self.name in scenario.stay_off else scenario.boot_seconds)
 
     def shut_down(self, cause: str, boot_after: float | None):
         """Stop the units in systemd's order."""

@@ -37,7 +37,7 @@ class Scenario:
     seconds: float = 60
     """When the faults are repaired."""
     stay_off: tuple[str, ...] = ()
-    """Nodes that the repair does not switch on."""
+    """Nodes that neither boot after a reset nor are switched on by the repair."""
 
     @property
     def names(self) -> list[str]:
@@ -177,6 +177,7 @@ class _Generator:
                 [trap, *self.administration()],
                 [(0, "pause", who, kind, seconds)],
                 [(0, "kill", who, kind)],
+                [(0, "kill_multiplexer", who)],
                 [(0, "kill_pmxcfs", who, seconds)],
                 [(0, "crash_guest", sid)],
                 [(0, "fail_job", sid, operation, self.choice((1, 2, 5))), (0, "crash_guest", sid)],

@@ -53,6 +53,7 @@ EXPOSED_BY = {
     ),
     mutants.KeepsMoving: with_events(seconds=10),
     mutants.NeverRecovers: with_events((30, "power_loss", "n3", None), stay_off=("n3",), seconds=40),
+    mutants.DisownsDoomedGuests: with_events((30, "kill", "n3", "lrm"), stay_off=("n3",), seconds=50),
     mutants.LocksOutItself: with_events((30, "outage", 15, 0)),
     mutants.RestartIsReboot: with_events((30, "restart", "n3", "lrm"), seconds=40),
 }

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from tests.simulation.ha.config import Config
@@ -75,3 +77,16 @@ def test_outage_of_the_whole_network_resets_no_node(
     world.clock.run_until(moment + 150)
     assert world.resets == []
     assert len(world.guests.starts) == nodes
+
+
+@pytest.mark.parametrize(("of_master", "kind"), [(False, "lrm"), (True, "lrm"), (True, "crm")])
+def test_killed_daemon_resets_its_node_and_the_guest_is_recovered(of_master, kind) -> None:
+    """systemd restarts the daemon before the reset, on a node whose watchdog can no longer be fed."""
+    world = started(3, "majority", MOMENTS[0])
+    master = world.faults.node("master").name
+    victim = master if of_master else next(name for name in world.nodes if name != master)
+    world.scenario = replace(world.scenario, stay_off=(victim,))
+    world.faults.kill(victim, kind)
+    world.clock.run_until(MOMENTS[0] + WATCHDOG_FAILOVER_SECONDS)
+    assert [name for _, name, _ in world.resets] == [victim]
+    assert world.guests.running[f"vm:10{victim[1]}"]
