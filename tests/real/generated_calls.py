@@ -24,6 +24,9 @@ PLACES: Final = {
     "id": "100-0",
     "sid": "vm:100",
     "rule": "none",
+    "group": "none",
+    "agent": "fence_none",
+    "device": "none",
     "node": NODE,
     "userid": "carol@pve",
     "tokenid": "tk",
@@ -239,6 +242,10 @@ WITHOUT_SUCCESS: Final = {
             ),
             *("POST rules", "PUT rules/{rule}", "DELETE rules/{rule}"),
         )
+    },
+    **{
+        f"POST /cluster/ha/status/{command}": "needs an HA master; test_ha_operations.py has its status"
+        for command in ("arm-ha", "disarm-ha", "node-maintenance")
     },
     "GET /cluster/ha/resources/{sid}": _NO_ENTRY,
     "GET /cluster/ha/rules/{rule}": _NO_ENTRY,
