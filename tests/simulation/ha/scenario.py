@@ -231,6 +231,9 @@ class _Generator:
         moment = self.choice(events)[0]
         if self.chance(0.3):
             return [*events, (moment + self.random.uniform(-6, 3), "cut", self.who(), 400)]
+        if self.chance(0.3):
+            effect = self.choice(("WriteManagerStatus", "WriteManagerStatus", "WriteAgentStatus"))
+            return [(moment, "trap", effect, 0, "cut_at_write", 400), *events]
         fault = self.choice(("cut", "cut", "cut_at_write", "kill_pmxcfs", "pause"))
         seconds = self.choice((45, 130)) if fault == "pause" else 400
         effect = self.choice(("Report", "Report", *TRAPPED_EFFECTS[1:8]))

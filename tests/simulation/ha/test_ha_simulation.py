@@ -84,6 +84,19 @@ def test_ha_mutant_breaks_its_invariant(mutant: type[mutants.Production]) -> Non
     World(EXPOSED_BY[mutant]).run()
 
 
+@pytest.mark.parametrize(
+    "event",
+    [("restart", "n1", "lrm"), ("command", "disarm-ha freeze"), ("set_state", "vm:100", "ignored")],
+    ids=lambda event: event[0],
+)
+def test_order_that_only_the_cut_off_node_has_does_not_disarm_its_watchdog(event: tuple) -> None:
+    lost_write = (32.5, "trap", "WriteManagerStatus", 0, "cut_at_write", 400)
+    world = World(with_events((32.5, *event), lost_write, owners=(("vm:100", "n1"),)), trace=True)
+    world.clock.run_until(200)
+    assert any("n1 is cut off, and alone has its write of ('manager',)" in line for line in world.trace)
+    assert [name for _, name, _ in world.resets] == ["n1"]
+
+
 def test_every_invariant_has_a_mutant() -> None:
     assert {mutant.invariant for mutant in mutants.MUTANTS} == set(range(1, 9))
 

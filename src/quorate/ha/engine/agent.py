@@ -79,8 +79,12 @@ class Agent:
         covered = (not self.assignments.local[sid].unprotected for sid in self.assignments.active)
         return self._policy.require_watchdog and self.lock.may_be_reset and any(covered)
 
-    def read(self) -> Steps[None]:
-        """Read the view and derive the mode. After a failure the last view and orders stay in force."""
+    def read(self, *, confirmed: bool = False) -> Steps[None]:
+        """Read the view and derive the mode. After a failure the last view and orders stay in force.
+
+        Orders that let the watchdog be closed count only once ``confirmed`` by a later write: a node that is
+        just being cut off can see a ``manager_status`` that the other nodes never get.
+        """
         self.is_fresh, members = False, self.view.members
         try:
             self.view = yield from ReadView()
@@ -94,7 +98,13 @@ class Agent:
             return
         self.is_fresh, self._problems["read"] = not self.view.stale, None
         if status is not self.assignments.status:
-            self.assignments = Assignments(self.node, status, self._policy)
+            assignments = Assignments(self.node, status, self._policy)
+            if not confirmed and self._ends_protection(assignments):
+                self.is_fresh = False
+                if self.has_quorum and (yield from self.publish(always=True)):
+                    yield from self.read(confirmed=True)
+                return
+            self.assignments = assignments
         if not self.stopping:
             wanted = self.assignments
             self.mode = (
@@ -197,6 +207,11 @@ class Agent:
             yield from ExpectReset(reason)
         except EffectError as err:
             yield from Report(f"cannot record the reason for a reset: {err}", level="warning")
+
+    def _ends_protection(self, new: Assignments) -> bool:
+        if not self._policy.confirm_protection or not self.lock.armed or new.active:
+            return False
+        return bool(self.assignments.active or self.assignments.incoming.keys() - new.incoming.keys())
 
     def _why_unfed(self) -> str:
         if self.assignments.fence_requested:
