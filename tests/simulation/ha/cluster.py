@@ -5,6 +5,7 @@ A copy is a dictionary. The rules for missing copies are those of the real pmxcf
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple
 
 from quorate.ha.engine.trust import Ballot
@@ -74,6 +75,7 @@ class Cluster:
         self.cuts: list[Cut] = []
         self.device_up = True
         self.with_device: frozenset[str] = frozenset()
+        self.before_write: Callable[[Node], None] = lambda node: None
         self._reform_at = 0.0
 
     # Network and membership
@@ -204,6 +206,7 @@ class Cluster:
 
     def write(self, node: Node, key, value) -> None:
         """Apply a change after `ready`. None deletes."""
+        self.before_write(node)
         receivers = node.group
         if (seconds := node.cut_at_next_write) is not None:
             self.world.log(f"{node.name} is cut off, and alone has its write of {key}")

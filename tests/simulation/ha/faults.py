@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
@@ -14,6 +15,8 @@ from tests.simulation.ha.daemons import Daemon, held_locks, record_and_break
 if TYPE_CHECKING:
     from tests.simulation.ha.node import Node
     from tests.simulation.ha.world import World
+
+FOREVER = 100_000.0
 
 
 @dataclass
@@ -59,6 +62,20 @@ class Faults:
 
     def cut_at_write(self, who: str, seconds: float) -> None:
         self.node(who).cut_at_next_write = seconds
+
+    def cut_after_writes(self, count: int, who: str | None) -> None:
+        """Cut a node off for good after ``count`` more writes. None: the writer, whose write is then lost."""
+        writes = itertools.count()
+
+        def before_write(writer: Node) -> None:
+            if next(writes) != count:
+                return
+            if who is None:
+                writer.cut_at_next_write = FOREVER
+            else:
+                self.clock.after(0, lambda: self.cut(who, FOREVER))
+
+        self.cluster.before_write = before_write
 
     def freeze(self, who: str, seconds: float) -> None:
         """Everything but the guests and the watchdog device hangs."""
