@@ -75,7 +75,8 @@ class World:
             view = self.newest().view_fields()
             if view["config"].problems:
                 self.faults.break_lines(())
-            if view["manager"].disarm and "arm-ha" not in view["commands"]:
+            switches = [line for line in view["commands"] if "arm-ha" in line]
+            if switches[-1] != "arm-ha" if switches else view["manager"].disarm:
                 self.faults.command("arm-ha")
             calm = calm + 1 if all(map(self._is_calm, self.nodes.values())) else 0
         self.log("HEALTHY")
