@@ -104,6 +104,8 @@ def firmware() -> bytes:
 def qemu_arguments(rom: str | Path, log: str | Path, pace: Pace, *, kvm: bool = True) -> list[str]:
     """Return the QEMU arguments that run the ROM and append its reports to ``log``."""
     argv = ["-bios", str(rom), "-machine", f"accel={'kvm' if kvm else 'tcg'}"]
+    if not kvm:  # an emulated local APIC drops the timer's interrupts even after the guest has disabled it
+        argv += ["-global", "x86_64-cpu.apic=off"]
     argv += ["-chardev", f"file,id=reports,path={log},append=on"]
     argv += ["-device", f"isa-debugcon,iobase={REPORT_PORT:#x},chardev=reports"]
     pages, ballast = ((mib << 20) // PAGE_BYTES for mib in (pace.working_set_mib, pace.ballast_mib))
