@@ -8,19 +8,25 @@ from pathlib import Path
 OUTPUT = Path(__file__).resolve().parent.parent / "artifacts/bench.json"
 ROUNDS = 5
 PARTS = ("ops", "visible", "disk", "writers", "size", "join", "status", "token", "nodes", "web", "migration")
+ON_REQUEST = ("ha",)
+"""Parts that run only if named: each round of failovers waits six minutes for the real timers."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--rounds", type=int, default=ROUNDS, metavar="N", help="rounds (5)")
     parser.add_argument("--nodes", type=int, default=3, metavar="N", help="nodes of the lab (3)")
     parser.add_argument(
-        "--part", action="append", choices=PARTS, help="only this part (may be repeated)", default=None
+        "--part",
+        action="append",
+        choices=PARTS + ON_REQUEST,
+        help="only this part (may be repeated)",
+        default=None,
     )
     parser.add_argument(
         "--only",
         default="",
         metavar="TEXT",
-        help=("only operations and migrations with this text in their name"),
+        help="only operations, migrations and failovers with this text in their name",
     )
     parser.add_argument("--lab", metavar="NAME", help="use a running lab (ops only)")
     parser.add_argument("--node", default="n1", metavar="NAME", help="node on which the clients run (n1)")

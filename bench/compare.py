@@ -23,6 +23,7 @@ from bench.priorities import place, prefer
 from bench.table import render_differences
 from lab import LabError
 from lab.layer import ROOT
+from quorate.base import compiled
 
 LEAST_ROUNDS = 3
 """Fewer tell nothing about the noise."""
@@ -33,6 +34,11 @@ def compare(arguments: argparse.Namespace) -> int:
     """The exit status: 1 when a line is slower by more than the noise. Raises LabError."""
     if arguments.rounds < LEAST_ROUNDS:
         raise LabError(f"A comparison needs {LEAST_ROUNDS} rounds or more, to know the noise.")
+    if not compiled.why_not(compiled.DIRECTORY):
+        raise LabError(
+            "This clone has compiled modules and the other commit has none, which would hide a regression."
+            f" Remove {compiled.DIRECTORY} first."
+        )
     with ExitStack() as stack:
         other = stack.enter_context(clone_of(arguments.compare))
         sides = [_side(stack, clone, arguments) for clone in (other, ROOT)]

@@ -174,6 +174,18 @@ MIRRORS = {
     "secure": Line("secure: disk", "MB/s", None),
     "tls": Line("tls: disk", "MB/s", Goal(1.3, Basis.LINE, Better.HIGHER, line="secure: disk")),
 }
+HA_FAILOVER = {
+    (by_power, is_master): Line(
+        f"{'power' if by_power else 'watchdog'}, {'master' if is_master else 'other node'}",
+        "s",
+        Goal(20 if by_power else 140),
+    )
+    for by_power in (False, True)
+    for is_master in (False, True)
+}
+HA_COMMANDS = {name: Line(f"HA command: {name}", "s", Goal(2)) for name in ("start", "stop", "migrate")}
+HA_DORMANT = {f"pve-ha-{name}": Line(f"RSS, {name} without HA", "MiB", None) for name in ("crm", "lrm")}
+HA_ACTIVE = {unit: Line(f"RSS, {unit}", "MiB", None) for unit in (*HA_DORMANT, "watchdog-mux")}
 
 ONCE = (
     VISIBILITY,
@@ -198,6 +210,7 @@ ONCE = (
     *(line for group in MIGRATIONS.values() for line in group.all),
     *(line for group in THIN.values() for line in group),
     *MIRRORS.values(),
+    *(line for group in (HA_FAILOVER, HA_COMMANDS, HA_DORMANT, HA_ACTIVE) for line in group.values()),
     *(line for group in RESTS.values() for line in group),
 )
 """Measured on the lab only: they restart daemons or need more than one node."""

@@ -17,6 +17,7 @@ from bench.agents import client, round_trip
 from bench.arguments import PARTS
 from bench.cluster import calm, measured_cluster, used_by_daemons
 from bench.compare import compare
+from bench.ha import ha
 from bench.lines import NODES
 from bench.measure import TREE, Figures, Side
 from bench.migration import migration
@@ -44,12 +45,14 @@ def run(arguments: argparse.Namespace) -> int:
     begin = time.monotonic()
     apart = own and not arguments.together
     figures = {directory: Figures() for directory in directories}
-    if parts - {"migration", "nodes"}:
+    if parts - {"migration", "nodes", "ha"}:
         with measured_cluster(arguments.nodes) if own else nullcontext(Lab.open(arguments.lab)) as lab:
             _measure(figures, lab, lab.node(arguments.node), parts, arguments)
     if "migration" in parts:
         first = next(iter(figures.values()))
         _try("migration", lambda: migration(first, arguments.rounds, _say, only=arguments.only))
+    if "ha" in parts:
+        _try("ha", lambda: ha(next(iter(figures.values())), arguments.rounds, _say, only=arguments.only))
     if "nodes" in parts:
         _other_sizes(next(iter(figures.values())), arguments.rounds, apart)
     for directory, found in figures.items():
