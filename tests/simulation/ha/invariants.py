@@ -9,7 +9,8 @@
 5. Without faults and commands the cluster comes to rest.
 6. After `HEALTH_SECONDS` without faults every guest is in its requested state, if a node is permitted.
 7. A node is reset only if it could not renew its lock for most of the watchdog's timeout, or a daemon was
-   killed. It is power-fenced only while it is no member.
+   killed. It is power-fenced only while it is no member. After two quorate partitions have merged, an
+   older agent lock can lock a node out, which counts as being unable to renew.
 8. Restarting daemons resets no node and stops no guest.
 
 Each check names its exceptions. One applies to 1 and 2: after the file system's history has forked in one of
@@ -96,6 +97,9 @@ class Invariants:
     def copy_replaced(self, node: Node, newest: Copy) -> None:
         if not self.was_forced and self.world.scenario.quorum != "two_node":
             return
+        own, merged = (copy.lock(agent_lock(node.name)) for copy in (node.copy, newest))
+        if own and merged and own.inode != merged.inode:
+            self.note_pause(node, LOCK_LIFETIME)  # the other side's older lock must expire first
         for sid, nodes in self.world.guests.running.items():
             if node.name in nodes and node.copy.files["owner", sid] != newest.files["owner", sid]:
                 self._forked(f"a merge gave {sid}, which runs on {node.name}, to another node")
