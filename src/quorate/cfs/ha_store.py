@@ -6,13 +6,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Final
 
 from quorate.cfs.client import LOCK_ACQUIRE_SECONDS, Cfs, HeldLock
 from quorate.config import ha, ha_changes, ha_commands
 from quorate.config.ha import HaError
 from quorate.config.ha_sections import HaFile
+from quorate.config.ha_state import parse_manager_status
 from quorate.config.lines import decode, encode
 
 HA_LOCK: Final = "domain-ha"
@@ -73,17 +74,39 @@ class ResourceStore:
             self.write(ha.RESOURCES_FILE, ha_changes.add_entry(ha.RESOURCES, text, kind, name, values))
 
     def update_resource(self, sid: str, values: Mapping[str, object], delete: Collection[str] = ()) -> None:
-        """Set and delete keys of a resource. A broken resource must be valid afterwards."""
+        """Set and delete keys of a resource. A broken resource must be valid afterwards.
+
+        A new state cancels the pending commands that would override it.
+        """
         with self.locked():
             file = HaFile(ha.RESOURCES, self.text(ha.RESOURCES_FILE))
             if sid not in file.entries:
                 raise HaError(f"no such resource '{sid}'")
-            self.write(ha.RESOURCES_FILE, ha_changes.update_entry(file, sid, values, delete))
+            text = ha_changes.update_entry(file, sid, values, delete)
+            if "state" in values or "state" in delete:
+                self._cancel_commands(sid, moves=values.get("state") == "ignored")
+            self.write(ha.RESOURCES_FILE, text)
 
     def set_state(self, sid: str, state: str, *, timeout: float = LOCK_ACQUIRE_SECONDS) -> None:
         """Set a resource's requested state."""
         with self.locked(timeout):
             self.update_resource(sid, {"state": state})
+
+    def record_stop(self, sid: str) -> None:
+        """Set the state ``stopped`` for the master, unless its stop command was cancelled since it read it.
+
+        Does not wait for the lock.
+        """
+        with self.locked(0):
+            for line in reversed(self._commands_for(sid)):
+                if line.startswith("stop "):
+                    break
+                if ha_commands.cancelled_kinds(line):
+                    raise HaError("a later request has cancelled the stop")
+            file = HaFile(ha.RESOURCES, self.text(ha.RESOURCES_FILE))
+            if sid not in file.entries:
+                raise HaError(f"no such resource '{sid}'")
+            self.write(ha.RESOURCES_FILE, ha_changes.update_entry(file, sid, {"state": "stopped"}, ()))
 
     def remove_resource(self, sid: str, *, purge: bool = True) -> bool:
         """Remove a resource, and with ``purge`` its place in rules. Return False if it did not exist."""
@@ -92,6 +115,7 @@ class ResourceStore:
             entry = file.entries.get(sid)
             # The resource goes first: without its rules it could be moved to a node that they forbid.
             if entry is not None:
+                self._cancel_commands(sid, moves=True)
                 file.delete(entry)
                 self.write(ha.RESOURCES_FILE, file.to_text())
             if purge:
@@ -116,3 +140,18 @@ class ResourceStore:
             self._held.remaining()
             self.cfs.make_directory("ha")
             self.cfs.write(path, content)
+
+    def _commands_for(self, sid: str) -> list[str]:
+        lines = ha_commands.command_lines(self.text(ha.COMMANDS_FILE))
+        return [line for line in lines if ha_commands.subject(line) == sid]
+
+    def _cancel_commands(self, sid: str, *, moves: bool) -> None:
+        """The master records a command before it dequeues it, so one of the two files shows it."""
+        kinds = {line.split()[0] for line in self._commands_for(sid)}
+        with suppress(ValueError):  # a damaged status: the master restores it
+            service = parse_manager_status(self.content(ha.MANAGER_FILE)).service_status.get(sid)
+            if service is not None and service.cmd is not None:
+                kinds.add(service.cmd[0])
+        line = ha_commands.cancel_line(sid, moves=moves)
+        if kinds.intersection(ha_commands.cancelled_kinds(line)):
+            self.queue_command(line)

@@ -54,6 +54,8 @@ class Facts:
     last_resets: Mapping[str, str] = field(default_factory=dict)
     lock_ages: Mapping[str, float] = field(default_factory=dict)
     """By name: seconds since the locks of offline nodes were renewed; empty unless the master is one."""
+    queued: Mapping[str | None, Sequence[str]] = field(default_factory=dict)
+    """The commands that wait for the master, by SID; under None those that concern no resource."""
     lacks_third_vote: bool = False
     """The cluster has two nodes and no QDevice."""
 
@@ -93,8 +95,16 @@ def explain(entries: Sequence[Entry], facts: Facts) -> list[Entry]:
     for entry in entries:
         explainer = explainers.get(str(entry["type"]))
         extra = explainer(entry, facts) if explainer else {}
+        if entry["type"] == "service":
+            extra["warnings"] = _queued(str(entry["sid"]), facts)
         explained.append(entry | {key: value for key, value in extra.items() if value not in (None, [])})
     return explained
+
+
+def _queued(sid: str | None, facts: Facts) -> list[str]:
+    lines = facts.queued.get(sid, ())
+    shown = [f"'{line}' is queued for the master" for line in lines[:MAX_PROBLEMS]]
+    return shown + ([f"and {len(lines) - len(shown)} more commands"] if len(lines) > len(shown) else [])
 
 
 def _quorum(entry: Entry, facts: Facts) -> Entry:
@@ -124,7 +134,7 @@ def _fencing(entry: Entry, facts: Facts) -> Entry:
     return {
         "reason": reason,
         "power_fencing": int(facts.power.in_effect),
-        "warnings": list(_cluster_warnings(facts)),
+        "warnings": [*_cluster_warnings(facts), *_queued(None, facts)],
         "problems": _problems(facts),
     }
 

@@ -9,9 +9,11 @@ from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
 from quorate.cfs.lease import lock_age
 from quorate.config.fence import FENCE_FILE
-from quorate.config.ha import MANAGER_FILE
-from quorate.config.ha_model import HaSettings
+from quorate.config.ha import COMMANDS_FILE, MANAGER_FILE
+from quorate.config.ha_commands import command_lines, pending_commands, subject
+from quorate.config.ha_model import HaConfig, HaSettings
 from quorate.config.ha_state import AgentStatus, ManagerStatus, parse_manager_status
+from quorate.config.lines import decode
 from quorate.ha.engine.effects import MANAGER_LOCK, agent_lock
 from quorate.ha.explanations import Facts, LocalWatchdog, PowerFencing
 from quorate.ha.fencing.confirmations import recorded_nodes
@@ -44,8 +46,17 @@ def read_facts(store: HaStore) -> Facts:
             node: each.describe(node) for node, each in resets.items() if each and each.is_recent(now)
         },
         lock_ages=_lock_ages(store, members, manager, now),
+        queued=_queued(store, config, manager),
         lacks_third_vote=votes is not None and not votes.device_votes,
     )
+
+
+def _queued(store: HaStore, config: HaConfig, manager: ManagerStatus) -> dict[str | None, list[str]]:
+    queued: dict[str | None, list[str]] = {}
+    for line in pending_commands(command_lines(decode(store.content(COMMANDS_FILE))), manager.applied):
+        sid = subject(line)
+        queued.setdefault(sid if sid in config.resources else None, []).append(line)
+    return queued
 
 
 def _lock_ages(

@@ -233,3 +233,15 @@ def test_completion_offers_resources_and_nodes(world):
     assert complete("ha-manager set ") == ["vm:100", "vm:101"]
     assert complete("ha-manager migrate vm:100 ") == ["n1", "n2", "n3"]
     assert complete("ha-manager crm-command disarm-ha ") == ["freeze", "ignore"]
+
+
+def test_status_lists_the_commands_that_the_master_has_not_applied(run, world):
+    for line in ("crm-command stop 100 0", "crm-command node-maintenance enable n2"):
+        assert run(line)[0] == 0
+    out = run("status")[1]
+    assert "'enable-node-maintenance n2' is queued" in out.partition("lrm n1")[0]
+    assert "'stop vm:100 0' is queued" in out.partition("service vm:100 (n1, started)\n")[2].splitlines()[0]
+    assert run("set 100 --state started")[0] == 0
+    assert "vm:100" not in run("status")[1].replace("service vm:100", "")
+    world.set_manager({"vm:100": running("n1")}, applied=world.read("ha/crm_commands").splitlines())
+    assert "is queued" not in run("status")[1]

@@ -77,7 +77,7 @@ class CrmDaemon:
             effects.ReadBlockers: lambda effect: facts.blockers(effect.sid, recovery=effect.recovery),
             effects.WriteManagerStatus: self._write_status,
             effects.RemoveCommands: lambda effect: store.remove_commands(effect.lines),
-            effects.RequestStopped: lambda effect: store.set_state(effect.sid, "stopped", timeout=0),
+            effects.RequestStopped: lambda effect: store.record_stop(effect.sid),
             effects.ConvertGroups: lambda _: store.convert_groups(),
             effects.TakeOverGuest: lambda effect: take_over(
                 host, int(effect.sid.partition(":")[2]), effect.source, effect.target

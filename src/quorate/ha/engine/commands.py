@@ -6,6 +6,7 @@ import re
 from dataclasses import dataclass
 from typing import Final, Literal
 
+from quorate.config.ha_commands import cancelled_kinds, cancelled_positions
 from quorate.config.ha_state import MOVING, CommandOutcome, Disarm, Service
 from quorate.ha.engine.disarm import arm
 from quorate.ha.engine.effects import EffectError, RemoveCommands, Report, Steps
@@ -30,15 +31,18 @@ class _Verdict:
 
 
 _ACCEPTED: Final = _Verdict("accepted")
+_CANCELLED: Final = _Verdict("refused", "a later request has cancelled it")
 
 
 def apply_commands(master: MasterState) -> Steps[None]:
     """Apply the queued commands. With D15 they stay in the file until `remove_applied`."""
     status, policy, lines = master.status, master.policy, master.view.commands
+    first, cancelled = 0, cancelled_positions(lines)
     if policy.durable_commands:
         if [line[:MAX_LINE] for line in lines[: len(status.applied)]] != status.applied:
             status.applied = []
-        lines = lines[len(status.applied) : MAX_COMMANDS]
+        first = len(status.applied)
+        lines = lines[first:MAX_COMMANDS]
         status.applied += [line[:MAX_LINE] for line in lines]
     elif lines or not policy.lockless_queue:
         try:
@@ -48,9 +52,13 @@ def apply_commands(master: MasterState) -> Steps[None]:
                 raise
             master.hurry()
             return
-    for line in lines:
+    for index, line in enumerate(lines, first):
         if words := line.split():
-            verdict = yield from _apply(master, words)
+            if index in cancelled:
+                verdict = _CANCELLED
+                yield from _report(words, verdict)
+            else:
+                verdict = yield from _apply(master, words)
             if policy.durable_commands:
                 serial = status.commands[-1].serial + 1 if status.commands else 1
                 status.commands.append(
@@ -85,11 +93,14 @@ def queue_move(master: MasterState, kind: str, sid: str, target: str) -> Steps[_
     """Queue a move of a service and its partners, unless a check refuses it."""
     words = [kind, sid, target]
     verdict = _check_move(master, sid, target)
+    partners = master.chooser.constraints.partners(sid)
+    if master.policy.durable_commands and verdict.outcome != "refused":
+        verdict = yield from _replace_commands(master, (sid, *partners), target, verdict)
     yield from _report(words, verdict)
     if verdict.outcome != "accepted":
         return verdict
     master.services[sid].cmd = (kind, target)
-    for partner in master.chooser.constraints.partners(sid):
+    for partner in partners:
         service = master.services.get(partner)
         if (
             service is not None
@@ -104,6 +115,23 @@ def queue_move(master: MasterState, kind: str, sid: str, target: str) -> Steps[_
     return verdict
 
 
+def _replace_commands(
+    master: MasterState, sids: tuple[str, ...], target: str, verdict: _Verdict
+) -> Steps[_Verdict]:
+    """Make room for a move, as a service holds one command: record a stop, and drop a move elsewhere."""
+    commands = {sid: cmd for sid in sids if sid in master.services and (cmd := master.services[sid].cmd)}
+    for sid, (kind, _) in commands.items():
+        if kind == "stop" and verdict is _ACCEPTED and master.requested(sid) == "started":
+            try:
+                yield from master.request_stopped(sid)
+            except EffectError as err:
+                return _Verdict("refused", f"service '{sid}' is to be stopped first: {err}")
+    for sid, (kind, node) in commands.items():
+        if kind != "stop" and node != target:
+            master.services[sid].cmd = None
+    return verdict
+
+
 def _apply(master: MasterState, words: list[str]) -> Steps[_Verdict]:
     disarm = master.status.disarm
     match words if sum(map(len, words)) <= MAX_LINE else []:
@@ -113,6 +141,10 @@ def _apply(master: MasterState, words: list[str]) -> Steps[_Verdict]:
             verdict = _check_service(master, sid)
             if verdict is _ACCEPTED:
                 master.services[sid].cmd = ("stop", timeout)
+        case ["cancel", sid, _] if kinds := cancelled_kinds(" ".join(words)):
+            service, verdict = master.services.get(sid), _ACCEPTED
+            if service is not None and service.cmd is not None and service.cmd[0] in kinds:
+                service.cmd = None
         case ["enable-node-maintenance" | "disable-node-maintenance" as kind, node]:
             verdict = _set_maintenance(master, node, kind == "enable-node-maintenance")
             if verdict.outcome != "refused":

@@ -165,7 +165,10 @@ class RemoveCommands(Effect[None]):
 
 @dataclass(frozen=True)
 class RequestStopped(Effect[None]):
-    """Set a resource's requested state to ``stopped``. Fails at once if ``domain-ha`` is taken."""
+    """Set a resource's requested state to ``stopped``.
+
+    Fails at once if ``domain-ha`` is taken, or if the queue has since got a line that cancels the stop.
+    """
 
     sid: str
 

@@ -179,7 +179,10 @@ def _started(master: MasterState, sid: str, service: Service) -> Steps[None]:
         return
     if master.requested(sid) != "started":
         timeout = _stop_timeout(service) if policy.durable_commands else None
+        move = service.cmd if service.cmd is not None and service.cmd[0] != "stop" else None
         yield from master.change(sid, "request_stop", timeout=timeout)
+        if policy.durable_commands:
+            service.cmd = move  # it follows the stop
     elif service.cmd is not None and service.cmd[0] == "stop":
         yield from master.request_stopped(sid)
         yield from master.change(sid, "request_stop", timeout=_stop_timeout(service))
