@@ -1,4 +1,5 @@
-"""`./dev demo`: nodes become a cluster, one of them is cut off, and a VM moves while it runs."""
+"""`./dev demo`: nodes become a cluster, one of them is cut off, a VM moves while it runs, and HA
+recovers a VM from a node that loses power."""
 
 from __future__ import annotations
 
@@ -8,6 +9,7 @@ from lab import record as records
 from lab.alone import at_once
 from lab.checking_guest import kvm_runs_guest
 from lab.cluster import form_cluster, wait_read_only, wait_writable
+from lab.demo_ha import protect_a_vm, pull_the_plug
 from lab.demo_vm import migrate_checking_guest, move_it, start_a_vm
 from lab.errors import LabError
 from lab.labcommands import DEMO
@@ -64,6 +66,8 @@ def _demo(nodes: int, links: int) -> int:
     start_a_vm(first, second)
     _replicate(first, second)
     _cut_and_heal(lab, first, second, last)
+    _title(f"A VM on {last.name} is added to HA")
+    protected = protect_a_vm(lab, last)
     if kvm_runs_guest():
         _title(f"A virtual machine migrates to {second.name} while it writes")
         migrate_checking_guest(first, second)
@@ -72,7 +76,9 @@ def _demo(nodes: int, links: int) -> int:
         _title(f"The virtual machine moves to {second.name} while it counts")
         move_it(first, second)
         console = second
-    _farewell(nodes, console)
+    _title(f"{last.name} loses power, and its VM comes back on another node")
+    pull_the_plug(protected, last)
+    _farewell(nodes, console, last)
     return 0
 
 
@@ -130,14 +136,15 @@ def _cut_and_heal(lab: Lab, first: Node, second: Node, last: Node) -> None:
     print(f"    {last.read_file('/etc/pve/meanwhile.txt').rstrip()}")
 
 
-def _farewell(nodes: int, console: Node) -> None:
+def _farewell(nodes: int, console: Node, off: Node) -> None:
     _title("It keeps running")
     print(
         f"""  ./dev shell n1          enter a node (n1 to n{nodes})
   ./dev web               its web interface, for a browser
   ./dev logs n1 -f        its log
-  ./dev lab cut n2        pull its cables; ./dev lab heal
-  ./dev lab kill n2       pull its plug; ./dev lab on n2
+  ./dev lab on {off.name}         switch it on again
+  ./dev lab cut {off.name}        pull its cables; ./dev lab heal
+  ./dev shell n1 ha-manager status
   ./dev shell {console.name} qm terminal 100   the VM's console (Ctrl+O leaves it)
   ./dev down              end it all"""
     )

@@ -1,4 +1,4 @@
-"""The end of `./dev demo`: a VM moves to another node.
+"""A part of `./dev demo`: a VM moves to another node.
 
 With KVM it is the checking guest, which keeps running meanwhile; otherwise the emulated Linux that counts.
 """
