@@ -6,7 +6,7 @@ The master checks again, and records the outcome under the command's line. All f
 from __future__ import annotations
 
 from quorate.config.ha import HaError, is_managed
-from quorate.config.ha_state import ManagerStatus
+from quorate.config.ha_state import MOVING, ManagerStatus
 from quorate.ha.moves import MovePlanner, MovePreview
 from quorate.ha.store import HaStore
 
@@ -21,7 +21,12 @@ def request_move(store: HaStore, command: str, sid: str, target: str) -> MovePre
         raise HaError(f"{failure}: the node is offline")
     if _in_maintenance(manager, target):
         raise HaError(f"{failure}: the node is in maintenance")
-    preview = MovePlanner(store.config(), manager, members, store.owners()).preview(sid, target)
+    owners, service = store.owners(), manager.service_status.get(sid)
+    if (source := owners.get(sid)) is not None and not members.get(source):
+        raise HaError(f"{failure}: its node '{source}' is offline; see 'ha-manager status' for its recovery")
+    if service is not None and service.state in MOVING and service.target != target:
+        raise HaError(f"{failure}: it is already moving to node '{service.target}'; try again afterwards")
+    preview = MovePlanner(store.config(), manager, members, owners).preview(sid, target)
     if preview.forbidden_by is not None:
         raise HaError(f"{failure}: the strict node affinity rule '{preview.forbidden_by}' excludes the node")
     if not preview.blocking:
