@@ -126,6 +126,11 @@ class ResourceStore:
         """Raise HaError if the service is in the error state, which only ``disabled`` leaves."""
         manager = ha.parse_state(self.content(ha.MANAGER_FILE))
         if ha.states({sid: {"state": "started"}}, manager)[sid] == "error":
+            if ha.parse_resources(self.text(ha.RESOURCES_FILE)).get(sid, {}).get("state") == "disabled":
+                raise HaError(
+                    f"service '{sid}' is disabled, but the master has not cleared the error yet;"
+                    f" wait for that with 'ha-manager set {sid} --state disabled --wait'"
+                )
             raise HaError(f"service '{sid}' in error state, must be disabled and fixed first")
 
     def text(self, path: str) -> str:
