@@ -26,6 +26,8 @@ AgentMode = Literal["active", "restart", "shutdown", "maintenance", "disarm"]
 
 MOVING: Final = frozenset({"migrate", "relocate", "request_start_balance"})
 """The service states that have a ``target``."""
+FENCED: Final = "it was fenced at"
+"""Begins the entry in ``node_reasons`` of a fenced node, which is kept until the node returns."""
 
 
 class ExitCode(IntEnum):

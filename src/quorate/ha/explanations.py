@@ -11,7 +11,7 @@ from typing import Final
 
 from quorate.config.ha import is_managed
 from quorate.config.ha_model import HaConfig
-from quorate.config.ha_state import AgentStatus, ManagerStatus, Service
+from quorate.config.ha_state import FENCED, AgentStatus, ManagerStatus, Service
 from quorate.ha.engine.effects import MANAGER_LOCK, agent_lock
 from quorate.ha.engine.rules import apply_groups, check_rules
 from quorate.ha.engine.timing import LOCK_LIFETIME
@@ -129,6 +129,8 @@ def _fencing(entry: Entry, facts: Facts) -> Entry:
     reason = None
     if facts.manager.disarm is not None:
         reason = "no guest is recovered until 'ha-manager crm-command arm-ha'"
+    elif facts.in_use and facts.master_is_offline and entry.get("armed-state") != "armed":
+        reason = "HA is still in effect: the next master fences offline nodes and recovers their guests"
     elif facts.in_use and facts.quorate and not facts.has_master and not facts.master_is_offline:
         reason = "no master is active, so nothing is started or recovered; if this lasts, check pve-ha-crm"
     return {
@@ -169,9 +171,11 @@ def _agent(entry: Entry, facts: Facts) -> Entry:
     unavailable = agent.unavailable if agent is not None and fresh else None
     reason = facts.manager.node_reasons.get(node) if facts.has_master else None
     if facts.is_offline(node) and facts.in_use:
+        if (recorded := facts.manager.node_reasons.get(node, "")).startswith(FENCED):
+            reason = recorded
         reason = reason or "it is offline"
         armed = agent is not None and _holds_watchdog(node, agent, facts.manager)
-        if armed and not facts.power.activity.get(node):
+        if armed and not facts.power.activity.get(node) and not reason.startswith(FENCED):
             reason += "; its watchdog was armed, and resets it a minute after it lost quorum"
     reasons = [
         None if unavailable and unavailable in (reason or "") else reason,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 
+from quorate.config.ha_state import Service
 from quorate.ha.engine.effects import NotifyFencing
 from quorate.notify import Event, Severity
 
@@ -17,13 +18,23 @@ def fencing_event(effect: NotifyFencing, master: str) -> Event:
         title = f"Trying to fence node '{node}'"
         summary = f"Node '{node}' has failed. Its managed guests will be recovered once it is fenced."
     lines = [summary, f"Master: {master}", "", "Nodes:"]
-    lines += [f"  {name}: {state}" for name, state in sorted(status.node_status.items())]
-    lines += ["", f"Resources on '{node}':"]
+    states = {**status.node_status, node: "fenced" if effect.succeeded else "being fenced"}
+    lines += [f"  {name}: {state}" for name, state in sorted(states.items())]
+    lines += ["", f"Resources of '{node}':"]
     lines += [
-        f"  {sid}: {service.state}" + (f" ({service.reason})" if service.reason else "")
+        f"  {sid}: {_describe(service, node)}"
         for sid, service in sorted(status.service_status.items())
-        if service.node == node
+        if service.node == node or sid in effect.sids
     ]
     lines += ["", "See 'ha-manager status' for the current state."]
     fields = {"type": "fencing", "hostname": node}
     return Event(title, "\n".join(lines), Severity.ERROR, fields, time=time.time())
+
+
+def _describe(service: Service, node: str) -> str:
+    """Leaves out the service's ``reason``, which dates from the master's previous round."""
+    if service.node != node:
+        return f"recovered to node '{service.node}'"
+    if service.state == "recovery":
+        return "not recovered yet"
+    return "waits for the fencing" if service.state == "fence" else service.state

@@ -201,6 +201,8 @@ class NotifyFencing(Effect[None]):
     node: str
     succeeded: bool
     status: ManagerStatus
+    sids: tuple[str, ...] = ()
+    """The services that the node had when it was fenced; ``status`` shows where they went."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from quorate.config.ha_state import MOVING, Service
+from quorate.config.ha_state import FENCED, MOVING, Service
 from quorate.ha.engine.disarm import armed_nodes
 from quorate.ha.engine.effects import Report, Steps
 from quorate.ha.engine.master_state import MasterState, Wait
@@ -42,6 +42,8 @@ def explain_nodes(master: MasterState, fencing: Mapping[str, Wait]) -> None:
             reasons[node] = fencing[node].reason
         elif nodes.is_powered_off(node):
             reasons[node] = "it is confirmed to be off"
+        elif not nodes.is_member(node) and master.status.node_reasons.get(node, "").startswith(FENCED):
+            reasons[node] = master.status.node_reasons[node]
         elif not nodes.is_member(node):
             reasons[node] = "it is offline" if node in master.view.members else "it is not in the cluster"
         elif state == "maintenance":

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from datetime import UTC, datetime
 from typing import Final
 
-from quorate.config.ha_state import Service
+from quorate.config.ha_state import FENCED, Service
 from quorate.ha.engine.effects import (
     AcquireLock,
     EffectError,
@@ -34,6 +35,8 @@ class Fencing:
         """By node, for this round."""
         self._master = master
         self._held: set[str] = set()
+        self._unannounced: dict[str, tuple[str, ...]] = {}
+        """Nodes that were just fenced, with their services. The notification waits for their placement."""
 
     def begin_round(self) -> None:
         self.waits = {}
@@ -41,6 +44,9 @@ class Fencing:
     def fence_nodes(self) -> Steps[bool]:
         """Try to fence every node that needs it. Returns True if that succeeded for one."""
         master = self._master
+        while self._unannounced:
+            node, sids = self._unannounced.popitem()
+            yield from self._notify(node, succeeded=True, sids=sids)
         fenced: dict[str, bool] = {}
         for sid in sorted(sid for sid, service in master.services.items() if service.state == "fence"):
             node = master.services[sid].node
@@ -81,7 +87,12 @@ class Fencing:
             return False
         yield from Report(f"fencing: acknowledged - got agent lock for node '{node}'", ("fenced", node))
         yield from master.nodes.change(node, "unknown")
-        yield from self._notify(node, succeeded=True)
+        if master.policy.explain:
+            when = datetime.fromtimestamp(master.view.wall_time, UTC)
+            master.status.node_reasons[node] = f"{FENCED} {when:%Y-%m-%d %H:%M:%S} UTC"
+            self._unannounced[node] = tuple(sid for sid, each in master.services.items() if each.node == node)
+        else:
+            yield from self._notify(node, succeeded=True)
         return True
 
     def _take_lock(self, node: str) -> Steps[Wait | None]:
@@ -116,9 +127,9 @@ class Fencing:
             return None
         return None if age is None else LOCK_LIFETIME - age
 
-    def _notify(self, node: str, *, succeeded: bool) -> Steps[None]:
+    def _notify(self, node: str, *, succeeded: bool, sids: tuple[str, ...] = ()) -> Steps[None]:
         try:
-            yield from NotifyFencing(node, succeeded, self._master.status.copy())
+            yield from NotifyFencing(node, succeeded, self._master.status.copy(), sids)
         except EffectError as err:
             yield from Report(f"cannot send the fencing notification: {err}", level="warning")
 
