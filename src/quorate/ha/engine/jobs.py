@@ -148,9 +148,9 @@ class Jobs:
         if online and agent is not None and agent.state != "lost_agent_lock" and covers_move(agent, uid):
             return True
         if target in view.members and now - self._ordered_at.setdefault(uid, now) < ACCEPT_TIMEOUT:
-            self.waiting[uid] = (
-                f"waiting for the LRM of node '{target}' to take its lock and arm its watchdog"
-            )
+            is_armed = agent is not None and agent.state == "active"
+            step = "accept the guest" if is_armed else "take its lock and arm its watchdog"
+            self.waiting[uid] = f"waiting for the LRM of node '{target}' to {step}"
             return False
         cause = "check that pve-ha-lrm runs there" if online else "the node is offline"
         if online and agent is not None and agent.unavailable is not None:
