@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from quorate.config.ha_state import ManagerStatus, Service
@@ -77,6 +77,9 @@ def _master(facts: HaFacts) -> Iterator[Trouble]:
         yield Trouble(Kind.HA_NO_MASTER, "/etc/pve/ha/manager_status cannot be parsed", commands)
     elif master is None or timestamp is None:
         yield Trouble(Kind.HA_NO_MASTER, "resources are configured, but no node has become master", commands)
+    elif not facts.view.members.get(master, True):
+        evidence = f"the master {master} is offline; another node takes over within about two minutes"
+        yield Trouble(Kind.HA_NO_MASTER, evidence, ("ha-manager status",))
     elif not is_fresh(timestamp, facts.view.wall_time):
         evidence = f"the master {master} last wrote its status {facts.view.wall_time - timestamp} s ago"
         yield Trouble(Kind.HA_NO_MASTER, evidence, commands)
@@ -119,6 +122,11 @@ def _waiting(facts: HaFacts) -> Iterator[Trouble]:
         for sid, service in facts.manager.service_status.items()
         if sid in resources and resources[sid].state == "started" and _is_stuck(facts, service)
     }
+    for sid, service in facts.manager.service_status.items():
+        is_wanted = sid in resources and resources[sid].state == "started"
+        is_offline = not facts.view.members.get(service.node, True)
+        if is_wanted and is_offline and service.state not in ("freeze", "error"):
+            waiting[sid] = replace(service, reason=service.reason or "its node is offline")
     if waiting:
         yield Trouble(Kind.HA_SERVICE_WAITS, _describe(waiting), ("ha-manager status --verbose",))
 

@@ -112,6 +112,14 @@ class Preview:
             warnings.append(f"without quorum, the watchdog resets {list_names(forecast.reset_nodes)}")
         if outage.quorate and outage.trust.reason is not None:
             warnings.append(outage.trust.reason)
+        stranded = sorted(
+            sid
+            for sid, node in self.view.owners.items()
+            if node not in outage.nodes and not self.view.members.get(node, True)
+            if sid in self.view.config.resources and self.view.config.resources[sid].state == "started"
+        )
+        if stranded:
+            warnings.append(f"not included, because their node is already offline: {list_names(stranded)}")
         for target in forecast.targets:
             if target.guests and target.free_memory is None:
                 warnings.append(f"the memory of {target.node} is unknown: check that pvestatd runs there")

@@ -208,6 +208,8 @@ def frozen(cluster, seconds):
     cluster.change(state="freeze")
     cluster.agent(timestamp=NOW - seconds, mode="restart")
     cluster.view.members["n1"] = False
+    cluster.manager(master_node="n2")
+    cluster.change("vm:101", state="freeze")
 
 
 PROBLEMS = [
