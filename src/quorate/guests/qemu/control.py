@@ -18,6 +18,7 @@ from quorate.cfs.client import CfsError, LockError
 from quorate.config.guest import GuestFile
 from quorate.guests import recovery_notes
 from quorate.guests.config import MIB
+from quorate.guests.managed import find_managed
 from quorate.guests.power import GuestError
 from quorate.guests.qemu import cloud_drive
 from quorate.guests.qemu.announce import announce
@@ -301,7 +302,10 @@ def reboot(host: Host, vmid: int, *, seconds: int | None = None) -> None:
     try:
         shut_down(host, vmid, seconds=seconds)
     except ShutdownPendingError as err:
-        raise GuestError(f"{err}. If the guest still shuts down, it stays off: start it then") from err
+        managed = find_managed(host, "qemu", vmid)
+        is_restarted = managed is not None and managed.state == "started" and managed.problem is None
+        sequel = "HA starts it again" if is_restarted else "it stays off: start it then"
+        raise GuestError(f"{err}. If the guest still shuts down, {sequel}") from err
     start(host, vmid)
 
 
