@@ -151,6 +151,7 @@ PATTERNS: Final[dict[str, str]] = {
     "pve-configid": r"[a-zA-Z][a-zA-Z0-9_-]+",
     "pve-ha-resource-or-vm-id": r"(?:(?:vm|ct):)?[1-9][0-9]{2,8}",
     "pve-realm": REALM_PATTERN,
+    "pve-token-name": REALM_PATTERN,
     "pve-userid": rf"[^\s:/]+@{REALM_PATTERN}",
     "pve-tokenid": rf"[^\s:/]+@{REALM_PATTERN}!{REALM_PATTERN}",
     "pve-groupid": _NAME,
@@ -183,6 +184,9 @@ FORMATS: Final[dict[str, Callable[[str], None]]] = {
         rf"(?:{_LABEL})(?::[0-9]{{1,9}})?", "value does not look like a valid ha node (NODE[:PRIORITY])"
     ),
     "pve-realm": _by_pattern(REALM_PATTERN, "value does not look like a valid realm"),
+    "pve-token-name": _by_pattern(
+        REALM_PATTERN, "a token ID is a letter followed by one or more letters, digits, '.', '-' or '_'"
+    ),
     "pve-userid": _user_id,
     "pve-tokenid": _token_id,
     "pve-user-or-token": _user_or_token,

@@ -62,3 +62,9 @@ def test_lists() -> None:
     assert split_list(" a, b;c\n") == ["a", "b", "c"]
     assert split_list("a b\0c") == ["a b", "c"]
     assert split_list("") == []
+
+
+def test_short_token_name_is_refused_with_the_rule():
+    check_format("pve-token-name", "t1")
+    with pytest.raises(FormatError, match="a token ID is a letter followed by one or more"):
+        check_format("pve-token-name", "t")

@@ -18,7 +18,7 @@ from quorate.schema import VERIFICATION_FAILED, And, ApiError, Context, Named, O
 from quorate.schema.permissions import Rights, Rule, Values
 
 USERID: Final = String(description="Full user id, NAME@REALM.", format="pve-userid", max_length=64)
-TOKEN_NAME: Final = String(description="Name of the API token, without the user.", format="pve-realm")
+TOKEN_NAME: Final = String(description="Name of the API token, without the user.", format="pve-token-name")
 CONFIRMATION: Final = String(
     description="Password of the user who makes the call. Required for all users except root@pam.",
     optional=True,
