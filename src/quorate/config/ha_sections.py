@@ -21,6 +21,7 @@ from quorate.schema.formats import split_list
 MAX_QUOTE: Final = 60
 """Characters of a broken line that a message repeats."""
 
+_NAME_RULE: Final = "a letter followed by one or more letters, digits, '-' or '_'"
 _CLEAN_HEADER: Final = re.compile(r"\s*(\S+?):\s*(\S+)(?:\s+#.*)?\s*", re.DOTALL)
 _FIRST_WORD: Final = re.compile(r"\s*([\w-]*)")
 _LIST_ITEM: Final = re.compile(r",|(?:vm|ct):[0-9]")
@@ -169,7 +170,10 @@ class HaFile(SectionFile):
         head = section.head
         if section.type not in self.format.types or not self._is_name(section.name):
             what = "name" if section.type in self.format.types else "type"
-            self.faults.append(Fault(head.number, f"invalid {what} in {quote(head.text)}", section.name))
+            cause = f"invalid {what} in {quote(head.text)}"
+            if what == "name":
+                cause += f", expected {'a VMID' if self.format.typed_ids else _NAME_RULE}"
+            self.faults.append(Fault(head.number, cause, section.name))
             self.strays += [line for line in section.values.lines if not is_comment(line.text)]
             self._read_gap(section.after, None)
             return

@@ -273,3 +273,9 @@ def test_only_commands_at_the_front_of_the_queue_are_removed():
     assert rest == ha_commands.remove_commands(rest, ["arm-ha"]) == "stop vm:100 0\narm-ha\n"
     with pytest.raises(ValueError, match="not a single command"):
         ha_commands.append_command("", "arm-ha\nstop vm:100 0")
+
+
+def test_invalid_name_is_reported_with_the_valid_form():
+    rule = parse_config(rules="node-affinity: a\n\tnodes n1\n\tresources vm:100\n").problems[0]
+    assert "expected a letter followed by one or more letters" in rule.cause
+    assert "expected a VMID" in parse_config(resources="vm: web\n").problems[0].cause
