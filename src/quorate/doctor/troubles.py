@@ -226,8 +226,8 @@ class Kind(Enum):
     )
     HA_POWER_FENCING = (
         _WARNING,
-        "power fencing does not work for every node",
-        "Such a node is fenced by its watchdog, which takes more than two minutes.",
+        "the power fencing configuration has a problem",
+        "A node without working power fencing is fenced by its watchdog, which takes more than two minutes.",
     )
     HA_DISARMED = (
         _WARNING,
