@@ -129,7 +129,10 @@ def test_failing_failback_is_retried_with_growing_pauses():
     cluster = Harness({"fa:109": "node1"}, rules=node_rule("fa:109", {"node2": 1}))
     cluster.advance(250)
     assert [round(later - earlier, -1) for earlier, later in pairwise(cluster.times("move"))] == [30, 60, 120]
-    assert cluster.service("fa:109").reason == "the move to node 'node2' failed: simulated failure"
+    assert (
+        cluster.service("fa:109").reason
+        == "the move to node 'node2' failed: simulated failure; HA tries to move it again after a pause"
+    )
     assert cluster.runs_on("fa:109") == "node1"
 
 

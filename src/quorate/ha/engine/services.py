@@ -207,7 +207,11 @@ def _keep_placed(master: MasterState, sid: str, service: Service) -> Steps[None]
     chooser = master.chooser
     selection = chooser.select_unchecked(sid)
     if (failed := chooser.failed_moves.get(sid)) is not None and chooser.is_paused(sid):
-        master.waits[sid] = Wait(failed.reason, failed.retry_at - master.now)
+        leaves = selection.node != service.node
+        sequel = "HA tries to move it again after a pause" if leaves else "it stays where it is"
+        master.waits[sid] = Wait(
+            f"{failed.reason}; {sequel}", failed.retry_at - master.now if leaves else None
+        )
         return
     if selection.node != service.node and master.nodes.why_no_jobs(service.node) is not None:
         return
