@@ -219,7 +219,7 @@ def _parse_line(line: str, number: int) -> Device | Connection | None:
 
 def _split_comment(line: str) -> tuple[list[str], str]:
     """Return the words, still quoted, and the comment. A ``#`` inside a word belongs to the word."""
-    words = []
+    words: list[str] = []
     for word in _WORD.finditer(line):
         if word[0].startswith("#"):
             return words, line[word.start() :].rstrip()

@@ -55,7 +55,7 @@ def parse_settings(text: str) -> tuple[HaSettings, list[Problem]]:
             convert(number, declared, key, content.values[key], key)
             continue
         for name, value in property_parts(content.values[key]):
-            if name in declared.keys:
+            if name is not None and name in declared.keys:
                 convert(number, declared.keys[name], name, value, _FIELDS[key, name])
             else:
                 report(number, f"unknown option {quote(name or value)} in '{key}' has no effect")

@@ -55,9 +55,10 @@ def daemon_command(
         level=logging.DEBUG if debug else logging.INFO, format="%(levelname)s: %(message)s", stream=sys.stderr
     )
     logging.getLogger("asyncio").setLevel(logging.WARNING)
+    expected: tuple[type[Exception], ...] = (ServiceError, *errors)
     try:
         run(Settings())
-    except (ServiceError, *errors) as err:
+    except expected as err:
         print(f"{name}: {err}", file=sys.stderr)
         sys.exit(FAILED)
 

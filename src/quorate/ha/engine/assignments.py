@@ -42,10 +42,13 @@ class Assignments:
             state = service.state
             if not service.uid or (moves_only and state not in MOVING):
                 continue
-            if state not in ("recovery", "freeze", "request_start", "error", "fence"):
-                yield Job(
-                    sid=sid, uid=service.uid, state=state, target=service.target, timeout=service.timeout
-                )
+            match state:
+                case (
+                    "started" | "request_stop" | "stopped" | "migrate" | "relocate" | "request_start_balance"
+                ):
+                    yield Job(
+                        sid=sid, uid=service.uid, state=state, target=service.target, timeout=service.timeout
+                    )
 
     def _is_active(self, service: Service) -> bool:
         if not self._policy.confirm_protection:
