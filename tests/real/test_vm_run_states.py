@@ -15,6 +15,7 @@ import subprocess
 import pytest
 
 from quorate.guests.qemu import monitor
+from quorate.guests.qemu.run_state import paused_by_io_error
 from quorate.schema import ApiError
 from tests.real.support_vm import api as api, vm as vm
 from tests.real.test_vm_monitor import stalled
@@ -143,6 +144,15 @@ def check_result(vm, state, operation, expected, pid, resumed):
         if check.returncode not in (0, 3):  # 3: leaked clusters
             return f"damaged the disk: {check.stderr}"
     return None
+
+
+def test_vm_with_a_full_storage_is_listed_for_the_doctor(vm):
+    vm.reset()
+    vm.enter("paused")
+    assert paused_by_io_error(vm.host.settings) == []
+    vm.reset()
+    vm.enter("io-error")
+    assert paused_by_io_error(vm.host.settings) == [100]
 
 
 @pytest.mark.parametrize("name", EXPECTED)

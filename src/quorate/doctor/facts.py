@@ -151,4 +151,6 @@ class Facts:
     stuck: Sequence[str] = ()
     certificates: Sequence[Certificate] = ()
     vm_findings: Sequence[VmFinding] = ()
+    io_errors: Sequence[int] = ()
+    """The VMs that QEMU has paused after a disk error."""
     unchecked: Sequence[str] = ()

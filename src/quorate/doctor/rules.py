@@ -399,6 +399,12 @@ def _vm_volumes(facts: Facts) -> Iterator[Trouble]:
         yield Trouble(Kind.VM_VOLUME_REVIEW, "\n".join(evidence), (show, *dict.fromkeys(accept)))
 
 
+def _vm_io_errors(facts: Facts) -> Iterator[Trouble]:
+    for vmid in facts.io_errors:
+        resume = f"qm resume {vmid}  # once its storage works"
+        yield Trouble(Kind.VM_IO_ERROR, f"VM {vmid} is in state io-error", ("pvesm status", resume))
+
+
 def _answers(facts: Facts) -> dict[str, Answer]:
     return {name: other.answer for name, other in facts.others.items() if other.answer is not None}
 
@@ -430,4 +436,5 @@ RULES: Final[tuple[Rule, ...]] = (
     _versions,
     _certificates,
     _vm_volumes,
+    _vm_io_errors,
 )

@@ -165,6 +165,14 @@ class Kind(Enum):
             " attach it. If no administrator did, treat its content as disclosed and possibly changed."
         ),
     )
+    VM_IO_ERROR = (
+        _ERROR,
+        "a VM is paused after a disk error",
+        (
+            "Usually its storage is full. The guest loses nothing and continues when you resume it. HA counts"
+            " it as running, since it would not fare better on another node."
+        ),
+    )
     HA_NO_MASTER = (
         _ERROR,
         "HA has no working master",

@@ -76,6 +76,12 @@ TABLE = {
         "VM 201, efidisk0 in [old]: path",
         "cat /etc/pve/qemu-server/201.conf",
     ),
+    "a full storage": (
+        changed(io_errors=[201]),
+        Kind.VM_IO_ERROR,
+        "VM 201 is in state io-error",
+        "pvesm status",
+    ),
     "the expected_votes message": (
         changed(stopped="it failed", quorum=None, unresolvable=["storage2"]),
         Kind.UNRESOLVABLE_ADDRESS,

@@ -7,14 +7,17 @@ to an inactive disk, such as deleting a snapshot, aborts QEMU. Only ``cont`` lea
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any, Final, Protocol
 
 from quorate.base.settings import Settings
 from quorate.guests.power import GuestError
-from quorate.guests.qemu.monitor import MonitorError, RefusedError
-from quorate.guests.qemu.runtime import RuntimeFiles
+from quorate.guests.qemu.monitor import Monitor, MonitorError, RefusedError
+from quorate.guests.qemu.runtime import RuntimeFiles, running_machines
 
 MEMORY_SENT: Final = "postmigrate"
+BUSY_SECONDS: Final = 2.0
+"""A migration or snapshot holds its VM's monitor for minutes."""
 _SENDABLE: Final = ("running", "paused", "prelaunch")
 _NOT_SENDABLE: Final = {
     MEMORY_SENT: "has been paused since its memory was last saved or sent, and QEMU does that only once per"
@@ -37,6 +40,16 @@ def require_sendable(vmid: int, state: str) -> None:
     if state not in _SENDABLE:
         reason = _NOT_SENDABLE.get(state, f"is in state '{state}': resume, reset or stop it first")
         raise GuestError(f"VM {vmid} {reason}")
+
+
+def paused_by_io_error(settings: Settings) -> list[int]:
+    """List this node's VMs that are paused after a disk error. One whose monitor is busy is left out."""
+    paused = []
+    for vmid, _ in running_machines(settings):
+        with suppress(MonitorError), Monitor(settings, vmid, connect_seconds=BUSY_SECONDS) as monitor:
+            if monitor.execute("query-status", seconds=BUSY_SECONDS)["status"] == "io-error":
+                paused.append(vmid)
+    return paused
 
 
 def reactivate_disks(monitor: Commands, settings: Settings, vmid: int) -> None:

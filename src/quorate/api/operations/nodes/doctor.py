@@ -20,6 +20,7 @@ def _doctor(ctx: Context, node: str) -> dict[str, object]:
     from quorate.doctor.look import Look
     from quorate.doctor.rules import by_urgency, troubles
     from quorate.guests.qemu.review import review_configs, review_images
+    from quorate.guests.qemu.run_state import paused_by_io_error
     from quorate.ha.checkup import CHECKUP_SECONDS, Checkup, check_ha
 
     # Started here because `doctor` may not import `guests` or `ha`. Separately, because a storage may hang.
@@ -29,7 +30,10 @@ def _doctor(ctx: Context, node: str) -> dict[str, object]:
         "the VMs' disk images": Look(partial(review_images, host)),
     }
     ha_look, ha_deadline = Look(partial(check_ha, host)), time.monotonic() + CHECKUP_SECONDS + LOCAL_SECONDS
-    facts, checkup = gather(host), Checkup()
+    states = Look(partial(paused_by_io_error, host.settings))
+    facts, checkup = replace(gather(host), io_errors=states.result(deadline) or ()), Checkup()
+    if states.failure:
+        facts = replace(facts, unchecked=[*facts.unchecked, f"the VMs' run states: {states.failure}"])
     if facts.mounted:
         findings = [finding for review in reviews.values() for finding in review.result(deadline) or ()]
         failed = [f"{name}: {review.failure}" for name, review in reviews.items() if review.failure]
