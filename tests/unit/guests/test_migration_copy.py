@@ -86,8 +86,11 @@ def test_interruption_stops_both_ends(monkeypatch):
     started, start = [], copy._start
     monkeypatch.setattr(copy, "_start", lambda *arguments: started.append(start(*arguments)) or started[-1])
     monkeypatch.setattr(copy, "REPORT_INTERVAL", 0.2)
+    # Not by a real SIGINT, which a test run in the background ignores
     with pytest.raises(KeyboardInterrupt):
-        pipe("exec sleep 600", "exec sleep 600", say=lambda _: signal.raise_signal(signal.SIGINT))
+        pipe(
+            "exec sleep 600", "exec sleep 600", say=lambda _: signal.default_int_handler(signal.SIGINT, None)
+        )
     assert [process.returncode for process in started] == [-signal.SIGKILL] * 2
 
 
