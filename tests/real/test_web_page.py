@@ -242,9 +242,10 @@ def test_options_are_edited_by_a_double_click(visitor: Visitor) -> None:
     table = page.get_by_role("grid", name="Options")
     table.get_by_text("Cluster Resource Scheduling").dblclick()
     dialog = page.get_by_role("dialog", name="Edit: Cluster Resource Scheduling")
-    dialog.get_by_label("Imbalance that starts it").fill("0.3")
+    dialog.get_by_label("Rebalance automatically").select_option("1")
+    dialog.get_by_label("Imbalance threshold").fill("25")
     dialog.get_by_role("button", name="OK").click()
-    expect(table.get_by_text("ha-auto-rebalance-threshold=0.3")).to_be_visible()
+    expect(table.get_by_text("ha-auto-rebalance-threshold=25")).to_be_visible()
 
 
 @pytest.mark.parametrize(
