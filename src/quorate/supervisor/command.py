@@ -34,7 +34,7 @@ def daemon_command(
     )
     words.add_parser("stop", help="stop the service")
     restart = words.add_parser(
-        "restart", help="read configuration and program anew; requests that run are answered"
+        "restart", help="reload configuration and program; running requests are completed"
     )
     restart.add_argument(
         "--supervisor", type=int, metavar="PID", help="what systemd runs: ask this process of the service"

@@ -92,12 +92,12 @@ class Cluster:
         self.cuts.append(cut)
         self.changed(FAILURE_SECONDS)
 
-        def mend() -> None:
+        def heal() -> None:
             if cut in self.cuts:
                 self.cuts.remove(cut)
                 self.changed(JOIN_SECONDS)
 
-        self.clock.after(seconds, mend)
+        self.clock.after(seconds, heal)
 
     def changed(self, seconds: float) -> None:
         """The network changed; Corosync takes ``seconds`` to form the new membership."""
