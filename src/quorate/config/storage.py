@@ -98,6 +98,10 @@ _IN_FILES: Final[Mapping[str, Parameter]] = {
     "content-dirs": PropertyString(keys=dict.fromkeys(_FILES[:-1], _text()), optional=True),
     **dict.fromkeys(("mkdir", "create-base-path", "create-subdirs", "snapshot-as-volume-chain"), _SWITCH),
 }
+_IMAGE_KEYS: Final = ("preallocation", "snapshot-as-volume-chain")
+_CEPH_NAME: Final = _text(r"[^\s:/@,=\\-][^\s:/@,=\\]*")
+"""Never an option of a tool, and nothing that separates the parts of QEMU's name for an image."""
+_CEPH: Final[Mapping[str, Parameter]] = {"monhost": _text(), "username": _text()}
 _ON_HOST: Final[Mapping[str, Parameter]] = {"path": _PATH, "is_mountpoint": _text(r".*")}
 _ANY: Final = ("raw", "qcow2", "vmdk", "subvol")
 _GUESTS: Final = ("images", "rootdir")
@@ -118,8 +122,8 @@ _KINDS: Final[Mapping[str, _Kind]] = {
     "lvm": _Kind(
         contents=_GUESTS,
         default=_BOTH,
-        own={"vgname": _MUST},
-        kept={
+        own={
+            "vgname": _MUST,
             **dict.fromkeys(("saferemove", "tagged_only", "snapshot-as-volume-chain"), _SWITCH),
             **dict.fromkeys(("base", "saferemove_throughput", "saferemove-stepsize"), _text()),
         },
@@ -128,6 +132,7 @@ _KINDS: Final[Mapping[str, _Kind]] = {
     "zfspool": _Kind(
         contents=_GUESTS,
         default=_BOTH,
+        formats=("raw", "subvol"),
         own={"pool": _MUST, "blocksize": _text(), "sparse": _SWITCH, "mountpoint": _PATH},
     ),
     "cifs": _Kind(
@@ -147,11 +152,31 @@ _KINDS: Final[Mapping[str, _Kind]] = {
             "options": _text(r"\S+"),
         },
     ),
-    "cephfs": _Kind(shared=True, default="backup", own={"path": _PATH}),
+    "cephfs": _Kind(
+        contents=_FILES[2:-1],
+        default="backup",
+        shared=True,
+        own={
+            **{key: value for key, value in _IN_FILES.items() if key not in _IMAGE_KEYS},
+            **_CEPH,
+            "path": _PATH,
+            "subdir": _PATH,
+            "fs-name": _text(r"[^\s,:/]+"),
+            "fuse": _SWITCH,
+            "options": _text(r"\S+"),
+        },
+    ),
+    "rbd": _Kind(
+        contents=_GUESTS,
+        default="images",
+        shared=True,
+        own={**_CEPH, **dict.fromkeys(("pool", "data-pool", "namespace"), _CEPH_NAME), "krbd": _SWITCH},
+    ),
+    "iscsi": _Kind(
+        contents=("images", "none"), default="images", shared=True, own={"portal": _MUST, "target": _MUST}
+    ),
     "glusterfs": _Kind(shared=True, default="images", own={"path": _PATH}),
     "pbs": _Kind(shared=True, default="backup"),
-    "rbd": _Kind(shared=True, default="images"),
-    "iscsi": _Kind(shared=True, default="images"),
     "iscsidirect": _Kind(shared=True, default="images"),
     "zfs": _Kind(shared=True, default="images"),
     "esxi": _Kind(shared=True, default="import"),

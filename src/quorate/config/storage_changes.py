@@ -16,21 +16,34 @@ from quorate.config.storage import KINDS, LOCAL, LOCAL_PATH, declared_keys, pars
 from quorate.schema import MISSING_PARAMETER, Parameter, PropertyString
 
 FIXED: Final = frozenset(
-    "path server export share vgname thinpool pool snapshot-as-volume-chain".split()  # noqa: SIM905
+    "path server export share vgname thinpool pool snapshot-as-volume-chain base portal target".split()  # noqa: SIM905
 )
 """Keys that stay as they were when the storage was added: its volumes lie there."""
 
 _TEXTS: Final = {
     "bwlimit": "Bandwidth limits in KiB/s, by operation.",
+    "base": "LVM: volume of an iSCSI storage on which the volume group is created.",
     "blocksize": "Block size of ZFS volumes.",
     "content": "What may be stored there.",
     "content-dirs": "Other directories for types of content, relative to the path.",
     "create-base-path": "Create the directory if it is missing. Default: yes.",
     "create-subdirs": "Create the directories for its content if they are missing. Default: yes.",
+    "data-pool": "RBD: pool for the data of new images, usually an erasure-coded one.",
     "disable": "Do not use the storage.",
     "domain": "CIFS: domain of the user.",
     "export": "NFS: path of the export on the server.",
     "format": "Format of new disks.",
+    "fs-name": "CephFS: name of the file system.",
+    "fuse": "CephFS: mount it with ceph-fuse instead of the kernel's client.",
+    "krbd": "RBD: VMs use the kernel's client instead of librbd.",
+    "monhost": "Monitors of an external Ceph cluster, as a list of HOST[:PORT].",
+    "namespace": "RBD: namespace within the pool.",
+    "portal": "iSCSI: HOST[:PORT] of the server.",
+    "saferemove": "LVM: overwrite volumes with zeros before removing them.",
+    "saferemove-stepsize": "LVM: MiB that saferemove zeroes in one step, 1 to 32.",
+    "saferemove_throughput": "LVM: bytes per second for saferemove, if the device cannot zero by itself.",
+    "tagged_only": "LVM: list only volumes with a tag pve-vm-ID.",
+    "target": "iSCSI: name of the target.",
     "is_mountpoint": "Use it only while it is a mount point ('yes'), or while this path is one.",
     "max-protected-backups": "Largest number of protected backups of a guest; -1: no limit.",
     "maxfiles": "Replaced by prune-backups.",
@@ -40,7 +53,7 @@ _TEXTS: Final = {
     "nodes": "Nodes that may use the storage. Default: all.",
     "options": "Mount options.",
     "path": "Its directory, an absolute path.",
-    "pool": "ZFS pool or file system.",
+    "pool": "ZFS pool or file system, or Ceph pool.",
     "preallocation": "Space that new images reserve. Default: only metadata.",
     "prune-backups": "Backups to keep, e.g. keep-last=3,keep-weekly=2.",
     "server": "Name or address of the server.",
@@ -49,9 +62,9 @@ _TEXTS: Final = {
     "smbversion": "CIFS: version of the protocol.",
     "snapshot-as-volume-chain": "Keep snapshots as a chain of images. Not supported for new storages.",
     "sparse": "Create ZFS volumes without reserving their space.",
-    "subdir": "CIFS: directory of the share to mount.",
+    "subdir": "CIFS, CephFS: directory to mount.",
     "thinpool": "Thin pool of LVM.",
-    "username": "CIFS: user.",
+    "username": "CIFS, Ceph: user.",
     "vgname": "Volume group of LVM.",
 }
 
@@ -90,7 +103,7 @@ def add_storage(text: str, name: str, kind: str, values: Mapping[str, object]) -
     for key, parameter in declared.items():
         if key not in texts and (not parameter.optional or (key == "path" and kind in ("dir", "btrfs"))):
             raise StorageChangeError(MISSING_PARAMETER, key)
-    if kind in ("nfs", "cifs"):
+    if kind in ("nfs", "cifs", "cephfs"):
         texts.setdefault("path", f"/mnt/pve/{name}")
     order = sorted(texts, key=lambda key: (key != "disable", key not in FIXED, key))
     section = file.add(kind, name, {key: texts[key] for key in order})

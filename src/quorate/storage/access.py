@@ -9,7 +9,7 @@ from __future__ import annotations
 from enum import Enum, auto
 
 from quorate.schema.permissions import ROOT, Rights
-from quorate.storage.names import StorageError, VolumeName, parse_name, parse_volume_id
+from quorate.storage.names import StorageError, VolumeName, parse_any_name, parse_volume_id
 
 
 class Access(Enum):
@@ -43,7 +43,7 @@ def missing_privilege(caller: Rights, name: str, access: Access) -> str | None:
     storage = f"/storage/{volid.storage}"
     not_admin = _missing(caller, storage, "Datastore.Allocate")
     try:
-        volume = parse_name(volid.name)
+        volume = parse_any_name(volid.name)
     except StorageError:
         return not_admin
     if (volume.content, access) == ("backup", Access.DELETE):
@@ -57,7 +57,7 @@ def missing_privilege(caller: Rights, name: str, access: Access) -> str | None:
 
 def _missing_for_reading(caller: Rights, storage: str, volume: VolumeName) -> str | None:
     guest = f"/vms/{volume.owner}"
-    if volume.content == "images":
+    if volume.content == "images" and volume.owner is not None:
         return _missing(caller, storage, "Datastore.Audit") or _missing(caller, guest, "VM.Config.Disk")
     if volume.content == "backup":
         return _missing(caller, storage, "Datastore.AllocateSpace") or _missing(caller, guest, "VM.Backup")

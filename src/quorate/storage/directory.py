@@ -23,6 +23,7 @@ from quorate.base.prober import Prober, Question
 from quorate.config.storage import Storage, disk_formats
 from quorate.node.host import Host
 from quorate.storage import qemu_img, shares, space
+from quorate.storage.driver import VolumeInfo
 from quorate.storage.flushing import flush_directory, flush_tree, flush_volume
 from quorate.storage.images import check_self_contained
 from quorate.storage.names import (
@@ -30,6 +31,7 @@ from quorate.storage.names import (
     StorageError,
     VolumeExistsError,
     VolumeInUseError,
+    VolumeMissingError,
     VolumeName,
     base_of,
     next_disk_name,
@@ -63,15 +65,6 @@ _PRIVATE: Final = 0o640
 _PUBLIC: Final = 0o644
 _PREALLOCATION: Final = {"qcow2": "metadata", "raw": "off"}
 """By format, where the storage says nothing."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class VolumeInfo:
-    """Sizes in bytes: ``size`` as the guest sees it, ``used`` on the disk."""
-
-    format: str
-    size: int
-    used: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -313,7 +306,7 @@ class DirectoryStorage:
             status = path.stat()
             size = 0 if path.is_dir() else virtual_size(path, volume.format, status.st_size)
         except FileNotFoundError as err:
-            raise StorageError(f"volume '{self.name}:{volume.id}' does not exist") from err
+            raise VolumeMissingError(f"volume '{self.name}:{volume.id}' does not exist") from err
         except OSError as err:
             raise StorageError(f"unable to read '{path}': {err.strerror}") from err
         return VolumeInfo(format=volume.format, size=size, used=status.st_blocks * 512)

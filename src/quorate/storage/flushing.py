@@ -43,6 +43,16 @@ def flush_open_file(fd: int, path: Path) -> None:
     BackgroundSteps(_flush(os.dup(fd), path)).wait(f"flushing '{path}'")
 
 
+def flush_device(path: Path) -> None:
+    """Flush a block device. Raises OSError, StalledError."""
+    BackgroundSteps(_open_and_flush_device(path)).wait(f"flushing '{path}'")
+
+
+def flush_open_device(fd: int, path: Path) -> None:
+    """Like `flush_device`, and also report every write error that occurred since ``fd`` was opened."""
+    BackgroundSteps(_flush_data(os.dup(fd))).wait(f"flushing '{path}'")
+
+
 def write_back_in_background(fd: int) -> BackgroundSteps:
     """Start writing out a file's cached data, one step per window."""
     return BackgroundSteps(_write_back_and_close(os.dup(fd)))
@@ -69,12 +79,20 @@ def _open_and_flush(path: Path) -> Iterator[None]:
         yield from _flush(os.open(path, os.O_RDONLY), path)
 
 
-def _flush(fd: int, path: Path) -> Iterator[None]:
+def _open_and_flush_device(path: Path) -> Iterator[None]:
+    yield from _flush_data(os.open(path, os.O_RDONLY))
+
+
+def _flush_data(fd: int) -> Iterator[None]:
     try:
         yield from _write_back(fd)
         os.fsync(fd)
     finally:
         os.close(fd)
+
+
+def _flush(fd: int, path: Path) -> Iterator[None]:
+    yield from _flush_data(fd)
     for directory in (path.parent, path.parent.parent):
         yield
         flush_directory(directory)

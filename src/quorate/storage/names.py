@@ -1,4 +1,4 @@
-"""Volume IDs, ``STORAGE:NAME``, and what names say on storages that are directories (guests 4.2). Pure."""
+"""Volume IDs, ``STORAGE:NAME``, and what a name says about its volume (guests 4.2). Pure."""
 
 from __future__ import annotations
 
@@ -23,6 +23,9 @@ _ID: Final = re.compile(r"([A-Za-z][A-Za-z0-9._-]*[A-Za-z0-9]):(.+)")
 _OWNER: Final = re.compile(r"[1-9][0-9]{2,8}")
 _DISK: Final = re.compile(r"(?!\.)[^/@\s\x00-\x1f\x7f]+\.(raw|qcow2|vmdk|subvol)")
 _NUMBERED: Final = re.compile(r"(?:vm|base|subvol|basevol)-([0-9]+)-")
+_FLAT: Final = r"(vm|base|subvol|basevol)-([1-9][0-9]{2,8})-[A-Za-z0-9_.+:-]{1,200}"
+_FLAT_NAME: Final = re.compile(rf"(?:(?=base)({_FLAT})/)?({_FLAT})")
+_LUN: Final = re.compile(r"[0-9]{1,10}\.[0-9]{1,10}\.[0-9]{1,20}\.[A-Za-z0-9][A-Za-z0-9_.:#+=@-]{0,250}")
 FILES: Final = {
     "iso": re.compile(r"[^/]+\.(?:iso|img)", re.IGNORECASE),
     "vztmpl": re.compile(r"[^/]+\.tar(?:\.(?:gz|xz|zst|bz2))?"),
@@ -48,6 +51,10 @@ class VolumeInUseError(StorageError):
 
 class VolumeExistsError(StorageError):
     """The name is taken."""
+
+
+class VolumeMissingError(StorageError):
+    """The storage answered, and has no such volume."""
 
 
 class VolumeId(NamedTuple):
@@ -106,6 +113,37 @@ def parse_name(text: str) -> VolumeName:
         format=str(form) if place == "import" else "raw",
         owner=int(owner) if owner is not None else None,
     )
+
+
+def parse_flat_name(text: str) -> VolumeName:
+    """Parse ``NAME`` or ``BASE/NAME`` on LVM, ZFS or RBD, such as ``vm-100-disk-0``. Raises StorageError."""
+    match = _FLAT_NAME.fullmatch(text)
+    if match is None:
+        raise StorageError(f"unable to parse volume name '{text}': expected a name like 'vm-100-disk-0'")
+    base, _, _, name, prefix, owner = match.groups()
+    form = "subvol" if prefix.endswith("vol") else "qcow2" if name.endswith(".qcow2") else "raw"
+    return VolumeName(
+        content="images", file=name, format=form, owner=int(owner), is_base=prefix[0] == "b", base=base
+    )
+
+
+def parse_lun_name(text: str) -> VolumeName:
+    """Parse ``CHANNEL.ID.LUN.DEVICE`` on iSCSI. Such a volume has no owner. Raises StorageError."""
+    if _LUN.fullmatch(text) is None:
+        raise StorageError(f"unable to parse iscsi volume name '{text}'")
+    return VolumeName(content="images", file=text)
+
+
+def parse_any_name(text: str) -> VolumeName:
+    """Parse a name without knowing its storage's type; no name is valid in two syntaxes."""
+    if text.startswith(("vm-", "base-", "subvol-", "basevol-")):
+        return parse_flat_name(text)
+    return parse_lun_name(text) if _LUN.fullmatch(text) else parse_name(text)
+
+
+def stem_of(volume: VolumeName) -> str:
+    """Return a disk's name without directory and format, such as ``vm-100-disk-0``."""
+    return volume.file.rpartition("/")[2].removesuffix(f".{volume.format}")
 
 
 def guest_of(volid: str) -> int | None:

@@ -3,18 +3,29 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import re
+import shutil
 import subprocess
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from tempfile import TemporaryFile
 from typing import IO, Final
 
-from quorate.base.commands import CommandError, Result, start
-from quorate.storage.flushing import flush_open_file, write_back_in_background
-from quorate.storage.stall import POLL_INTERVAL, BackgroundSteps, Watchdog, kill_process
+from quorate.base.commands import COMMAND_PATH, CommandError, Result, start
+from quorate.storage.flushing import flush_device, flush_open_file, write_back_in_background
+from quorate.storage.location import BlockDevice, File, Location, filename
+from quorate.storage.names import StorageError
+from quorate.storage.stall import (
+    POLL_INTERVAL,
+    BackgroundSteps,
+    StalledError,
+    Watchdog,
+    kill_process,
+    process_counters,
+)
 
 REPORT_INTERVAL: Final = 10.0
 """Seconds between progress lines; a copy of ten hours logs 3,600 of them at most."""
@@ -40,13 +51,54 @@ def modify(arguments: Sequence[str], image: Path, report: Callable[[str], None] 
     # Opened first: a descriptor is not told of write errors that another one has already seen
     fd = os.open(image, os.O_RDONLY)
     try:
-        result = _run(arguments, (0,), fd, report)
-        # If writing qcow2 metadata fails while the image is closed, qemu-img says so but exits with 0
-        if re.search(r"^qemu-img: Failed to ", result.stderr, re.MULTILINE):
-            raise CommandError(["qemu-img", *arguments], "the image is incomplete", result.stderr)
+        _check_closed(arguments, _run(arguments, (0,), fd, report))
         flush_open_file(fd, image)
     finally:
         os.close(fd)
+
+
+def virtual_size(name: str, form: str, label: str) -> int:
+    """Return the size of an image, also one in use. ``label``: names it in messages. Raises StorageError."""
+    with explaining(f"unable to read volume '{label}'"):
+        return int(json.loads(query(["info", "-U", "--output=json", "-f", form, "--", name]))["virtual-size"])
+
+
+def convert(
+    arguments: Sequence[str], source: str, target: Location, report: Callable[[str], None] | None = None
+) -> None:
+    """Run ``qemu-img convert`` into an existing image, and flush it. Raises what `modify` does."""
+    words = ["convert", "-p", "-n", *arguments]
+    if isinstance(target, File):
+        modify([*words, "--", source, str(target.path)], target.path, report)
+        return
+    # Out-of-order writes keep several requests in flight. The default cache mode would never flush.
+    words += ["-W", "-t", "none" if isinstance(target, BlockDevice) else "writeback"]
+    argv = [*words, "--", source, filename(target)]
+    _check_closed(argv, _run(argv, (0,), None, report))
+    if isinstance(target, BlockDevice):  # qemu-img ignores the result of its last flush
+        flush_device(target.path)
+
+
+@contextlib.contextmanager
+def explaining(what: str) -> Iterator[None]:
+    """Turn the errors of this module's functions into StorageError. ``what``: begins the message."""
+    if shutil.which("qemu-img", path=COMMAND_PATH) is None:
+        raise StorageError(f"{what}: 'qemu-img' is missing: install qemu-utils")
+    try:
+        yield
+    except StalledError as err:
+        raise StalledError(f"{what}: {err}") from err
+    except CommandError as err:
+        hint = "\ninstall the package 'qemu-block-extra'" if "Unknown protocol 'rbd'" in err.stderr else ""
+        raise StorageError(f"{what}: {err}{hint}") from err
+    except OSError as err:
+        raise StorageError(f"{what}: {err.strerror}") from err
+
+
+def _check_closed(arguments: Sequence[str], result: Result) -> None:
+    """If writing qcow2 metadata fails while the image is closed, qemu-img says so but exits with 0."""
+    if re.search(r"^qemu-img: Failed to ", result.stderr, re.MULTILINE):
+        raise CommandError(["qemu-img", *arguments], "the image is incomplete", result.stderr)
 
 
 def _run(
@@ -80,7 +132,7 @@ def _watch(process: subprocess.Popen[bytes], what: str, image: int | None, tick:
         with contextlib.suppress(subprocess.TimeoutExpired):
             process.wait(POLL_INTERVAL)
             break
-        counters = _counters(process.pid)
+        counters = process_counters(process.pid)
         paused = counters == previous and counters != followed
         if image is not None and paused and (write_back is None or write_back.is_finished()):
             if write_back is not None:
@@ -91,15 +143,6 @@ def _watch(process: subprocess.Popen[bytes], what: str, image: int | None, tick:
         tick()
     if write_back is not None and process.returncode == 0:
         write_back.wait(what)
-
-
-def _counters(pid: int) -> tuple[str, ...]:
-    """Return the CPU time and the I/O statistics of a process; some kernels have only the former."""
-    counters: list[str] = []
-    with contextlib.suppress(OSError):
-        counters += Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13]
-        counters.append(Path(f"/proc/{pid}/io").read_text())
-    return tuple(counters)
 
 
 def _reporter(stdout: IO[bytes], report: Callable[[str], None] | None) -> Callable[[], None]:

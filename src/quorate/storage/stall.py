@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import subprocess
 import threading
 import time
 from collections.abc import Iterable
+from pathlib import Path
 from typing import Final
 
 from quorate.storage.names import StorageError
@@ -28,6 +30,15 @@ def kill_process(process: subprocess.Popen[bytes]) -> None:
         process.wait(KILL_TIMEOUT)
     except subprocess.TimeoutExpired:
         threading.Thread(target=process.wait, name="storage-reaper", daemon=True).start()
+
+
+def process_counters(pid: int) -> tuple[str, ...]:
+    """Return the CPU time and the I/O statistics of a process; some kernels have only the former."""
+    counters: list[str] = []
+    with contextlib.suppress(OSError):
+        counters += Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13]
+        counters.append(Path(f"/proc/{pid}/io").read_text())
+    return tuple(counters)
 
 
 class Watchdog:

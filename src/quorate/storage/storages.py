@@ -11,32 +11,29 @@ import os
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Final
 
-from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.cfs.client import CfsError
 from quorate.config.lines import decode
 from quorate.config.storage import FILE, Storage, parse_storages
 from quorate.node.host import Host
-from quorate.storage import shares
-from quorate.storage.directory import DirectoryStorage, VolumeInfo
+from quorate.storage import qemu_img
+from quorate.storage.driver import LOCK_SECONDS as LOCK_SECONDS, Driver, Feature, Transfer, Volume, VolumeInfo
+from quorate.storage.drivers.directory import DirectoryDriver
+from quorate.storage.drivers.table import DRIVERS, load_driver
 from quorate.storage.images import ImageInfo, check_self_contained, pinned
+from quorate.storage.location import BlockDevice, Location, filename
 from quorate.storage.names import (
     PLACES,
     StorageError,
-    VolumeExistsError,
     VolumeId,
     VolumeName,
-    base_of,
     parse_name,
     parse_volume_id,
+    stem_of,
 )
-from quorate.storage.stall import StalledError
-from quorate.storage.streams import check_import, formats_of, receive, send
+from quorate.storage.streams import check_import
 from quorate.storage.usage import Directory, local_storages
-from quorate.storage.volumes import KINDS, Volume, place_of
-
-LOCK_SECONDS: Final = 60.0
+from quorate.storage.volumes import KINDS, place_of
 
 
 class Storages:
@@ -61,18 +58,24 @@ class Storages:
     def names(self) -> list[str]:
         """Those that this node may use and whose volumes it can list."""
         found = self._all().items()
-        return [name for name, each in found if each.is_for(self._host.node) and each.kind in KINDS]
+        return [name for name, each in found if each.is_for(self._host.node) and each.kind in DRIVERS]
 
     def activate(self, name: str) -> None:
         """Make sure that it can be used now."""
-        self._directory(name).activate()
+        self.driver(name).activate()
+
+    def driver(self, name: str, node: str | None = None) -> Driver:
+        """Return the driver of a storage. With another ``node``, use only its methods that do no I/O."""
+        return load_driver(name, self.storage(name, node), self._host)
 
     def directory(self, name: str, content: str) -> Path:
         """Where files of a content lie on a storage, ready to take one."""
-        storage = self._directory(name)
-        storage.check_content(content)
-        storage.activate()
-        return storage.place(content)
+        driver = self.driver(name)
+        driver.check_content(content)
+        if not isinstance(driver, DirectoryDriver):
+            raise StorageError(f"storage '{name}' holds no files")
+        driver.activate()
+        return driver.content_directory(content)
 
     def mount_all(self) -> dict[str, str]:
         """Mount what has to be mounted, as far as this can be done here. By name: why one is not there."""
@@ -85,10 +88,54 @@ class Storages:
                     missing[found.name] = str(err)
         return missing
 
+    # Without I/O on the storage
+
     def path(self, volid: str) -> str:
-        """Where a volume lies, whether it is there or not."""
-        storage, volume = self._volume(volid)
-        return str(storage.path(volume))
+        """Return the name by which QEMU's tools open a volume once it is active, whether or not it exists."""
+        return filename(self.location(volid))
+
+    def location(self, volid: str, snapshot: str | None = None) -> Location:
+        """Return where a volume is once it is active, whether or not it exists."""
+        driver, volume = self._volume(volid)
+        return driver.location(volume, snapshot)
+
+    def features(self, volid: str, snapshot: str | None = None) -> frozenset[Feature]:
+        """Return what can be done with a volume or one of its snapshots."""
+        driver, volume = self._volume(volid)
+        return driver.features(volume, snapshot)
+
+    def disk_format(self, storage: str, preferred: str | None = None, node: str | None = None) -> str:
+        """Return ``preferred`` if the storage can allocate disks in that format, otherwise its default."""
+        possible = self.driver(storage, node).formats()
+        if not possible:
+            raise StorageError(f"storage '{storage}' cannot allocate volumes: choose one that it lists")
+        return preferred if preferred is not None and preferred in possible else possible[0]
+
+    def volume_id(self, storage: str, vmid: int, stem: str, form: str, node: str | None = None) -> str:
+        """Return the ID that a guest's volume has on a storage. ``stem``: such as ``vm-100-cloudinit``."""
+        return str(VolumeId(storage, self.driver(storage, node).volume_name(vmid, stem, form).id))
+
+    def supports_io_uring(self, volid: str) -> bool:
+        """Return whether io_uring is a safe default for QEMU's access to a volume."""
+        return Feature.IO_URING in self.features(volid)
+
+    def has_shared_locks(self, volid: str) -> bool:
+        """Return False if `is_open`, and QEMU itself, cannot see that another node uses a disk."""
+        driver, volume = self._volume(volid)
+        return not driver.storage.shared or Feature.VISIBLE_USE in driver.features(volume)
+
+    def check_snapshots(self, volid: str) -> None:
+        """Refuse a disk that cannot have any."""
+        driver, volume = self._volume(volid)
+        if Feature.SNAPSHOT in driver.features(volume):
+            return
+        if "qcow2" in driver.formats() and volume.format != "qcow2":
+            raise StorageError(
+                f"can't snapshot this image format: '{volid}' is '{volume.format}', not 'qcow2'"
+            )
+        raise driver.unsupported(volume, "snapshotted")
+
+    # Volumes
 
     def allocate(
         self,
@@ -98,81 +145,126 @@ class Storages:
         *,
         format: str | None = None,  # noqa: A002
         name: str | None = None,
+        stem: str | None = None,
         thin: bool = False,
     ) -> str:
-        """Create a guest's disk and return its volume ID. The disk is flushed and reads as zeros.
+        """Create a guest's disk and return its volume ID. It is flushed, inactive and reads as zeros.
 
-        ``name``: None for the next free one. ``thin``: preallocate nothing unless the storage is configured
-        to; for the target of a copy or mirror, whose cost should depend on the data and not on the size.
+        The storage may round the size up: `info` returns the real one. ``name``: in the storage's own syntax;
+        ``stem``: without a format suffix, for any storage; neither: the next free name. ``thin``: preallocate
+        nothing unless the storage is configured to; for the target of a copy or mirror, whose cost should
+        depend on the data and not on the size.
         """
-        place = self._directory(storage)
-        given = None if name is None else parse_name(f"{vmid}/{name}")
-        if given is not None and format not in (None, given.format):
-            raise StorageError(f"illegal name '{name}' - wrong extension for format '{format}'")
-        if size and "subvol" in (format, given.format if given is not None else None):
-            raise StorageError("storage does not support subvol quotas")
-        place.activate()
-        with self._lock(storage, place.storage):
-            volume = given or place.next_disk(vmid, format)
-            place.take(volume)
-        with self._removed_on_error(place, volume):
-            place.create(volume, size, thin=thin)
-        return str(VolumeId(storage, volume.id))
+        driver = self.driver(storage)
+        given = None
+        if name is not None:
+            given = driver.parse_new_name(vmid, name)
+            if format not in (None, given.format):
+                raise StorageError(f"illegal name '{name}' - wrong extension for format '{format}'")
+        form = given.format if given is not None else format or self.disk_format(storage)
+        driver.check_content("images")
+        if form not in driver.formats():
+            possible = f" (possible: {', '.join(driver.formats())})" if driver.formats() else ""
+            raise StorageError(f"storage '{storage}' does not support disks of format '{form}'{possible}")
+        if stem is not None:
+            given = driver.volume_name(vmid, stem, form)
+        driver.activate()
+        return driver.volid(driver.allocate(vmid, size, form, given, thin=thin))
+
+    def activate_volume(self, volid: str, snapshot: str | None = None) -> Location:
+        """Make a volume usable on this node, until `deactivate_volume`. Idempotent."""
+        driver, volume = self._ready(volid)
+        return driver.activate_volume(volume, snapshot)
+
+    def map_volume(self, volid: str) -> Path:
+        """Like `activate_volume`, for a program other than QEMU: return a path on this node."""
+        driver, volume = self._ready(volid)
+        return driver.map_volume(volume)
+
+    def deactivate_volume(self, volid: str, snapshot: str | None = None) -> None:
+        """Release a volume on this node. Idempotent; raises VolumeInUseError if it is still open.
+
+        This also works on a storage that was disabled or restricted to other nodes while the volume was used.
+        """
+        found = parse_volume_id(volid)
+        storage = self._all().get(found.storage) or self.storage(found.storage)
+        driver = load_driver(found.storage, storage, self._host)
+        driver.deactivate_volume(driver.parse_name(found.name), snapshot)
+
+    @contextmanager
+    def activated(self, volid: str, snapshot: str | None = None) -> Iterator[Location]:
+        """Activate a volume for the block, and deactivate it afterwards unless it was active before."""
+        driver, volume = self._ready(volid)
+        with driver.activated(volume, snapshot) as location:
+            yield location
 
     def flush(self, volid: str) -> None:
         """Write a volume and its directory entry to stable storage.
 
         Call this after another process filled the volume, before a config names it or its source is deleted.
         """
-        storage, volume = self._volume(volid)
-        storage.flush(volume)
-
-    def supports_io_uring(self, volid: str) -> bool:
-        """Return whether io_uring is a safe default for QEMU's access to a volume."""
-        return self.storage(parse_volume_id(volid).storage).kind != "cifs"
+        driver, volume = self._volume(volid)
+        driver.flush(volume)
 
     def free(self, volid: str) -> bool:
-        """Remove a volume, whoever uses it; whether it was there."""
-        storage, volume = self._volume(volid)
-        storage.activate()
-        with self._lock(storage.name, storage.storage):
-            return storage.remove(volume)
+        """Delete a volume with its snapshots; return whether it existed."""
+        driver, volume = self._ready(volid)
+        return driver.free(volume)
 
     def check_unused(self, volid: str) -> None:
-        """Raises VolumeInUseError for a template's disk that others share."""
-        storage, volume = self._volume(volid)
-        if volume.is_base:
-            storage.activate()
-            storage.check_unused(volume)
+        """Raise VolumeInUseError if linked clones depend on the volume."""
+        driver, volume = self._volume(volid)
+        if volume.is_base or not isinstance(driver, DirectoryDriver):
+            driver.activate()
+            driver.check_unused(volume)
 
     def is_open(self, volid: str) -> bool:
-        """Return whether a QEMU has a disk open; raise StorageError if its locks cannot be queried.
+        """Return whether a process has a disk open; raise StorageError if that cannot be determined.
 
         Unless `has_shared_locks`, False only means that no process of this node has it open.
         """
-        storage, volume = self._volume(volid)
-        storage.activate()
-        return storage.is_open(volume)
-
-    def has_shared_locks(self, volid: str) -> bool:
-        """Return False if `is_open`, and QEMU itself, cannot see that another node uses a disk."""
-        return shares.has_shared_locks(self.storage(parse_volume_id(volid).storage))
+        driver, volume = self._ready(volid)
+        return driver.is_open(volume)
 
     def info(self, volid: str) -> VolumeInfo:
-        """Format and sizes."""
-        storage, volume = self._volume(volid)
-        storage.activate()
-        return storage.info(volume)
+        """Return format and sizes; raise VolumeMissingError if the storage has no such volume."""
+        driver, volume = self._ready(volid)
+        return driver.info(volume)
 
     def resize(self, volid: str, size: int) -> None:
-        """Grow a disk that no guest uses; a running guest's QEMU does it itself."""
-        storage, volume = self._volume(volid)
-        storage.activate()
-        storage.resize(volume, size)
+        """Grow a disk. With `Feature.RESIZE_BY_QEMU`, no VM may have it open."""
+        driver, volume = self._ready(volid)
+        if Feature.RESIZE not in driver.features(volume):
+            raise driver.unsupported(volume, "resized")
+        driver.resize(volume, size)
 
-    def source_info(self, source: str) -> ImageInfo:
+    def volumes(self, name: str, *, content: str | None = None, vmid: int | None = None) -> list[Volume]:
+        """List the content of a storage, as the API returns it."""
+        driver = self.driver(name)
+        driver.activate()
+        return [
+            volume
+            for volume in driver.list_volumes(vmid)
+            if content in (None, volume["content"]) and vmid in (None, volume.get("vmid"))
+        ]
+
+    def attributes(self, volid: str) -> dict[str, object]:
+        """``notes`` and ``protected`` of a backup; nothing of others."""
+        driver, volume = self._volume(volid)
+        return driver.files.attributes(volume) if isinstance(driver, DirectoryDriver) else {}
+
+    def annotate(self, volid: str, *, notes: str | None = None, protected: bool | None = None) -> None:
+        """Change them; None: as it is."""
+        driver, volume = self._ready(volid)
+        if not isinstance(driver, DirectoryDriver):
+            raise StorageError("only backups have notes and protection")
+        driver.files.annotate(volume, notes, protected)
+
+    # Copies
+
+    def source_info(self, source: str, snapshot: str | None = None) -> ImageInfo:
         """Return format and size of a volume or an absolute path, as `copy` would read and check it."""
-        with self._source(source, None) as (_, info):
+        with self._source(source, None, snapshot) as (_, info, _):
             return info
 
     def copy(
@@ -191,58 +283,83 @@ class Storages:
         ``format``: of a path, if the caller knows it. ``target_is_zero``: the target is fresh from
         `allocate`, so only data needs to be written. ``speed``: bytes per second, 0 for no limit.
         """
-        storage, volume = self._volume(target)
-        storage.activate()
-        with self._source(source, format) as (path, info):
-            storage.copy_from(
-                path, info.format, volume, snapshot, target_is_zero=target_is_zero, name=source, speed=speed
+        driver, volume = self._ready(target)
+        with (
+            self._source(source, format, snapshot) as (name, info, options),
+            driver.activated(volume) as location,
+            qemu_img.explaining(f"unable to copy '{source}'"),
+        ):
+            options += ["-f", info.format, "-O", volume.format]
+            options += ["--target-is-zero"] if target_is_zero else []
+            options += ["-r", str(speed)] if speed else []
+            qemu_img.convert(
+                options, name, location, lambda done: self._host.out.line(f"copied {done}% of '{source}'")
             )
 
-    def check_snapshots(self, volid: str) -> None:
-        """Refuse a disk that cannot have any."""
-        storage, volume = self._volume(volid)
-        storage.check_snapshots(volume)
+    # Snapshots and templates
 
     def snapshots(self, volid: str) -> list[str]:
         """The names of a disk's snapshots, whoever made them; also while a guest uses it."""
-        storage, volume = self._volume(volid)
-        storage.activate()
-        return storage.snapshots(volume)
+        self.check_snapshots(volid)
+        driver, volume = self._ready(volid)
+        return driver.list_snapshots(volume)
 
     def snapshot(self, volid: str, action: str, name: str) -> None:
-        """``create``, ``roll back to`` or ``delete`` a snapshot of a disk that no guest uses."""
-        storage, volume = self._volume(volid)
-        storage.activate()
-        storage.snapshot(volume, action, name)
+        """``create``, ``roll back to`` or ``delete`` a snapshot.
+
+        No guest may use the disk during a rollback, nor at all if it has `Feature.SNAPSHOT_BY_QEMU`.
+        """
+        self.check_snapshots(volid)
+        driver, volume = self._ready(volid)
+        actions = {
+            "create": driver.create_snapshot,
+            "roll back to": driver.rollback,
+            "delete": driver.delete_snapshot,
+        }
+        actions[action](volume, name)
+
+    def check_rollback(self, volid: str, name: str) -> None:
+        """Raise if a rollback would be refused. Check all disks of a guest before changing the first."""
+        self.check_snapshots(volid)
+        driver, volume = self._ready(volid)
+        driver.check_rollback(volume, name)
 
     def make_base(self, volid: str) -> str:
         """Turn a disk into a template's, of which others can be clones; its new ID."""
-        storage, volume = self._volume(volid)
-        storage.activate()
-        with self._lock(storage.name, storage.storage):
-            return str(VolumeId(storage.name, storage.make_base(volume).id))
+        driver, volume = self._ready(volid)
+        if Feature.TEMPLATE not in driver.features(volume):
+            raise StorageError(f"volume '{volid}' cannot become a template's")
+        return driver.volid(driver.make_base(volume))
 
-    def clone(self, volid: str, vmid: int) -> str:
-        """A disk for another guest that shares what it does not change with a template's; its ID."""
-        storage, base = self._volume(volid)
-        if not base.is_base:
-            raise StorageError(f"volume '{volid}' is not a template's: only those have linked clones")
-        storage.activate()
-        with self._lock(storage.name, storage.storage):
-            taken = storage.next_disk(vmid, "qcow2")
-            storage.take(taken)
-        with self._removed_on_error(storage, taken):
-            return str(VolumeId(storage.name, storage.clone(base, taken).id))
+    def clone(self, volid: str, vmid: int, snapshot: str | None = None) -> str:
+        """Create a linked clone of a template's disk or of a snapshot for another guest; return its ID."""
+        driver, volume = self._volume(volid)
+        if Feature.LINKED_CLONE not in driver.features(volume, snapshot):
+            if snapshot is None and not volume.is_base:
+                raise StorageError(f"volume '{volid}' is not a template's: only those have linked clones")
+            raise driver.unsupported(volume, "cloned without a copy")
+        driver.activate()
+        return driver.volid(driver.clone(volume, vmid, snapshot))
 
-    def volumes(self, name: str, *, content: str | None = None, vmid: int | None = None) -> list[Volume]:
-        """What lies on a storage, as the API tells it."""
-        storage = self._directory(name)
-        storage.activate()
-        return [
-            volume
-            for volume in storage.volumes()
-            if content in (None, volume["content"]) and vmid in (None, volume.get("vmid"))
-        ]
+    # Streams
+
+    def export_formats(self, volid: str, transfer: Transfer) -> tuple[str, ...]:
+        """Return the stream formats in which a volume can be sent, the best first."""
+        driver, volume = self._volume(volid)
+        return driver.export_formats(volume, transfer)
+
+    def import_formats(self, volid: str, transfer: Transfer, node: str | None = None) -> tuple[str, ...]:
+        """Return the stream formats from which a node of this version can create a volume."""
+        found = parse_volume_id(volid)
+        driver = self.driver(found.storage, node)
+        return driver.import_formats(driver.parse_name(found.name), transfer)
+
+    def counterpart(self, volid: str, storage: str, form: str, node: str | None = None) -> str:
+        """Return the ID that a copy of a guest's disk, in format ``form``, has on another storage."""
+        _, volume = self._volume(volid)
+        if volume.owner is None:
+            raise StorageError(f"volume '{volid}' belongs to no guest")
+        return self.volume_id(storage, volume.owner, stem_of(volume), form, node)
 
     def send(
         self,
@@ -252,51 +369,41 @@ class Storages:
         *,
         with_snapshots: bool = False,
         snapshot: str | None = None,
+        base: str | None = None,
+        snapshot_list: tuple[str, ...] = (),
     ) -> None:
-        """Write a volume as a stream to a descriptor; `streams` says the formats. ``snapshot``: as it was."""
-        storage, volume = self._volume(volid)
-        storage.activate()
-        possible = formats_of(volume, with_snapshots=with_snapshots)
+        """Write a volume as a stream to a descriptor. `Transfer` explains the keyword arguments."""
+        driver, volume = self._ready(volid)
+        transfer = Transfer(
+            with_snapshots=with_snapshots, snapshot=snapshot, base=base, snapshot_list=snapshot_list
+        )
+        possible = driver.export_formats(volume, transfer)
         if form not in possible:
-            how = "with" if with_snapshots else "without"
-            hint = f"possible {how} snapshots: {', '.join(possible) or 'none'}"
-            raise StorageError(f"volume '{volid}' cannot be exported in format '{form}' ({hint})")
-        with _reading(volid):
-            send(storage.path(volume), volume, storage.info(volume).size, form, out, snapshot)
+            raise _wrong_format(volid, "exported in", form, transfer, possible)
+        driver.export_volume(volume, form, out, transfer)
 
     def receive(
-        self, volid: str, form: str, source: int, *, with_snapshots: bool = False, allow_rename: bool = False
+        self,
+        volid: str,
+        form: str,
+        source: int,
+        *,
+        with_snapshots: bool = False,
+        allow_rename: bool = False,
+        snapshot: str | None = None,
+        base: str | None = None,
     ) -> str:
         """Make a volume of a stream; its ID, which is another one if the name is taken and may be changed."""
-        storage, volume = self._volume(volid)
-        check_import(volume, form, with_snapshots=with_snapshots)
-        storage.activate()
-        with self._lock(storage.name, storage.storage):
-            try:
-                storage.take(volume)
-            except VolumeExistsError:
-                if not allow_rename or volume.content != "images" or volume.owner is None:
-                    raise
-                path = storage.path(volume)
-                self._host.out.error(f"file '{path}' already exists - importing with a different name")
-                free = storage.next_disk(volume.owner, volume.format)
-                volume = base_of(free) if volume.is_base else free
-                storage.take(volume)
-        found = str(VolumeId(storage.name, volume.id))
-        with self._removed_on_error(storage, volume), _reading(found):
-            receive(source, storage.path(volume), volume, form)
-        return found
-
-    def attributes(self, volid: str) -> dict[str, object]:
-        """``notes`` and ``protected`` of a backup; nothing of others."""
-        storage, volume = self._volume(volid)
-        return storage.attributes(volume)
-
-    def annotate(self, volid: str, *, notes: str | None = None, protected: bool | None = None) -> None:
-        """Change them; None: as it is."""
-        storage, volume = self._volume(volid)
-        storage.activate()
-        storage.annotate(volume, notes, protected)
+        driver, volume = self._volume(volid)
+        transfer = Transfer(with_snapshots=with_snapshots, snapshot=snapshot, base=base)
+        possible = driver.import_formats(volume, transfer)
+        if form not in possible:
+            if "+" in form and base is None:
+                check_import(volume, form, with_snapshots=with_snapshots)  # knows the more exact reasons
+            raise _wrong_format(volid, "imported from", form, transfer, possible)
+        driver.check_content(volume.content)
+        driver.activate()
+        return driver.volid(driver.import_volume(volume, form, source, transfer, allow_rename=allow_rename))
 
     def _all(self) -> Mapping[str, Storage]:
         if self._known is not None:
@@ -308,28 +415,42 @@ class Storages:
         except CfsError as err:
             raise StorageError(str(err)) from err
 
-    def _volume(self, volid: str) -> tuple[DirectoryStorage, VolumeName]:
+    def _volume(self, volid: str) -> tuple[Driver, VolumeName]:
         found = parse_volume_id(volid)
-        return self._directory(found.storage), parse_name(found.name)
+        driver = self.driver(found.storage)
+        return driver, driver.parse_name(found.name)
 
-    def _directory(self, name: str) -> DirectoryStorage:
-        return DirectoryStorage(name, self.storage(name), self._host)
+    def _ready(self, volid: str) -> tuple[Driver, VolumeName]:
+        driver, volume = self._volume(volid)
+        driver.activate()
+        return driver, volume
 
     @contextmanager
-    def _source(self, source: str, form: str | None) -> Iterator[tuple[Path, ImageInfo]]:
-        """Yield the path from which to copy a source, with its format and size."""
+    def _source(
+        self, source: str, form: str | None, snapshot: str | None
+    ) -> Iterator[tuple[str, ImageInfo, list[str]]]:
+        """Yield the name from which ``qemu-img`` copies a source, its format and size, and its options."""
+        internal = ["-l", f"snapshot.name={snapshot}"] if snapshot else []
         if source.startswith("/"):
             path = Path(source)
             form = form or self._format_by_name(path)
         else:
-            storage, volume = self._volume(source)
-            storage.activate()
-            path, form, size = storage.path(volume), volume.format, storage.info(volume).size
+            driver, volume = self._ready(source)
+            form, size = volume.format, driver.info(volume).size
+            if Feature.COPY not in driver.features(volume, snapshot):
+                raise driver.unsupported(
+                    volume, f"copied from snapshot '{snapshot}'" if snapshot else "copied"
+                )
             if volume.content == "images":  # we wrote its header; a linked clone has a backing file
-                yield path, ImageInfo(form, size)
+                with driver.activated(volume, snapshot) as location:
+                    if snapshot and location != driver.location(volume):
+                        internal, size = [], qemu_img.virtual_size(filename(location), form, source)
+                    direct = ["-T", "none"] if isinstance(location, BlockDevice) else []
+                    yield filename(location), ImageInfo(form, size), [*internal, *direct]
                 return
+            path = Path(filename(driver.location(volume)))
         with pinned(path) as stable:
-            yield stable, check_self_contained(stable, form, source)
+            yield str(stable), check_self_contained(stable, form, source), internal
 
     def _format_by_name(self, path: Path) -> str | None:
         """Return the format of the volume that is stored at ``path``; None if its name does not tell.
@@ -357,41 +478,12 @@ class Storages:
                     if local:
                         yield content, Path(os.path.realpath(directory))
 
-    @contextmanager
-    def _removed_on_error(self, storage: DirectoryStorage, volume: VolumeName) -> Iterator[None]:
-        try:
-            yield
-        except StalledError:
-            storage.abandon(volume)
-            raise
-        except BaseException:
-            with self._lock(storage.name, storage.storage):
-                storage.remove(volume)
-            raise
 
-    @contextmanager
-    def _lock(self, name: str, storage: Storage) -> Iterator[None]:
-        """Names are given and taken by one program at a time: of the cluster, where all see the storage."""
-        path = self._host.settings.at(f"/var/lock/pve-manager/pve-storage-{name}")
-        try:
-            if storage.shared:
-                with self._host.cfs.lock(
-                    f"storage-{name}", timeout=LOCK_SECONDS, waiting=self._host.out.error
-                ):
-                    yield
-            else:
-                with file_lock(path, LOCK_SECONDS, clock=self._host.clock):
-                    yield
-        except (CfsError, LockTimeoutError) as err:
-            raise StorageError(str(err)) from err
-
-
-@contextmanager
-def _reading(volid: str) -> Iterator[None]:
-    """Errors of streams, with the volume's name."""
-    try:
-        yield
-    except StorageError as err:
-        raise type(err)(f"volume '{volid}': {err}") from err
-    except OSError as err:
-        raise StorageError(f"volume '{volid}': {err.strerror}") from err
+def _wrong_format(
+    volid: str, action: str, form: str, transfer: Transfer, possible: tuple[str, ...]
+) -> StorageError:
+    if transfer.base is not None and "+" in form:
+        return StorageError(f"format '{form}' has the whole volume, not the changes since '{transfer.base}'")
+    how = "with" if transfer.with_snapshots else "without"
+    hint = f"possible {how} snapshots: {', '.join(possible) or 'none'}"
+    return StorageError(f"volume '{volid}' cannot be {action} format '{form}' ({hint})")

@@ -12,6 +12,7 @@ import os
 import struct
 import subprocess
 from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import IO, Final
 
@@ -34,7 +35,7 @@ FORMATS: Final = (
 )
 PIECE: Final = MAX_RECORD
 
-_HEADER: Final = struct.Struct("<Q")
+SIZE_HEADER: Final = struct.Struct("<Q")
 _ONLY_LEAKS: Final = 3
 """Exit code of ``qemu-img check`` for clusters that are allocated but unused, as a crash can leave them."""
 _TAR: Final = (
@@ -74,16 +75,16 @@ def send(path: Path, volume: VolumeName, size: int, form: str, out: int, snapsho
             "a single snapshot can only be exported from 'qcow2', in format 'raw+size' or 'raw+sparse'"
         )
     if form == "tar+size":
-        _write(out, _HEADER.pack(0))
+        write_all(out, SIZE_HEADER.pack(0))
         _run([*_TAR, "-C", str(path), "-cf", "-", "."], stdout=out)
     elif converted:
         pieces = read_image(path, volume.format, snapshot)
         if form == "raw+sparse":
-            pieces = encode(size, size, _with_offsets(pieces, size))
+            pieces = encode(size, size, with_offsets(pieces, size))
         else:
-            _write(out, _HEADER.pack(size))
+            write_all(out, SIZE_HEADER.pack(size))
         for piece in pieces:
-            _write(out, piece)
+            write_all(out, piece)
     else:
         with path.open("rb") as file:
             _send_file(file.fileno(), size, form, out)
@@ -96,7 +97,7 @@ def receive(source: int, path: Path, volume: VolumeName, form: str) -> None:
     """
     kind, _, framing = form.partition("+")
     if kind == "tar":
-        _read_size(source)
+        read_size(source)
         _run([*_TAR, "-C", str(path), "-xf", "-"], stdin=source)
         flush_tree(path)
         return
@@ -104,10 +105,10 @@ def receive(source: int, path: Path, volume: VolumeName, form: str) -> None:
         if framing == "sparse":
             decoder = Decoder(stream.read)
             size, length = decoder.size, decoder.length
-            _write_records(file.fileno(), decoder.records())
+            write_records(file.fileno(), decoder.records())
         else:
-            size = _read_size(source)
-            length = _write_records(file.fileno(), _dense_records(stream))
+            size = read_size(source)
+            length = write_records(file.fileno(), dense_records(stream))
         if kind == "raw" and length != size:
             raise StorageError(f"incomplete stream: {length} of {size} bytes")
         file.truncate(length)
@@ -116,15 +117,27 @@ def receive(source: int, path: Path, volume: VolumeName, form: str) -> None:
         _check_image(path, kind, size, verified=framing == "sparse")
 
 
+@contextmanager
+def naming_errors(volid: str) -> Iterator[None]:
+    """Add the volume's ID to the errors of a stream."""
+    try:
+        yield
+    except StorageError as err:
+        err.args = (f"volume '{volid}': {err}",)
+        raise
+    except OSError as err:
+        raise StorageError(f"volume '{volid}': {err.strerror}") from err
+
+
 def _send_file(fd: int, size: int, form: str, out: int) -> None:
     length = os.lseek(fd, 0, os.SEEK_END)
     if form.startswith("raw+"):
         size = length  # differs for an image among the files to import, which is sent as it is
     if form.endswith("+sparse"):
         for chunk in encode(size, length, _allocated_pieces(fd, length)):
-            _write(out, chunk)
+            write_all(out, chunk)
         return
-    _write(out, _HEADER.pack(size))
+    write_all(out, SIZE_HEADER.pack(size))
     offset = 0
     while sent := os.sendfile(out, fd, offset, PIECE):
         offset += sent
@@ -150,7 +163,7 @@ def _allocated_pieces(fd: int, length: int) -> Iterator[tuple[int, bytes]]:
         raise StorageError("the file changed during the export: stop the guest that uses it")
 
 
-def _with_offsets(pieces: Iterable[bytes], size: int) -> Iterator[tuple[int, bytes]]:
+def with_offsets(pieces: Iterable[bytes], size: int) -> Iterator[tuple[int, bytes]]:
     offset = 0
     for piece in pieces:
         yield offset, piece
@@ -159,19 +172,19 @@ def _with_offsets(pieces: Iterable[bytes], size: int) -> Iterator[tuple[int, byt
         raise StorageError(f"read {offset} bytes from a disk of {size}: was it resized after the snapshot?")
 
 
-def _read_size(source: int) -> int:
+def read_size(source: int) -> int:
     """Read the header of a ``+size`` stream, and not a byte more."""
     header = b""
-    while len(header) < _HEADER.size and (data := os.read(source, _HEADER.size - len(header))):
+    while len(header) < SIZE_HEADER.size and (data := os.read(source, SIZE_HEADER.size - len(header))):
         header += data
-    if len(header) < _HEADER.size:
+    if len(header) < SIZE_HEADER.size:
         raise StorageError("import: no size found in export header, aborting.")
     if header == MAGIC:
         raise StorageError("this is a sparse stream: import it in the format in which it was exported")
-    return int(_HEADER.unpack(header)[0])
+    return int(SIZE_HEADER.unpack(header)[0])
 
 
-def _dense_records(stream: IO[bytes]) -> Iterator[tuple[int, bytes]]:
+def dense_records(stream: IO[bytes]) -> Iterator[tuple[int, bytes]]:
     """Yield (offset, data) of the non-zero blocks, then an empty record at the end of the stream."""
     offset = 0
     while piece := stream.read(PIECE):
@@ -181,7 +194,7 @@ def _dense_records(stream: IO[bytes]) -> Iterator[tuple[int, bytes]]:
     yield offset, b""
 
 
-def _write_records(fd: int, records: Iterable[tuple[int, bytes]]) -> int:
+def write_records(fd: int, records: Iterable[tuple[int, bytes]]) -> int:
     """Write each (offset, data); return where the last one ends.
 
     Little data stays in the page cache, so the sender sees the pace of the storage and the flush is short.
@@ -218,7 +231,7 @@ def _run(words: list[str], *, stdin: int = subprocess.DEVNULL, stdout: int = sub
         raise StorageError(str(err)) from err
 
 
-def _write(out: int, data: bytes) -> None:
+def write_all(out: int, data: bytes) -> None:
     view = memoryview(data)
     while view:
         view = view[os.write(out, view) :]

@@ -1,0 +1,308 @@
+"""The interface of storage drivers. Only `Storages` calls them; everything else asks it by volume ID.
+
+Every driver guarantees:
+
+- A new volume reads as zeros, whatever the storage held before.
+- An operation that fails leaves no new volume. One that was interrupted can be repeated.
+- A change is on stable storage when the method returns.
+- Volumes are left as active or inactive as they were found; new ones are inactive.
+- No wait is unbounded, and no slow work is done under the storage's lock.
+
+Sizes are bytes. All methods raise StorageError.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass
+from enum import Enum, auto
+from pathlib import Path
+from typing import Final
+
+from quorate.base.lock import LockTimeoutError, file_lock
+from quorate.cfs.client import CfsError
+from quorate.config.storage import Storage, disk_formats
+from quorate.node.host import Host
+from quorate.storage.location import Location, local_path
+from quorate.storage.names import StorageError, VolumeName
+
+LOCK_SECONDS: Final = 60.0
+
+Volume = dict[str, object]
+"""An entry of a storage's content as the API returns it: ``volid``, ``content``, ``format`` and ``size``; if
+known, also ``vmid``, ``used``, ``ctime`` and ``parent``."""
+
+
+class Feature(Enum):
+    """What a storage can do with a volume, or with one of its snapshots."""
+
+    SNAPSHOT = auto()
+    SNAPSHOT_BY_QEMU = auto()
+    """While a VM has it open, its QEMU must create and delete the snapshots, not the storage."""
+    RESIZE = auto()
+    RESIZE_BY_QEMU = auto()
+    """While a VM has it open, only its QEMU resizes it. Otherwise the storage does, and QEMU is told."""
+    TEMPLATE = auto()
+    LINKED_CLONE = auto()
+    COPY = auto()
+    """This state can be opened for reading."""
+    GROWS_ON_WRITE = auto()
+    """A write beyond the end extends it, so saved RAM needs no size in advance."""
+    DIRECT_IO = auto()
+    """Bypassing the page cache is a safe default."""
+    IO_URING = auto()
+    """io_uring is a safe default."""
+    VISIBLE_USE = auto()
+    """`Driver.is_open` also sees other nodes' use of a shared volume."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class VolumeInfo:
+    """Sizes in bytes: ``size`` as the guest sees it, ``used`` on the disk."""
+
+    format: str
+    size: int
+    used: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Transfer:
+    """What a stream of ``pvesm export`` and ``import`` contains."""
+
+    with_snapshots: bool = False
+    snapshot: str | None = None
+    """The state to send. For formats that carry snapshots: the newest of them."""
+    base: str | None = None
+    """The stream has only the changes since this snapshot, which the target must have."""
+    snapshot_list: tuple[str, ...] = ()
+    """The snapshots to include, oldest first, for storages that do not record their order."""
+
+
+class Driver(ABC):
+    """One storage on this node. Constructing it does no I/O.
+
+    `Storages` calls `activate` before any method that does I/O except `flush` and `deactivate_volume`, and
+    checks content types, formats and `features` first. Drivers take `lock` themselves.
+    """
+
+    def __init__(self, name: str, storage: Storage, host: Host) -> None:
+        self.name = name
+        self.storage = storage
+        self.host = host
+
+    # The storage
+
+    def on_add(self, secrets: Mapping[str, str]) -> Mapping[str, str]:
+        """Prepare a new storage before it is activated; return further keys for its section.
+
+        ``secrets``: the parameters that are kept out of storage.cfg, such as ``keyring``. This is also called
+        on a node that may not use the storage.
+        """
+        self.on_change(secrets)
+        return {}
+
+    def on_change(self, secrets: Mapping[str, str]) -> None:  # noqa: B027 - optional
+        """Store the secrets that were given."""
+
+    def on_remove(self) -> None:  # noqa: B027 - optional
+        """Delete the storage's secrets, but none of its data. Also called if adding it failed."""
+
+    @abstractmethod
+    def activate(self) -> None:
+        """Make the storage usable, or raise. Idempotent, and cheap if it is already active."""
+
+    @abstractmethod
+    def list_volumes(self, vmid: int | None = None) -> list[Volume]:
+        """List the volumes with a constant number of tool calls. ``vmid``: others may be left out."""
+
+    # Names; no I/O
+
+    def formats(self) -> tuple[str, ...]:
+        """Return the formats in which disks can be allocated, the default first."""
+        return disk_formats(self.storage.kind)
+
+    @abstractmethod
+    def parse_name(self, name: str) -> VolumeName:
+        """Parse the part of a volume ID after the storage.
+
+        What it accepts must equal `names.parse_any_name`, on which permission checks rely.
+        """
+
+    def parse_new_name(self, vmid: int, name: str) -> VolumeName:
+        """Parse the name that ``pvesm alloc`` was given for a disk of guest ``vmid``."""
+        volume = self.parse_name(name)
+        if volume.owner != vmid or volume.is_base or volume.base is not None:
+            raise StorageError(f"illegal name '{name}' - should be 'vm-{vmid}-*'")
+        return volume
+
+    @abstractmethod
+    def volume_name(self, vmid: int, stem: str, form: str) -> VolumeName:
+        """Return this storage's name for a guest's volume. ``stem``: such as ``vm-100-cloudinit``."""
+
+    @abstractmethod
+    def features(self, volume: VolumeName, snapshot: str | None = None) -> frozenset[Feature]:
+        """Return what can be done with a volume or one of its snapshots."""
+
+    @abstractmethod
+    def location(self, volume: VolumeName, snapshot: str | None = None) -> Location:
+        """Return where a volume is found once it is active, whether or not it exists.
+
+        A qcow2 image contains its snapshots: their location is the image's.
+        """
+
+    # Volumes
+
+    @abstractmethod
+    def allocate(
+        self, vmid: int, size: int, form: str, volume: VolumeName | None = None, *, thin: bool = False
+    ) -> VolumeName:
+        """Create a disk of at least ``size``. Raises VolumeExistsError if ``volume`` is taken.
+
+        ``volume``: None for the next free name. ``thin``: preallocate nothing unless configured to.
+        """
+
+    @abstractmethod
+    def free(self, volume: VolumeName) -> bool:
+        """Delete a volume with its snapshots; return whether it existed. Refuses what `check_unused` does."""
+
+    def check_unused(self, volume: VolumeName) -> None:  # noqa: B027 - optional
+        """Raise VolumeInUseError if linked clones depend on the volume."""
+
+    @abstractmethod
+    def info(self, volume: VolumeName) -> VolumeInfo:
+        """Return format and sizes, also of an inactive volume; raise VolumeMissingError if there is none."""
+
+    @abstractmethod
+    def is_open(self, volume: VolumeName) -> bool:
+        """Return whether a process has the volume open; False if it does not exist."""
+
+    def is_active(self, volume: VolumeName, snapshot: str | None = None) -> bool:
+        """Return whether its location can be opened without `activate_volume`."""
+        return True
+
+    def activate_volume(self, volume: VolumeName, snapshot: str | None = None) -> Location:
+        """Make the volume's location usable on this node. Idempotent."""
+        return self.location(volume, snapshot)
+
+    def map_volume(self, volume: VolumeName) -> Path:
+        """Activate the volume for a program other than QEMU, and return its path on this node."""
+        path = local_path(self.activate_volume(volume))
+        if path is None:
+            raise self.unsupported(volume, "opened by a path")
+        return path
+
+    def deactivate_volume(self, volume: VolumeName, snapshot: str | None = None) -> None:  # noqa: B027
+        """Undo `activate_volume` and `map_volume`. Idempotent; the volume may be gone.
+
+        Raises VolumeInUseError if the volume stays active because a process has it open.
+        """
+
+    @abstractmethod
+    def flush(self, volume: VolumeName) -> None:
+        """Write to stable storage what another process of this node wrote to the volume."""
+
+    def resize(self, volume: VolumeName, size: int) -> None:
+        """Grow a disk to at least ``size``; the new part reads as zeros. Never shrinks it."""
+        raise self.unsupported(volume, "resized")
+
+    # Snapshots
+
+    def list_snapshots(self, volume: VolumeName) -> list[str]:
+        """Return their names, also while a guest uses the volume."""
+        raise self.unsupported(volume, "snapshotted")
+
+    def create_snapshot(self, volume: VolumeName, name: str) -> None:
+        raise self.unsupported(volume, "snapshotted")
+
+    def delete_snapshot(self, volume: VolumeName, name: str) -> None:
+        raise self.unsupported(volume, "snapshotted")
+
+    def check_rollback(self, volume: VolumeName, name: str) -> None:
+        """Raise if `rollback` would be refused, so that no disk of a guest is rolled back alone."""
+        if name not in self.list_snapshots(volume):
+            raise StorageError(f"volume '{self.volid(volume)}' has no snapshot '{name}'")
+
+    def rollback(self, volume: VolumeName, name: str) -> None:
+        """Return a volume that no guest uses to a snapshot, which stays."""
+        raise self.unsupported(volume, "rolled back")
+
+    # Templates
+
+    def make_base(self, volume: VolumeName) -> VolumeName:
+        """Turn a disk into a template's read-only base, and return its new name."""
+        raise self.unsupported(volume, "turned into a template's disk")
+
+    def clone(self, volume: VolumeName, vmid: int, snapshot: str | None = None) -> VolumeName:
+        """Create a linked clone for guest ``vmid`` under its next free name."""
+        raise self.unsupported(volume, "cloned without a copy")
+
+    # Streams
+
+    @abstractmethod
+    def export_formats(self, volume: VolumeName, transfer: Transfer) -> tuple[str, ...]:
+        """Return the stream formats in which the volume can be sent, the best first. No I/O."""
+
+    @abstractmethod
+    def import_formats(self, volume: VolumeName, transfer: Transfer) -> tuple[str, ...]:
+        """Return the stream formats from which the volume can be created. No I/O."""
+
+    @abstractmethod
+    def export_volume(self, volume: VolumeName, form: str, out: int, transfer: Transfer) -> None:
+        """Write a stream in one of the `export_formats` to the descriptor ``out``."""
+
+    @abstractmethod
+    def import_volume(
+        self, volume: VolumeName, form: str, source: int, transfer: Transfer, *, allow_rename: bool = False
+    ) -> VolumeName:
+        """Create the volume from a stream in one of the `import_formats`; a short stream leaves nothing.
+
+        ``allow_rename``: if the name is taken, use the owner's next free one.
+        """
+
+    # For subclasses
+
+    def volid(self, volume: VolumeName) -> str:
+        return f"{self.name}:{volume.id}"
+
+    def unsupported(self, volume: VolumeName, action: str) -> StorageError:
+        return StorageError(
+            f"volume '{self.volid(volume)}' cannot be {action}: storages of type '{self.storage.kind}' do not"
+            f" support that for format '{volume.format}'"
+        )
+
+    def check_content(self, content: str) -> None:
+        """Refuse a content type that the storage is not configured for."""
+        contents = self.storage.contents
+        if content not in contents and not (content == "images" and "rootdir" in contents):
+            raise StorageError(f"storage '{self.name}' does not support content type '{content}'")
+
+    @contextmanager
+    def activated(self, volume: VolumeName, snapshot: str | None = None) -> Iterator[Location]:
+        """Activate a volume for the block, and deactivate it afterwards unless it was active before."""
+        was_active = self.is_active(volume, snapshot)
+        location = self.activate_volume(volume, snapshot)
+        try:
+            yield location
+        finally:
+            if not was_active:
+                try:
+                    self.deactivate_volume(volume, snapshot)
+                except StorageError as err:  # must not hide the block's result
+                    self.host.out.error(f"volume '{self.volid(volume)}' stays active: {err}")
+
+    @contextmanager
+    def lock(self) -> Iterator[None]:
+        """Hold the storage's lock, which is cluster-wide if the storage is shared. Not reentrant."""
+        path = self.host.settings.at(f"/var/lock/pve-manager/pve-storage-{self.name}")
+        try:
+            if self.storage.shared:
+                name = f"storage-{self.name}"
+                with self.host.cfs.lock(name, timeout=LOCK_SECONDS, waiting=self.host.out.error):
+                    yield
+            else:
+                with file_lock(path, LOCK_SECONDS, clock=self.host.clock):
+                    yield
+        except (CfsError, LockTimeoutError) as err:
+            raise StorageError(str(err)) from err

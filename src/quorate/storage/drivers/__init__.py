@@ -1,0 +1,1 @@
+"""One module per storage type; `table` says which."""

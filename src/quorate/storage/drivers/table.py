@@ -1,0 +1,32 @@
+"""The driver of each storage type. A driver's module is imported when it is first used."""
+
+from __future__ import annotations
+
+from importlib import import_module
+from typing import Final
+
+from quorate.config.storage import Storage
+from quorate.node.host import Host
+from quorate.storage.driver import Driver
+from quorate.storage.names import StorageError
+
+DRIVERS: Final = {
+    "btrfs": "directory:DirectoryDriver",
+    "cephfs": "directory:DirectoryDriver",
+    "cifs": "directory:DirectoryDriver",
+    "dir": "directory:DirectoryDriver",
+    "glusterfs": "directory:DirectoryDriver",
+    "nfs": "directory:DirectoryDriver",
+}
+
+
+def load_driver(name: str, storage: Storage, host: Host) -> Driver:
+    """Return the driver of a storage; raise StorageError if its type has none."""
+    if storage.kind not in DRIVERS:
+        raise StorageError(
+            f"storage '{name}' is of type '{storage.kind}', which has no driver: move its volumes to a"
+            f" storage of type {', '.join(DRIVERS)}"
+        )
+    module, _, driver = DRIVERS[storage.kind].partition(":")
+    found: type[Driver] = getattr(import_module(f"{__package__}.{module}"), driver)
+    return found(name, storage, host)

@@ -1,0 +1,137 @@
+"""Runs the tools of volume managers. Every wait is bounded, and a missing tool is reported with its package.
+
+A tool that is blocked in the kernel cannot be killed, so it is abandoned rather than waited for.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import shlex
+import shutil
+import subprocess
+import time
+from collections.abc import Callable, Sequence
+from tempfile import TemporaryFile
+from typing import Final
+
+from quorate.base.commands import COMMAND_PATH, CommandError, Result, start
+from quorate.storage.names import StorageError
+from quorate.storage.stall import POLL_INTERVAL, StalledError, Watchdog, kill_process, process_counters
+
+TIMEOUT: Final = 60.0
+"""Seconds for a command that only reads or changes metadata."""
+MAX_MESSAGE: Final = 4096
+"""Characters of error output to keep."""
+
+_TOOLS: Final = {
+    "btrfs-progs": "btrfs mkfs.btrfs",
+    "ceph-base": "monmaptool",
+    "ceph-common": "ceph ceph-authtool mount.ceph rados rbd",
+    "ceph-fuse": "ceph-fuse mount.fuse.ceph",
+    "ceph-mds": "ceph-mds",
+    "ceph-mgr": "ceph-mgr",
+    "ceph-mon": "ceph-mon",
+    "ceph-osd": "ceph-osd ceph-volume",
+    "e2fsprogs": "chattr mkfs.ext4",
+    "fdisk": "sfdisk",
+    "lvm2": "lvchange lvconvert lvcreate lvextend lvm lvmconfig lvremove lvrename lvs pvcreate pvremove pvs"
+    " vgchange vgcreate vgremove vgs vgscan",
+    "nfs-common": "showmount",
+    "open-iscsi": "iscsiadm",
+    "qemu-utils": "qemu-img qemu-nbd",
+    "smartmontools": "smartctl",
+    "smbclient": "smbclient",
+    "thin-provisioning-tools": "thin_check thin_dump",
+    "udev": "udevadm",
+    "util-linux": "blkdiscard blkid blockdev lsblk wipefs",
+    "xfsprogs": "mkfs.xfs",
+    "zfsutils-linux": "zfs zpool",
+}
+PACKAGES: Final = {tool: package for package, tools in _TOOLS.items() for tool in tools.split()}
+"""The Debian package of each tool."""
+
+
+class MissingToolError(StorageError):
+    """A tool is not installed."""
+
+
+class ToolError(StorageError):
+    """A tool reported a failure."""
+
+    def __init__(self, text: str, status: int, stderr: str) -> None:
+        super().__init__(text)
+        self.status = status
+        self.stderr = stderr
+
+
+def missing_tool_text(tool: str) -> str:
+    """Return the message for a tool that is not installed."""
+    advice = f": install the package '{PACKAGES[tool]}'" if tool in PACKAGES else ""
+    return f"'{tool}' is not installed{advice}"
+
+
+def require_tool(tool: str, what: str) -> None:
+    """Raise MissingToolError unless the tool is installed. ``what``: begins the message."""
+    if shutil.which(tool, path=COMMAND_PATH) is None:
+        raise MissingToolError(f"{what}: {missing_tool_text(tool)}")
+
+
+def run_tool(
+    argv: Sequence[str],
+    what: str,
+    *,
+    timeout: float | None = TIMEOUT,
+    accept: Sequence[int] = (0,),
+    stdin: int | str = "",
+    stdout: int | None = None,
+    progress: Callable[[], object] | None = None,
+) -> Result:
+    """Run a tool and return its output. Raises MissingToolError, ToolError, StalledError.
+
+    ``what``: begins every message, such as "unable to resize volume 'V'". ``accept``: the exit codes that are
+    no failure. ``stdin``: text (use it for secrets) or a descriptor. ``stdout``: a descriptor that receives
+    the output instead. ``timeout``: None for long work, which fails only if it makes no progress for
+    `stall.STALL_TIMEOUT`; ``progress`` then replaces the process's CPU and I/O counters as the indicator.
+    """
+    require_tool(argv[0], what)
+    with TemporaryFile() as given, TemporaryFile() as out, TemporaryFile() as errors:
+        if isinstance(stdin, str):
+            given.write(stdin.encode())
+            given.seek(0)
+        try:
+            process = start(
+                argv,
+                stdin=given if isinstance(stdin, str) else stdin,
+                stdout=out if stdout is None else stdout,
+                stderr=errors,
+            )
+        except CommandError as err:
+            raise StorageError(f"{what}: {err}") from err
+        try:
+            _wait(process, f"{what}: '{argv[0]}'", timeout, progress)
+        finally:
+            kill_process(process)
+        out.seek(0)
+        errors.seek(0)
+        texts = (out.read().decode("utf-8", "replace"), errors.read().decode("utf-8", "replace"))
+    result = Result(process.returncode, *texts)
+    if result.status not in accept:
+        reason = f"got signal {-result.status}" if result.status < 0 else f"exit code {result.status}"
+        said = (result.stderr.strip() or result.stdout.strip())[-MAX_MESSAGE:]
+        text = f"{what}: {said or 'no message'} (command '{shlex.join(argv)}': {reason})"
+        raise ToolError(text, result.status, result.stderr)
+    return result
+
+
+def _wait(
+    process: subprocess.Popen[bytes], what: str, timeout: float | None, progress: Callable[[], object] | None
+) -> None:
+    watchdog, started = Watchdog(what), time.monotonic()
+    while True:
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            process.wait(POLL_INTERVAL)
+            return
+        if timeout is None:
+            watchdog.check(process_counters(process.pid) if progress is None else progress())
+        elif time.monotonic() - started > timeout:
+            raise StalledError(f"{what} did not finish within {timeout:g} s: check that the storage responds")
