@@ -43,7 +43,7 @@ _TOOLS: Final = {
     "smbclient": "smbclient",
     "thin-provisioning-tools": "thin_check thin_dump",
     "udev": "udevadm",
-    "util-linux": "blkdiscard blkid blockdev lsblk wipefs",
+    "util-linux": "blkdiscard blkid blockdev lsblk partx wipefs",
     "xfsprogs": "mkfs.xfs",
     "zfsutils-linux": "zfs zpool",
 }

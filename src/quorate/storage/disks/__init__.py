@@ -1,0 +1,1 @@
+"""The physical disks of a node: inventory, SMART, and creating storages on them."""
