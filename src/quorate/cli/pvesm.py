@@ -35,7 +35,7 @@ from quorate.schema import Boolean, Parameters, String
 from quorate.storage.flushing import flush_open_file
 from quorate.storage.names import StorageError, parse_volume_id
 from quorate.storage.storages import Storages
-from quorate.storage.streams import FORMATS
+from quorate.storage.streams import FORMATS, NATIVE_FORMATS
 from quorate.storage.usage import local_storages, parse_mounts, spaces
 from quorate.tasks import local_node
 
@@ -47,8 +47,8 @@ CLIENT_SECONDS: Final = 30.0
 
 _CONTENT: Final = "/nodes/{node}/storage/{storage}/content"
 COMMANDS: Final[Mapping[str, Entry]] = {
-    "add": Entry("POST /storage", ("type", "storage"), silent=True),
-    "set": Entry("PUT /storage/{storage}", ("storage",), silent=True),
+    "add": Entry("POST /storage", ("type", "storage"), silent=True, files=("keyring",)),
+    "set": Entry("PUT /storage/{storage}", ("storage",), silent=True, files=("keyring",)),
     "remove": Entry("DELETE /storage/{storage}", ("storage",)),
 }
 _BY_NAME: Final = by_name([*STORAGES, *CHANGES, *CONTENT, *VOLUMES])
@@ -61,13 +61,16 @@ _VOLUME: Final[Parameters] = {"volume": String(description="Volume ID, STORAGE:N
 _SNAPSHOTS: Final = Boolean(description="The stream contains the image's snapshots.", optional=True)
 _STREAM: Final[Parameters] = {
     **_VOLUME,
-    "format": String(description="Format of the stream.", enum=FORMATS),
+    "format": String(description="Format of the stream.", enum=(*FORMATS, *NATIVE_FORMATS)),
     "with-snapshots": _SNAPSHOTS,
 }
 
 
+_SNAPSHOT_NAME: Final = r"[A-Za-z0-9_][A-Za-z0-9_-]{0,79}"
 _BASE: Final = String(
-    description="Refused: streams of changes need btrfs or ZFS.", format="pve-configid", optional=True
+    description="Btrfs, ZFS: the stream has only the changes since this snapshot.",
+    pattern=_SNAPSHOT_NAME,
+    optional=True,
 )
 
 
@@ -127,13 +130,28 @@ def _own_commands(settings: Settings) -> Iterator[Command]:
     streams = ("volume", "format", "filename")
     target = String(description="File to write, or '-' for standard output.", min_length=1)
     text = "Write a volume as a stream, for 'pvesm import'."
-    snapshot = String(description="Write it as it was then.", format="pve-configid", optional=True)
-    own = {"filename": target, "snapshot": snapshot, "base": _BASE}
+    snapshot = String(description="Write it as it was then.", pattern=_SNAPSHOT_NAME, optional=True)
+    names = String(
+        description="Btrfs: the snapshots to include, oldest first, separated by commas.",
+        pattern=rf"(?:{_SNAPSHOT_NAME}(?:,{_SNAPSHOT_NAME})*)?",
+        optional=True,
+    )
+    own = {"filename": target, "snapshot": snapshot, "base": _BASE, "snapshot-list": names}
     yield command(2, "export", _export, text, {**_STREAM, **own}, streams)
     source = String(description="File to read, '-' for standard input, or unix://PATH.", min_length=1)
     rename = Boolean(description="Take another name if there is such a volume already.", optional=True)
     text = "Make a volume from a stream of 'pvesm export'."
-    taken: Parameters = {"filename": source, "allow-rename": rename, "base": _BASE}
+    taken: Parameters = {
+        "filename": source,
+        "allow-rename": rename,
+        "base": _BASE,
+        "snapshot": String(
+            description="The newest snapshot in the stream.", pattern=_SNAPSHOT_NAME, optional=True
+        ),
+        "delete-snapshot": String(
+            description="Delete this snapshot after the import.", pattern=_SNAPSHOT_NAME, optional=True
+        ),
+    }
     yield command(2, "import", _import, text, {**_STREAM, **taken}, streams)
     formats = Boolean(description="Also list the stream formats that this node can import.", optional=True)
     text = "Show the version of the storage interface."
@@ -229,16 +247,7 @@ def _resize(settings: Settings, params: dict[str, Any]) -> int:
     return 0
 
 
-def _refuse_base(params: dict[str, Any]) -> None:
-    if "base" in params:
-        raise CommandFailed(
-            f"format '{params['format']}' has the whole volume, not the changes since '{params['base']}'"
-        )
-
-
 def _export(settings: Settings, params: dict[str, Any]) -> int:
-    _refuse_base(params)
-
     def send(out: int) -> None:
         _storages(settings).send(
             params["volume"],
@@ -246,6 +255,8 @@ def _export(settings: Settings, params: dict[str, Any]) -> int:
             out,
             with_snapshots=bool(params.get("with-snapshots")),
             snapshot=params.get("snapshot"),
+            base=params.get("base"),
+            snapshot_list=tuple(filter(None, params.get("snapshot-list", "").split(","))),
         )
 
     if params["filename"] == "-":
@@ -271,15 +282,22 @@ def _export(settings: Settings, params: dict[str, Any]) -> int:
 
 
 def _import(settings: Settings, params: dict[str, Any]) -> int:
-    _refuse_base(params)
+    storages = _storages(settings)
     with _source(params["filename"]) as source:
-        volid = _storages(settings).receive(
+        volid = storages.receive(
             params["volume"],
             params["format"],
             source,
             with_snapshots=bool(params.get("with-snapshots")),
             allow_rename=bool(params.get("allow-rename")),
+            snapshot=params.get("snapshot"),
+            base=params.get("base"),
         )
+    if "delete-snapshot" in params:
+        try:
+            storages.snapshot(volid, "delete", params["delete-snapshot"])
+        except StorageError as err:  # the volume is complete, and the sender needs its name
+            print(f"warning: {err}", file=sys.stderr)
     print(f"successfully imported '{volid}'")
     return 0
 
@@ -324,7 +342,7 @@ def _api_info(settings: Settings, params: dict[str, Any]) -> int:
     version, age = API_VERSION
     print(f"APIVER {version}\nAPIAGE {age}")
     if params.get("formats"):
-        print("FORMATS", *FORMATS)
+        print("FORMATS", *FORMATS, *NATIVE_FORMATS)
     return 0
 
 

@@ -107,7 +107,11 @@ class Driver(ABC):
         """Store the secrets that were given."""
 
     def on_remove(self) -> None:  # noqa: B027 - optional
-        """Delete the storage's secrets, but none of its data. Also called if adding it failed."""
+        """Delete the storage's secrets, but none of its data."""
+
+    def secret_files(self) -> tuple[str, ...]:
+        """Return the files below /etc/pve that `on_add` may write; they are restored if adding fails."""
+        return ()
 
     @abstractmethod
     def activate(self) -> None:

@@ -33,6 +33,8 @@ FORMATS: Final = (
     "qcow2+sparse",
     "vmdk+sparse",
 )
+NATIVE_FORMATS: Final = ("btrfs", "zfs")
+"""Streams of a file system's own tools, which its driver handles."""
 PIECE: Final = MAX_RECORD
 
 SIZE_HEADER: Final = struct.Struct("<Q")

@@ -32,14 +32,15 @@ from quorate.schema import (
     Parameter,
     String,
 )
+from quorate.storage import setup
+from quorate.storage.drivers.table import load_driver
 from quorate.storage.names import StorageError
-from quorate.storage.shares import credentials_file
-from quorate.storage.storages import Storages
-from quorate.storage.volumes import KINDS as DIRECTORIES
 from quorate.tasks import warn
 
 ADD_SECONDS: Final = 100.0
 """A share may take its time to be mounted; the file system lets a lock expire after 120 s."""
+
+_SECRET_TYPES: Final = {"password": ("cifs",), "keyring": ("rbd", "cephfs")}
 
 STORAGE: Final = String(description="Name of the storage.", format="pve-storage-id", max_length=100)
 
@@ -48,22 +49,16 @@ def _add(
     ctx: Context,
     storage: str,
     type: str,  # noqa: A002
-    password: str | None = None,
     **options: object,
 ) -> dict[str, object]:
-    cfs = Cfs(ctx.settings)
+    cfs, host = Cfs(ctx.settings), Host(settings=ctx.settings, node=ctx.node)
     with _refusing("create storage failed"), cfs.lock(file_lock_id(FILE), hold=ADD_SECONDS) as held:
-        text = add_storage(_text(cfs), storage, type, _named(options))
-        added = parse_storages(text)[storage]
-        _set_password(cfs, storage, added.kind, password)
-        try:
-            if added.kind in DIRECTORIES and added.is_for(ctx.node):
-                Storages(Host(settings=ctx.settings, node=ctx.node), parse_storages(text)).activate(storage)
+        secrets, before = _take_secrets(type, options), _text(cfs)
+        text = add_storage(before, storage, type, _named(options))
+        with setup.adding(host, storage, parse_storages(text)[storage], secrets) as further:
+            text = add_storage(before, storage, type, {**further, **_named(options)})
             held.remaining()
             cfs.write(FILE, encode(text))
-        except BaseException:
-            cfs.remove(credentials_file(storage))
-            raise
     record(ctx.settings, f"added storage '{storage}'", user=ctx.user)
     return {"storage": storage, "type": type}
 
@@ -73,7 +68,6 @@ def _change(
     storage: str,
     delete: list[str] | None = None,
     digest: str | None = None,
-    password: str | None = None,
     **options: object,
 ) -> dict[str, object]:
     cfs = Cfs(ctx.settings)
@@ -81,8 +75,12 @@ def _change(
         before = _text(cfs)
         if digest is not None and digest != digest_of(encode(before)):
             raise StorageError("detected modified configuration - file changed by other user? Try again.")
+        current = parse_storages(before).get(storage)
+        secrets = _take_secrets(current.kind if current is not None else None, options)
         text = change_storage(before, storage, _named(options), delete or ())
-        _set_password(cfs, storage, parse_storages(text)[storage].kind, password)
+        if secrets:
+            host = Host(settings=ctx.settings, node=ctx.node)
+            load_driver(storage, parse_storages(text)[storage], host).on_change(secrets)
         held.remaining()
         cfs.write(FILE, encode(text))
     record(ctx.settings, f"changed storage '{storage}'", user=ctx.user)
@@ -94,10 +92,13 @@ def _remove(ctx: Context, storage: str) -> None:
     with _refusing("delete storage failed"), change_users(ctx.settings) as (users, _):
         # Both locks first: the storage is not gone without its rules, or a second try would not find it
         with cfs.lock(file_lock_id(FILE)) as held:
-            text = remove_storage(_text(cfs), storage)
+            before = _text(cfs)
+            text = remove_storage(before, storage)
             held.remaining()
             cfs.write(FILE, encode(text))
-            cfs.remove(credentials_file(storage))
+            setup.forget(
+                Host(settings=ctx.settings, node=ctx.node), storage, parse_storages(before).get(storage)
+            )
         forget_storage(users, storage)
     left = guests_on_storage(cfs, storage)
     text = f", on which these guests have volumes: {', '.join(map(str, left))}" if left else ""
@@ -106,14 +107,13 @@ def _remove(ctx: Context, storage: str) -> None:
         warn(f"storage '{storage}' is removed{text}")
 
 
-def _set_password(cfs: Cfs, storage: str, kind: str, password: str | None) -> None:
-    """Where ``mount.cifs`` reads it. None: as it is."""
-    if password is None:
-        return
-    if kind != "cifs":
-        raise StorageChangeError(f"storages of type '{kind}' have no such option", "password")
-    cfs.make_directory("priv/storage", mode=0o700)
-    cfs.write(credentials_file(storage), f"password={password}\n".encode(), mode=0o600)
+def _take_secrets(kind: str | None, options: dict[str, object]) -> dict[str, str]:
+    """Remove from ``options`` what must not be written to storage.cfg, and return it."""
+    secrets = {key: str(options.pop(key)) for key in _SECRET_TYPES if key in options}
+    for key in secrets:
+        if kind is not None and kind not in _SECRET_TYPES[key]:
+            raise StorageChangeError(f"storages of type '{kind}' have no such option", key)
+    return secrets
 
 
 @contextmanager
@@ -148,10 +148,15 @@ _CHANGED: Final = Object(
     properties={"storage": String(description="Its name."), "type": String(description="Its type.")}
 )
 _ONE: Final[dict[str, Parameter]] = {"storage": STORAGE}
-_PASSWORD: Final[dict[str, Parameter]] = {
+_SECRETS: Final[dict[str, Parameter]] = {
+    "keyring": String(
+        description="RBD, CephFS: content of the keyring or secret file of an external Ceph cluster.",
+        max_length=4096,
+        optional=True,
+    ),
     "password": String(
         description="CIFS: password of the user.", pattern=r"[^\r\n]+", max_length=256, optional=True
-    )
+    ),
 }
 
 OPERATIONS: Final = [
@@ -161,7 +166,7 @@ OPERATIONS: Final = [
         name="create",
         description="Add a storage to the cluster. It is tried on this node first, if this node may use it.",
         handler=_add,
-        parameters={**_ONE, "type": String(description="Its type.", enum=KINDS), **OPTIONS, **_PASSWORD},
+        parameters={**_ONE, "type": String(description="Its type.", enum=KINDS), **OPTIONS, **_SECRETS},
         returns=_CHANGED,
         permission=_ALLOCATE,
         protected=True,
@@ -175,7 +180,7 @@ OPERATIONS: Final = [
         parameters={
             **_ONE,
             **OPTIONS,
-            **_PASSWORD,
+            **_SECRETS,
             "delete": String(description="Options to reset.", format="string-list", optional=True),
             "digest": String(
                 description="Only change the file if it has this digest.", max_length=64, optional=True

@@ -35,6 +35,9 @@ class DirectoryDriver(Driver):
     def on_remove(self) -> None:
         self.host.cfs.remove(shares.credentials_file(self.name))
 
+    def secret_files(self) -> tuple[str, ...]:
+        return (shares.credentials_file(self.name),)
+
     def activate(self) -> None:
         self.files.activate()
 

@@ -1,0 +1,55 @@
+"""What happens on this node when a storage is added to storage.cfg or removed from it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, contextmanager
+from dataclasses import replace
+from typing import Final
+
+from quorate.config.storage import Storage
+from quorate.node.host import Host
+from quorate.storage.drivers.table import DRIVERS, load_driver
+from quorate.storage.names import StorageError
+
+_MAY_COME_LATER: Final = ("lvm", "lvmthin", "zfspool")
+"""Released versions add these without looking at the node, so scripts may create the pool afterwards."""
+
+
+@contextmanager
+def adding(
+    host: Host, name: str, storage: Storage, secrets: Mapping[str, str]
+) -> Iterator[Mapping[str, str]]:
+    """Store a new storage's secrets, try it on this node, and yield further keys for its section.
+
+    If this or the block fails, the secret files are as they were. Raises StorageError.
+    """
+    if storage.kind not in DRIVERS:
+        yield {}
+        return
+    driver = load_driver(name, storage, host)
+    with ExitStack() as undo:
+        for file in driver.secret_files():
+            try:
+                undo.callback(host.cfs.write, file, host.cfs.read(file), mode=0o600)
+            except FileNotFoundError:
+                undo.callback(host.cfs.remove, file)
+        further: Mapping[str, str] = {}
+        try:
+            further = driver.on_add(secrets)
+            if storage.is_for(host.node):
+                load_driver(name, replace(storage, options={**further, **storage.options}), host).activate()
+        except StorageError as err:
+            if storage.kind not in _MAY_COME_LATER or "base" in storage.options:
+                raise
+            host.out.warning(
+                f"storage '{name}' is added, but cannot be used on node '{host.node}' yet: {err}"
+            )
+        yield further
+        undo.pop_all()
+
+
+def forget(host: Host, name: str, storage: Storage | None) -> None:
+    """Delete the secrets of a removed storage. ``storage``: None if its section was invalid."""
+    if storage is not None and storage.kind in DRIVERS:
+        load_driver(name, storage, host).on_remove()
