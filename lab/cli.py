@@ -173,6 +173,7 @@ def _add_lab(parser: argparse.ArgumentParser) -> None:
     command.add_argument(
         "--zfs", action="store_true", help="add ZFS to --kernel qemu (compiled on first use)"
     )
+    command.add_argument("--ceph", action="store_true", help="add Ceph's packages (installed on first use)")
     command.add_argument("--plain", action="store_true", help="plain Debian hosts, without quorate")
     command.set_defaults(handler=_lab_up)
 

@@ -16,11 +16,15 @@ FILE = "hardware.json"
 
 @dataclass(frozen=True, slots=True)
 class Hardware:
-    """``memory``: MiB per node. ``zfs``: whether the nodes get the ZFS modules and tools."""
+    """``memory``: MiB per node. ``zfs``: whether the nodes get the ZFS modules and tools.
+
+    ``ceph``: whether they get Ceph's packages.
+    """
 
     kernel: str = SHARED_KERNEL
     memory: int | None = None
     zfs: bool = False
+    ceph: bool = False
 
     @classmethod
     def load(cls, lab_dir: Path) -> Hardware:

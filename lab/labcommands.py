@@ -108,6 +108,7 @@ def up(arguments: argparse.Namespace) -> int:
         kernel=arguments.kernel,
         memory=arguments.memory,
         zfs=arguments.zfs,
+        ceph=arguments.ceph,
     )
     lab.start()  # shows the progress of what it builds on first use
     with ExitStack() as on_failure, Step(f"Booting {arguments.nodes} nodes"):

@@ -48,7 +48,8 @@ class Lab:
     for some nodes. ``seen``: directories that the nodes see as well, read-only: {machine's: node's path}.
 
     ``kernel``: "uml" or "qemu" gives each node a kernel of its own, a spare disk and ``memory`` MiB;
-    ``zfs`` adds ZFS to "qemu". ``plain`` is short for ``root=ensure_plain_root()``.
+    ``zfs`` adds ZFS to "qemu", ``ceph`` adds Ceph's packages to any kernel. ``plain`` is short for
+    ``root=ensure_plain_root()``.
     """
 
     def __init__(
@@ -68,6 +69,7 @@ class Lab:
         memory: int | None = None,
         zfs: bool = False,
         plain: bool = False,
+        ceph: bool = False,
     ) -> None:
         self.name = name or f"t{os.getpid()}-{next(_numbers)}"
         self._size = (nodes, links)
@@ -79,7 +81,7 @@ class Lab:
         self._plain = plain
         self._roots = dict(roots or {})
         self._seen = dict(seen or {})
-        self._hardware = Hardware(kernel, memory, zfs)
+        self._hardware = Hardware(kernel, memory, zfs, ceph)
         self._record: Record | None = None
 
     @classmethod

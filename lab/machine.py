@@ -23,7 +23,7 @@ from lab.base import ensure_base
 from lab.boot import POWER_OFF_SIGNAL, start_argv
 from lab.errors import LabError
 from lab.hardware import DEFAULT_MEMORY_MIB, Hardware
-from lab.images import BOOT_PACKAGES, STORAGE_PACKAGES, ZFS_PACKAGES, ensure_image
+from lab.images import BOOT_PACKAGES, STORAGE_PACKAGES, ZFS_PACKAGES, ensure_ceph_root, ensure_image
 from lab.keys import ssh_key
 from lab.layer import ROOT, binds
 from lab.machine_boot import CACHED, CONTROL_HOST, CONTROL_NODE, LIVE, bind_script
@@ -94,8 +94,9 @@ class MachineBackend(Backend):
         base = ensure_base()
         packages = [*BOOT_PACKAGES, *(STORAGE_PACKAGES if self.root == base else [])]
         packages += ZFS_PACKAGES if self.hardware.zfs else []
+        root = ensure_ceph_root(self.root) if self.hardware.ceph else self.root
         (self.dir / "kernel").symlink_to(self.ensure_kernel())
-        (self.dir / "image").symlink_to(ensure_image(self.root, packages))
+        (self.dir / "image").symlink_to(ensure_image(root, packages))
         (self.dir / "tools").symlink_to(base)
         with (self.dir / "spare.img").open("wb") as spare:
             spare.truncate(SPARE_DISK_BYTES)

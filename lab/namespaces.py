@@ -10,15 +10,23 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 from pathlib import Path
 
 from lab.backend import Backend
+from lab.base import words
 from lab.boot import COMMAND_SLICE, POWER_OFF_SIGNAL, RootPlan, boot_script, enter_argv, start_argv
 from lab.errors import LabError
 from lab.hardware import Hardware
+from lab.images import ensure_ceph_root
 from lab.mounts import mount_into
 from lab.processes import cgroup_pids, kill_cgroup, make_cgroup
 from lab.watchdog import install_watchdog
 
 EXIT_REBOOT = 129
 """unshare's status when its PID 1 called reboot(2) to restart (SIGHUP); 130 is power-off, 137 a kill."""
+BLOCK_DEVICE_UNITS = words(
+    "lvm2-monitor.service lvm2-lvmpolld.socket dm-event.socket blk-availability.service",
+    "systemd-udevd-control.socket systemd-udevd-kernel.socket",
+    "nvmf-autoconnect.service nvmefc-boot-connections.service",
+)
+"""Come with Ceph's dependencies. Masked, because the kernel's disks belong to the machine."""
 
 
 class NamespaceBackend(Backend):
@@ -35,11 +43,16 @@ class NamespaceBackend(Backend):
     def install(self) -> None:
         for name in ("work", "root"):
             (self.dir / name).mkdir()
+        if self._lowest_layer() != self.root:
+            masks = self.dir / "upper/etc/systemd/system"
+            masks.mkdir(parents=True, exist_ok=True)
+            for unit in BLOCK_DEVICE_UNITS:
+                (masks / unit).symlink_to("/dev/null")
 
     def prepare_boot(self) -> list[str]:
         plan = RootPlan(
             hostname=self.node,
-            lower=[self.record.layer, self.root],
+            lower=[self.record.layer, self._lowest_layer()],
             upper=self.dir / "upper",
             work=self.dir / "work",
             root=self.dir / "root",
@@ -82,6 +95,10 @@ class NamespaceBackend(Backend):
 
     def journal_directory(self) -> AbstractContextManager[Path]:
         return nullcontext(self.dir / "upper/var/log/journal")
+
+    def _lowest_layer(self) -> Path:
+        """Return the node's Debian root, building the one with Ceph if needed."""
+        return ensure_ceph_root(self.root) if Hardware.load(self.record.dir).ceph else self.root
 
     def _command_cgroup(self, command: str) -> Path:
         return self.cgroup / COMMAND_SLICE / command
