@@ -41,7 +41,7 @@ from quorate.guests.sizes import size_text
 from quorate.guests.startup import is_true
 from quorate.guests.watcher import watched
 from quorate.node.host import Host
-from quorate.storage.names import parse_name, parse_volume_id
+from quorate.storage.names import parse_any_name, parse_volume_id
 from quorate.storage.storages import Storages
 
 _NOT_COPIED: Final = (*UNUSED, "lock", "parent", "snapstate", "snaptime", "template", *STATE)
@@ -78,7 +78,7 @@ def make_template(host: Host, vmid: int, disk: str | None = None) -> None:
             if disk not in (None, key):
                 continue
             with failing():
-                if disk is None and parse_name(parse_volume_id(volume).name).is_base:
+                if disk is None and parse_any_name(parse_volume_id(volume).name).is_base:
                     continue  # an earlier call broke off behind it, or was for this one
                 base = Storages(host).make_base(volume)
             file.current.values[key] = Drive.parse(file.current.values[key]).with_options(base).to_text()

@@ -18,6 +18,7 @@ from quorate.guests.qemu.drives import drives, nics
 from quorate.guests.qemu.firmware import firmware_options
 from quorate.guests.qemu.runtime import DIRECTORY
 from quorate.guests.qemu.tpm import tpm_options
+from quorate.guests.qemu.volume_access import AccessOf, default_cache, fallback_aio, plain_file
 from quorate.guests.startup import is_true
 from quorate.schema.properties import properties
 
@@ -57,7 +58,8 @@ class Machine:
     """What the command line needs to know of the node.
 
     ``path_of``: the path of a volume ID; ``machine``, ``cpu``: as the source of a migration runs it;
-    ``supports_io_uring``: whether io_uring is a safe default for a volume ID.
+    ``supports_io_uring``: whether io_uring is a safe default for a volume ID; ``is_padded``: whether a
+    storage has rounded up the size of an EFI disk.
     """
 
     kvm: bool
@@ -68,6 +70,8 @@ class Machine:
     machine: str | None = None
     cpu: str | None = None
     supports_io_uring: Callable[[str], bool] = lambda _volume: True
+    access_of: AccessOf = plain_file
+    is_padded: Callable[[str], bool] = lambda _volume: False
 
 
 def command_line(
@@ -140,7 +144,7 @@ def _words(vmid: int, conf: Mapping[str, str], host: Machine) -> Iterator[str]:
     yield from ("-pidfile", f"{file}.pid", "-daemonize")
     if "smbios1" in conf:
         yield from ("-smbios", f"type=1,{_smbios(conf['smbios1'])}")
-    yield from firmware_options(conf, host.path_of)
+    yield from firmware_options(conf, host.path_of, host.access_of, host.is_padded)
     yield from ("-smp", _processors(conf, host))
     yield "-nodefaults"
     yield from ("-boot", "menu=on,strict=on,reboot-timeout=1000")
@@ -163,18 +167,21 @@ def _words(vmid: int, conf: Mapping[str, str], host: Machine) -> Iterator[str]:
     if conf.get("balloon") != "0":
         yield from ("-device", "virtio-balloon-pci,id=balloon0,bus=pci.0,addr=0x3,free-page-reporting=on")
     order = boot_order(conf)
-    yield from drive_options(_with_safe_aio(conf, host), host.path_of, order, aio=host.aio)
+    disks = _with_safe_aio(conf, host)
+    yield from drive_options(disks, host.path_of, order, aio=host.aio, access_of=host.access_of)
     yield from nic_options(vmid, conf, order, vhost=host.vhost)
     yield from ("-machine", f"type={machine},accel={'kvm' if kvm else 'tcg'}{_acpi(conf)}")
     yield from shlex.split(conf.get("args", ""))
 
 
 def _with_safe_aio(conf: Mapping[str, str], host: Machine) -> Mapping[str, str]:
-    """Default to ``aio=threads`` on volumes for which io_uring is not safe."""
+    """Default to another AIO mode on volumes for which io_uring is not safe."""
     changed = dict(conf)
     for key, drive in drives(conf):
         if drive.volume and "aio" not in drive.options and not host.supports_io_uring(drive.volume):
-            changed[key] = drive.with_options(aio="threads").to_text()
+            access = host.access_of(drive.volume)
+            cache = None if drive.is_cdrom else drive.options.get("cache", default_cache(access, None))
+            changed[key] = drive.with_options(aio=fallback_aio(access, cache)).to_text()
     return changed
 
 

@@ -39,6 +39,7 @@ from quorate.guests.qemu.run_state import reactivate_disks
 from quorate.guests.qemu.runtime import RuntimeFiles, running_pid, send_signal, wait_for_end
 from quorate.guests.qemu.saved_state import KEYS as STATE, SavedState, load, restore_run_state, save
 from quorate.guests.qemu.unattended import can_apply_pending, without_missing_isos
+from quorate.guests.qemu.volumes import deactivate_volumes, free_volumes as free_volumes
 from quorate.guests.qemu.whereabouts import active_vms, require_stopped_elsewhere, tell
 from quorate.guests.startup import StartupError, is_true, parse_startup
 from quorate.node.host import Host
@@ -222,6 +223,7 @@ def stop(
     that has its configuration, if that is not this one."""
     with config_lock(host, vmid):
         if running_pid(host.settings, vmid) is None:
+            deactivate_volumes(host, vmid, {})  # of one that has just crashed
             return
         if not skiplock:
             check_lock(read_config(host, vmid, owner))
@@ -234,6 +236,7 @@ def end_process(host: Host, vmid: int, seconds: float = SHUTDOWN_SECONDS) -> Non
     pid = running_pid(host.settings, vmid)
     if pid is None:
         RuntimeFiles(host.settings, vmid).remove()  # of one that was killed
+        deactivate_volumes(host, vmid, {})
         return
     deadline = host.clock.monotonic() + seconds
     try:
@@ -247,6 +250,7 @@ def end_process(host: Host, vmid: int, seconds: float = SHUTDOWN_SECONDS) -> Non
     _kill(host, vmid, pid, max(TERM_SECONDS, deadline - host.clock.monotonic()))
     RuntimeFiles(host.settings, vmid).remove()
     tell(host)
+    deactivate_volumes(host, vmid, {})
 
 
 def shut_down(
@@ -471,6 +475,7 @@ def _after_end(host: Host, vmid: int) -> None:
     """Apply what waited for the end. Without quorum it goes on waiting, for the next start."""
     RuntimeFiles(host.settings, vmid).remove()
     tell(host)
+    deactivate_volumes(host, vmid, {})
     try:
         if owner_of(host, vmid) != host.node:
             return
@@ -490,15 +495,6 @@ def with_pending(host: Host, vmid: int, file: GuestFile) -> GuestFile:
         write_config(host, vmid, file)
     free_volumes(host, doomed)
     return file
-
-
-def free_volumes(host: Host, volumes: list[str]) -> None:
-    """Remove volumes that no configuration names any more; what is left over is told."""
-    for volume in volumes:
-        try:
-            Storages(host).free(volume)
-        except StorageError as err:
-            host.out.warning(f"could not remove disk '{volume}', check manually: {err}")
 
 
 def _limit(file: GuestFile) -> int:

@@ -18,6 +18,14 @@ from quorate.guests.qemu.drives import (
     format_problem,
     nics,
 )
+from quorate.guests.qemu.volume_access import (
+    AccessOf,
+    VolumeAccess,
+    default_cache,
+    escaped,
+    plain_file,
+    protocol_options,
+)
 from quorate.guests.startup import is_true
 
 FIRST_BOOT_INDEX: Final = 100
@@ -51,7 +59,12 @@ def boot_order(conf: Mapping[str, str]) -> dict[str, int]:
 
 
 def drive_options(
-    conf: Mapping[str, str], path_of: Callable[[str], str], order: Mapping[str, int], *, aio: str
+    conf: Mapping[str, str],
+    path_of: Callable[[str], str],
+    order: Mapping[str, int],
+    *,
+    aio: str,
+    access_of: AccessOf = plain_file,
 ) -> Iterator[str]:
     """Controllers, each before its first disk, and drives."""
     _check_formats(conf)
@@ -65,14 +78,15 @@ def drive_options(
         if controller and name not in made:
             made.add(name)
             yield from ("-device", controller)
-        yield from ("-drive", _drive(key, drive, path_of, aio))
+        access = access_of(drive.volume) if drive.volume else VolumeAccess()
+        yield from ("-drive", _drive(key, drive, path_of, aio, access))
         words = [device, f"drive=drive-{key}", f"id={key}"]
         if key in order:
             words.append(f"bootindex={order[key]}")
         if is_true(drive.options.get("ssd")) and bus != "virtio":
             words.append("rotation_rate=1")
         if "serial" in drive.options:
-            words.append(f"serial={_escaped(drive.options['serial'])}")
+            words.append(f"serial={escaped(drive.options['serial'])}")
         yield from ("-device", ",".join(words))
 
 
@@ -110,19 +124,19 @@ def _place(bus: str, number: int, kind: str, drive: Drive) -> tuple[str, str, st
     return name, controller, f"scsi-{media},bus={name}.0,scsi-id={unit}"
 
 
-def _drive(key: str, drive: Drive, path_of: Callable[[str], str], aio: str) -> str:
+def _drive(key: str, drive: Drive, path_of: Callable[[str], str], aio: str, access: VolumeAccess) -> str:
     head = f"if=none,id=drive-{key}"
     if drive.is_cdrom and drive.file == EMPTY:
         return f"{head},media=cdrom"
     path = {HOST_DRIVE: "/dev/cdrom"}.get(drive.file) or (path_of(drive.file) if drive.volume else drive.file)
-    if not path.startswith("/"):
+    if drive.volume is None and not path.startswith("/"):
         raise ValueError(f"'{key}': '{drive.file}' is neither a volume nor an absolute path")
-    words = [f"file={_escaped(path)}", head, f"format={drive.format}"]
+    words = [f"file={escaped(path)}", head, f"format={drive.format}", *protocol_options(access)]
     if drive.is_cdrom:
         return ",".join([*words, "media=cdrom", "readonly=on", f"aio={drive.options.get('aio', aio)}"])
     words += [f"{name}={drive.options[name]}" for name in _COPIED if name in drive.options]
     if "cache" not in drive.options:
-        words.append("cache=none")
+        words.append(f"cache={default_cache(access, drive.options.get('aio'))}")
     words.append(f"aio={drive.options.get('aio', aio)}")
     if drive.options.get("discard") == "on":
         words.append("discard=on")
@@ -169,8 +183,3 @@ def _netdev(vmid: int, number: int, nic: Nic, conf: Mapping[str, str], *, vhost:
         words += ",vhost=on"
     queues = int(nic.options.get("queues", "0"))
     return f"{words},queues={queues}" if queues > 1 else words
-
-
-def _escaped(value: str) -> str:
-    """A comma in a value is written twice."""
-    return value.replace(",", ",,")

@@ -14,7 +14,7 @@ from quorate.config.guest import DRIVES as DRIVES
 from quorate.guests.sizes import UNITS
 from quorate.guests.startup import is_true
 from quorate.schema.properties import properties, property_parts
-from quorate.storage.names import StorageError, VolumeName, guest_of, parse_name
+from quorate.storage.names import StorageError, VolumeName, guest_of, parse_any_name
 
 UNUSED: Final = tuple(f"unused{number}" for number in range(256))
 DISKS: Final = (*DRIVES, "efidisk0", "tpmstate0")
@@ -92,12 +92,14 @@ class Drive:
     @property
     def content(self) -> str | None:
         """The content type of its volume; None for paths and for names that the storage cannot parse."""
-        name = self._volume_name()
+        name = self.volume_name
         return None if name is None else name.content
 
-    def _volume_name(self) -> VolumeName | None:
+    @property
+    def volume_name(self) -> VolumeName | None:
+        """What its volume's name says, on a storage of any type; None for paths and invalid names."""
         try:
-            return None if self.volume is None else parse_name(self.file.partition(":")[2])
+            return None if self.volume is None else parse_any_name(self.file.partition(":")[2])
         except StorageError:
             return None
 
@@ -119,7 +121,7 @@ class Drive:
         Opening content that a user controls in a format of that user's choice would let it refer to host
         files, for example as a qcow2 backing file.
         """
-        if (name := self._volume_name()) is not None:
+        if (name := self.volume_name) is not None:
             return name.format if name.format in _IMAGE_FORMATS else "raw"
         extension = self.file.rpartition(".")[2]
         return self.options.get("format") or (extension if extension in ("qcow2", "vmdk") else "raw")
@@ -199,8 +201,8 @@ def is_own_disk(vmid: int, volid: str) -> bool:
 
 def image_id(volid: str) -> str:
     """Return the volume ID without a linked clone's base: with and without it, it names the same image."""
-    storage, _, name = volid.partition(":")
-    return f"{storage}:{'/'.join(name.split('/')[-2:])}" if Drive(volid).content == "images" else volid
+    name = Drive(volid).volume_name
+    return f"{volid.partition(':')[0]}:{name.file}" if name is not None and name.base is not None else volid
 
 
 def format_problem(key: str, drive: Drive) -> str | None:

@@ -6,6 +6,14 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from quorate.guests.qemu.drives import Drive
+from quorate.guests.qemu.volume_access import (
+    AccessOf,
+    Protocol,
+    VolumeAccess,
+    escaped,
+    plain_file,
+    protocol_options,
+)
 from quorate.guests.startup import is_true
 
 KEY: Final = "efidisk0"
@@ -20,10 +28,12 @@ class Firmware(NamedTuple):
     """As a new VM gets them."""
     secure: bool = False
     """It starts signed systems alone, and nothing but itself may write the variables."""
+    size: int = 528 << 10
+    """Bytes of the variable store."""
 
 
 _FILES: Final = {
-    "2m": Firmware(f"{DIRECTORY}/OVMF_CODE.fd", f"{DIRECTORY}/OVMF_VARS.fd"),
+    "2m": Firmware(f"{DIRECTORY}/OVMF_CODE.fd", f"{DIRECTORY}/OVMF_VARS.fd", size=128 << 10),
     "4m": Firmware(f"{DIRECTORY}/OVMF_CODE_4M.fd", f"{DIRECTORY}/OVMF_VARS_4M.fd"),
 }
 
@@ -45,6 +55,11 @@ def firmware_of(conf: Mapping[str, str]) -> Firmware | None:
     return _SECURE if is_secure else _FILES[size]
 
 
+def variable_store_size(drive: Drive) -> int:
+    """Return how many bytes of an EFI disk the firmware uses; its storage may have rounded its size up."""
+    return _FILES["4m" if drive.options.get("efitype") == "4m" else "2m"].size
+
+
 def missing_file_error(path: str, node: str) -> str:
     """Explain that a node lacks one of OVMF's files, and what to do."""
     old = _FILES["2m"]
@@ -57,8 +72,16 @@ def missing_file_error(path: str, node: str) -> str:
     )
 
 
-def firmware_options(conf: Mapping[str, str], path_of: Callable[[str], str]) -> Iterator[str]:
-    """Two flash memories. Without a disk, what the guest changes is gone when the VM ends."""
+def firmware_options(
+    conf: Mapping[str, str],
+    path_of: Callable[[str], str],
+    access_of: AccessOf = plain_file,
+    is_padded: Callable[[str], bool] = lambda _volid: False,
+) -> Iterator[str]:
+    """Yield the two flash drives. Without an EFI disk, the guest's changes are lost when the VM stops.
+
+    ``is_padded``: whether a storage has rounded up the size of the volume with this ID.
+    """
     firmware = firmware_of(conf)
     if firmware is None:
         return
@@ -70,7 +93,14 @@ def firmware_options(conf: Mapping[str, str], path_of: Callable[[str], str]) -> 
         return
     drive = Drive.parse(conf[KEY])
     path = path_of(drive.file) if drive.volume else drive.file
-    yield from (
-        "-drive",
-        f"if=pflash,unit=1,id=drive-{KEY},format={drive.format},file={path.replace(',', ',,')}",
-    )
+    access = access_of(drive.file) if drive.volume else VolumeAccess()
+    if access.protocol is Protocol.RBD:  # OVMF writes byte by byte, which takes minutes with other policies
+        path += ":rbd_cache_policy=writeback"
+    options = [f"format={drive.format}", f"file={escaped(path)}", *protocol_options(access)]
+    if drive.volume and is_padded(drive.file):
+        # The flash is mapped downwards from the firmware's code: a longer one would misplace the variables
+        if drive.format != "raw":
+            options = ["format=raw", f"file.driver={drive.format}", f"file.file.filename={escaped(path)}"]
+            options += protocol_options(access, "file.file")
+        options.append(f"size={firmware.size}")
+    yield from ("-drive", ",".join([f"if=pflash,unit=1,id=drive-{KEY}", *options]))

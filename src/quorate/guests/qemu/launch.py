@@ -9,13 +9,14 @@ from __future__ import annotations
 import os
 import socket
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Final
 
 from quorate.base.commands import CommandError, Result
+from quorate.guests.config import MIB
 from quorate.guests.power import GuestError
 from quorate.guests.qemu import tpm
 from quorate.guests.qemu.command import (
@@ -28,14 +29,18 @@ from quorate.guests.qemu.command import (
     without_locking,
 )
 from quorate.guests.qemu.devices import tap_name
-from quorate.guests.qemu.drives import UNUSED, Drive, Nic, nics, volumes
+from quorate.guests.qemu.drives import Drive, Nic, nics
 from quorate.guests.qemu.firmware import KEY, firmware_of, missing_file_error
 from quorate.guests.qemu.image_locks import excused_locks
 from quorate.guests.qemu.kvm import kvm_works
 from quorate.guests.qemu.runtime import DIRECTORY, RuntimeFiles, running_pid
+from quorate.guests.qemu.volume_access import Protocol, VolumeAccess
+from quorate.guests.qemu.volumes import activate_volumes, deactivate_volumes
 from quorate.guests.qemu.whereabouts import tell
 from quorate.node.host import Host
-from quorate.storage.names import StorageError, parse_volume_id
+from quorate.storage.driver import Feature
+from quorate.storage.location import BlockDevice, File, RbdImage
+from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 
 START_SECONDS: Final = 30.0
@@ -62,6 +67,8 @@ def machine_of(host: Host, *, machine: str | None = None, cpu: str | None = None
         processors=os.cpu_count() or 1,
         path_of=storages.path,
         supports_io_uring=storages.supports_io_uring,
+        access_of=partial(_access, storages),
+        is_padded=partial(_is_padded, storages),
         vhost=host.settings.at("/dev/vhost-net").exists(),
         machine=machine,
         cpu=cpu,
@@ -83,14 +90,31 @@ def launch(
     """Start QEMU with this configuration; its process. Raises GuestError, and then nothing runs.
 
     Hold the VM's lock. ``incoming``: ``unix:PATH``, ``defer``: it waits for the state of a VM that runs on
-    another node. ``seconds``: how long it may take, else by its size. Activates the VM's storages.
+    another node. ``seconds``: how long it may take, else by its size. Activates the VM's volumes.
     ``standby``: it is the target of a migration, and opens the disks in ``unlocked`` without locking.
     """
     if running_pid(host.settings, vmid) is not None:
         raise GuestError(f"VM {vmid} already running")
-    activate_storages(host, conf)
-    try:
+    activate_volumes(host, vmid, conf)
+    with ExitStack() as undo:
+        undo.callback(deactivate_volumes, host, vmid, {})
         offered = machine_of(host, machine=machine, cpu=cpu)
+        pid = _start(host, vmid, conf, offered, incoming, seconds, unlocked if standby else None)
+        undo.pop_all()
+    return pid
+
+
+def _start(
+    host: Host,
+    vmid: int,
+    conf: Mapping[str, str],
+    offered: Machine,
+    incoming: str | None,
+    seconds: float | None,
+    unlocked: Collection[str] | None,
+) -> int:
+    """``unlocked``: None unless the process is the target of a migration."""
+    try:
         offered = replace(offered, supports_io_uring=partial(_is_safe_for_io_uring, host))
         words = command_line(vmid, conf, offered, incoming=incoming)
         if not uses_kvm(conf, available=offered.kvm) and conf.get("kvm") is None:
@@ -105,12 +129,12 @@ def launch(
     for nic in bridges.values():
         _check_bridge(host, nic)
     _check_firmware(host, conf)
-    words = without_locking(words, unlocked if standby else excused_locks(host, vmid, conf))
+    words = without_locking(words, excused_locks(host, vmid, conf) if unlocked is None else unlocked)
     _arm_shutdown(host)
     _end_tpm(host, vmid)  # of a start that was killed
     RuntimeFiles(host.settings, vmid).remove()
     host.settings.at(DIRECTORY).mkdir(parents=True, exist_ok=True)
-    if standby:
+    if unlocked is not None:
         RuntimeFiles(host.settings, vmid).standby.touch()
     try:
         _start_tpm(host, vmid, conf, is_new=incoming is None)
@@ -129,14 +153,22 @@ def launch(
     return pid
 
 
-def activate_storages(host: Host, conf: Mapping[str, str]) -> None:
-    """Activate (mount) every storage with a volume that QEMU or the TPM opens. Raises GuestError."""
-    used = (volume for key, volume in volumes(conf) if key not in (*UNUSED, "vmstate"))
+def _access(storages: Storages, volid: str) -> VolumeAccess:
+    protocols = {BlockDevice: Protocol.DEVICE, RbdImage: Protocol.RBD}
+    return VolumeAccess(
+        protocol=protocols.get(type(storages.location(volid)), Protocol.FILE),
+        direct_io=Feature.DIRECT_IO in storages.features(volid),
+    )
+
+
+def _is_padded(storages: Storages, volid: str) -> bool:
+    """Volume managers round sizes up to whole MiB, and a file that was copied from one keeps that size."""
+    if not isinstance(storages.location(volid), File):
+        return True
     try:
-        for storage in dict.fromkeys(parse_volume_id(volume).storage for volume in used):
-            Storages(host).activate(storage)
-    except StorageError as err:
-        raise GuestError(str(err)) from err
+        return storages.info(volid).size % MIB == 0
+    except StorageError:
+        return False  # QEMU reports why it cannot open the file
 
 
 def _cause(stderr: str) -> str:
@@ -151,8 +183,9 @@ def _is_safe_for_io_uring(host: Host, volume: str) -> bool:
     qemu-img leaves such a sector in a qcow2 image that it has created or snapshotted.
     """
     storages = Storages(host)
+    location = storages.location(volume)
     try:
-        is_aligned = Path(storages.path(volume)).stat().st_size % MAX_SECTOR_SIZE == 0
+        is_aligned = not isinstance(location, File) or location.path.stat().st_size % MAX_SECTOR_SIZE == 0
     except OSError:
         return False  # QEMU reports why it cannot open the file
     return is_aligned and storages.supports_io_uring(volume)
@@ -165,7 +198,7 @@ def _start_tpm(host: Host, vmid: int, conf: Mapping[str, str], *, is_new: bool) 
     if not all(host.settings.at(program).exists() for program in (tpm.SETUP, tpm.PROGRAM)):
         raise GuestError(f"'{tpm.KEY}' needs the packages 'swtpm' and 'swtpm-tools' on node '{host.node}'")
     try:
-        state = Path(Storages(host).path(Drive.parse(conf[tpm.KEY]).file))
+        state = Storages(host).map_volume(Drive.parse(conf[tpm.KEY]).file)
         if is_new:
             host.run(tpm.setup_command(conf, state), timeout=START_SECONDS)
         result = _run(host, f"{vmid}-tpm", tpm.command(vmid, conf, state), START_SECONDS)
