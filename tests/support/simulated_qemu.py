@@ -19,8 +19,8 @@ TICK = 5.0
 class SimulatedQemu:
     """A monitor of a VM with one disk. ``written``, ``copied``: the writes on the disk and on its copy."""
 
-    def __init__(self, key="scsi0"):
-        self.device, self.node = f"drive-{key}", "old"
+    def __init__(self, key="scsi0", size=1 << 20):
+        self.device, self.node, self.size = f"drive-{key}", "old", size
         self.written = self.copied = 0
         self.job = None
         self.targets = {}
@@ -57,6 +57,7 @@ class SimulatedQemu:
     def _query_block(self):
         cache = {"direct": True, "no-flush": False}
         image = {"node-name": self.node, "backing_file_depth": 0, "drv": "raw", "ro": False, "cache": cache}
+        image |= {"file": f"/{self.node}", "image": {"virtual-size": self.size}}
         return [{"device": "drive-ide2"}, {"device": self.device, "inserted": image}]
 
     def _blockdev_add(self, given):

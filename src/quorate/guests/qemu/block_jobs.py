@@ -23,11 +23,12 @@ from typing import Any, Final
 from quorate.base.clock import Clock
 from quorate.guests.power import GuestError
 from quorate.guests.qemu.kept_monitor import KeptMonitor
-from quorate.guests.qemu.mirror_target import NODE_PREFIX, MirrorTarget
+from quorate.guests.qemu.mirror_target import NODE_PREFIX, MirrorTarget, close_targets
 from quorate.guests.qemu.monitor import RefusedError, state_of
 from quorate.guests.qemu.runtime import running_pid
 from quorate.guests.sizes import render_bytes
 from quorate.node.host import Host
+from quorate.storage.names import StorageError
 
 STALL_SECONDS: Final = 30.0
 """A job with data to copy and no progress for this long fails: the guest's writes are waiting for it."""
@@ -117,9 +118,14 @@ class BlockJobs:
         image = inserted_image(self._monitor, key)
         if image is None:
             raise BlockJobError(f"{device}: the running VM does not have this disk; restart the VM first")
+        if target.size is not None:
+            try:
+                target = target.limited_to(image["image"]["virtual-size"])
+            except StorageError as err:
+                raise BlockJobError(f"{device}: {err}") from err
         self._ids.append(device)
         options = {"driver": target.driver, "node-name": target.node, **target.options}
-        self._monitor.execute("blockdev-add", {**options, "cache": {"direct": image["cache"]["direct"]}})
+        self._monitor.execute("blockdev-add", {"cache": {"direct": image["cache"]["direct"]}, **options})
         arguments = {
             "device": device,
             "target": target.node,
@@ -232,12 +238,8 @@ class BlockJobs:
         self._close_targets()
 
     def _close_targets(self) -> None:
-        """Close every target that is no longer in use, also one that was the guest's disk until now."""
         self._ids = []
-        for node in self._monitor.execute("query-named-block-nodes", {"flat": True}):
-            if node["node-name"].startswith(NODE_PREFIX) and node["drv"] != "file":
-                with suppress(RefusedError):  # another job or the guest uses it
-                    self._monitor.execute("blockdev-del", {"node-name": node["node-name"]})
+        close_targets(self._monitor)
 
     def _query(self) -> list[Job]:
         if not self._ids:
