@@ -182,6 +182,14 @@ class Driver(ABC):
     def is_open(self, volume: VolumeName) -> bool:
         """Return whether a process has the volume open; False if it does not exist."""
 
+    def is_open_elsewhere(self, volume: VolumeName) -> bool:
+        """Return whether the storage sees a client other than this node's own mapping of the volume."""
+        return False
+
+    def break_lock(self, volume: VolumeName) -> list[str]:
+        """Take a volume's write lock from a client that is known to be dead; return its addresses."""
+        return []
+
     def is_active(self, volume: VolumeName, snapshot: str | None = None) -> bool:
         """Return whether its location can be opened without `activate_volume`."""
         return True

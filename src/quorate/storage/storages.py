@@ -7,6 +7,7 @@ storages.path(volid)                                    # /var/lib/vz/images/106
 
 from __future__ import annotations
 
+import json
 import os
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
@@ -21,7 +22,7 @@ from quorate.storage.driver import LOCK_SECONDS as LOCK_SECONDS, Driver, Feature
 from quorate.storage.drivers.directory import DirectoryDriver
 from quorate.storage.drivers.table import DRIVERS, load_driver
 from quorate.storage.images import ImageInfo, check_self_contained, pinned
-from quorate.storage.location import BlockDevice, Location, filename
+from quorate.storage.location import BlockDevice, Location, block_node, filename
 from quorate.storage.names import (
     PLACES,
     StorageError,
@@ -226,6 +227,16 @@ class Storages:
         driver, volume = self._ready(volid)
         return driver.is_open(volume)
 
+    def is_open_elsewhere(self, volid: str) -> bool:
+        """Return whether the storage sees a client of a disk that no process of this node has open."""
+        driver, volume = self._ready(volid)
+        return driver.is_open_elsewhere(volume)
+
+    def break_lock(self, volid: str) -> list[str]:
+        """Take a disk's write lock from a client of a fenced node; return that client's addresses."""
+        driver, volume = self._ready(volid)
+        return driver.break_lock(volume)
+
     def info(self, volid: str) -> VolumeInfo:
         """Return format and sizes; raise VolumeMissingError if the storage has no such volume."""
         driver, volume = self._ready(volid)
@@ -276,12 +287,14 @@ class Storages:
         format: str | None = None,  # noqa: A002
         target_is_zero: bool = False,
         speed: int = 0,
+        size: int | None = None,
     ) -> None:
         """Copy a volume or an absolute path into an existing disk that is no smaller, and flush that disk.
 
         Every source but a guest's disk must be self-contained. ``snapshot``: copy the state at that snapshot.
         ``format``: of a path, if the caller knows it. ``target_is_zero``: the target is fresh from
         `allocate`, so only data needs to be written. ``speed``: bytes per second, 0 for no limit.
+        ``size``: copy only that many bytes from the start of a volume.
         """
         driver, volume = self._ready(target)
         with (
@@ -289,7 +302,12 @@ class Storages:
             driver.activated(volume) as location,
             qemu_img.explaining(f"unable to copy '{source}'"),
         ):
-            options += ["-f", info.format, "-O", volume.format]
+            form = info.format
+            if size is not None:
+                image = {"driver": form, "file": block_node(self.location(source, snapshot))}
+                whole = image if form == "raw" else {"driver": "raw", "file": image}
+                name, form = f"json:{json.dumps({**whole, 'size': size})}", "raw"
+            options += ["-f", form, "-O", volume.format]
             options += ["--target-is-zero"] if target_is_zero else []
             options += ["-r", str(speed)] if speed else []
             qemu_img.convert(
