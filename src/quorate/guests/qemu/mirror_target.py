@@ -118,7 +118,14 @@ def served_target(host: Host, volume: str) -> Iterator[MirrorTarget]:
     with storages.activated(volume) as location, tempfile.TemporaryDirectory(prefix="quorate-mirror-") as tmp:
         socket, log = Path(tmp, "socket"), Path(tmp, "log")
         if needs_zero_filter(host, volume):
-            argv = [sys.executable, "-I", "-m", "quorate.storage.zero_filter", filename(location), str(socket)]
+            argv = [
+                sys.executable,
+                "-I",
+                "-m",
+                "quorate.storage.zero_filter",
+                filename(location),
+                str(socket),
+            ]
         else:
             is_direct = Feature.DIRECT_IO in storages.features(volume)
             argv = ["qemu-nbd", f"--format={info.format}", "--aio=threads", f"--socket={socket}"]
