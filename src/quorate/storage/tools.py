@@ -32,6 +32,7 @@ _TOOLS: Final = {
     "ceph-mgr": "ceph-mgr",
     "ceph-mon": "ceph-mon",
     "ceph-osd": "ceph-osd ceph-volume",
+    "dmsetup": "dmsetup",
     "e2fsprogs": "chattr mkfs.ext4",
     "fdisk": "sfdisk",
     "lvm2": "lvchange lvconvert lvcreate lvextend lvm lvmconfig lvremove lvrename lvs pvcreate pvremove pvs"

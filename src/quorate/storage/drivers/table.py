@@ -16,6 +16,7 @@ DRIVERS: Final = {
     "cifs": "directory:DirectoryDriver",
     "dir": "directory:DirectoryDriver",
     "glusterfs": "directory:DirectoryDriver",
+    "lvmthin": "lvmthin:LvmThinDriver",
     "nfs": "directory:DirectoryDriver",
 }
 
