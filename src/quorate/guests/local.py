@@ -96,7 +96,8 @@ def user_of_disk(cfs: Cfs, volid: str, node: str | None) -> tuple[int, Guest, st
 def _image(volid: str) -> tuple[str, list[str]]:
     """Storage, guest and name. Linked clones may be written with their base before them, or without it."""
     storage, _, name = volid.partition(":")
-    return storage, name.split("/")[-2:]
+    parts = name.split("/")
+    return storage, parts[-1:] if name.startswith("base") else parts[-2:]
 
 
 def _names_storage(file: GuestFile, storage: str) -> bool:

@@ -58,7 +58,7 @@ def filename(location: Location) -> str:
     """Return the name that ``pvesm path`` prints, and that ``qemu-img`` and ``-drive file=`` accept."""
     if not isinstance(location, RbdImage):
         return str(location.path)
-    image = "/".join(filter(None, (location.pool, location.namespace, location.image)))
+    image = "/".join(filter(None, (location.pool, location.namespace, location.image))).replace(":", "\\:")
     parts = ["rbd", image if location.snapshot is None else f"{image}@{location.snapshot}"]
     if location.conf is not None:
         parts.append(f"conf={location.conf}")

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Generator, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -19,6 +19,7 @@ from quorate.config.storage import FILE, Storage, parse_storages
 from quorate.node.host import Host
 from quorate.storage import qemu_img
 from quorate.storage.driver import LOCK_SECONDS as LOCK_SECONDS, Driver, Feature, Transfer, Volume, VolumeInfo
+from quorate.storage.drivers.block import BlockDriver
 from quorate.storage.drivers.directory import DirectoryDriver
 from quorate.storage.drivers.table import DRIVERS, load_driver
 from quorate.storage.images import ImageInfo, check_self_contained, pinned
@@ -32,7 +33,8 @@ from quorate.storage.names import (
     parse_volume_id,
     stem_of,
 )
-from quorate.storage.streams import check_import
+from quorate.storage.raw_streams import Pieces
+from quorate.storage.streams import check_import, naming_errors
 from quorate.storage.usage import Directory, local_storages
 from quorate.storage.volumes import KINDS, place_of
 
@@ -422,6 +424,24 @@ class Storages:
         driver.check_content(volume.content)
         driver.activate()
         return driver.volid(driver.import_volume(volume, form, source, transfer, allow_rename=allow_rename))
+
+    def read_pieces(self, volid: str) -> Generator[tuple[int, bytes], None, None]:
+        """Yield the content of a disk that is not a file, as `raw_streams` describes."""
+        driver, volume = self._block_volume(volid)
+        with naming_errors(volid):
+            yield from driver.read_pieces(volume, None, driver.size_at(volume, None))
+
+    def write_pieces(self, volid: str, pieces: Pieces) -> None:
+        """Fill and flush a new disk that is not a file."""
+        driver, volume = self._block_volume(volid)
+        with naming_errors(volid):
+            driver.write_pieces(volume, pieces)
+
+    def _block_volume(self, volid: str) -> tuple[BlockDriver, VolumeName]:
+        driver, volume = self._ready(volid)
+        if not isinstance(driver, BlockDriver):
+            raise driver.unsupported(volume, "accessed as a device")
+        return driver, volume
 
     def _all(self) -> Mapping[str, Storage]:
         if self._known is not None:

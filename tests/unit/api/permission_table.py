@@ -274,6 +274,7 @@ EXPECTED: Final[dict[str, Expected]] = {
     "POST /nodes/{node}/qemu/{vmid}/config": VM_CONFIG,
     "GET /nodes/{node}/qemu/{vmid}/cloudinit/dump": needs("/vms/100", "VM.Audit"),
     "PUT /nodes/{node}/qemu/{vmid}/cloudinit": needs("/vms/100", "VM.Config.Cloudinit"),
+    "GET /nodes/{node}/qemu/{vmid}/feature": needs("/vms/100", "VM.Audit"),
     "GET /nodes/{node}/qemu/{vmid}/pending": needs("/vms/100", "VM.Audit"),
     "POST /nodes/{node}/qemu/{vmid}/move_disk": needs(
         "", "/vms/100:VM.Config.Disk & /storage/local:Datastore.AllocateSpace"

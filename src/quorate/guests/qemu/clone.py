@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
@@ -15,32 +15,21 @@ from quorate.config.guest import GuestFile, path_of
 from quorate.guests.bandwidth import copy_speed
 from quorate.guests.power import GuestError
 from quorate.guests.qemu import cloud_drive, firmware, tpm
-from quorate.guests.qemu.block_jobs import (
-    BlockJobError,
-    BlockJobs,
-    device_of,
-    disconnect_targets,
-    inserted_image,
-    is_executing,
-    undo_pause,
-)
 from quorate.guests.qemu.configuration import check_lock, config_lock, read_config, write_config
 from quorate.guests.qemu.control import free_volumes, with_pending
-from quorate.guests.qemu.creation import identity, new_mac, take_number
+from quorate.guests.qemu.creation import copy_format, identity, new_mac, take_number
 from quorate.guests.qemu.drives import DRIVES, UNUSED, Drive, Nic, drive_of, drives, nics
-from quorate.guests.qemu.kept_monitor import KeptMonitor
-from quorate.guests.qemu.mirror_target import served_target
-from quorate.guests.qemu.monitor import MonitorError
+from quorate.guests.qemu.live_copy import copy_running, open_disks
 from quorate.guests.qemu.reconfigure import opened
-from quorate.guests.qemu.run_state import reactivate_disks
 from quorate.guests.qemu.runtime import running_pid
 from quorate.guests.qemu.saved_state import KEYS as STATE
-from quorate.guests.qemu.snapshots import disks_of, failing, frozen
+from quorate.guests.qemu.snapshots import disks_of, failing
+from quorate.guests.qemu.volumes import activated_template
 from quorate.guests.shown_config import snapshots
 from quorate.guests.sizes import size_text
 from quorate.guests.startup import is_true
-from quorate.guests.watcher import watched
 from quorate.node.host import Host
+from quorate.storage.driver import Feature
 from quorate.storage.names import parse_any_name, parse_volume_id
 from quorate.storage.storages import Storages
 
@@ -80,6 +69,9 @@ def make_template(host: Host, vmid: int, disk: str | None = None) -> None:
             with failing():
                 if disk is None and parse_any_name(parse_volume_id(volume).name).is_base:
                     continue  # an earlier call broke off behind it, or was for this one
+                if disk is None and Feature.TEMPLATE not in Storages(host).features(volume):
+                    host.out.line(f"{key}: '{volume}' cannot have linked clones, so clones get a full copy")
+                    continue
                 base = Storages(host).make_base(volume)
             file.current.values[key] = Drive.parse(file.current.values[key]).with_options(base).to_text()
             write_config(host, vmid, file)  # each by itself: an error at the next one loses none
@@ -93,23 +85,17 @@ def clone(host: Host, vmid: int, new: int, wanted: Copy) -> None:
     with _source(host, vmid, wanted.snapshot) as conf:
         with failing():
             _refuse_paths(conf)
-        linked = is_true(conf.get("template")) and not wanted.full
-        if wanted.full is False and not linked:
-            raise GuestError("linked clones can only be made of templates: use 'full'")
-        if linked and (wanted.storage or wanted.format):
-            raise GuestError(
-                "a linked clone is where its template is: use 'full' for another storage or format"
-            )
-        if wanted.snapshot is not None and running_pid(host.settings, vmid) is not None:
-            raise GuestError(f"VM {vmid} is running: snapshots can be cloned when it is stopped")
+            linked = _disks_to_link(host, conf, wanted)
+            copied = {key: volume for key, volume in disks_of(conf).items() if key not in linked}
+            _check_readable(host, vmid, copied, wanted.snapshot)
         with config_lock(host, new):
             take_number(host, new, "clone")
             made: list[str] = []
             try:
-                if linked:
-                    values = _linked(host, new, conf, made)
-                else:
-                    values = _copied(host, vmid, new, conf, wanted, made)
+                values = _linked(host, new, conf, linked, wanted.snapshot, made)
+                is_template = is_true(conf.get("template"))
+                with failing(), activated_template(host, vmid, copied.values() if is_template else ()):
+                    values |= _copied(host, vmid, new, conf, copied, wanted, made)
                 values |= _cloud_drives(host, new, conf, wanted, made)
                 file = _file(host, conf, values, wanted)
                 write_config(host, new, file)
@@ -135,19 +121,57 @@ def _source(host: Host, vmid: int, snapshot: str | None) -> Iterator[Mapping[str
         yield dict((file.current if snapshot is None else file[snapshot]).values)
 
 
-def _linked(host: Host, new: int, conf: Mapping[str, str], made: list[str]) -> dict[str, str]:
-    """New disks that share the template's, as the configuration names them. What is made is added to
-    ``made``."""
-    found = {}
-    for key, volume in disks_of(conf).items():
-        if key == tpm.KEY:
-            found[key] = _copied_tpm(host, new, conf, volume.partition(":")[0], made)
-            continue
+def _disks_to_link(host: Host, conf: Mapping[str, str], wanted: Copy) -> dict[str, str]:
+    """Return the disks that become linked clones, by key. The TPM state never does: swtpm needs it raw."""
+    is_template = is_true(conf.get("template"))
+    if wanted.full or (wanted.full is None and not is_template):
+        return {}
+    disks = {key: volume for key, volume in disks_of(conf).items() if key != tpm.KEY}
+    linkable = {
+        key: volume
+        for key, volume in disks.items()
+        if Feature.LINKED_CLONE in Storages(host).features(volume, wanted.snapshot)
+    }
+    if not is_template and (wanted.snapshot is None or linkable != disks):
+        raise GuestError(
+            "linked clones can only be made of templates, and of snapshots on some storages: use 'full'"
+        )
+    if wanted.full is False and (rest := [key for key in disks if key not in linkable]):
+        raise GuestError(f"'{rest[0]}' ('{disks[rest[0]]}') cannot have linked clones: use 'full'")
+    if (linkable or not disks) and (wanted.storage or wanted.format):
+        raise GuestError("a linked clone is where its template is: use 'full' for another storage or format")
+    return linkable
+
+
+def _check_readable(host: Host, vmid: int, disks: Mapping[str, str], snapshot: str | None) -> None:
+    """Refuse a snapshot that cannot be copied, before anything is allocated."""
+    for key, volume in disks.items() if snapshot is not None else ():
+        features = Storages(host).features(volume, snapshot)
+        if Feature.COPY not in features:
+            raise GuestError(
+                f"'{key}' ('{volume}') cannot be copied from a snapshot, which its storage does not make"
+                " readable: clone the current state, or roll back first"
+            )
+        if Feature.SNAPSHOT_BY_QEMU in features and running_pid(host.settings, vmid) is not None:
+            raise GuestError(f"VM {vmid} is running: snapshots can be cloned when it is stopped")
+
+
+def _linked(
+    host: Host,
+    new: int,
+    conf: Mapping[str, str],
+    disks: Mapping[str, str],
+    snapshot: str | None,
+    made: list[str],
+) -> dict[str, str]:
+    """Create linked clones of ``disks``, add them to ``made``, and return their config values by key."""
+    values = {}
+    for key, volume in disks.items():
         host.out.line(f"create linked clone of drive {key} ({volume})")
         with failing():
-            made.append(Storages(host).clone(volume, new))
-        found[key] = Drive.parse(conf[key]).with_options(made[-1], format=None).to_text()
-    return found
+            made.append(Storages(host).clone(volume, new, snapshot))
+        values[key] = Drive.parse(conf[key]).with_options(made[-1], format=None).to_text()
+    return values
 
 
 def _cloud_drives(
@@ -166,88 +190,44 @@ def _cloud_drives(
 
 
 def _copied(
-    host: Host, vmid: int, new: int, conf: Mapping[str, str], wanted: Copy, made: list[str]
+    host: Host,
+    vmid: int,
+    new: int,
+    conf: Mapping[str, str],
+    disks: Mapping[str, str],
+    wanted: Copy,
+    made: list[str],
 ) -> dict[str, str]:
-    """As `_linked`, with all that the disks have."""
-    storages, found, copies = Storages(host), {}, {}
-    for key, volume in disks_of(conf).items():
+    """Like `_linked`, with full copies. Raises StorageError and MonitorError too."""
+    storages, values, copies, limits = Storages(host), {}, {}, {}
+    for key, volume in disks.items():
         host.out.line(f"create full clone of drive {key} ({volume})")
         drive, place = Drive.parse(conf[key]), wanted.storage or volume.partition(":")[0]
-        if key == tpm.KEY:
-            found[key] = _copied_tpm(host, new, conf, place, made)
-            continue
-        with failing():
-            size = storages.info(volume).size
-            copies[key] = storages.allocate(place, new, size, format=wanted.format or drive.format, thin=True)
-        made.append(copies[key])
-        found[key] = drive.with_options(copies[key], format=None, size=size_text(size)).to_text()
-    with failing():
-        live = {key: copies[key] for key in _in_use(host, vmid, copies)}
-        if live:
-            _copy_running(host, vmid, conf, live)
-        for key, copy in copies.items():
-            if key not in live:
-                volume = disks_of(conf)[key]
-                speed = copy_speed(host, "clone", volume, copy)
-                storages.copy(volume, copy, snapshot=wanted.snapshot, target_is_zero=True, speed=speed)
-    return found
-
-
-def _copied_tpm(host: Host, new: int, conf: Mapping[str, str], place: str, made: list[str]) -> str:
-    """A state of its own for the TPM. Its program writes to a plain file, and QEMU does not know that."""
-    drive, storages = Drive.parse(conf[tpm.KEY]), Storages(host)
-    host.out.line(f"create full clone of drive {tpm.KEY} ({drive.file})")
-    with failing():
-        made.append(storages.allocate(place, new, storages.info(drive.file).size, format="raw"))
-        storages.copy(drive.file, made[-1])
-    return drive.with_options(made[-1]).to_text()
-
-
-def _copy_running(host: Host, vmid: int, conf: Mapping[str, str], copies: Mapping[str, str]) -> None:
-    """Copy the disks of a running VM as they are at one point in time. ``copies``: new volumes, by key.
-
-    A backup job would be simpler, but passes errors of the copy's storage on to the guest's writes.
-    """
-    was_executing = is_executing(host, vmid)
-
-    def abort() -> None:
-        with contextlib.closing(KeptMonitor(host, vmid)) as monitor:
-            try:
-                disconnect_targets(monitor)
-                BlockJobs(monitor, host.clock, host.out.line, map(device_of, copies)).abort()
-                if was_executing:
-                    undo_pause(monitor)
-            except (BlockJobError, MonitorError) as err:
-                if running_pid(host.settings, vmid) is not None:
-                    host.out.warning(str(err))
-
-    with contextlib.ExitStack() as stack:
-        stack.enter_context(watched(abort, handled=(), log=host.out.line))  # after any error, or a kill
-        targets = {key: stack.enter_context(served_target(host, copy)) for key, copy in copies.items()}
-        monitor = stack.enter_context(contextlib.closing(KeptMonitor(host, vmid)))
-        reactivate_disks(monitor, host.settings, vmid)
-        jobs = BlockJobs(monitor, host.clock, host.out.line)
-        for key, target in targets.items():
-            speed = copy_speed(host, "clone", disks_of(conf)[key], copies[key])
-            jobs.mirror(key, target, speed=speed, hold=key != firmware.KEY)
-            jobs.wait_ready()
-        monitor.close()
-        with frozen(host, vmid, conf), contextlib.closing(monitor), contextlib.ExitStack() as undo:
-            undo.callback(jobs.cancel)  # a guest whose I/O is held cannot thaw its file systems
-            undo.callback(disconnect_targets, monitor)
-            jobs.finish()
-            jobs.release()
-            undo.pop_all()
-    for copy in copies.values():
-        Storages(host).flush(copy)
-
-
-def _in_use(host: Host, vmid: int, keys: Iterable[str]) -> list[str]:
-    """Return the keys of the disks that the VM's QEMU has open."""
-    if running_pid(host.settings, vmid) is None:
-        return []
-    with contextlib.closing(KeptMonitor(host, vmid)) as monitor:
-        return [key for key in keys if inserted_image(monitor, key) is not None]
+        size = (
+            storages.source_info(volume, wanted.snapshot).size
+            if wanted.snapshot
+            else storages.info(volume).size
+        )
+        if key == firmware.KEY and drive.format == "raw" and size > firmware.variable_store_size(drive):
+            size = limits[key] = firmware.variable_store_size(drive)  # the rest is the storage's padding
+        form = "raw" if key == tpm.KEY else copy_format(host, place, wanted.format, drive.format)
+        made.append(storages.allocate(place, new, size, format=form, thin=True))
+        copies[key], size = made[-1], storages.info(made[-1]).size
+        values[key] = drive.with_options(copies[key], format=None, size=size_text(size)).to_text()
+    live = {key: copies[key] for key in open_disks(host, vmid, copies)} if wanted.snapshot is None else {}
+    if live:
+        copy_running(host, vmid, conf, live)
+    for key in (key for key in copies if key not in live):
+        speed = copy_speed(host, "clone", disks[key], copies[key])
+        storages.copy(
+            disks[key],
+            copies[key],
+            snapshot=wanted.snapshot,
+            target_is_zero=True,
+            speed=speed,
+            size=limits.get(key),
+        )
+    return values
 
 
 def _refuse_paths(conf: Mapping[str, str]) -> None:

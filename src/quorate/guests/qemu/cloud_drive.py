@@ -31,9 +31,9 @@ def is_new(drive: Drive) -> bool:
 
 def make(host: Host, vmid: int, drive: Drive) -> Drive:
     """Allocate it, empty. Raises StorageError."""
-    form = drive.options.get("format", "qcow2")
-    name = f"vm-{vmid}-{NEW}.{form}"
-    volid = Storages(host).allocate(drive.file.partition(":")[0], vmid, SIZE, name=name)
+    storages, storage = Storages(host), drive.file.partition(":")[0]
+    form = drive.options.get("format") or storages.disk_format(storage, "qcow2")
+    volid = storages.allocate(storage, vmid, SIZE, format=form, stem=f"vm-{vmid}-{NEW}")
     return drive.with_options(volid, format=None, media="cdrom")
 
 

@@ -8,10 +8,12 @@ from __future__ import annotations
 import errno
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Final
 
 from quorate.base.lock import LockTimeoutError
-from quorate.cfs.client import CfsError
+from quorate.base.settings import Settings
+from quorate.cfs.client import CfsError, LockError
 from quorate.config.guest import GuestFile, path_of
 from quorate.config.lines import decode, encode
 from quorate.guests.power import GuestError
@@ -31,9 +33,8 @@ _ADVICE: Final = {
 @contextmanager
 def config_lock(host: Host, vmid: int, seconds: float = LOCK_SECONDS) -> Iterator[None]:
     """Held by whoever starts, ends or changes the VM on this node. Raises GuestError."""
-    path = host.settings.at(f"/var/lock/qemu-server/lock-{vmid}.conf")
     try:
-        with local_lock(host, path, timeout=seconds):
+        with local_lock(host, lock_path(host.settings, vmid), timeout=seconds):
             yield
     except ClusterError as err:
         why = ""
@@ -41,6 +42,11 @@ def config_lock(host: Host, vmid: int, seconds: float = LOCK_SECONDS) -> Iterato
             why = f": another task of VM {vmid} is running. If it waits for the guest to shut down, this ends"
             why += f" both: qm stop {vmid} --overrule-shutdown 1"
         raise GuestError(f"{err}{why}") from err
+
+
+def lock_path(settings: Settings, vmid: int) -> Path:
+    """Return the file behind `config_lock`."""
+    return settings.at(f"/var/lock/qemu-server/lock-{vmid}.conf")
 
 
 def owner_of(host: Host, vmid: int) -> str | None:
@@ -52,6 +58,21 @@ def owner_of(host: Host, vmid: int) -> str | None:
 def read_config(host: Host, vmid: int, node: str | None = None) -> GuestFile:
     """The configuration as ``node`` (None: this one) owns it, never an old one. Raises GuestError."""
     return GuestFile(decode(read_content(host, vmid, node), errors="surrogateescape"), vmid)
+
+
+def confirmed_config(host: Host, vmid: int) -> GuestFile:
+    """The configuration, after a change that the whole cluster saw: no other node can own the VM any more.
+
+    A node that has just been cut off, and has not noticed yet, would else start what runs elsewhere.
+    """
+    try:
+        host.cfs.require_quorate()
+        with host.cfs.lock(f"vm-{vmid}", waiting=host.out.error):
+            return read_config(host, vmid)
+    except LockError as err:
+        raise GuestError(f"VM {vmid} is not started: the cluster does not confirm its owner: {err}") from err
+    except CfsError as err:
+        raise GuestError(str(err)) from err
 
 
 def read_content(host: Host, vmid: int, node: str | None = None) -> bytes:

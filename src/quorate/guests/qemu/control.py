@@ -1,4 +1,4 @@
-"""Start and end of a VM of this node, and what can be asked of it while it runs (guests 1.9).
+"""Starts, hibernates, resumes, shuts down and stops the VMs of this node (guests 1.9).
 
 Everything raises GuestError, whose text says what to do. A VM is started by the node that owns its
 configuration, and only once the whole cluster has agreed that it does.
@@ -7,54 +7,68 @@ configuration, and only once the whole cluster has agreed that it does.
 from __future__ import annotations
 
 import contextlib
-import signal
 import syslog
 import time
 import uuid
 from collections.abc import Callable, Mapping
 from typing import Final, TypeVar
 
-from quorate.cfs.client import CfsError, LockError
+from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile
 from quorate.guests import recovery_notes
-from quorate.guests.config import MIB
 from quorate.guests.managed import find_managed
 from quorate.guests.power import GuestError
 from quorate.guests.qemu import cloud_drive
 from quorate.guests.qemu.announce import announce
-from quorate.guests.qemu.changes import apply_pending
-from quorate.guests.qemu.command import agent_enabled, memory_of
-from quorate.guests.qemu.configuration import check_lock, config_lock, owner_of, read_config, write_config
-from quorate.guests.qemu.drives import drives, nics
+from quorate.guests.qemu.command import agent_enabled
+from quorate.guests.qemu.configuration import (
+    check_lock,
+    config_lock,
+    confirmed_config as confirmed_config,
+    read_config,
+    write_config,
+)
+from quorate.guests.qemu.drives import drives
 from quorate.guests.qemu.launch import launch
 from quorate.guests.qemu.monitor import (
     Monitor,
     MonitorError,
     MonitorTimeoutError,
-    RefusedError,
     ask,
     state_of,
 )
-from quorate.guests.qemu.run_state import reactivate_disks
-from quorate.guests.qemu.runtime import RuntimeFiles, running_pid, send_signal, wait_for_end
+from quorate.guests.qemu.run_control import (
+    AGENT_SECONDS as AGENT_SECONDS,
+    NOT_RUNNING as NOT_RUNNING,
+    agent_shuts_down,
+    apply_runtime_options,
+    not_running,
+    reset as reset,
+    resume_guest,
+    suspend as suspend,
+)
+from quorate.guests.qemu.runtime import RuntimeFiles, running_pid, wait_for_end
 from quorate.guests.qemu.saved_state import KEYS as STATE, SavedState, load, restore_run_state, save
+from quorate.guests.qemu.termination import (
+    CLEAN_UP_SECONDS as CLEAN_UP_SECONDS,
+    SHUTDOWN_SECONDS as SHUTDOWN_SECONDS,
+    SUSPENDED as SUSPENDED,
+    TERM_SECONDS as TERM_SECONDS,
+    after_exit,
+    clean_up as clean_up,
+    end_process as end_process,
+    kill_process,
+    with_pending as with_pending,
+)
 from quorate.guests.qemu.unattended import can_apply_pending, without_missing_isos
 from quorate.guests.qemu.volumes import deactivate_volumes, free_volumes as free_volumes
-from quorate.guests.qemu.whereabouts import active_vms, require_stopped_elsewhere, tell
+from quorate.guests.qemu.whereabouts import active_vms, require_stopped_elsewhere
 from quorate.guests.startup import StartupError, is_true, parse_startup
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 
-SHUTDOWN_SECONDS: Final = 60
-TERM_SECONDS: Final = 10.0
-CLEAN_UP_SECONDS: Final = 30.0
 POLL_SECONDS: Final = 1.0
-AGENT_SECONDS: Final = 3.0
-"""An agent that is there answers at once."""
-SUSPENDED: Final = "suspended"
-"""Lock of a VM whose memory is on a disk."""
-NOT_RUNNING: Final = "VM {} not running"
 
 T = TypeVar("T")
 
@@ -107,7 +121,7 @@ def start(
         if state is None:
             cloud_drive.write(host, vmid, conf)
             pid = launch(host, vmid, conf, machine=machine, cpu=cpu, seconds=seconds)
-            _set_up(host, vmid, conf)
+            apply_runtime_options(host, vmid, conf)
             free_volumes(host, _forget_state(host, vmid, file))
         else:
             pid = _load(host, vmid, file, state)
@@ -185,21 +199,6 @@ def _forget_state(host: Host, vmid: int, file: GuestFile) -> list[str]:
     return [] if any(file[name].values.get("vmstate") == volume for name in file) else [volume]
 
 
-def confirmed_config(host: Host, vmid: int) -> GuestFile:
-    """The configuration, after a change that the whole cluster saw: no other node can own the VM any more.
-
-    A node that has just been cut off, and has not noticed yet, would else start what runs elsewhere.
-    """
-    try:
-        host.cfs.require_quorate()
-        with host.cfs.lock(f"vm-{vmid}", waiting=host.out.error):
-            return read_config(host, vmid)
-    except LockError as err:
-        raise GuestError(f"VM {vmid} is not started: the cluster does not confirm its owner: {err}") from err
-    except CfsError as err:
-        raise GuestError(str(err)) from err
-
-
 def activate_volumes(host: Host, conf: Mapping[str, str]) -> None:
     """Make sure that every disk is there before QEMU looks for it."""
     storages = Storages(host)
@@ -228,29 +227,7 @@ def stop(
         if not skiplock:
             check_lock(read_config(host, vmid, owner))
         end_process(host, vmid, seconds)
-        _after_end(host, vmid)
-
-
-def end_process(host: Host, vmid: int, seconds: float = SHUTDOWN_SECONDS) -> None:
-    """End the VM's QEMU, whoever owns its configuration: by its monitor, then by signals."""
-    pid = running_pid(host.settings, vmid)
-    if pid is None:
-        RuntimeFiles(host.settings, vmid).remove()  # of one that was killed
-        deactivate_volumes(host, vmid, {})
-        return
-    deadline = host.clock.monotonic() + seconds
-    try:
-        ask(host.settings, vmid, "quit")
-        if not wait_for_end(pid, seconds):
-            host.out.warning("VM still running - terminating now with SIGTERM")
-    except MonitorError as err:
-        if running_pid(host.settings, vmid) is not None:
-            host.out.warning(f"VM quit/powerdown failed - terminating now with SIGTERM: {err}")
-    # A busy QEMU keeps the rest of its timeout: SIGTERM, like 'quit', lets it flush its disks.
-    _kill(host, vmid, pid, max(TERM_SECONDS, deadline - host.clock.monotonic()))
-    RuntimeFiles(host.settings, vmid).remove()
-    tell(host)
-    deactivate_volumes(host, vmid, {})
+        after_exit(host, vmid)
 
 
 def shut_down(
@@ -266,7 +243,7 @@ def shut_down(
         if not skiplock:
             check_lock(file)
         _power_down(host, vmid, pid, file, seconds if seconds is not None else _limit(file), force=force)
-        _after_end(host, vmid)
+        after_exit(host, vmid)
 
 
 def shut_down_with_node(host: Host, vmid: int, *, seconds: int | None) -> None:
@@ -288,16 +265,7 @@ def shut_down_with_node(host: Host, vmid: int, *, seconds: int | None) -> None:
                 file = read_config(host, vmid)
                 _power_down(host, vmid, pid, file, seconds or _limit(file), force=True)
             if is_exclusive:  # else that task may still write the config
-                _after_end(host, vmid)
-
-
-def clean_up(host: Host, vmid: int) -> None:
-    """Remove what is left of a VM whose process ends, and apply the changes that waited for it."""
-    with config_lock(host, vmid):
-        pid = running_pid(host.settings, vmid)
-        if pid is not None and not wait_for_end(pid, CLEAN_UP_SECONDS):
-            raise GuestError(f"VM {vmid} still running")
-        _after_end(host, vmid)
+                after_exit(host, vmid)
 
 
 def reboot(host: Host, vmid: int, *, seconds: int | None = None) -> None:
@@ -311,16 +279,6 @@ def reboot(host: Host, vmid: int, *, seconds: int | None = None) -> None:
         sequel = "HA starts it again" if is_restarted else "it stays off: start it then"
         raise GuestError(f"{err}. If the guest still shuts down, {sequel}") from err
     start(host, vmid)
-
-
-def reset(host: Host, vmid: int, *, skiplock: bool = False) -> None:
-    """Press the reset button. A VM that is not running stays paused."""
-    _command(host, vmid, "system_reset", skiplock=skiplock)
-
-
-def suspend(host: Host, vmid: int, *, skiplock: bool = False) -> None:
-    """Stop the guest's processors; its memory stays."""
-    _command(host, vmid, "stop", skiplock=skiplock)
 
 
 def resume(host: Host, vmid: int, *, skiplock: bool = False, nocheck: bool = False) -> None:
@@ -341,7 +299,7 @@ def resume(host: Host, vmid: int, *, skiplock: bool = False, nocheck: bool = Fal
                     " that was interrupted before HA recovered the VM. Start the VM instead"
                 )
             with Monitor(host.settings, vmid) as monitor:
-                _resume(monitor)
+                resume_guest(monitor)
         except (MonitorError, CfsError) as err:
             raise GuestError(str(err)) from err
         standby.unlink(missing_ok=True)
@@ -349,52 +307,9 @@ def resume(host: Host, vmid: int, *, skiplock: bool = False, nocheck: bool = Fal
             announce(host, vmid, file.current.values, "running")
 
 
-def _resume(monitor: Monitor) -> None:
-    state = monitor.execute("query-status")["status"]
-    if state == "suspended":
-        monitor.execute("system_wakeup")
-    elif state != "running":
-        if state == "shutdown":
-            monitor.execute("system_reset")
-        monitor.execute("cont")
-
-
-def _command(host: Host, vmid: int, command: str, *, skiplock: bool) -> None:
-    """Run a monitor command under the VM's lock, and publish the run state that results."""
-    with config_lock(host, vmid):
-        file = read_config(host, vmid)
-        if not skiplock:
-            check_lock(file)
-        _require_running(host, vmid)
-        try:
-            with Monitor(host.settings, vmid) as monitor:
-                if "lock" not in file.current.values:  # a reset would hide that the disks are inactive
-                    reactivate_disks(monitor, host.settings, vmid)
-                monitor.execute(command)
-                state = monitor.execute("query-status")["status"]
-        except MonitorError as err:
-            raise GuestError(str(err)) from err
-        announce(host, vmid, file.current.values, state)
-
-
 def _require_running(host: Host, vmid: int) -> None:
     if running_pid(host.settings, vmid) is None:
-        read_config(host, vmid)  # or it says where the VM is
-        raise GuestError(NOT_RUNNING.format(vmid))
-
-
-def _set_up(host: Host, vmid: int, conf: Mapping[str, str]) -> None:
-    """What QEMU is told once it runs. The VM goes on without it."""
-    try:
-        with Monitor(host.settings, vmid) as monitor:
-            target = conf.get("balloon", "")
-            if target.isdecimal() and 0 < int(target) < memory_of(conf):
-                monitor.execute("balloon", {"value": int(target) * MIB})
-            for number, nic in nics(conf):
-                if is_true(nic.options.get("link_down")):
-                    monitor.execute("set_link", {"name": f"net{number}", "up": False})
-    except MonitorError as err:
-        host.out.warning(str(err))
+        raise not_running(host, vmid)
 
 
 def _power_down(host: Host, vmid: int, pid: int, file: GuestFile, seconds: float, *, force: bool) -> None:
@@ -405,7 +320,7 @@ def _power_down(host: Host, vmid: int, pid: int, file: GuestFile, seconds: float
         if state != "running":
             _stop_paused(host, vmid, state, force=force)
             return
-        if not (agent_enabled(file.current.values) and _agent_shuts_down(host, vmid)):
+        if not (agent_enabled(file.current.values) and agent_shuts_down(host, vmid)):
             _retry_while_busy(host, deadline, lambda: ask(host.settings, vmid, "system_powerdown"))
     except MonitorError as err:
         if wait_for_end(pid, POLL_SECONDS):  # the guest had just powered off
@@ -413,7 +328,7 @@ def _power_down(host: Host, vmid: int, pid: int, file: GuestFile, seconds: float
         if not force:
             raise GuestError(f"VM quit/powerdown failed: {err}") from err
         host.out.warning(f"VM quit/powerdown failed - terminating now with SIGTERM: {err}")
-        _kill(host, vmid, pid)
+        kill_process(host, vmid, pid)
         return
     while not wait_for_end(pid, min(POLL_SECONDS, max(0.0, deadline - host.clock.monotonic()))):
         if _state(host, vmid) == "shutdown":
@@ -423,7 +338,7 @@ def _power_down(host: Host, vmid: int, pid: int, file: GuestFile, seconds: float
             if not force:
                 raise ShutdownPendingError("VM quit/powerdown failed - got timeout")
             host.out.warning("VM still running - terminating now with SIGTERM")
-            _kill(host, vmid, pid)
+            kill_process(host, vmid, pid)
             return
 
 
@@ -444,57 +359,6 @@ def _retry_while_busy(host: Host, deadline: float, request: Callable[[], T]) -> 
         except MonitorTimeoutError:
             if host.clock.monotonic() >= deadline:
                 raise
-
-
-def _agent_shuts_down(host: Host, vmid: int) -> bool:
-    """Ask the guest agent to shut down; return False if it does not respond or refuses."""
-    try:
-        with Monitor(host.settings, vmid, agent=True, connect_seconds=AGENT_SECONDS) as agent:
-            try:
-                agent.execute("guest-shutdown", seconds=AGENT_SECONDS)
-            except MonitorError as err:  # the agent responds only if it fails
-                return not isinstance(err, RefusedError)
-    except MonitorError:
-        return False
-    return True
-
-
-def _kill(host: Host, vmid: int, pid: int, term_timeout: float = TERM_SECONDS) -> None:
-    for number, timeout in ((signal.SIGTERM, term_timeout), (signal.SIGKILL, TERM_SECONDS)):
-        if wait_for_end(pid, 0):
-            return
-        if number == signal.SIGKILL:
-            host.out.warning("VM still running - terminating now with SIGKILL")
-        send_signal(host.settings, vmid, number)
-        if wait_for_end(pid, timeout):
-            return
-    raise GuestError(f"VM {vmid} does not end: its process {pid} hangs in the kernel")
-
-
-def _after_end(host: Host, vmid: int) -> None:
-    """Apply what waited for the end. Without quorum it goes on waiting, for the next start."""
-    RuntimeFiles(host.settings, vmid).remove()
-    tell(host)
-    deactivate_volumes(host, vmid, {})
-    try:
-        if owner_of(host, vmid) != host.node:
-            return
-        file = read_config(host, vmid)
-        announce(host, vmid, file.current.values, None)
-        if host.cfs.quorate() and file.current.values.get("lock") != SUSPENDED:
-            with_pending(host, vmid, file)
-    except (CfsError, GuestError) as err:
-        host.out.warning(f"VM {vmid} has ended, but its pending changes were not applied: {err}")
-
-
-def with_pending(host: Host, vmid: int, file: GuestFile) -> GuestFile:
-    """The configuration with all pending changes, which are written down."""
-    before = file.to_text()
-    doomed = apply_pending(file, vmid, running=False)
-    if file.to_text() != before:
-        write_config(host, vmid, file)
-    free_volumes(host, doomed)
-    return file
 
 
 def _limit(file: GuestFile) -> int:

@@ -20,7 +20,6 @@ from quorate.guests.power import GuestError
 from quorate.guests.qemu import cloud_drive, tpm
 from quorate.guests.qemu.changes import check_values
 from quorate.guests.qemu.configuration import check_lock, config_lock, read_config, taken, write_config
-from quorate.guests.qemu.control import free_volumes
 from quorate.guests.qemu.drives import (
     DEFAULT_MAC_PREFIX,
     DISKS,
@@ -35,6 +34,7 @@ from quorate.guests.qemu.drives import (
 )
 from quorate.guests.qemu.firmware import KEY as EFI_DISK, firmware_of, missing_file_error
 from quorate.guests.qemu.runtime import RuntimeFiles, running_pid
+from quorate.guests.qemu.volumes import deactivate_volumes, free_volumes
 from quorate.guests.sizes import size_text
 from quorate.guests.startup import is_true
 from quorate.guests.volume_use import may_be_in_use
@@ -124,6 +124,17 @@ def with_volumes(
     return found
 
 
+def copy_format(host: Host, storage: str, requested: str | None, source: str | None = None) -> str:
+    """Choose the format of a disk's copy: the requested one, else the source's, if the storage supports it.
+
+    Raises StorageError.
+    """
+    form = Storages(host).disk_format(storage, requested or source)
+    if requested not in (None, form):
+        host.out.warning(f"storage '{storage}' does not support format '{requested}': using '{form}'")
+    return form
+
+
 def _with_uefi_settings(host: Host, vmid: int, drive: Drive, made: list[str], storage: str | None) -> Drive:
     """A new disk with what OVMF's variables are at first."""
     drive = drive.with_options(efitype=drive.options.get("efitype", "4m"))
@@ -149,7 +160,7 @@ def _with_tpm_state(host: Host, vmid: int, drive: Drive, made: list[str], storag
     if place is None:
         raise GuestError(f"'{tpm.KEY}': name the storage of the new disk, for example local:1")
     made.append(Storages(host).allocate(place, vmid, tpm.SIZE, format="raw"))
-    drive = drive.with_options(made[-1], format=None, size=size_text(tpm.SIZE))
+    drive = drive.with_options(made[-1], format=None, size=size_text(Storages(host).info(made[-1]).size))
     host.out.line(f"{tpm.KEY}: successfully created disk '{drive.to_text()}'")
     return drive
 
@@ -176,6 +187,7 @@ def destroy(
         rest = GuestFile("lock: destroyed\n")
         rest.current.values.update(zip(UNUSED, owned, strict=False))
         write_config(host, vmid, rest)
+        deactivate_volumes(host, vmid, {})  # after a crash, also those that stay
         free_volumes(host, owned)
         RuntimeFiles(host.settings, vmid).remove()
         host.cfs.remove(f"firewall/{vmid}.fw")

@@ -10,9 +10,10 @@ from collections.abc import Iterator
 from quorate.config.guest import GuestFile
 from quorate.guests.power import GuestError
 from quorate.guests.qemu.configuration import write_config
-from quorate.guests.qemu.control import free_volumes
+from quorate.guests.qemu.creation import copy_format
 from quorate.guests.qemu.drives import drives, free_unused, image_id, volumes
 from quorate.guests.qemu.reconfigure import opened
+from quorate.guests.qemu.volumes import free_volumes
 from quorate.guests.sizes import size_text
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
@@ -29,6 +30,7 @@ def import_disk(host: Host, vmid: int, source: str, storage: str, form: str | No
         made: list[str] = []
         try:
             size = storages.source_info(source).size
+            form = copy_format(host, storage, form)
             made.append(storages.allocate(storage, vmid, size, format=form, thin=True))
             host.out.line(f"importing disk '{source}' to VM {vmid} ...")
             storages.copy(source, made[0], target_is_zero=True)

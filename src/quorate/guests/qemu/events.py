@@ -27,6 +27,7 @@ from quorate.guests.power import GuestError
 from quorate.guests.qemu.announce import announce
 from quorate.guests.qemu.command import EVENT_SOCKET
 from quorate.guests.qemu.configuration import read_config
+from quorate.guests.qemu.exit_watch import ExitWatch
 from quorate.guests.qemu.whereabouts import tell
 from quorate.node.host import Host
 
@@ -60,12 +61,16 @@ class EventServer:
             listening.listen(BACKLOG)
             listening.setblocking(False)
             tell_ready()  # a VM that starts before has nobody to tell its events to
-            loop = asyncio.get_running_loop()
-            while True:
-                connection, _ = await loop.sock_accept(listening)
-                task = loop.create_task(self._converse(connection))
-                self._conversations.add(task)
-                task.add_done_callback(self._conversations.discard)
+            exits = ExitWatch(Host(settings=self._settings, node=self._node))
+            await asyncio.gather(self._accept(listening), exits.run())
+
+    async def _accept(self, listening: socket.socket) -> None:
+        loop = asyncio.get_running_loop()
+        while True:
+            connection, _ = await loop.sock_accept(listening)
+            task = loop.create_task(self._converse(connection))
+            self._conversations.add(task)
+            task.add_done_callback(self._conversations.discard)
 
     async def _converse(self, connection: socket.socket) -> None:
         pid = _CREDENTIALS.unpack(

@@ -29,19 +29,24 @@ from quorate.guests.qemu.configuration import check_lock, config_lock, read_cont
 from quorate.guests.qemu.control import SUSPENDED, free_volumes
 from quorate.guests.qemu.creation import with_volumes
 from quorate.guests.qemu.drives import DRIVES, EMPTY, Drive
+from quorate.guests.qemu.mirror_target import remove_size_limit
 from quorate.guests.qemu.monitor import Monitor, MonitorError, ask
 from quorate.guests.qemu.run_state import reactivate_disks
 from quorate.guests.qemu.runtime import running_pid
+from quorate.guests.qemu.volumes import activate_volume, deactivate_unused
 from quorate.guests.sizes import parse_size, size_text
 from quorate.guests.startup import is_true
 from quorate.guests.volume_use import may_be_in_use
 from quorate.node.files import digest_of
 from quorate.node.host import Host
-from quorate.storage.directory import BLOCK
+from quorate.storage.driver import Feature
+from quorate.storage.location import filename
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 
 CHANGED_MEANWHILE: Final = "checksum mismatch (file change by other user?)"
+BLOCK: Final = 4096
+"""Disk sizes are multiples of the largest sector size."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -83,6 +88,7 @@ def change(
             check_values(values, coming(file))
             running = running_pid(host.settings, vmid) is not None
             done = _change_media(host, vmid, file) if running else []
+            ejected = [Drive.parse(file.current.values[key]).file for key in done]
             # The memory on its disk fits the VM as it was
             suspended = file.current.values.get("lock") == SUSPENDED
             doomed = apply_pending(file, vmid, running=running or suspended, done=done)
@@ -95,6 +101,7 @@ def change(
         except BaseException:
             free_volumes(host, made)
             raise
+        deactivate_unused(host, vmid, file.current.values, ejected)
         free_volumes(host, doomed)
 
 
@@ -114,7 +121,7 @@ def _change_media(host: Host, vmid: int, file: GuestFile) -> list[str]:
             if drive.file == EMPTY:
                 ask(host.settings, vmid, "eject", {"id": key, "force": True})
             else:
-                path = Storages(host).path(drive.volume) if drive.volume is not None else drive.file
+                path = filename(activate_volume(host, vmid, drive.volume)) if drive.volume else drive.file
                 medium = {"id": key, "filename": path, "format": drive.format, "read-only-mode": "read-only"}
                 ask(host.settings, vmid, "blockdev-change-medium", {**medium, "force": True})
             done.append(key)
@@ -149,7 +156,8 @@ def resize(
 ) -> None:
     """Grow a disk to a size (``8G``), or by one (``+4G``).
 
-    The size is noted first. If that fails the disk is as it was, and ``+4G`` can be repeated.
+    The size is noted first. If that fails the disk is as it was, and ``+4G`` can be repeated. The storage may
+    round the size up.
     """
     with opened(host, vmid, digest, skiplock=skiplock) as file:
         if disk not in DRIVES or disk not in file.current.values:
@@ -160,6 +168,10 @@ def resize(
         try:
             if running_pid(host.settings, vmid) is not None:
                 drive.require_lasting(disk)
+            if Feature.RESIZE not in Storages(host).features(drive.volume):
+                raise GuestError(
+                    f"disk '{disk}' cannot be resized: its storage does not support that for '{drive.volume}'"
+                )
             size = _wanted_size(Storages(host).info(drive.volume).size, text)
         except (StorageError, ValueError) as err:
             raise GuestError(str(err)) from err
@@ -167,7 +179,7 @@ def resize(
         file.current.values[disk] = drive.with_options(size=size_text(size)).to_text()
         write_config(host, vmid, file)
         try:
-            _grow(host, vmid, disk, drive.volume, size)
+            by_qemu = _grow(host, vmid, disk, drive, size)
         except (StorageError, MonitorError) as err:
             file.current.values[disk] = before
             try:
@@ -177,6 +189,8 @@ def resize(
                     f"the size of '{disk}' is noted wrongly ('qm disk rescan' corrects it): {also}"
                 )
             raise GuestError(str(err)) from err
+        if not by_qemu:
+            _publish_size(host, vmid, file, disk)
 
 
 def _wanted_size(before: int, text: str) -> int:
@@ -188,13 +202,38 @@ def _wanted_size(before: int, text: str) -> int:
     return size
 
 
-def _grow(host: Host, vmid: int, disk: str, volume: str, size: int) -> None:
-    if running_pid(host.settings, vmid) is None:
-        Storages(host).resize(volume, size)
-    else:
-        with Monitor(host.settings, vmid) as monitor:
-            reactivate_disks(monitor, host.settings, vmid)
-            monitor.execute("block_resize", {"device": f"drive-{disk}", "size": size})
+def _grow(host: Host, vmid: int, disk: str, drive: Drive, size: int) -> bool:
+    """Grow the volume; return True if QEMU did it, and False if the storage did."""
+    storages = Storages(host)
+    if running_pid(host.settings, vmid) and Feature.RESIZE_BY_QEMU in storages.features(drive.file):
+        _block_resize(host, vmid, disk, drive, size)
+        return True
+    storages.resize(drive.file, size)
+    return False
+
+
+def _publish_size(host: Host, vmid: int, file: GuestFile, disk: str) -> None:
+    """Put the size that the storage chose into the config, and show it to a running guest."""
+    drive = Drive.parse(file.current.values[disk])
+    try:
+        size = Storages(host).info(drive.file).size
+        if drive.options["size"] != size_text(size):
+            file.current.values[disk] = drive.with_options(size=size_text(size)).to_text()
+            write_config(host, vmid, file)
+        if running_pid(host.settings, vmid) is not None:
+            _block_resize(host, vmid, disk, drive, size)
+    except (StorageError, MonitorError, GuestError) as err:
+        advice = f"run 'qm resize {vmid} {disk} +0' to complete that"
+        raise GuestError(
+            f"disk '{disk}' has grown, but the VM may not see its new size; {advice}: {err}"
+        ) from err
+
+
+def _block_resize(host: Host, vmid: int, disk: str, drive: Drive, size: int) -> None:
+    with Monitor(host.settings, vmid) as monitor:
+        reactivate_disks(monitor, host.settings, vmid)
+        remove_size_limit(monitor, disk, drive)
+        monitor.execute("block_resize", {"device": f"drive-{disk}", "size": size})
 
 
 @contextmanager

@@ -7,23 +7,34 @@ moment. Everything raises GuestError.
 from __future__ import annotations
 
 import contextlib
-import os
 import shlex
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from pathlib import Path
+from functools import partial
 from typing import Any, Final
 
 from quorate.guests.config import MIB
 from quorate.guests.power import GuestError
+from quorate.guests.qemu.command import CommandLineError, memory_of
 from quorate.guests.qemu.configuration import read_config
-from quorate.guests.qemu.drives import volumes
+from quorate.guests.qemu.drives import Drive, volumes
 from quorate.guests.qemu.launch import launch
 from quorate.guests.qemu.monitor import Monitor, MonitorError
 from quorate.guests.qemu.run_state import reactivate_disks, require_sendable
-from quorate.guests.qemu.runtime import RuntimeFiles, running_pid
+from quorate.guests.qemu.runtime import running_pid
+from quorate.guests.qemu.state_streams import StateStream
+from quorate.guests.qemu.state_writers import (
+    MAGIC as MAGIC,
+    WRITTEN_SECONDS as WRITTEN_SECONDS,
+    FileWriter,
+    VolumeWriter,
+    Writer,
+    volume_size,
+)
 from quorate.guests.sizes import size_text
 from quorate.node.host import Host
+from quorate.storage.driver import Feature
+from quorate.storage.location import File, filename
 from quorate.storage.names import StorageError, VolumeExistsError
 from quorate.storage.storages import Storages
 
@@ -32,14 +43,10 @@ FINISH_POLL_SECONDS: Final = 0.005
 """The guest is paused meanwhile."""
 CANCEL_SECONDS: Final = 10.0
 """For QEMU to give up writing; a disk that hangs must not keep the guest standing."""
-WRITTEN_SECONDS: Final = 600.0
-"""For a share to take what the node still has in its memory."""
 STALLED_SECONDS: Final = 300.0
 """Without a byte written: longer than a file server takes to restart."""
 MIN_LOAD_RATE: Final = MIB
 """Bytes per second. QEMU reports no progress while it loads, so the timeout follows from the size."""
-MAGIC: Final = b"QEVM"
-"""The first bytes of every migration stream."""
 MAX_PASSES: Final = 4
 """Passes over the memory; then the guest is stopped for the rest, however much it writes."""
 UNLIMITED: Final = 16 << 30
@@ -95,20 +102,26 @@ def save(
             before = monitor.execute("query-status")["status"]
             require_sendable(vmid, before)
             machine = str(monitor.execute("qom-get", {"path": "/machine", "property": "type"}))
+            has_kvm = monitor.execute("query-kvm")["enabled"]
         cpu, was_running = _cpu(host, vmid), before == "running"
-        volume = _allocate(host, vmid, storage or storage_for(host, conf), name)
+        storage = storage or storage_for(host, conf)
+        grows = Feature.GROWS_ON_WRITE in Storages(host).features(_volume_id(host, vmid, storage, name))
+        # Software emulation would write an inconsistent memory, and a hibernating guest need not run
+        live = has_kvm and was_running and (grows or keep_running)
+        ram = memory_of(conf) * MIB
+        volume = _allocate(host, vmid, storage, name, MIB if grows else volume_size(ram, live=live))
         with contextlib.ExitStack() as undo:
-            undo.callback(_discard, host, vmid, volume, was_running=was_running)
-            path, result = Path(Storages(host).path(volume)), RuntimeFiles(host.settings, vmid).path("saved")
+            undo.callback(_free_and_resume, host, vmid, volume, was_running=was_running)
+            writer = FileWriter(host, vmid, volume) if grows else VolumeWriter(host, vmid, volume, ram)
+            undo.callback(writer.close)
+            undo.callback(restore_run_state, host, vmid, was_running=was_running)  # first: storage may hang
             with Monitor(host.settings, vmid) as monitor:
-                sent = _write(host, monitor, path, result, paused)
+                sent = _write(host, monitor, writer, paused, live=live)
                 if keep_running:  # the guest does not wait for the flush
                     _restore(host, vmid, monitor, was_running=was_running)
-            _check_written(host, result)
-            Storages(host).flush(volume)
-            _verify(path, sent)
+            writer.finish(sent)
             undo.pop_all()
-    except (MonitorError, StorageError, OSError) as err:
+    except (MonitorError, StorageError, OSError, CommandLineError) as err:
         raise GuestError(f"unable to save the memory of VM {vmid}: {err}") from err
     return SavedState(volume=volume, machine=machine.removesuffix("-machine"), cpu=cpu)
 
@@ -135,14 +148,16 @@ def load(
     ``loaded`` is called before the guest goes on: from then on the memory does not fit its disks any more.
     """
     try:
-        source = f"exec:cat {shlex.quote(Storages(host).path(state.volume))}"
-        size = Storages(host).info(state.volume).size
+        location, size = Storages(host).location(state.volume), Storages(host).info(state.volume).size
         pid = launch(host, vmid, conf, incoming="defer", machine=state.machine or None, cpu=state.cpu or None)
     except StorageError as err:
         raise GuestError(str(err)) from err
     host.out.line(f"loading the saved memory from '{state.volume}'")
+    stream = StateStream(host, vmid, state.volume)
     try:
-        with Monitor(host.settings, vmid) as monitor:
+        with contextlib.closing(stream), Monitor(host.settings, vmid) as monitor:
+            is_file = isinstance(location, File)
+            source = f"exec:cat {shlex.quote(filename(location))}" if is_file else stream.feed(monitor)
             monitor.execute("migrate-incoming", {"uri": source})
             timeout = STALLED_SECONDS + size // MIN_LOAD_RATE
             deadline = host.clock.monotonic() + timeout
@@ -152,31 +167,31 @@ def load(
                 host.clock.sleep(POLL_SECONDS)
             loaded()
             monitor.execute("cont")
-    except MonitorError as err:
+    except (MonitorError, StorageError) as err:
         if running_pid(host.settings, vmid) is None:
-            text = "QEMU refuses it, as if the VM had other hardware now"
+            text = stream.error or "QEMU refuses it, as if the VM had other hardware now"
             raise GuestError(f"unable to load the saved memory from '{state.volume}': {text}") from err
-        raise GuestError(f"unable to load the saved memory from '{state.volume}': {err}") from err
+        raise GuestError(
+            f"unable to load the saved memory from '{state.volume}': {stream.error or err}"
+        ) from err
     return pid
 
 
 def _write(
-    host: Host, monitor: Monitor, path: Path, result: Path, paused: Callable[[Monitor], object]
+    host: Host, monitor: Monitor, writer: Writer, paused: Callable[[Monitor], object], *, live: bool
 ) -> int:
-    """Have QEMU send the memory to ``path``, which pauses the guest; return the bytes of RAM it sent.
+    """Have QEMU send the memory, which pauses the guest; return the bytes of RAM it sent.
 
-    The writer's exit status appears in the file ``result``.
+    ``live``: the guest runs until most of it is sent.
     """
     known = [each["capability"] for each in monitor.execute("query-migrate-capabilities")]
     states = [{"capability": name, "state": name in ("pause-before-switchover", "events")} for name in known]
     monitor.execute("migrate-set-capabilities", {"capabilities": states})
     plain = {"tls-creds": "", "max-bandwidth": UNLIMITED, "downtime-limit": 300}
     monitor.execute("migrate-set-parameters", plain)
-    if not monitor.execute("query-kvm")["enabled"]:
-        monitor.execute("stop")  # software emulation would write an inconsistent memory
-    result.unlink(missing_ok=True)
-    writer = f"cat > {shlex.quote(str(path))}; echo $? > {shlex.quote(str(result))}"
-    monitor.execute("migrate", {"uri": f"exec:{writer}"})
+    if not live:
+        monitor.execute("stop")
+    monitor.execute("migrate", {"uri": writer.start(monitor)})
     forced = switched = False
     sent, deadline = 0, host.clock.monotonic() + STALLED_SECONDS
     while True:
@@ -193,39 +208,22 @@ def _write(
             host.out.line(f"saved {size} of memory, the VM was paused for {answer.get('downtime', 0)} ms")
             return sent
         elif status in _ENDED:
+            writer.check()
             reason = answer.get("error-desc") or f"QEMU reports '{status}'"
             raise GuestError(f"unable to save the memory: {reason} (no space left?)")
         elif host.clock.monotonic() >= deadline:
             raise GuestError(f"unable to save the memory: its storage took nothing for {STALLED_SECONDS:g} s")
+        elif live and not switched and sent > writer.live_limit:
+            live = False
+            monitor.execute("stop")  # the rest of the volume holds one more pass
         elif not forced and ram.get("dirty-sync-count", 0) > MAX_PASSES:
             forced = True
             monitor.execute("migrate-set-parameters", {"downtime-limit": LONGEST_PAUSE})
         monitor.wait_for_event(POLL_SECONDS)
 
 
-def _check_written(host: Host, result: Path) -> None:
-    """QEMU does not ask how the program ended that writes: a share may lack the room at the last moment."""
-    until = host.clock.monotonic() + WRITTEN_SECONDS
-    while not (result.exists() and (status := result.read_text().strip())):
-        if host.clock.monotonic() >= until:
-            raise GuestError(f"unable to save the memory: not written within {WRITTEN_SECONDS:g} s")
-        host.clock.sleep(POLL_SECONDS)
-    result.unlink()
-    if status != "0":
-        raise GuestError("unable to save the memory: writing it failed (no space left?)")
-
-
-def _verify(path: Path, sent: int) -> None:
-    with path.open("rb") as file:
-        is_stream, size = file.read(len(MAGIC)) == MAGIC, file.seek(0, os.SEEK_END)
-    if not is_stream or size < sent:
-        text = f"'{path}' is incomplete: it has {size} bytes, QEMU sent at least {sent}"
-        raise GuestError(f"unable to save the memory: {text}")
-
-
-def _discard(host: Host, vmid: int, volume: str, *, was_running: bool) -> None:
-    """Roll back a failed save. The guest comes first, because the storage may hang."""
-    restore_run_state(host, vmid, was_running=was_running)
+def _free_and_resume(host: Host, vmid: int, volume: str, *, was_running: bool) -> None:
+    """Delete the volume of a failed save, and resume a guest that ran out of space because of it."""
     _free(host, volume)
     if was_running:
         with contextlib.suppress(MonitorError), Monitor(host.settings, vmid) as monitor:
@@ -269,24 +267,37 @@ def storage_for(host: Host, conf: Mapping[str, str]) -> str:
     """Choose the storage for a saved memory: ``vmstatestorage``, else a disk's, preferably a shared one."""
     if "vmstatestorage" in conf:
         return conf["vmstatestorage"]
-    names = dict.fromkeys(volume.partition(":")[0] for _, volume in volumes(conf))
-    usable = {name: Storages(host).storage(name) for name in names if name in Storages(host).names()}
-    fit = [name for name, storage in usable.items() if "images" in storage.contents]
-    return next((name for name in fit if usable[name].shared), fit[0] if fit else "local")
+    storages = Storages(host)
+    fit = [name for name in storages.names() if _takes_images(storages, name)]
+    named = sorted((volume for _, volume in volumes(conf)), key=lambda volume: Drive(volume).content == "iso")
+    own = [name for volume in named if (name := volume.partition(":")[0]) in fit]
+    candidates = own or (["local"] if "local" in fit else fit)
+    shared = (name for name in candidates if storages.storage(name).shared)
+    return next(shared, candidates[0] if candidates else "local")
 
 
-def _allocate(host: Host, vmid: int, storage: str, name: str) -> str:
-    storages, file = Storages(host), f"vm-{vmid}-state-{name}.raw"
+def _takes_images(storages: Storages, name: str) -> bool:
+    return "images" in storages.storage(name).contents and "raw" in storages.driver(name).formats()
+
+
+def _volume_id(host: Host, vmid: int, storage: str, name: str) -> str:
+    Storages(host).disk_format(storage)  # refuses a storage that cannot allocate
+    return Storages(host).volume_id(storage, vmid, f"vm-{vmid}-state-{name}", "raw")
+
+
+def _allocate(host: Host, vmid: int, storage: str, name: str, size: int = MIB) -> str:
+    storages = Storages(host)
+    allocate = partial(storages.allocate, storage, vmid, size, format="raw", stem=f"vm-{vmid}-state-{name}")
     try:
         try:
-            return storages.allocate(storage, vmid, MIB, name=file)
+            return allocate()
         except VolumeExistsError:
-            left = f"{storage}:{vmid}/{file}"
+            left = _volume_id(host, vmid, storage, name)
             if _is_named(host, vmid, left):
                 raise
             host.out.line(f"replacing '{left}', which an interrupted operation left")
             storages.free(left)
-            return storages.allocate(storage, vmid, MIB, name=file)
+            return allocate()
     except StorageError as err:
         raise GuestError(f"unable to save the memory of VM {vmid}: {err}") from err
 

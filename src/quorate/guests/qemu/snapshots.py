@@ -14,14 +14,14 @@ from typing import Final
 from quorate.config.guest import GuestFile
 from quorate.config.keyvalue import KeyValues
 from quorate.guests.power import GuestError
+from quorate.guests.qemu import disk_snapshots
 from quorate.guests.qemu.changes import SECTION
 from quorate.guests.qemu.command import agent_enabled
 from quorate.guests.qemu.configuration import write_config
 from quorate.guests.qemu.control import end_process, free_volumes
-from quorate.guests.qemu.drives import DRIVES, UNUSED, VOLUMES, Drive, free_unused, volumes
+from quorate.guests.qemu.drives import DRIVES, UNUSED, VOLUMES, Drive, free_unused, image_id, volumes
 from quorate.guests.qemu.monitor import Monitor, MonitorError, RefusedError, state_of
 from quorate.guests.qemu.reconfigure import opened
-from quorate.guests.qemu.run_state import reactivate_disks
 from quorate.guests.qemu.runtime import running_pid
 from quorate.guests.qemu.saved_state import KEYS as STATE, SavedState, save
 from quorate.guests.shown_config import CURRENT, snapshots
@@ -101,6 +101,7 @@ def roll_back(host: Host, vmid: int, name: str) -> SavedState | None:
             for key, volume in disks.items():
                 if name not in Storages(host).snapshots(volume):
                     raise GuestError(f"'{key}' has no snapshot '{name}' ('{volume}'): nothing was changed")
+                Storages(host).check_rollback(volume, name)
             if "vmstate" in section.values:
                 Storages(host).info(section.values["vmstate"])
             for key, path in _writable_paths(section.values).items():
@@ -187,56 +188,25 @@ def _writable_paths(conf: Mapping[str, str]) -> dict[str, str]:
 
 
 def _make(host: Host, vmid: int, conf: Mapping[str, str], disks: Mapping[str, str], name: str) -> None:
-    """On all disks, or on none."""
+    """Snapshot all disks, or none."""
     if not disks:
         return
-    if running_pid(host.settings, vmid) is not None:
-        is_paused = state_of(host.settings, vmid) != "running"  # then its agent cannot respond
-        with (
-            contextlib.nullcontext() if is_paused else frozen(host, vmid, conf),
-            Monitor(host.settings, vmid) as monitor,
-        ):
-            reactivate_disks(monitor, host.settings, vmid)
-            _order(monitor, disks, name)
+    if running_pid(host.settings, vmid) is None:
+        disk_snapshots.create_offline(host, disks, name)
         return
-    done: list[str] = []
-    try:
-        for volume in disks.values():
-            Storages(host).snapshot(volume, "create", name)
-            done.append(volume)
-    except BaseException:
-        for volume in done:
-            Storages(host).snapshot(volume, "delete", name)
-        raise
-
-
-def _order(monitor: Monitor, disks: Iterable[str], name: str) -> None:
-    """All disks of a running VM at one time. ``disks``: their keys."""
-    actions = [
-        {"type": "blockdev-snapshot-internal-sync", "data": {"device": f"drive-{key}", "name": name}}
-        for key in disks
-    ]
-    if actions:
-        monitor.execute("transaction", {"actions": actions})
+    is_paused = state_of(host.settings, vmid) != "running"  # then its agent cannot respond
+    with contextlib.nullcontext() if is_paused else frozen(host, vmid, conf):
+        disk_snapshots.create_online(host, vmid, disks, name)
 
 
 def _with_memory(
     host: Host, vmid: int, conf: Mapping[str, str], disks: Mapping[str, str], name: str
 ) -> SavedState:
-    """Disks and memory at the moment at which the memory is complete."""
-
-    def delete_from_disks() -> None:
-        for volume in disks.values():
-            try:
-                _delete(host, vmid, conf, volume, name)
-            except (MonitorError, StorageError) as err:
-                host.out.warning(f"snapshot '{name}' may be left on '{volume}': {err}")
-
+    """Save the memory, and snapshot the disks at the moment at which it is complete."""
     with contextlib.ExitStack() as undo:
 
         def snapshot_disks(monitor: Monitor) -> None:
-            undo.callback(delete_from_disks)
-            _order(monitor, disks, name)
+            disk_snapshots.create_while_paused(host, vmid, monitor, disks, name, undo)
 
         state = save(host, vmid, conf, name, paused=snapshot_disks, keep_running=True)
         undo.pop_all()
@@ -245,21 +215,8 @@ def _with_memory(
 
 def _delete(host: Host, vmid: int, conf: Mapping[str, str], volume: str, name: str) -> None:
     """Delete a snapshot from a volume, if the volume has it: an interrupted delete may have finished."""
-    used = {each: key for key, each in disks_of(conf).items()}
-    if volume not in used or running_pid(host.settings, vmid) is None:
-        if name in Storages(host).snapshots(volume):
-            Storages(host).snapshot(volume, "delete", name)
-        return
-    device = f"drive-{used[volume]}"
-    with Monitor(host.settings, vmid) as monitor:
-        reactivate_disks(monitor, host.settings, vmid)
-        # QEMU answers this only after a delete that is still running; the image file could be outdated.
-        images = {
-            each["device"]: each.get("inserted", {}).get("image") for each in monitor.execute("query-block")
-        }
-        image = images.get(device)
-        if image is None or any(snapshot["name"] == name for snapshot in image.get("snapshots", ())):
-            monitor.execute("blockdev-snapshot-delete-internal-sync", {"device": device, "name": name})
+    keys = {image_id(each): key for key, each in disks_of(conf).items()}
+    disk_snapshots.delete(host, vmid, keys.get(image_id(volume)), volume, name)
 
 
 @contextlib.contextmanager

@@ -7,15 +7,18 @@ outlasts a crashed QEMU, a killed task, and any change of the config or its owne
 
 from __future__ import annotations
 
+import fcntl
 import os
-from collections.abc import Collection, Iterable, Mapping
-from contextlib import suppress
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
+from quorate.base.lock import try_lock
 from quorate.base.settings import Settings
 from quorate.guests.power import GuestError
 from quorate.guests.qemu import tpm
+from quorate.guests.qemu.configuration import lock_path
 from quorate.guests.qemu.drives import DISKS, volumes
 from quorate.guests.qemu.runtime import DIRECTORY, RuntimeFiles, running_pid
 from quorate.node.host import Host
@@ -80,6 +83,37 @@ def deactivate_volume(host: Host, vmid: int, volid: str) -> None:
         _forget(settings, vmid, [volid])
     except StorageError as err:
         host.out.warning(f"volume '{volid}' stays active on node '{host.node}': {err}")
+
+
+def deactivate_unused(host: Host, vmid: int, conf: Mapping[str, str], volids: Iterable[str]) -> None:
+    """Deactivate those of ``volids`` that were removed from a running VM and that ``conf`` no longer uses."""
+    for volid in volids:
+        if volid in recorded_volumes(host.settings, vmid) and volid not in _used(conf).values():
+            deactivate_volume(host, vmid, volid)
+
+
+@contextmanager
+def activated_template(host: Host, vmid: int, volids: Iterable[str]) -> Iterator[None]:
+    """Keep a template's volumes active for a copy. Raises StorageError.
+
+    Copies of a template run in parallel and without its lock, so the last one to finish deactivates them.
+    """
+    storages = Storages(host)
+    mapped = [volid for volid in volids if isinstance(storages.location(volid), BlockDevice)]
+    if not mapped:
+        yield
+        return
+    with lock_path(host.settings, vmid).with_suffix(".readers").open("a") as readers:
+        fcntl.flock(readers, fcntl.LOCK_SH)  # waits only for another copy's deactivation, which is bounded
+        try:
+            for volid in mapped:
+                storages.activate_volume(volid)
+            yield
+        finally:
+            fcntl.flock(readers, fcntl.LOCK_UN)
+            if try_lock(readers.fileno()):
+                for volid in mapped:
+                    deactivate_volume(host, vmid, volid)
 
 
 def free_volumes(host: Host, volumes: list[str]) -> None:

@@ -22,9 +22,12 @@ from quorate.guests.power import GuestError
 from quorate.guests.qemu import clone
 from quorate.guests.qemu.configuration import read_config, taken
 from quorate.guests.qemu.drives import DISKS, DRIVES
+from quorate.guests.qemu.features import FEATURES, has_feature, nodes_with_storages
 from quorate.guests.qemu.options import OPTIONS
+from quorate.guests.qemu.runtime import running_pid
+from quorate.guests.shown_config import snapshots
 from quorate.node.host import Host
-from quorate.schema import And, ApiError, Boolean, Check, Context, Named, Operation, String
+from quorate.schema import And, ApiError, Array, Boolean, Check, Context, Named, Object, Operation, String
 from quorate.schema.permissions import Rights, Values
 
 
@@ -84,6 +87,24 @@ def _make_template(ctx: Context, node: str, vmid: str, disk: str | None = None) 
     return run_task(ctx, "qmtemplate", vmid, partial(clone.make_template, disk=disk), quorum=True)
 
 
+def _feature(
+    ctx: Context, node: str, vmid: str, feature: str, snapname: str | None = None
+) -> dict[str, object]:
+    host = host_of(ctx)
+    try:
+        file = read_config(host, int(vmid))
+        if snapname is not None and snapname not in snapshots(file):
+            raise GuestError(f"snapshot '{snapname}' does not exist")
+        conf = (file.current if snapname is None else file[snapname]).values
+        running = running_pid(host.settings, int(vmid)) is not None
+        return {
+            "hasFeature": has_feature(host, conf, feature, snapname, running=running),
+            "nodes": nodes_with_storages(host, conf, sorted({host.node, *host.cfs.members().nodes})),
+        }
+    except (CfsError, GuestError, ValueError) as err:
+        raise ApiError(500, str(err)) from err
+
+
 def _may_create(rights: Rights, values: Values) -> bool:
     pool = values.get("pool")
     return rights.may(f"/vms/{values['newid']}", "VM.Allocate") or (
@@ -94,6 +115,32 @@ def _may_create(rights: Rights, values: Values) -> bool:
 # -- declarations ---------------------------------------------------------------------------------------
 
 OPERATIONS: Final = [
+    Operation(
+        method="GET",
+        path=f"{PATH}/feature",
+        name="vm_feature",
+        description="Check whether a VM's disks allow a snapshot, a linked clone or a full clone.",
+        handler=_feature,
+        parameters={
+            **ONE,
+            "feature": String(description="'clone' is a linked clone, 'copy' a full one.", enum=FEATURES),
+            "snapname": String(
+                description="Check this snapshot. Default: the present state.",
+                format="pve-configid",
+                max_length=40,
+                optional=True,
+            ),
+        },
+        returns=Object(
+            properties={
+                "hasFeature": Boolean(description="Whether the operation is possible."),
+                "nodes": Array(description="The nodes that see the VM's volumes.", items=String()),
+            }
+        ),
+        permission=Check("/vms/{vmid}", ("VM.Audit",)),
+        protected=True,
+        proxyto_node=True,
+    ),
     Operation(
         method="POST",
         path=f"{PATH}/clone",
@@ -118,7 +165,7 @@ OPERATIONS: Final = [
                 optional=True,
             ),
             "format": String(
-                description="Of the disks of a full clone. Default: as before.",
+                description="Of the disks of a full clone, if the storage supports it. Default: as before.",
                 enum=("raw", "qcow2", "vmdk"),
                 optional=True,
             ),

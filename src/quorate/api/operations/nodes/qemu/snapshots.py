@@ -77,8 +77,8 @@ OPERATIONS: Final = [
         method="POST",
         path=f"{PATH}/snapshot",
         name="snapshot",
-        description="Create a snapshot of a VM's disks and configuration. The VM may run. Disks have to be"
-        " qcow2.",
+        description="Create a snapshot of a VM's disks and configuration. The VM may run. Every disk needs"
+        " format qcow2 or a storage with snapshots.",
         handler=_take,
         parameters={
             **_SNAPSHOT,

@@ -1,0 +1,102 @@
+"""The part of qmeventd that has volumes deactivated after QEMU exited without a task that stopped it.
+
+The daemon's sandbox forbids device access, so ``qm cleanup`` runs in a transient systemd unit. It takes the
+VM's lock and leaves a VM that has a process alone, so it cannot disturb a new start or an incoming migration.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+from contextlib import suppress
+from typing import Final, NoReturn
+
+from quorate.base.commands import CommandError, start
+from quorate.base.lock import try_lock
+from quorate.guests.qemu.configuration import lock_path
+from quorate.guests.qemu.runtime import running_pid
+from quorate.guests.qemu.volumes import recorded_vms
+from quorate.node.host import Host
+
+SCAN_INTERVAL: Final = 1.0
+"""Seconds. A scan lists one directory in /run and reads two small files for each VM with active volumes."""
+FIRST_RETRY: Final = 10.0
+LAST_RETRY: Final = 600.0
+"""Seconds before a failed cleanup is repeated; the delay doubles up to this."""
+CLEANUP_TIMEOUT: Final = 3600
+"""Seconds; each storage tool in it has a shorter limit."""
+
+_log = logging.getLogger(__name__)
+
+
+class ExitWatch:
+    """Polls instead of reacting to events: that also covers exits while the daemon was down, and starts that
+    were killed before QEMU ran."""
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        self._cleanups: dict[int, asyncio.Task[None]] = {}
+
+    async def run(self) -> NoReturn:
+        """Watch until cancelled."""
+        while True:
+            exited = [vmid for vmid in recorded_vms(self._host.settings) if self._has_exited(vmid)]
+            for vmid in [vmid for vmid in self._cleanups if vmid not in exited]:
+                self._cleanups.pop(vmid).cancel()
+            for vmid in exited:
+                if vmid not in self._cleanups:
+                    self._cleanups[vmid] = asyncio.create_task(self._clean_up(vmid))
+            await asyncio.sleep(SCAN_INTERVAL)
+
+    async def _clean_up(self, vmid: int) -> None:
+        """Repeat the cleanup until `run` sees that it is no longer needed."""
+        delay = FIRST_RETRY
+        while True:
+            while self._is_locked(vmid):  # a task that starts or stops the VM handles its volumes
+                await asyncio.sleep(SCAN_INTERVAL)
+            if self._is_due(vmid):
+                _log.info("VM %d has exited: deactivating its volumes", vmid)
+                try:
+                    await self._run_cleanup(vmid)
+                except CommandError as err:
+                    _log.warning("cleanup of VM %d failed: %s", vmid, err)
+                if self._is_due(vmid) and not self._is_locked(vmid):
+                    _log.warning("VM %d still has active volumes: trying again in %d s", vmid, delay)
+                    await asyncio.sleep(delay)
+                    delay = min(2 * delay, LAST_RETRY)
+            await asyncio.sleep(SCAN_INTERVAL)
+
+    async def _run_cleanup(self, vmid: int) -> None:
+        argv = ["qm", "cleanup", str(vmid), "0", "0"]
+        if self._host.settings.at("/run/systemd/system").is_dir():
+            unit = [f"--unit=qemu-cleanup-{vmid}", f"--description=Clean up after VM {vmid}"]
+            limit = f"--property=TimeoutStartSec={CLEANUP_TIMEOUT}"
+            argv = [
+                "systemd-run",
+                "--quiet",
+                "--collect",
+                "--service-type=oneshot",
+                *unit,
+                limit,
+                "--",
+                *argv,
+            ]
+        process = start(argv)
+        while process.poll() is None:  # no thread, which would delay the daemon's exit
+            await asyncio.sleep(SCAN_INTERVAL)
+
+    def _is_due(self, vmid: int) -> bool:
+        return self._has_exited(vmid) and vmid in recorded_vms(self._host.settings)
+
+    def _has_exited(self, vmid: int) -> bool:
+        return running_pid(self._host.settings, vmid) is None
+
+    def _is_locked(self, vmid: int) -> bool:
+        with suppress(FileNotFoundError):
+            fd = os.open(lock_path(self._host.settings, vmid), os.O_RDONLY | os.O_CLOEXEC)
+            try:
+                return not try_lock(fd)
+            finally:
+                os.close(fd)
+        return False

@@ -1,0 +1,98 @@
+"""Terminates a VM's QEMU process, and cleans up after it has exited in whatever way (guests 1.9).
+
+Hold the VM's lock, except for `clean_up`. Everything raises GuestError.
+"""
+
+from __future__ import annotations
+
+import signal
+from typing import Final
+
+from quorate.cfs.client import CfsError
+from quorate.config.guest import GuestFile
+from quorate.guests.power import GuestError
+from quorate.guests.qemu.announce import announce
+from quorate.guests.qemu.changes import apply_pending
+from quorate.guests.qemu.configuration import config_lock, owner_of, read_config, write_config
+from quorate.guests.qemu.monitor import MonitorError, ask
+from quorate.guests.qemu.runtime import RuntimeFiles, running_pid, send_signal, wait_for_end
+from quorate.guests.qemu.volumes import deactivate_volumes, free_volumes
+from quorate.guests.qemu.whereabouts import tell
+from quorate.node.host import Host
+
+SHUTDOWN_SECONDS: Final = 60
+TERM_SECONDS: Final = 10.0
+CLEAN_UP_SECONDS: Final = 30.0
+SUSPENDED: Final = "suspended"
+"""The lock of a hibernated VM."""
+
+
+def end_process(host: Host, vmid: int, seconds: float = SHUTDOWN_SECONDS) -> None:
+    """End the VM's QEMU, whoever owns its configuration: by its monitor, then by signals."""
+    pid = running_pid(host.settings, vmid)
+    if pid is None:
+        RuntimeFiles(host.settings, vmid).remove()  # of one that was killed
+        deactivate_volumes(host, vmid, {})
+        return
+    deadline = host.clock.monotonic() + seconds
+    try:
+        ask(host.settings, vmid, "quit")
+        if not wait_for_end(pid, seconds):
+            host.out.warning("VM still running - terminating now with SIGTERM")
+    except MonitorError as err:
+        if running_pid(host.settings, vmid) is not None:
+            host.out.warning(f"VM quit/powerdown failed - terminating now with SIGTERM: {err}")
+    # A busy QEMU keeps the rest of its timeout: SIGTERM, like 'quit', lets it flush its disks.
+    kill_process(host, vmid, pid, max(TERM_SECONDS, deadline - host.clock.monotonic()))
+    RuntimeFiles(host.settings, vmid).remove()
+    tell(host)
+    deactivate_volumes(host, vmid, {})
+
+
+def clean_up(host: Host, vmid: int) -> None:
+    """Wait for the VM's process to exit, then deactivate its volumes and apply its pending changes."""
+    if (pid := running_pid(host.settings, vmid)) is not None:
+        wait_for_end(pid, CLEAN_UP_SECONDS)  # without the lock: this may be the process of a new start
+    with config_lock(host, vmid):
+        if running_pid(host.settings, vmid) is not None:
+            raise GuestError(f"VM {vmid} still running")
+        after_exit(host, vmid)
+
+
+def kill_process(host: Host, vmid: int, pid: int, term_timeout: float = TERM_SECONDS) -> None:
+    """Send SIGTERM, then SIGKILL; return when the process is gone."""
+    for number, timeout in ((signal.SIGTERM, term_timeout), (signal.SIGKILL, TERM_SECONDS)):
+        if wait_for_end(pid, 0):
+            return
+        if number == signal.SIGKILL:
+            host.out.warning("VM still running - terminating now with SIGKILL")
+        send_signal(host.settings, vmid, number)
+        if wait_for_end(pid, timeout):
+            return
+    raise GuestError(f"VM {vmid} does not end: its process {pid} hangs in the kernel")
+
+
+def after_exit(host: Host, vmid: int) -> None:
+    """Deactivate the volumes and apply pending changes. Without quorum, those wait for the next start."""
+    RuntimeFiles(host.settings, vmid).remove()
+    tell(host)
+    deactivate_volumes(host, vmid, {})
+    try:
+        if owner_of(host, vmid) != host.node:
+            return
+        file = read_config(host, vmid)
+        announce(host, vmid, file.current.values, None)
+        if host.cfs.quorate() and file.current.values.get("lock") not in (SUSPENDED, "migrate"):
+            with_pending(host, vmid, file)
+    except (CfsError, GuestError) as err:
+        host.out.warning(f"VM {vmid} has ended, but its pending changes were not applied: {err}")
+
+
+def with_pending(host: Host, vmid: int, file: GuestFile) -> GuestFile:
+    """The configuration with all pending changes, which are written down."""
+    before = file.to_text()
+    doomed = apply_pending(file, vmid, running=False)
+    if file.to_text() != before:
+        write_config(host, vmid, file)
+    free_volumes(host, doomed)
+    return file
