@@ -5,10 +5,14 @@ Ceph's clients wait for minutes or forever when the cluster is down, so every ca
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import ipaddress
 import json
+import queue
 import re
+import socket
+import threading
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -28,6 +32,8 @@ CONNECT_TIMEOUT: Final = 15
 """Seconds to reach a monitor and authenticate; enough for an election after a monitor's failure."""
 TIMEOUT: Final = 45.0
 """Seconds for a metadata command. Ceph pauses I/O for about 25 s when an OSD dies."""
+ONLINE_TIMEOUT: Final = 5.0
+"""Seconds for any monitor to accept a connection; allows for two lost packets."""
 OWN_CONF: Final = "ceph.conf"
 ADMIN_KEYRING: Final = "priv/ceph.client.admin.keyring"
 KEY_DIRECTORY: Final = "priv/ceph"
@@ -153,6 +159,32 @@ def parse_monitors(text: str) -> tuple[Monitor, ...]:
 
     entries = re.split(r"[\s,;]+", _VECTOR.sub(flatten, text))
     return tuple(dict.fromkeys(_parse_monitor(entry) for entry in entries if entry))
+
+
+def check_online(name: str, monitors: Sequence[Monitor]) -> None:
+    """Raise StorageError unless a monitor accepts a connection. Much faster than Ceph's tools either way."""
+    results: queue.SimpleQueue[str | None] = queue.SimpleQueue()
+
+    def connect(host: str, port: int) -> None:
+        try:
+            socket.create_connection((host, port), ONLINE_TIMEOUT).close()
+        except (OSError, UnicodeError) as err:
+            results.put(getattr(err, "strerror", None) or str(err))
+        else:
+            results.put(None)
+
+    targets = [
+        (host, port) for host, given in monitors for port in ([given] if given else [V2_PORT, V1_PORT])
+    ]
+    for target in targets:
+        threading.Thread(target=connect, args=target, name="ceph-probe", daemon=True).start()
+    reason: str | None = "timed out"
+    with contextlib.suppress(queue.Empty):  # name resolution has no timeout
+        for _ in targets:
+            if (reason := results.get(timeout=ONLINE_TIMEOUT)) is None:
+                return
+    where = ", ".join(map(str, monitors))
+    raise StorageError(f"storage '{name}' is not online: no Ceph monitor responded at {where} ({reason})")
 
 
 def parse_json(text: str, what: str) -> Any:

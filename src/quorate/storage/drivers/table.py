@@ -12,12 +12,13 @@ from quorate.storage.names import StorageError
 
 DRIVERS: Final = {
     "btrfs": "directory:DirectoryDriver",
-    "cephfs": "directory:DirectoryDriver",
+    "cephfs": "cephfs:CephfsDriver",
     "cifs": "directory:DirectoryDriver",
     "dir": "directory:DirectoryDriver",
     "glusterfs": "directory:DirectoryDriver",
     "lvmthin": "lvmthin:LvmThinDriver",
     "nfs": "directory:DirectoryDriver",
+    "rbd": "rbd:RbdDriver",
 }
 
 

@@ -1,0 +1,75 @@
+"""Finds out who has an RBD image open, on any node, from its watchers."""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+from pathlib import Path
+from typing import Final
+
+from quorate.storage.drivers.rbd_kernel import KernelImage, is_device_open
+from quorate.storage.drivers.rbd_pool import Pool, host_of
+from quorate.storage.names import VolumeMissingError
+
+WATCH_TIMEOUT: Final = 40.0
+"""Seconds until Ceph has dropped the watch of a killed client: its default of 30, and a margin."""
+POLL_INTERVAL: Final = 2.0
+
+
+def users(pool: Pool, image: KernelImage) -> list[str]:
+    """Return the addresses of the hosts that use an image; an idle mapping on this node does not count.
+
+    If the only watchers may be killed processes of this node, wait for them to expire: a guest is often
+    destroyed right after it was stopped.
+    """
+    mapping, clock = image.find(), image.host.clock
+    if mapping is not None and is_device_open(mapping.device):
+        return ["this node"]
+    deadline = clock.monotonic() + WATCH_TIMEOUT
+    while True:
+        try:
+            watchers = pool.watchers(image.image)
+        except VolumeMissingError:
+            return []
+        hosts = sorted({host for host, client in watchers if mapping is None or client != mapping.client_id})
+        if not hosts or not all(map(_is_local, hosts)) or _is_argument(pool.spec(image.image)):
+            return hosts
+        if clock.monotonic() >= deadline:
+            return hosts
+        clock.sleep(POLL_INTERVAL)
+
+
+def remote_users(pool: Pool, image: str) -> list[str]:
+    """Return the addresses of the other hosts that have an image open or mapped."""
+    try:
+        return sorted({host for host, _ in pool.watchers(image) if not _is_local(host)})
+    except VolumeMissingError:
+        return []
+
+
+def break_remote_locks(pool: Pool, image: str) -> list[str]:
+    """Remove the exclusive lock of another host's client, which Ceph then blocklists; return its address."""
+    broken = []
+    for lock in pool.locks(image):
+        if lock.id.startswith("auto ") and not _is_local(host_of(lock.address)):
+            pool.change("unlock", image, "lock", "rm", pool.spec(image), lock.id, lock.holder)
+            broken.append(lock.address)
+    return broken
+
+
+def _is_local(address: str) -> bool:
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as probe:
+            probe.bind((address, 0))
+    except OSError:
+        return False
+    return True
+
+
+def _is_argument(spec: str) -> bool:
+    """Return whether a process was started with the image, so that waiting would be in vain."""
+    for process in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError):
+            if f"rbd:{spec}:".encode() in (process / "cmdline").read_bytes():
+                return True
+    return False
