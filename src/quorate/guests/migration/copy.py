@@ -18,11 +18,11 @@ from quorate.base.commands import CommandError, start
 from quorate.cluster.ssh import member_command
 from quorate.guests.migration.memory import render_bytes
 from quorate.guests.migration.protocol import MigrationError
+from quorate.guests.migration.routes import Route, file_route
 from quorate.guests.migration.tunnel import ALIVE, WITH_US
+from quorate.guests.qemu.drives import Drive
 from quorate.node.host import Host
-from quorate.storage.names import parse_name, parse_volume_id
 from quorate.storage.stall import POLL_INTERVAL, StalledError, Watchdog, kill_process
-from quorate.storage.streams import formats_of
 
 FORMATS: Final = {"qcow2": "qcow2+size", "vmdk": "vmdk+size", "raw": "raw+size", "subvol": "tar+size"}
 """By image format, the stream format that every version imports."""
@@ -54,34 +54,36 @@ def copy_disk(
     address: str,
     speed: int,
     say: Callable[[str], None],
+    route: Route | None = None,
 ) -> str:
     """Copy a volume to a storage of another node; return its volume ID there, where it is flushed.
 
-    ``speed``: bytes per second, 0 for no limit. Raises MigrationError, also if the transfer stalls. An
-    exception from a signal handler stops both ends, and the target deletes the partial volume.
+    ``speed``: bytes per second, 0 for no limit. ``route``: None between two directories. Raises
+    MigrationError, also if the transfer stalls. An exception from a signal handler stops both ends, and the
+    target deletes the partial volume.
     """
-    name = parse_name(parse_volume_id(volume).name)
-    with_snapshots = name.format in ("qcow2", "vmdk")
+    route = route or file_route(volume, storage)
     ssh = member_command(host, node, address)
     ssh = [*ssh[:-1], *ALIVE, ssh[-1]]
     try:
-        supported = _import_formats(host, ssh)
-        ours = formats_of(name, with_snapshots=with_snapshots)
-        form = next((form for form in ours if form in supported), FORMATS[name.format])
-        if ours and form != ours[0]:
+        supported = _import_formats(host, ssh) or FORMATS.values()
+        form = next((form for form in route.streams if form in supported), None)
+        if form is None:
+            raise MigrationError(f"node '{node}' cannot import format {route.streams[0]}: upgrade it first")
+        if form.endswith("+size") and form != route.streams[0]:
             say(f"node '{node}' cannot import sparse streams: sending '{volume}' in full")
         if speed:
             say(f"using a bandwidth limit of {speed} bytes per second for transferring '{volume}'")
-        options = [form, "-", "-with-snapshots", str(int(with_snapshots))]
+        options = [form, "-", "-with-snapshots", str(int(route.with_snapshots))]
         send = [_PVESM, "export", volume, *options]
         receive = [
             *ssh,
             _PVESM,
             "import",
-            shlex.quote(f"{storage}:{name.file}"),
+            shlex.quote(route.volume),
             *options,
             "-allow-rename",
-            "1",
+            str(int(not Drive(volume).is_cloud_init)),  # only its name makes it a cloud-init drive
         ]
         meter = _Meter(volume, say)
         finish_timeout = None if form.endswith("+sparse") else LEGACY_FINISH_TIMEOUT
@@ -139,12 +141,16 @@ def _pipe(
         stack.callback(receiver.stdin.close)
         stack.callback(kill_process, receiver)
 
+        def progress() -> tuple[int, int]:
+            """A receiver that zeroes its new volume reads nothing meanwhile, but logs how far it is."""
+            return meter.sent, os.fstat(receiver_errors.fileno()).st_size
+
         with suppress(BrokenPipeError):
-            _relay(sender.stdout.fileno(), receiver.stdin.fileno(), speed, meter)
+            _relay(sender.stdout.fileno(), receiver.stdin.fileno(), speed, meter, progress)
         receiver.stdin.close()
         watchdog = Watchdog("writing the end of the disk on the target", finish_timeout)
         while not _exits(receiver, POLL_INTERVAL):
-            watchdog.check(meter.sent)
+            watchdog.check(progress())
         if receiver.returncode == 0 and _exits(sender, END_SECONDS) and sender.returncode == 0:
             return _end_of(output)
         errors = f"{_end_of(receiver_errors).strip()}\n{_end_of(sender_errors)}".strip()
@@ -173,7 +179,7 @@ def _end_of(file: IO[bytes]) -> str:
     return file.read().decode("utf-8", "replace")
 
 
-def _relay(source: int, target: int, speed: int, meter: _Meter) -> None:
+def _relay(source: int, target: int, speed: int, meter: _Meter, progress: Callable[[], object]) -> None:
     """Move data from pipe to pipe inside the kernel, until the source ends.
 
     Raises BrokenPipeError if the reader of ``target`` exits first, StalledError if nothing moves.
@@ -191,7 +197,7 @@ def _relay(source: int, target: int, speed: int, meter: _Meter) -> None:
         for poller, what in ((readable, "reading the disk"), (writable, "writing the disk on the target")):
             watchdog = Watchdog(what)
             while not poller.poll(POLL_INTERVAL * 1000):
-                watchdog.check(meter.sent)
+                watchdog.check(progress())
                 meter.add(0)
         if target in dict(readable.poll(0)):
             raise BrokenPipeError

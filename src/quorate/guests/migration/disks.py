@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -13,12 +14,14 @@ from quorate.config.lines import decode
 from quorate.config.storage import FILE, Storage, parse_storages
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.qemu.drives import DRIVES, EMPTY, HOST_DRIVE, UNUSED, VOLUMES, Drive, drive_of
+from quorate.guests.sizes import parse_size, size_text
 from quorate.guests.startup import is_true
 from quorate.node.host import Host
 from quorate.schema.formats import split_list
 from quorate.schema.properties import properties
-from quorate.storage.names import StorageError, parse_name, parse_volume_id
-from quorate.storage.volumes import KINDS
+from quorate.storage.driver import Transfer
+from quorate.storage.drivers.table import DRIVERS, load_driver
+from quorate.storage.names import StorageError, parse_any_name, parse_volume_id
 
 DEFAULT: Final = ""
 """In a storage map: where all goes that is not named."""
@@ -41,6 +44,13 @@ class Disk:
     read_only: bool = False
     """Attached with ``ro=1``."""
     saved_memory: bool = False
+    exports_snapshots: bool = False
+    """Its storage has a stream that carries its snapshots."""
+
+    @property
+    def has_snapshots(self) -> bool:
+        """Whether the VM's snapshots need snapshots of it. Saved RAM and CDs are only referred to."""
+        return bool(self.snapshots) and not (self.saved_memory or self.cdrom)
 
     @property
     def is_attached(self) -> bool:
@@ -93,7 +103,7 @@ def local_storages(host: Host) -> list[str]:
         for name, storage in storages_of(host).items()
         if storage.is_for(host.node)
         and not storage.shared
-        and storage.kind in KINDS
+        and storage.kind in DRIVERS
         and not {"images", "rootdir"}.isdisjoint(storage.contents)
     ]
 
@@ -131,7 +141,20 @@ def _disks_of(file: GuestFile, storages: Mapping[str, Storage]) -> list[Disk]:
             disk.temporary |= is_true(drive.options.get("snapshot"))
             if drive.volume is not None and disk.storage in storages:
                 disk.shared |= storages[disk.storage].shared
+    for disk in found.values():
+        disk.exports_snapshots = disk.has_snapshots and not disk.shared and _exports_snapshots(disk, storages)
     return [found[key] for key in sorted(found)]
+
+
+def _exports_snapshots(disk: Disk, storages: Mapping[str, Storage]) -> bool:
+    if disk.storage not in storages:
+        return True  # refused for that reason
+    try:
+        driver = load_driver(disk.storage, storages[disk.storage], Host())  # no I/O, so any host will do
+        volume = driver.parse_name(parse_volume_id(disk.file).name)
+        return bool(driver.export_formats(volume, Transfer(with_snapshots=True)))
+    except StorageError:
+        return False
 
 
 def plan(disks: Iterable[Disk], vmid: int, *, running: bool, with_local_disks: bool) -> Plan:
@@ -160,7 +183,7 @@ def _refusal(disk: Disk, vmid: int, *, running: bool, with_local_disks: bool) ->
     if disk.file.startswith("/"):
         return "local file/device"
     try:
-        name = parse_name(parse_volume_id(disk.file).name)
+        name = parse_any_name(parse_volume_id(disk.file).name)
     except StorageError as err:
         return str(err)
     if disk.cdrom and f"vm-{vmid}-cloudinit" not in disk.file:
@@ -168,15 +191,14 @@ def _refusal(disk: Disk, vmid: int, *, running: bool, with_local_disks: bool) ->
     if name.owner != vmid:
         return f"owned by other VM (owner = VM {name.owner})"
     if name.base is not None:
-        return f"it is a clone of '{name.base}'"
-    has_snapshots = bool(disk.snapshots) and not (disk.saved_memory or disk.cdrom)
-    if has_snapshots and running and any(key not in UNUSED for key in disk.keys):
+        return f"it is a clone of '{name.base}' - make it a full copy with 'qm disk move'"
+    if disk.has_snapshots and running and any(key not in UNUSED for key in disk.keys):
         return (
             "online storage migration not possible if non-replicated snapshot exists"
             " - delete the snapshots, or shut the VM down and migrate it offline"
         )
-    if has_snapshots and name.format != "qcow2":
-        return "non-migratable snapshot exists"
+    if disk.has_snapshots and not disk.exports_snapshots:
+        return "non-migratable snapshot exists - its storage cannot export snapshots: delete them first"
     if running and disk.is_attached and not disk.cdrom and not with_local_disks:
         return "can't live migrate attached local disks without with-local-disks option"
     return None
@@ -250,17 +272,34 @@ def target_of(storage: str, mapping: Mapping[str, str]) -> str:
     return mapping.get(storage) or mapping.get(DEFAULT) or storage
 
 
-def rename_volumes(file: GuestFile, renamed: Mapping[str, str]) -> None:
+def rename_volumes(
+    file: GuestFile, renamed: Mapping[str, str], sizes: Mapping[str, int] | None = None
+) -> None:
     """Put the new names in the place of the old ones, wherever the guest's file has them.
 
-    Apply it once, to the original text: a disk's new name may be another disk's old one.
+    Apply it once, to the original text: a disk's new name may be another disk's old one. ``sizes``: of the
+    new volumes, by their old names.
     """
-    for section in _sections(file).values():
+    for name, section in _sections(file).items():
         for key in VOLUMES:
             if key in section.values:
                 drive = Drive.parse(section.values[key])
-                if drive.file in renamed and renamed[drive.file] != drive.file:
-                    section.values[key] = Drive(renamed[drive.file], drive.options).to_text()
+                if drive.file not in renamed:
+                    continue
+                new = Drive(renamed[drive.file], drive.options)
+                if new.options.get("format", new.format) != new.format:
+                    new = new.with_options(format=None)
+                if name in ("", "pending") and sizes and drive.file in sizes:
+                    new = _with_size(new, sizes[drive.file])
+                if new != drive:
+                    section.values[key] = new.to_text()
+
+
+def _with_size(drive: Drive, size: int) -> Drive:
+    with suppress(ValueError):
+        if "size" not in drive.options or parse_size(drive.options["size"]) == size:
+            return drive
+    return drive.with_options(size=size_text(size))
 
 
 def entries_of(file: GuestFile, volumes: Collection[str]) -> dict[str, dict[str, str]]:

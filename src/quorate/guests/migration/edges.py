@@ -9,9 +9,11 @@ from pathlib import Path
 from quorate.cfs.client import CfsError
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.power import GuestError
+from quorate.guests.qemu.configuration import config_lock
 from quorate.guests.qemu.kept_monitor import OTHERS_SECONDS as OTHERS_SECONDS, KeptMonitor as KeptMonitor
 from quorate.guests.qemu.monitor import MonitorError
 from quorate.guests.qemu.runtime import RuntimeFiles
+from quorate.guests.qemu.volumes import deactivate_volumes, recorded_volumes
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
 
@@ -25,6 +27,16 @@ def remove_sockets(host: Host, vmid: int) -> None:
     """SSH and QEMU leave them behind."""
     for path in (RuntimeFiles(host.settings, vmid).migration, nbd_socket(host, vmid)):
         path.unlink(missing_ok=True)
+
+
+def release_volumes(host: Host, vmid: int) -> None:
+    """Deactivate the volumes of a VM whose process has exited. A failure is a warning."""
+    if recorded_volumes(host.settings, vmid):
+        try:
+            with config_lock(host, vmid):
+                deactivate_volumes(host, vmid, {})
+        except GuestError as err:
+            host.out.warning(f"the volumes of VM {vmid} are still active on node '{host.node}': {err}")
 
 
 @contextlib.contextmanager

@@ -9,13 +9,15 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import ExitStack, closing, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile
 from quorate.guests.bandwidth import copy_speed
+from quorate.guests.config import MIB
 from quorate.guests.migration.protocol import MigrationError
+from quorate.guests.migration.routes import stored_snapshots, warn_of_lost_snapshots
 from quorate.guests.power import GuestError
 from quorate.guests.qemu import firmware, tpm
 from quorate.guests.qemu.block_jobs import (
@@ -23,6 +25,7 @@ from quorate.guests.qemu.block_jobs import (
     BlockJobError,
     BlockJobs,
     device_of,
+    disconnect_targets,
     inserted_image,
     is_executing,
     paused,
@@ -30,18 +33,29 @@ from quorate.guests.qemu.block_jobs import (
 )
 from quorate.guests.qemu.changes import SECTION
 from quorate.guests.qemu.configuration import read_config, write_config
-from quorate.guests.qemu.control import free_volumes
-from quorate.guests.qemu.drives import DRIVES, UNUSED, Drive, free_unused, is_own_disk, volumes
+from quorate.guests.qemu.drives import DISKS, DRIVES, UNUSED, Drive, free_unused, is_own_disk, volumes
 from quorate.guests.qemu.kept_monitor import KeptMonitor
-from quorate.guests.qemu.mirror_target import apply_drive_options, local_target, new_node_name
+from quorate.guests.qemu.mirror_target import (
+    MirrorTarget,
+    apply_drive_options,
+    bypass_server,
+    local_target,
+    needs_zero_filter,
+    new_node_name,
+    protocol_node,
+    served_target,
+    size_limit,
+)
 from quorate.guests.qemu.monitor import MonitorError, MonitorTimeoutError, RefusedError
 from quorate.guests.qemu.reconfigure import opened
 from quorate.guests.qemu.run_state import reactivate_disks
 from quorate.guests.qemu.runtime import running_pid, wait_for_end
+from quorate.guests.qemu.volumes import activate_volume, deactivate_volume, free_volumes
 from quorate.guests.sizes import size_text
 from quorate.guests.watcher import watched
 from quorate.node.host import Host
-from quorate.storage.names import StorageError, parse_name, parse_volume_id
+from quorate.storage.driver import Feature
+from quorate.storage.names import StorageError, parse_any_name, parse_volume_id
 from quorate.storage.storages import Storages
 
 MOVABLE: Final = (*DRIVES, firmware.KEY, tpm.KEY, *UNUSED)
@@ -75,8 +89,12 @@ def move_disk(
         try:
             drive = _movable_drive(host, vmid, file, disk, form)
             storages = Storages(host)
-            size, was_executing = storages.info(drive.file).size, is_executing(host, vmid)
-            new = storages.allocate(storage, vmid, size, format=form or drive.format, thin=True)
+            form = form or storages.disk_format(storage, drive.format)
+            size, was_executing = _size_to_copy(host, vmid, file, disk, form), is_executing(host, vmid)
+            if delete:
+                warn_of_lost_snapshots(host, drive.file, stored_snapshots(storages, drive.file))
+            stem = f"vm-{vmid}-cloudinit" if drive.is_cloud_init else None
+            new = storages.allocate(storage, vmid, size, format=form, stem=stem, thin=True)
         except (StorageError, MonitorError, ValueError) as err:
             raise GuestError(str(err)) from err
         host.out.line(f"create full clone of drive {disk} ({drive.file})")
@@ -88,7 +106,10 @@ def move_disk(
             raise GuestError(str(err)) from err
         except _FAILURES as err:
             raise GuestError(f"storage migration failed: {err}") from err
-        if delete:
+        in_use = volumes(read_config(host, vmid).current.values)
+        if not any(key in DISKS and volume == drive.file for key, volume in in_use):
+            deactivate_volume(host, vmid, drive.file)
+        if delete or drive.is_cloud_init:
             _delete_old(host, vmid, drive.file)
 
 
@@ -98,9 +119,7 @@ def _movable_drive(host: Host, vmid: int, file: GuestFile, disk: str, form: str 
     if disk not in MOVABLE or disk not in values:
         raise GuestError(f"disk '{disk}' does not exist")
     drive = Drive.parse(values[disk])
-    if drive.is_cloud_init:
-        raise GuestError(f"'{disk}' is a cloud-init drive: remove it, and add one on the other storage")
-    if drive.volume is None or drive.is_cdrom:
+    if drive.volume is None or (drive.is_cdrom and not drive.is_cloud_init):
         raise GuestError(f"disk '{disk}' is no volume on a storage: it cannot be moved")
     sections = [name for name in file if name != SECTION and not name.startswith("special:")]
     if any(volume == drive.volume for name in sections for _, volume in volumes(file[name].values)):
@@ -113,6 +132,20 @@ def _movable_drive(host: Host, vmid: int, file: GuestFile, disk: str, form: str 
         drive.require_lasting(disk)
     free_unused(values)  # the old volume needs a key
     return drive
+
+
+def _size_to_copy(host: Host, vmid: int, file: GuestFile, key: str, form: str) -> int:
+    """Return how much of a volume is the disk. The rest was added by a storage that rounds sizes up."""
+    conf = file.current.values
+    drive = Drive.parse(conf[key])
+    size = Storages(host).info(drive.file).size
+    if key not in UNUSED and running_pid(host.settings, vmid) is not None:
+        with closing(KeptMonitor(host, vmid)) as monitor:
+            if (image := inserted_image(monitor, key)) is not None:
+                return size_limit(image) or size
+    if key == firmware.KEY and drive.format == "raw" and form != "raw" and size % MIB == 0:
+        return min(size, firmware.variable_store_size(drive))  # spares the next start a limit
+    return size
 
 
 def _delete_old(host: Host, vmid: int, old: str) -> None:
@@ -147,13 +180,15 @@ class _Move:
     was_executing: bool
     node: str = field(default_factory=new_node_name)
     """QEMU's name for the copy."""
+    server: ExitStack = field(default_factory=ExitStack)
+    """Stops the process through which the copy is written, if there is one."""
     config_touched: bool = False
     patience: float = SWITCH_SECONDS
     """For a hanging storage. It delays every other command on the VM, so a stopped task has less."""
 
     def run(self) -> None:
         """Copy the disk and switch to the copy; roll back if that fails before the config names it."""
-        with closing(KeptMonitor(self.host, self.vmid)) as monitor, ExitStack() as held:
+        with closing(KeptMonitor(self.host, self.vmid)) as monitor, self.server, ExitStack() as held:
             with ExitStack() as undo:
                 undo.callback(self._roll_back, monitor)
                 if is_live := self._is_in_use(monitor):
@@ -175,36 +210,64 @@ class _Move:
                 self._roll_back(monitor)
             elif self._is_in_use(monitor):
                 self._switch(monitor)
+                deactivate_volume(self.host, self.vmid, self.drive.file)
             if self.was_executing and running_pid(self.host.settings, self.vmid) is not None:
                 undo_pause(monitor)
 
     def _copy(self) -> None:
         storages = Storages(self.host)
-        storages.copy(self.drive.file, self.new, target_is_zero=True, speed=self._speed())
-        if parse_name(parse_volume_id(self.drive.file).name).is_base:
+        size = self.size if self.size < storages.info(self.drive.file).size else None
+        storages.copy(self.drive.file, self.new, target_is_zero=True, speed=self._speed(), size=size)
+        self.size = storages.info(self.new).size
+        is_base = parse_any_name(parse_volume_id(self.drive.file).name).is_base
+        if is_base and Feature.TEMPLATE in storages.features(self.new):
             self.new = storages.make_base(self.new)
 
     def _mirror(self, monitor: KeptMonitor, held: ExitStack) -> None:
         """Return with the copy flushed and the guest's I/O to this disk waiting."""
         reactivate_disks(monitor, self.host.settings, self.vmid)
         jobs = BlockJobs(monitor, self.host.clock, self.host.out.line)
-        jobs.mirror(self.key, local_target(self.host, self.new, self.node), speed=self._speed(), hold=True)
+        activate_volume(self.host, self.vmid, self.new)
+        target, is_served = self._target(), needs_zero_filter(self.host, self.new)
+        self.size = target.size or self.size
+        jobs.mirror(self.key, target, speed=self._speed(), hold=True)
         jobs.wait_ready()
+        if is_served:
+            device = protocol_node(self.host, self.new, self.node)
+            monitor.execute("blockdev-add", {**device, "cache": target.options["cache"], "discard": "unmap"})
         if self.key == firmware.KEY:
             held.enter_context(paused(monitor))
         jobs.finish(switch=True)
+        if is_served:
+            bypass_server(monitor, self.node)
+
+    def _target(self) -> MirrorTarget:
+        """Describe the copy, with the cache mode that the next start will give it."""
+        if needs_zero_filter(self.host, self.new):
+            served = self.server.enter_context(served_target(self.host, self.new))
+            target = replace(served, node=self.node).as_raw()
+        else:
+            target = local_target(self.host, self.new, self.node)
+        if "cache" in self.drive.options:
+            is_direct = self.drive.options["cache"] in ("none", "directsync")
+        else:
+            is_disk = self.key != firmware.KEY and not self.drive.is_cdrom
+            is_direct = is_disk and Feature.DIRECT_IO in Storages(self.host).features(self.new)
+        return replace(target, options={**target.options, "cache": {"direct": is_direct}})
 
     def _name_new(self) -> None:
         """Write the config with the copy as the disk, and the old volume as an unused one."""
         file, old = GuestFile(self.before, self.vmid), self.drive.file
-        size = None if self.key in UNUSED else size_text(self.size)
+        is_cloud_init = self.drive.is_cloud_init
+        size = None if self.key in UNUSED or is_cloud_init else size_text(self.size)
         file.current.values[self.key] = self.drive.with_options(self.new, format=None, size=size).to_text()
         # Pending changes of the drive would bring the old volume back at the next start.
         pending = file[SECTION].values if SECTION in file else {}
         for key in [key for key, volume in volumes(pending) if volume == old]:
             changed = Drive.parse(pending[key]).with_options(self.new, format=None, size=size_text(self.size))
             pending[key] = changed.to_text()
-        if is_own_disk(self.vmid, old) and old not in dict(volumes(file.current.values)).values():
+        is_named = old in dict(volumes(file.current.values)).values()
+        if is_own_disk(self.vmid, old) and not (is_named or is_cloud_init):
             file.current.values[free_unused(file.current.values)] = old
         self.host.cfs.require_quorate()  # if it was lost during the copy, certainly nothing is written
         self.config_touched = True
@@ -259,6 +322,8 @@ class _Move:
             ) from err
         finally:
             self._abort(monitor)
+            self.server.close()
+        deactivate_volume(self.host, self.vmid, self.new)
         free_volumes(self.host, [self.new])
 
     def _abort(self, monitor: KeptMonitor) -> None:
@@ -267,6 +332,7 @@ class _Move:
             if running_pid(self.host.settings, self.vmid) is None:
                 return
             jobs = self._jobs(monitor)
+            disconnect_targets(monitor)
             try:
                 jobs.wait_responsive(NOTICE_SECONDS)
             except BlockJobError:

@@ -142,6 +142,7 @@ class _Agent:
             "processor": self.processor,
             "receive": self.receive,
             "start": self.start,
+            "sizes": self._node.volume_sizes,
             "flush": self._node.flush,
             "hold": lambda: self._incoming.hold(),
             "resume": self.resume,

@@ -13,9 +13,10 @@ from quorate.config.guest import path_of
 from quorate.guests import recovery_notes
 from quorate.guests.migration.copy import copy_disk
 from quorate.guests.migration.disks import Plan, entries_of, rename_volumes, restore_entries, target_of
-from quorate.guests.migration.edges import KeptMonitor, failing, nbd_socket, remove_sockets
+from quorate.guests.migration.edges import KeptMonitor, failing, nbd_socket, release_volumes, remove_sockets
 from quorate.guests.migration.hardware import Hardware, check_hardware
 from quorate.guests.migration.memory import Limits
+from quorate.guests.migration.preflight import VolumePlan
 from quorate.guests.migration.processors import own_flags, refusal
 from quorate.guests.migration.protocol import (
     Answer,
@@ -26,6 +27,7 @@ from quorate.guests.migration.protocol import (
     UnreachableError,
 )
 from quorate.guests.migration.records import Outgoing
+from quorate.guests.migration.shared_copies import free_shared_copies
 from quorate.guests.migration.target import EXTENSIONS, Start
 from quorate.guests.migration.tls import add_credentials, client_options
 from quorate.guests.migration.transfer import cancel, mirror, proceed, send_memory, wait_until_cancelled
@@ -59,6 +61,7 @@ class Way:
 
     type: str = "secure"
     plan: Plan = field(default_factory=Plan)
+    volumes: VolumePlan = field(default_factory=VolumePlan)
     mapping: dict[str, str] = field(default_factory=dict)
     """Of storages."""
     limits: Limits = field(default_factory=Limits)
@@ -85,6 +88,10 @@ class Journey:
         self.shielded = False
         self.tunnel: Tunnel | None = None
         self.renamed: dict[str, str] = {}
+        self.sizes: dict[str, int] = {}
+        """Of the volumes on the target, by their names here."""
+        self.is_dropped = False
+        """The target has confirmed that it no longer uses its copies."""
         self.features: list[str] = []
         """Extensions of the protocol that the target knows."""
         self.started: dict[str, Any] = {}
@@ -145,6 +152,7 @@ class Here:
                 address=journey.record.address,
                 speed=journey.way.copy_speed,
                 say=journey.say,
+                route=journey.way.volumes.routes.get(disk.file),
             )
             journey.say(f"volume '{disk.file}' is '{new}' on the target")
             journey.renamed[disk.file] = new
@@ -172,6 +180,7 @@ class Here:
                 clock=self._host.clock,
                 tls=client_options(journey.record.target) if port else None,
                 check=journey.check,
+                sizes=journey.started.get("export_sizes"),
             )
             if journey.started.get("needs_flush") and journey.tunnel is not None:
                 journey.tunnel.ask("flush", {}, STORAGE_SECONDS)
@@ -271,12 +280,15 @@ class Here:
                 else:
                     rename_volumes(file, {new: old for old, new in record.renamed.items()})
                 write_config(self._host, self._vmid, file)
+                copies = self._copies()
+                free_shared_copies(self._host, file, copies, is_released=self._journey.is_dropped)
 
     def leave(self, place: Place) -> None:
         self._qmp.close()
         with failing():
             end_process(self._host, self._vmid)
         remove_sockets(self._host, self._vmid)
+        release_volumes(self._host, self._vmid)
         if place is not Place.TARGET:
             for volume in self._journey.record.local:
                 self._host.out.warning(
@@ -305,10 +317,20 @@ class Here:
             record.may_have_moved = True
             record.save(self._host.settings)
 
+    def _copies(self) -> set[str]:
+        """Return the volumes that were created for the target."""
+        journey = self._journey
+        allocated = (text.partition(",")[0] for text in journey.started.get("drives", {}).values())
+        return {*journey.record.renamed.values(), *journey.renamed.values(), *allocated}
+
     def _rename(self) -> None:
         """The file gets the names that its disks have on the target, before the guest has to stand still."""
         journey = self._journey
-        if all(old == new for old, new in journey.renamed.items()):
+        unknown = {new: old for old, new in journey.renamed.items() if old not in journey.sizes}
+        if unknown and "size_limits" in journey.features and journey.tunnel is not None:
+            sizes = journey.tunnel.ask("sizes", {"volumes": [*unknown]}, STORAGE_SECONDS)
+            journey.sizes |= {old: sizes[new] for new, old in unknown.items()}
+        if not journey.sizes and all(old == new for old, new in journey.renamed.items()):
             return
         record = journey.record
         with failing(), config_lock(self._host, self._vmid):
@@ -316,7 +338,7 @@ class Here:
             restore_entries(file, record.original)
             record.renamed, record.original = dict(journey.renamed), entries_of(file, journey.renamed)
             record.save(self._host.settings)
-            rename_volumes(file, journey.renamed)
+            rename_volumes(file, journey.renamed, journey.sizes)
             write_config(self._host, self._vmid, file)
 
     def _is_running(self) -> bool:
@@ -338,13 +360,19 @@ class There:
             remove_sockets(host, vmid)
             forwards = [(socket, socket) for socket in sockets]
         journey.tunnel = Tunnel(host, record.target, record.address, vmid, forwards)
-        if journey.way.hardware is not None:
-            self._check_hardware(journey.way.hardware)
+        needs_drivers = journey.way.volumes.needs_drivers
+        if journey.way.hardware is not None or needs_drivers:
+            self._check_offer(journey.way.hardware)
+        if needs_drivers and "size_limits" not in journey.features:
+            raise MigrationError(
+                f"the older version on node '{record.target}' cannot use {', '.join(needs_drivers)} on that"
+                " storage: upgrade it first"
+            )
         if journey.way.processor is not None:
             self._check_processor(journey.way.processor)
         self._ask("receive", source=host.node, running=record.running, was_paused=record.was_paused)
 
-    def _check_hardware(self, hardware: Hardware) -> None:
+    def _check_offer(self, hardware: Hardware | None) -> None:
         journey = self._journey
         try:
             offer = self._ask("describe")
@@ -353,7 +381,8 @@ class There:
                 raise
             return  # version 0.1.0
         journey.features = offer["features"]
-        check_hardware(journey.record.vmid, hardware, journey.record.target, offer)
+        if hardware is not None:
+            check_hardware(journey.record.vmid, hardware, journey.record.target, offer)
 
     def _check_processor(self, model: str) -> None:
         journey, target = self._journey, self._journey.record.target
@@ -387,13 +416,14 @@ class There:
         for disk in way.plan.mirrored:
             with failing():
                 info = storages.info(disk.file)
-            if info.size % BLOCK:
+            size = way.volumes.size_limits.get(disk.keys[0], info.size)
+            if size % BLOCK:
                 raise MigrationError(
                     f"the size of '{disk.file}' is no multiple of 4 KiB, and QEMU may end if it copies it:"
                     f" run 'qm resize {journey.record.vmid} {disk.keys[0]} +4K' first"
                 )
             storage = target_of(disk.storage, way.mapping)
-            drives[disk.keys[0]] = {"storage": storage, "format": info.format, "size": str(info.size)}
+            drives[disk.keys[0]] = {"storage": storage, "format": info.format, "size": str(size)}
         with failing():
             conf = dict(read_config(journey.host, journey.record.vmid).current.values)
             unlocked = inherited_locks(journey.host, journey.record.vmid, conf)
@@ -416,6 +446,7 @@ class There:
             config=conf,
             nbd_tls=way.type == "tls",
             unlocked=unlocked,
+            size_limits=way.volumes.size_limits,
         )
         values = {
             name: value
@@ -459,6 +490,7 @@ class There:
                 f"node '{target}' has not removed its copy yet, and retries: {left}"
             )
             raise CleanupError(left)
+        self._journey.is_dropped = True
 
     def close(self) -> None:
         if self._journey.tunnel is not None:

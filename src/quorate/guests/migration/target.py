@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import contextlib
-import errno
+import shlex
 import signal
-import socket
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
@@ -13,35 +12,34 @@ from typing import Any, Final
 from quorate.cfs.client import CfsError
 from quorate.config.guest import path_of
 from quorate.guests import recovery_notes
-from quorate.guests.migration.allocation import reporting_growth
 from quorate.guests.migration.disks import disks_of, local_storages, storages_of
-from quorate.guests.migration.edges import KeptMonitor, failing, nbd_socket, remove_sockets
+from quorate.guests.migration.edges import KeptMonitor, failing, release_volumes, remove_sockets
+from quorate.guests.migration.exports import NO_PORT, PORTS as PORTS, Exports, block_nodes as block_nodes
 from quorate.guests.migration.incoming import Stage
-from quorate.guests.migration.memory import TLS_OBJECT, capabilities, parameters_of_target
+from quorate.guests.migration.memory import capabilities, parameters_of_target
 from quorate.guests.migration.protocol import MigrationError, Place
 from quorate.guests.migration.records import Arriving, Outgoing
 from quorate.guests.migration.tls import add_credentials
 from quorate.guests.power import GuestError
+from quorate.guests.qemu import firmware
 from quorate.guests.qemu.announce import announce
 from quorate.guests.qemu.configuration import config_lock, owner_of, read_config, write_config
 from quorate.guests.qemu.drives import Drive
 from quorate.guests.qemu.launch import launch
-from quorate.guests.qemu.mirror_target import may_unmap
-from quorate.guests.qemu.monitor import Monitor, MonitorError, RefusedError
+from quorate.guests.qemu.mirror_target import close_targets, size_limit_arguments
+from quorate.guests.qemu.monitor import MonitorError, RefusedError
 from quorate.guests.qemu.runtime import RuntimeFiles, running_pid, send_signal, wait_for_end
+from quorate.guests.qemu.volumes import free_volumes
 from quorate.guests.qemu.whereabouts import tell
 from quorate.node.host import Host
 from quorate.storage.names import StorageError, guest_of
 from quorate.storage.storages import Storages
 
-PORTS: Final = range(60000, 60050)
-"""Where memory and disks are awaited, if they do not come through SSH."""
-_NO_PORT: Final = f"no free port from {PORTS[0]} to {PORTS[-1]} for the migration"
 LOADED_SECONDS: Final = 60.0
 """From the last byte until the process has digested everything."""
 KILL_SECONDS: Final = 10.0
 POLL_SECONDS: Final = 0.005
-EXTENSIONS: Final = ("config", "nbd_tls", "unlocked")
+EXTENSIONS: Final = ("config", "nbd_tls", "unlocked", "size_limits")
 """Fields of `Start` that version 0.1.0 refuses: a source sends them only if the target lists them."""
 LATE_LOCKS: Final = "late-block-activate"
 ARRIVED: Final = ("paused", "prelaunch", "postmigrate", "running", "shutdown", "suspended", "io-error")
@@ -65,6 +63,8 @@ class Start:
     """Disks arrive over TLS, not through SSH."""
     unlocked: list[str] = field(default_factory=list)
     """Disks that a fenced node has left locked, and that the source runs without locking."""
+    size_limits: Mapping[str, int] = field(default_factory=dict)
+    """By key: what the guest sees of a volume that is larger. A target that lists it has storage drivers."""
 
 
 class Destination:
@@ -74,6 +74,7 @@ class Destination:
         self._host = host
         self._vmid = vmid
         self._qmp = KeptMonitor(host, vmid)
+        self._exports = Exports(host, vmid, self._qmp)
         self._record = Arriving.load(host.settings, vmid)
         self._capabilities: list[str] = []
         self.wanted: Start | None = None
@@ -116,25 +117,25 @@ class Destination:
         host, vmid, wanted = self._host, self._vmid, self.wanted
         if wanted is None:
             raise MigrationError("the source did not say what to start")
-        with failing():
+        with failing(), contextlib.ExitStack() as undo:
+            undo.callback(self._free_shared)
             conf = dict(wanted.config or read_config(host, vmid, self._known.source).current.values)
             conf.pop("lock", None)
-            drives = self._allocate(conf, wanted.drives)
-            conf |= drives
-            with config_lock(host, vmid):
-                launch(
-                    host,
-                    vmid,
-                    conf,
-                    incoming="defer",
-                    machine=wanted.machine,
-                    cpu=wanted.cpu,
-                    standby=True,
-                    unlocked=wanted.unlocked,
-                )
-            self.started = {"drives": drives, "uri": self._listen(wanted), "capabilities": self._capabilities}
+            drives = {
+                key: self._exports.allocate(key, disk, Drive.parse(conf[key]))
+                for key, disk in wanted.drives.items()
+            }
+            texts = {key: drive.to_text() for key, drive in drives.items()}
+            self._launch(conf | texts, wanted)
+            self.started = {"drives": texts, "uri": self._listen(wanted), "capabilities": self._capabilities}
             if drives:
-                self.started |= self._export(wanted, drives)
+                self.started |= self._exports.start(drives, wanted.address if wanted.nbd_tls else None)
+            undo.pop_all()
+
+    def volume_sizes(self, volumes: list[str]) -> dict[str, int]:
+        """Return the sizes that copied volumes have here."""
+        with failing():
+            return {volume: Storages(self._host).info(volume).size for volume in volumes}
 
     def flush(self) -> None:
         """Write the mirrored disks to stable storage, which QEMU does not do with ``cache=unsafe``."""
@@ -197,18 +198,20 @@ class Destination:
             # Disks are written by the process from now on, not by the source
             with contextlib.suppress(RefusedError):
                 monitor.execute("nbd-server-stop")
-            if self._known.was_paused:
-                return True
-            if monitor.execute("query-status")["status"] == "shutdown":
-                monitor.execute("quit")  # the guest switched itself off on the way
-            else:
+            if not self._known.was_paused:
+                if monitor.execute("query-status")["status"] == "shutdown":
+                    monitor.execute("quit")  # the guest switched itself off on the way
+                    return True
                 monitor.execute("cont")
                 self.resumed = self._host.clock.monotonic()
                 RuntimeFiles(self._host.settings, self._vmid).standby.unlink(missing_ok=True)
+        with contextlib.suppress(MonitorError):  # the guest runs; its next mirror closes them too
+            close_targets(self._qmp)
         return True
 
     def unlock(self) -> None:
         self.close()
+        self._exports.stop_servers()
         if self._record is None and Outgoing.path(self._host.settings, self._vmid).exists():
             return  # a late request: the lock is that of the guest's next migration
         with failing(), config_lock(self._host, self._vmid):
@@ -234,7 +237,9 @@ class Destination:
             send_signal(self._host.settings, self._vmid, signal.SIGKILL)
             if not wait_for_end(pid, KILL_SECONDS):
                 raise MigrationError(f"process {pid} does not end: it hangs in the kernel")
+        self._exports.stop_servers()
         RuntimeFiles(self._host.settings, self._vmid).remove()
+        release_volumes(self._host, self._vmid)
         tell(self._host)
         remove_sockets(self._host, self._vmid)
 
@@ -285,18 +290,33 @@ class Destination:
                 found.append(f"{name}:")
         return found
 
-    def _allocate(self, conf: Mapping[str, str], wanted: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
-        """New disks for those that are mirrored; by key, as the guest's file will name them."""
+    def _launch(self, conf: dict[str, str], wanted: Start) -> None:
+        """Start QEMU so that the guest sees the same disk sizes as on the source."""
+        limits = {key: size for key, size in wanted.size_limits.items() if key not in wanted.drives}
+        limits |= {key: int(wanted.drives[key]["size"]) for key in self._exports.padded}
+        limits.pop(firmware.KEY, None)  # every start limits it
+        for key, size in limits.items():
+            arguments = shlex.join(size_limit_arguments(f"drive-{key}", size))
+            conf["args"] = f"{conf.get('args', '')} {arguments}"
+        with config_lock(self._host, self._vmid):
+            launch(
+                self._host,
+                self._vmid,
+                conf,
+                incoming="defer",
+                machine=wanted.machine,
+                cpu=wanted.cpu,
+                standby=True,
+                unlocked=wanted.unlocked,
+            )
+
+    def _free_shared(self) -> None:
+        """Free the new volumes on shared storage, whose names the source has not learned."""
         storages = Storages(self._host)
-        found = {}
-        for key, disk in wanted.items():
-            size = int(disk["size"])
-            with reporting_growth(self._host, disk["storage"], self._vmid, f"{key}: allocating"):
-                volume = storages.allocate(
-                    disk["storage"], self._vmid, size, format=disk["format"], thin=True
-                )
-            found[key] = Drive(volume, Drive.parse(conf[key]).options).to_text()
-        return found
+        volumes = self._exports.volumes.values()
+        if shared := [each for each in volumes if storages.storage(each.partition(":")[0]).shared]:
+            self.kill()
+            free_volumes(self._host, shared)
 
     def _listen(self, wanted: Start) -> str:
         monitor = self._qmp.open()
@@ -323,72 +343,8 @@ class Destination:
             except RefusedError as err:
                 if "in use" not in err.reason:
                     raise
-        raise MigrationError(_NO_PORT)
-
-    def _export(self, wanted: Start, drives: Mapping[str, str]) -> dict[str, object]:
-        """Open the disks for the source to write to; return what it needs to know of that.
-
-        The server is reached through SSH, or by TLS with a certificate of this cluster.
-        """
-        monitor = self._qmp.open()
-        options = {key: Drive.parse(text) for key, text in drives.items()}
-        found: dict[str, object] = {
-            "needs_flush": any(drive.options.get("cache") == "unsafe" for drive in options.values())
-        }
-        if wanted.nbd_tls:
-            with _listen_without_delay(wanted.address) as listener:
-                monitor.pass_fd("nbd", listener.fileno())
-                found["nbd_port"] = listener.getsockname()[1]
-            address = {"type": "fd", "data": {"str": "nbd"}}
-            monitor.execute("nbd-server-start", {"addr": address, "tls-creds": TLS_OBJECT})
-        else:
-            path = str(nbd_socket(self._host, self._vmid))
-            monitor.execute("nbd-server-start", {"addr": {"type": "unix", "data": {"path": path}}})
-        nodes, files = block_nodes(monitor), _file_nodes(monitor)
-        for key, drive in options.items():
-            # Without discard=on, a raw drive allocates the zeroes written to it. The file below it does not.
-            is_sparse = drive.format == "raw" and may_unmap(self._host, drive.file)
-            name, node = f"drive-{key}", files[key] if is_sparse else nodes[key]
-            export = {"type": "nbd", "id": name, "name": name, "node-name": node, "writable": True}
-            monitor.execute("block-export-add", export)
-        return found
+        raise MigrationError(NO_PORT)
 
     def close(self) -> None:
         """Leave the monitor to others."""
         self._qmp.close()
-
-
-def block_nodes(monitor: Monitor) -> dict[str, str]:
-    """QEMU's names of the disks' contents, by the guest's keys."""
-    return {
-        block["device"].removeprefix("drive-"): block["inserted"]["node-name"]
-        for block in monitor.execute("query-block")
-        if "inserted" in block
-    }
-
-
-def _file_nodes(monitor: Monitor) -> dict[str, str]:
-    """Return the block nodes of the disks' image files, by the guest's keys."""
-    return {
-        block["device"].removeprefix("drive-"): block["parent"]["node-name"]
-        for block in monitor.execute("query-blockstats")
-        if "parent" in block
-    }
-
-
-def _listen_without_delay(address: str) -> socket.socket:
-    """Listen on a free port with TCP_NODELAY, which accepted connections inherit.
-
-    QEMU 7.2 does not set it, so its NBD replies would wait up to 40 ms for the source's delayed ACK.
-    """
-    family = socket.AF_INET6 if ":" in address else socket.AF_INET
-    for port in PORTS:
-        try:
-            listener = socket.create_server((address, port), family=family)
-        except OSError as err:
-            if err.errno != errno.EADDRINUSE:
-                raise MigrationError(f"unable to listen on {address}, port {port}: {err.strerror}") from err
-        else:
-            listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            return listener
-    raise MigrationError(_NO_PORT)

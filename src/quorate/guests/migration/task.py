@@ -22,6 +22,7 @@ from quorate.guests.migration.edges import failing
 from quorate.guests.migration.hardware import running_hardware
 from quorate.guests.migration.leftovers import discard_outdated
 from quorate.guests.migration.memory import allowed_speed, limits
+from quorate.guests.migration.preflight import plan_volumes
 from quorate.guests.migration.processors import model_of
 from quorate.guests.migration.protocol import MigrationError, Phase, Place, migrate, settle
 from quorate.guests.migration.records import Outgoing
@@ -103,6 +104,7 @@ def _prepare(host: Host, vmid: int, wishes: Wishes, say: Callable[[str], None]) 
     disks.check(plan.refused)
     lacking = disks.missing(situation.disks, situation.storages, host.node, wishes.target, wishes.mapping)
     disks.check(lacking)
+    plan, volumes = plan_volumes(host, situation, plan, wishes.target, wishes.mapping)
     address = target_address(host, wishes.target, network)
     if network is not None:
         say(f"use dedicated network address for sending migration traffic ({address})")
@@ -122,6 +124,7 @@ def _prepare(host: Host, vmid: int, wishes: Wishes, say: Callable[[str], None]) 
     way = Way(
         type=kind,
         plan=plan,
+        volumes=volumes,
         mapping=dict(wishes.mapping),
         limits=limits(conf, allowed_speed(wishes.bwlimit, [], usual.speeds, free=wishes.free)),
         copy_speed=1024

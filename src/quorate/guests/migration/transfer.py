@@ -51,11 +51,13 @@ def mirror(
     clock: Clock,
     tls: Mapping[str, str] | None = None,
     check: Callable[[], None] = lambda: None,
+    sizes: Mapping[str, int] | None = None,
 ) -> None:
     """Copy disks to the target's new volumes, one after the other; all stay equal from then on.
 
     ``socket``: of the target's NBD server, a path or an address and port. ``tls``: the client's options.
-    ``check`` raises when the target is gone. Raises MigrationError.
+    ``check`` raises when the target is gone. ``sizes``: by key, of exports that are larger than the disk.
+    Raises MigrationError.
     """
     if isinstance(socket, str):
         server, uri = {"type": "unix", "path": socket}, f"nbd:unix:{socket}"
@@ -66,7 +68,8 @@ def mirror(
     with failing():
         for key in keys:
             say(f"{key}: start migration to {uri}:exportname={device_of(key)}{' (TLS)' if tls else ''}")
-            jobs.mirror(key, nbd_target(server, device_of(key), tls), speed=speed)
+            target = nbd_target(server, device_of(key), tls, (sizes or {}).get(key))
+            jobs.mirror(key, target, speed=speed)
             jobs.wait_ready(check)
     say("all 'mirror' jobs are ready")
 
