@@ -56,6 +56,8 @@ PACKAGES = (
     "librrd8",
     # unit tests make disk images
     "qemu-utils",
+    # tests of the btrfs storage, on a loop device
+    "btrfs-progs",
 )
 TESTS = (
     # a browser; what its driver, a Node.js of its own, is linked with

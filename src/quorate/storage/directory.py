@@ -45,6 +45,7 @@ from quorate.storage.volumes import (
     attributes,
     backing_file,
     place_of,
+    raw_image_path,
     virtual_size,
     volumes,
 )
@@ -61,6 +62,7 @@ BLOCK: Final = 4096
 SNAPSHOTS: Final = {"create": "-c", "roll back to": "-a", "delete": "-d"}
 """What can be done with them, and what qemu-img calls it."""
 _FLOCK: Final = struct.Struct("hhqqi4x")
+_RAW_DISK: Final = ("images", "raw")
 _PRIVATE: Final = 0o640
 _PUBLIC: Final = 0o644
 _PREALLOCATION: Final = {"qcow2": "metadata", "raw": "off"}
@@ -92,9 +94,7 @@ class DirectoryStorage:
 
     def path(self, volume: VolumeName) -> Path:
         path = self.place(volume.content) / volume.file
-        if self.storage.kind == "btrfs" and (volume.content, volume.format) == ("images", "raw"):
-            return path.with_suffix("") / "disk.raw"
-        return path
+        return raw_image_path(self.storage, path) if (volume.content, volume.format) == _RAW_DISK else path
 
     def activate(self) -> None:
         """Make sure that it can be used: mounted, there, and with its directories."""
@@ -141,11 +141,10 @@ class DirectoryStorage:
     def take(self, volume: VolumeName) -> None:
         """Make the volume as an empty file or directory, if there is none. Hold the storage's lock."""
         self.check_content(volume.content)
-        if volume.content == "images" and (
-            volume.format not in disk_formats(self.storage.kind) or self.storage.kind == "btrfs"
-        ):
-            raise StorageError(f"storage '{self.name}' does not support disks of format '{volume.format}'")
         path = self.path(volume)
+        is_plain = path == self.place(volume.content) / volume.file  # otherwise only its driver can create it
+        if volume.content == "images" and not (is_plain and volume.format in disk_formats(self.storage.kind)):
+            raise StorageError(f"storage '{self.name}' does not support disks of format '{volume.format}'")
         with self._failing(f"unable to allocate a volume on storage '{self.name}'"):
             path.parent.mkdir(mode=0o750, parents=True, exist_ok=True)
             try:
@@ -164,14 +163,18 @@ class DirectoryStorage:
             with self._failing("unable to create image"):
                 flush_volume(path)
             return
-        arguments = ["create", "-q", "-f", volume.format]
-        if volume.format in _PREALLOCATION:
-            default = "off" if thin else _PREALLOCATION[volume.format]
-            chosen = str(self.storage.options.get("preallocation", default))
-            if (volume.format, chosen) == ("raw", "metadata"):
+        self.create_image(path, volume.format, size, thin=thin)
+
+    def create_image(self, path: Path, form: str, size: int, *, thin: bool) -> None:
+        """Turn an empty file into an image with the storage's preallocation, and flush it."""
+        arguments = ["create", "-q", "-f", form]
+        if form in _PREALLOCATION:
+            chosen = str(self.storage.options.get("preallocation", "off" if thin else _PREALLOCATION[form]))
+            if (form, chosen) == ("raw", "metadata"):
                 chosen = "off"
             arguments += ["-o", f"preallocation={chosen}"]
-        self._modify("unable to create image", volume, [*arguments, "--", str(path), str(_blocks(size))])
+        with self._running_qemu_img("unable to create image"):
+            qemu_img.modify([*arguments, "--", str(path), str(_blocks(size))], path, None)
 
     def flush(self, volume: VolumeName) -> None:
         """Write the volume and its directory entry to stable storage."""

@@ -15,6 +15,8 @@ from quorate.storage.names import FILES, PLACES
 
 KINDS: Final = ("dir", "btrfs", "nfs", "cifs", "cephfs", "glusterfs")
 """Types of storages that are directories."""
+SUBVOLUME_IMAGE: Final = "disk.raw"
+"""The file in the btrfs subvolume of a raw disk."""
 
 _DISK: Final = re.compile(r"[^/@]+\.(raw|qcow2|vmdk|subvol)")
 _BASE: Final = re.compile(r"\.\./([1-9]\d{2,8}/base-[^/]+)")
@@ -36,11 +38,16 @@ def place_of(storage: Storage, content: str) -> Path:
     return Path(str(storage.options["path"])) / str(places[content])
 
 
+def raw_image_path(storage: Storage, path: Path) -> Path:
+    """Return the file of the raw disk that is named like ``path``: on btrfs it has its own subvolume."""
+    return path.with_suffix("") / SUBVOLUME_IMAGE if storage.kind == "btrfs" else path
+
+
 def volumes(name: str, storage: Storage) -> Iterator[Volume]:
     """All volumes, content by content. Raises OSError, but not for directories that nobody has made yet."""
     wanted = set(storage.contents)
     if wanted & {"images", "rootdir"}:
-        yield from _disks(name, place_of(storage, "images"))
+        yield from _disks(name, storage)
     for content in sorted(wanted & FILES.keys()):
         for path in _entries(place_of(storage, content)):
             if (match := FILES[content].fullmatch(path.name)) and path.is_file():
@@ -76,14 +83,15 @@ def attributes(backup: Path) -> Volume:
     return found
 
 
-def _disks(name: str, directory: Path) -> Iterator[Volume]:
-    for owner in _entries(directory):
+def _disks(name: str, storage: Storage) -> Iterator[Volume]:
+    for owner in _entries(place_of(storage, "images")):
         if re.fullmatch(r"[1-9]\d{2,8}", owner.name) is None:
             continue
         for path in _entries(owner):
-            # A raw image of a btrfs storage is a file in a subvolume of its own
-            inner = path / "disk.raw"
-            file, label = (inner, f"{path.name}.raw") if inner.is_file() else (path, path.name)
+            inner = raw_image_path(storage, owner / f"{path.name}.raw")
+            # A container may have a file of that name in its root directory
+            is_disk = inner.parent == path and path.suffix != ".subvol" and inner.is_file()
+            file, label = (inner, f"{path.name}.raw") if is_disk else (path, path.name)
             if match := _DISK.fullmatch(label):
                 with contextlib.suppress(*_NO_VOLUME):
                     yield _disk(name, owner.name, file, label, match[1])

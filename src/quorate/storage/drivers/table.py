@@ -11,7 +11,7 @@ from quorate.storage.driver import Driver
 from quorate.storage.names import StorageError
 
 DRIVERS: Final = {
-    "btrfs": "directory:DirectoryDriver",
+    "btrfs": "btrfs:BtrfsDriver",
     "cephfs": "cephfs:CephfsDriver",
     "cifs": "directory:DirectoryDriver",
     "dir": "directory:DirectoryDriver",
