@@ -35,6 +35,7 @@ _TOOLS: Final = {
     "dmsetup": "dmsetup",
     "e2fsprogs": "chattr mkfs.ext4",
     "fdisk": "sfdisk",
+    "kmod": "modprobe",
     "lvm2": "lvchange lvconvert lvcreate lvextend lvm lvmconfig lvremove lvrename lvs pvcreate pvremove pvs"
     " vgchange vgcreate vgremove vgs vgscan",
     "nfs-common": "showmount",

@@ -19,6 +19,7 @@ DRIVERS: Final = {
     "lvmthin": "lvmthin:LvmThinDriver",
     "nfs": "directory:DirectoryDriver",
     "rbd": "rbd:RbdDriver",
+    "zfspool": "zfspool:ZfsPoolDriver",
 }
 
 

@@ -1,0 +1,76 @@
+"""Checks and imports ZFS pools."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+from quorate.base.settings import Settings
+from quorate.storage.names import StorageError
+from quorate.storage.tools import ToolError, require_tool, run_tool
+
+IMPORT_TIMEOUT: Final = 300.0
+"""Seconds; after a crash, an import replays the log of every dataset."""
+
+_USABLE: Final = ("ONLINE", "DEGRADED")
+_GUEST_DEVICE: Final = re.compile(r"(zd|rbd|nbd|loop)[0-9]")
+_GUEST_MAPPING: Final = re.compile(r"[-_](vm|base)--[0-9]+--|(_tdata|-tpool)$")
+"""Device-mapper names of guests' logical volumes, and of thin pools, whose first blocks are a guest's."""
+
+
+def pool_state(settings: Settings, pool: str) -> str | None:
+    """Return the pool's health, or None if it is not imported. Unlike the tools, this never blocks."""
+    try:
+        return settings.at(f"/proc/spl/kstat/zfs/{pool}/state").read_text().strip()
+    except FileNotFoundError:
+        return None
+
+
+def check_responsive(settings: Settings, pool: str, what: str) -> None:
+    """Refuse a pool on which every tool would hang. ``what``: begins the message."""
+    state = pool_state(settings, pool)
+    if state is not None and state not in _USABLE:
+        raise StorageError(
+            f"{what}: ZFS pool '{pool}' is {state}: see 'zpool status {pool}', reconnect its disks,"
+            f" then run 'zpool clear {pool}'"
+        )
+
+
+def import_pool(settings: Settings, pool: str, what: str) -> None:
+    """Import a pool from the host's own disks. A pool that another host may be using is refused."""
+    require_tool("zpool", what)
+    if not settings.at("/sys/module/zfs").exists():
+        try:
+            run_tool(["modprobe", "zfs"], f"{what}: unable to load the ZFS module")
+        except ToolError as err:
+            raise StorageError(
+                f"{err}\ninstall the kernel's headers, and the package 'zfs-dkms' from Debian's contrib"
+            ) from err
+    search = [word for device in host_devices(settings) for word in ("-d", str(device))]
+    if not search:  # zpool would search everything
+        raise StorageError(f"{what}: ZFS pool '{pool}' is not imported, and this node has no disks")
+    try:
+        run_tool(["zpool", "import", *search, "-o", "cachefile=none", pool], what, timeout=IMPORT_TIMEOUT)
+    except ToolError as err:
+        if pool_state(settings, pool) is None:  # otherwise a concurrent import won, or only a mount failed
+            raise StorageError(f"{what}: {err.stderr.strip()}") from err
+
+
+def host_devices(settings: Settings) -> Iterator[Path]:
+    """Yield the block devices that are no guest's volumes, by stable names where they have one.
+
+    A guest can create a pool of any name on its disk, and importing it would mount its datasets on the host.
+    """
+    links = sorted(settings.at("/dev/disk/by-id").glob("*"), reverse=True)
+    stable = {link.resolve().name: link for link in links}
+    for device in sorted(settings.at("/sys/class/block").glob("*")):
+        try:
+            if _GUEST_DEVICE.match(device.name) or int((device / "size").read_text()) == 0:
+                continue
+            if (device / "dm").is_dir() and _GUEST_MAPPING.search((device / "dm/name").read_text().strip()):
+                continue
+        except FileNotFoundError:  # removed meanwhile
+            continue
+        yield stable.get(device.name, settings.at(f"/dev/{device.name}"))

@@ -1,0 +1,49 @@
+"""The ZFS driver and the guides on ZFS and btrfs, on an emulated node with the real modules."""
+
+from pathlib import Path
+
+import pytest
+
+from lab.cluster import wait_mounted
+from tests.lab import support_node_contract, support_node_zfs
+from tests.lab.guide import PAGES, perform_and_count, read_guide
+from tests.lab.support_contract import CASES, Contract
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(7200)]  # a first run may compile ZFS
+
+
+class ZfsContract(Contract):
+    """Runs the contract's cases and those of `support_node_zfs`."""
+
+    def __init__(self, node):
+        super().__init__(node, "tank")
+        node.run(["mkdir", "-p", "/root/tests/lab"])
+        for file in (Path(support_node_contract.__file__), Path(support_node_zfs.__file__)):
+            node.write_file(f"/root/tests/lab/{file.name}", file.read_text())
+        argv = ["/opt/quorate/.venv/bin/python", "-m", "tests.lab.support_node_zfs"]
+        self._start = lambda: node.start_process(argv)
+
+
+@pytest.fixture(scope="module")
+def lab(laboratories):
+    with laboratories.lab(nodes=1, kernel="qemu", zfs=True) as lab:
+        wait_mounted(lab.node("n1"))
+        yield lab
+
+
+@pytest.fixture(scope="module")
+def contract(lab):
+    node = lab.node("n1")
+    node.run(["sh", "-ec", support_node_zfs.PREPARE, "sh", node.spare_disk])
+    with ZfsContract(node) as contract:
+        yield contract
+
+
+@pytest.mark.parametrize("case", [*CASES, *support_node_zfs.ZFS_CASES])
+def test_contract(contract, case):
+    contract.run(case)
+
+
+@pytest.mark.parametrize("page", ["zfs.md", "btrfs.md"])
+def test_guide(lab, page, record_property):
+    perform_and_count(lab, read_guide(PAGES / page), record_property)
