@@ -92,7 +92,8 @@ def _remove(ctx: Context, node: str, storage: str, volume: str, delay: int | Non
             raise StorageError(f"volume '{volid}' does not exist")
         print(f"Removed volume '{volid}'")
 
-    upid = start_worker("imgdel", f"{volume.rpartition('/')[2]}@{storage}", ctx.user, work, ctx.settings)
+    name = volid.partition(":")[2].rpartition("/")[2].replace(":", "_").replace(" ", "_")
+    upid = start_worker("imgdel", f"{name}@{storage}", ctx.user, work, ctx.settings)
     deadline = time.monotonic() + (delay or 0)
     while time.monotonic() < deadline:
         if not upid.is_running():
