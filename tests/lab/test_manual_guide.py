@@ -26,6 +26,7 @@ TOPICS = {
     "separate-a-node.md",
 }
 RUN_ELSEWHERE = {
+    "ceph.md",
     "watchdog.md",
 }
 """Pages that their subsystem's test runs, in a lab that it needs anyway."""

@@ -35,6 +35,7 @@ PLACES: Final = {
     "realm": "corp",
     "poolid": "web",
     "iface": "eth0",
+    "osdid": "0",
     "service": "corosync",
     "storage": "local",
 }
@@ -213,6 +214,20 @@ WITHOUT_SUCCESS: Final = {
     "GET /nodes/{node}/vncwebsocket": _CONSOLE,
     f"PUT {_CONTENT}/{{volume}}": "needs a backup; test_storage_changes.py does it",
     "GET /cluster/backup/{id}": _NO_ENTRY,
+    **{
+        f"{method} {prefix}/ceph/{path}": "needs Ceph; test_ceph_node.py and test_ceph_cluster.py have one"
+        for method, prefix, paths in (
+            ("GET", "/cluster", "status flags flags/{flag}"),
+            ("PUT", "/cluster", "flags flags/{flag}"),
+            ("GET", "/nodes/{node}", "status cfg/raw cfg/db cmd-safety mon mgr mds osd rules fs"),
+            ("GET", "/nodes/{node}", "pool pool/{name}/status"),
+            ("POST", "/nodes/{node}", "init start stop restart mon/{monid} mgr/{id} mds/{name} fs/{name}"),
+            ("POST", "/nodes/{node}", "pool osd osd/{osdid}/in osd/{osdid}/out osd/{osdid}/scrub"),
+            ("PUT", "/nodes/{node}", "pool/{name}"),
+            ("DELETE", "/nodes/{node}", "mon/{monid} mgr/{id} mds/{name} osd/{osdid} pool/{name}"),
+        )
+        for path in paths.split()
+    },
     "POST /cluster/notifications/targets/{name}/test": "needs a server; test_notification_api.py has one",
     "GET /cluster/ha/fencing/agents/{agent}": _FENCING,
     "GET /cluster/ha/fencing/devices/{device}": _FENCING,

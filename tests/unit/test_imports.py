@@ -32,6 +32,7 @@ node
 notify
 firewall hostsetup
 storage
+ceph
 cluster
 doctor
 guests

@@ -277,7 +277,7 @@ COMMANDS: Final = (
         "ok-to-stop",
         2,
         "pvecm_status.ok_to_stop",
-        "Check whether the cluster keeps its quorum without these nodes, and what HA does with their guests.",
+        "Check whether quorum and Ceph survive without these nodes, and what HA does with their guests.",
         "nodes",
         parameters={
             "nodes": Array(
@@ -287,7 +287,11 @@ COMMANDS: Final = (
             )
         },
         mounted=False,
-        statuses={0: "quorum is kept, or already lost", 1: "quorum would be lost", 255: "unknown"},
+        statuses={
+            0: "quorum is kept, or already lost",
+            1: "quorum would be lost, or Ceph needs the nodes",
+            255: "unknown",
+        },
     ),
     _command(
         "status",

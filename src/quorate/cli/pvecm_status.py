@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import json
 import sys
+import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final, NoReturn
 
 from quorate.base.commands import NOT_FOUND, CommandError, Result, run_command
@@ -85,13 +87,18 @@ def expect(settings: Settings, params: Mapping[str, Any]) -> int:
 
 
 def ok_to_stop(settings: Settings, params: Mapping[str, Any]) -> int:
-    """The exit status is 1 if the cluster would lose its quorum, 255 if that cannot be said."""
+    """The exit status is 1 if the cluster would lose its quorum or Ceph objects, 255 if that is unknown."""
+    from quorate.ceph.connection import READ_TIMEOUT, Ceph
+    from quorate.ceph.health import stop_objections
     from quorate.cluster.expected import cost_of_absence
+    from quorate.doctor.look import Look
     from quorate.ha.stop_impact import describe_stop
     from quorate.node.host import ClusterError, Host
 
     host, nodes = Host(settings=settings), params.get("nodes") or []
     names = ", ".join(f"'{name}'" for name in nodes or [host.node])
+    ceph = Look(partial(stop_objections, Ceph(host, READ_TIMEOUT), nodes or [host.node]))
+    deadline = time.monotonic() + 2 * READ_TIMEOUT + 1  # it locates the daemons, then asks about them
     try:
         cost = cost_of_absence(host, f"stopping {names}", nodes)
     except ClusterError as e:
@@ -99,7 +106,15 @@ def ok_to_stop(settings: Settings, params: Mapping[str, Any]) -> int:
     print(cost or f"stopping {names} does not cost the cluster its quorum")
     for line in describe_stop(host, nodes or [host.node]):
         print(line)
-    return COSTS_QUORUM if cost else 0
+    objections = ceph.result(deadline)
+    if ceph.failure:
+        unknown = f"unable to check whether Ceph stays available: {ceph.failure}"
+        if not cost:
+            raise CommandFailed(unknown)
+        print(unknown)
+    elif objections is not None:
+        print("\n".join(objections) or f"Ceph stays available without {names}")
+    return COSTS_QUORUM if cost or objections else 0
 
 
 def heading(conf: CorosyncConf) -> list[str]:

@@ -9,6 +9,7 @@ from typing import Final
 
 from quorate.access import rotation
 from quorate.base.commands import CommandError
+from quorate.ceph.node_changes import removal_notice
 from quorate.cfs.client import CfsError
 from quorate.cfs.log import record
 from quorate.cluster import certificates as certs, conffile, ha_nodes, ssh, traces
@@ -52,9 +53,10 @@ def plan(host: Host, node: str) -> dict[str, object]:
         votes, after = votes_around_removal(host, conf, remove_node(conf, node))
         planned = plan_removal(votes, after, node)
         result |= {"votes": after.present, "expected": after.expected, "needed": after.needed}
-        result["warnings"] = planned.warnings
+        ceph_refusal, ceph_warnings = removal_notice(host, node, online=votes.nodes[node].online)
+        result["warnings"] = [*planned.warnings, *ceph_warnings]
         refusal = planned.refusal or ha_nodes.removal_refusal(host, node, online=votes.nodes[node].online)
-        if refusal is not None:
+        if (refusal := refusal or ceph_refusal) is not None:
             result["refusal"] = refusal
         if node == host.node:
             result["refusal"] = "a node can't remove itself. Run the command on another one"

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Final
 
 from quorate.base import findings
+from quorate.ceph.node_changes import readdress_warnings
 from quorate.cfs.client import CfsError
 from quorate.cfs.conf_report import KEY, Report
 from quorate.cluster import conffile
@@ -15,11 +16,12 @@ from quorate.cluster.link_plan import WHY_NOT, Connected, LinkPlan, Step, pairs_
 from quorate.cluster.link_state import connected_links, not_there
 from quorate.cluster.planned import PlannedChange
 from quorate.cluster.quorum import require_quorum
-from quorate.corosync.conf import CorosyncConf, parse, to_text
+from quorate.corosync.conf import CorosyncConf, node_links, parse, to_text
 from quorate.corosync.conf_changes import mark_of
 from quorate.corosync.conf_verify import verify
 from quorate.node.host import ClusterError, Host
 from quorate.node.locks import config_change_lock
+from quorate.schema.formats import is_ip
 from quorate.tasks.steps import Steps
 
 CONFIRM_SECONDS: Final = 120.0
@@ -56,7 +58,18 @@ def make_plan(host: Host, planner: Planner) -> LinkPlan:
 def planned(host: Host, planner: Planner) -> PlannedChange:
     """Raises ClusterError for a refusal."""
     plan = make_plan(host, planner)
-    return PlannedChange([step.title for step in plan.steps], lambda steps: carry_out(host, plan, steps))
+    dropped = _addresses(conffile.read(host)) - _addresses(plan.steps[-1].conf) if plan.steps else set()
+    return PlannedChange(
+        [step.title for step in plan.steps],
+        lambda steps: carry_out(host, plan, steps),
+        readdress_warnings(host, dropped),
+    )
+
+
+def _addresses(conf: CorosyncConf) -> set[str]:
+    return {
+        address for node in conf.nodes.values() for address in node_links(node).values() if is_ip(address)
+    }
 
 
 def carry_out(host: Host, plan: LinkPlan, steps: type[Steps]) -> None:

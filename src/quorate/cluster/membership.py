@@ -11,6 +11,7 @@ from typing import Any, Final
 from quorate.base import findings
 from quorate.base.commands import CommandError
 from quorate.base.settings import JOIN_API_VERSION
+from quorate.ceph.node_changes import removal_notice
 from quorate.cfs.client import CfsError, Members
 from quorate.cfs.log import record
 from quorate.cluster import conffile, ha_guard, ha_nodes, nodefiles, qdevice_update, ssh
@@ -132,6 +133,11 @@ def _remove_member(host: Host, name_or_address: str) -> None:
     online = member is not None and member.online
     if (refusal := ha_nodes.removal_refusal(host, name, online=online)) is not None:
         raise ClusterError(refusal)
+    refusal, warnings = removal_notice(host, name, online=online)
+    if refusal is not None:
+        raise ClusterError(refusal)
+    for text in warnings:
+        host.out.warning(text)
     with ha_nodes.removing(host, name, (member and member.ip) or name) if online else nullcontext():
         _remove(host, name, take_back=False)
         try:

@@ -13,6 +13,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from quorate.base.commands import CommandError
+from quorate.ceph import node_changes as ceph
 from quorate.cfs.client import CfsError
 from quorate.cfs.log import record
 from quorate.cluster import conffile, ha_nodes, nodefiles, ssh, traces
@@ -53,6 +54,7 @@ class Part(enum.Enum):
 
     LIST = "Enter '{new}' in corosync.conf"
     HOST = "Give the host its new name and restart the cluster file system"
+    CEPH = "Rename the host in Ceph; its daemons keep their IDs and no data moves"
     CERTIFICATE = "Make a new certificate and SSH entries"
     FILES = "Move {files} from nodes/{old} to nodes/{new}"
     REFERENCES = "Change the name in {references}"
@@ -71,6 +73,7 @@ class Names:
     guests: int
     has_directory: bool
     references: tuple[str, ...]
+    has_ceph: bool = False
 
 
 def parts(names: Names) -> dict[Part, str]:
@@ -78,6 +81,7 @@ def parts(names: Names) -> dict[Part, str]:
     wanted = {
         Part.LIST: names.listed != names.new,
         Part.HOST: names.host != names.new,
+        Part.CEPH: names.has_ceph,
         Part.FILES: names.has_directory,
         Part.REFERENCES: bool(names.references),
     }
@@ -107,7 +111,11 @@ def plan(host: Host, old: str, new: str) -> PlannedChange:
     _refuse_taken(host, new, is_new=listed == old)
     if listed == new:
         _refuse_removed(host, old, new)
+    has_ceph = ceph.has_daemons(host)
+    if has_ceph:
+        ceph.check_rename(host, old, new)
     names = Names(
+        has_ceph=has_ceph,
         old=old,
         new=new,
         listed=listed,
@@ -174,6 +182,7 @@ def _run_parts(host: Host, old: str, new: str, steps: Mapping[Part, Steps]) -> N
     actions: dict[Part, Callable[[], None]] = {
         Part.LIST: lambda: _enter(host, old, new),
         Part.HOST: lambda: _name_host(host, old, new),
+        Part.CEPH: lambda: ceph.rename(renamed, old, new),
         Part.CERTIFICATE: lambda: nodefiles.updatecerts(renamed, force=True, silent=True),
         Part.FILES: lambda: move_files(renamed, old, new),
         Part.REFERENCES: lambda: _change_references(renamed, old, new),
@@ -331,6 +340,8 @@ def _change_references(host: Host, old: str, new: str) -> None:
     if old.lower() == new.lower():
         return  # what has the old one still means this node
     for trace in traces.find(read_files(host), old):
+        if trace.path == "ceph.conf" and trace.text.startswith("["):
+            continue  # a daemon's ID, which stays
         host.out.warning(f"'{old}' is left in {trace.path}, line {trace.line}: {trace.text}")
 
 

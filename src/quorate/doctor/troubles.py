@@ -252,6 +252,26 @@ class Kind(Enum):
         "a node was recently reset by its watchdog",
         "All its guests were stopped without a shutdown. Unless the cause is fixed, this may happen again.",
     )
+    CEPH_UNREACHABLE = (
+        _ERROR,
+        "Ceph does not respond",
+        "Without a majority of its monitors, guests on Ceph cannot start, and running ones will hang.",
+    )
+    CEPH_ERROR = (
+        _ERROR,
+        "Ceph reports an error",
+        "Some data is unavailable, damaged or cannot be written. Guests that need it hang.",
+    )
+    CEPH_MONITOR_ADDRESS = (
+        _ERROR,
+        "a Ceph monitor has lost its address",
+        "A monitor's address is fixed. Restore the address on this node, or recreate the monitor.",
+    )
+    CEPH_WARNING = (
+        _WARNING,
+        "Ceph reports a warning",
+        "Ceph serves its data, but may not survive another failure. Resolve this before stopping a node.",
+    )
 
     def __init__(self, severity: Severity, title: str, meaning: str) -> None:
         self.severity = severity

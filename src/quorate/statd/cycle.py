@@ -14,6 +14,7 @@ from quorate.access.rotation import rotate_if_due
 from quorate.base.failures import Failures
 from quorate.base.prober import Prober
 from quorate.base.settings import Settings
+from quorate.ceph.inventory import status_values
 from quorate.cfs.client import CfsError, is_disconnect
 from quorate.cfs.state import VERSION_KEY
 from quorate.config import node as node_config, storage as storage_config
@@ -95,6 +96,7 @@ class Cycle:
             ("send the task list", self._tell_tasks),
             ("send the node's size", self._tell_size),
             ("send the version", self._tell_version),
+            ("send the list of Ceph daemons", self._publish_ceph_daemons),
             ("check the ticket key", self._check_key),
             ("look for a newer corosync.conf", self._lost_quorum.check),
         ):
@@ -179,6 +181,12 @@ class Cycle:
         value = json.dumps({"cpus": self._readers.processors, "memory": self._memory.total}).encode() + b"\0"
         if self._status.status_get(SIZE_KEY) != value:
             self._status.status_set(SIZE_KEY, value)
+
+    def _publish_ceph_daemons(self) -> None:
+        if self._settings.at("/var/lib/ceph").is_dir():
+            for key, value in status_values(self._settings).items():
+                if (self._status.status_get(key) or b"") != value:
+                    self._status.status_set(key, value)
 
     def _check_key(self) -> None:
         # Not mounted, or nothing can be changed: that is not this step's to say.

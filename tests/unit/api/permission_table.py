@@ -47,6 +47,8 @@ def needs(
 
 
 AUDIT = needs("/", "Sys.Audit")
+CEPH_READ = needs("/", "Sys.Audit", "Datastore.Audit")
+CEPH_MODIFY = needs("/", "Sys.Modify")
 FENCING = needs("/", "Sys.Console & Sys.PowerMgmt")
 READ_USER = needs("/access/groups", "User.Modify", "Sys.Audit", own=True)
 READ_TOKENS = needs("/access/groups", "User.Modify", own=True)
@@ -90,6 +92,10 @@ SAMPLES: Final[dict[str, str]] = {
     "data": "127.0.0.1 localhost",
     "disk": "scsi0",
     "ds": "cpu",
+    "dev": "/dev/none",
+    "flag": "noout",
+    "monid": "n1",
+    "osdid": "0",
     "filename": "vm-100-disk-0.raw",
     "fingerprint": ":".join(["AB"] * 32),
     "groupid": "ops",
@@ -150,6 +156,8 @@ SAMPLES_OF: Final[dict[str, dict[str, str]]] = {
     "GET /nodes/{node}/replication/{id}/status": {"id": "100-0"},
     "POST /nodes/{node}/qemu/{vmid}/monitor": {"command": "info status"},
     "POST /storage": {"type": "dir"},
+    "GET /nodes/{node}/ceph/cmd-safety": {"action": "stop", "service": "osd"},
+    "PUT /cluster/ceph/flags/{flag}": {"value": "1"},
     "POST /cluster/ha/groups": {"group": "old", "nodes": "n1"},
     "POST /cluster/ha/rules": {"type": "node-affinity", "resources": "vm:100"},
     "PUT /cluster/ha/rules/{rule}": {"type": "node-affinity"},
@@ -203,6 +211,26 @@ EXPECTED: Final[dict[str, Expected]] = {
     "GET /cluster/backup/{id}": AUDIT,
     "GET /cluster/backup-info": LOGGED_IN,
     "GET /cluster/backup-info/not-backed-up": LOGGED_IN,  # the handler: guests
+    "GET /cluster/ceph": LOGGED_IN,
+    "GET /cluster/ceph/status": CEPH_READ,
+    **dict.fromkeys(("GET /cluster/ceph/flags", "GET /cluster/ceph/flags/{flag}"), AUDIT),
+    **dict.fromkeys(("PUT /cluster/ceph/flags", "PUT /cluster/ceph/flags/{flag}"), CEPH_MODIFY),
+    "GET /nodes/{node}/ceph": LOGGED_IN,
+    **{
+        f"{method} /nodes/{{node}}/ceph/{path}": expected
+        for method, paths, expected in (
+            ("GET", "cfg osd/{osdid} pool/{name}", LOGGED_IN),
+            ("GET", "status cfg/raw cfg/db mon mgr mds osd pool pool/{name}/status rules fs", CEPH_READ),
+            ("GET", "cmd-safety", AUDIT),
+            ("POST", "init start stop restart mon/{monid} mgr/{id} mds/{name} pool fs/{name}", CEPH_MODIFY),
+            ("POST", "osd/{osdid}/in osd/{osdid}/out osd/{osdid}/scrub", CEPH_MODIFY),
+            ("PUT", "pool/{name}", CEPH_MODIFY),
+            ("DELETE", "mon/{monid} mgr/{id} mds/{name} pool/{name}", CEPH_MODIFY),
+            ("POST", "osd", ROOT),
+            ("DELETE", "osd/{osdid}", ROOT),
+        )
+        for path in paths.split()
+    },
     "GET /cluster/ha": LOGGED_IN,
     "GET /cluster/ha/fencing": LOGGED_IN,
     "GET /cluster/ha/fencing/agents": AUDIT,

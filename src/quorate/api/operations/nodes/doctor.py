@@ -16,6 +16,7 @@ from quorate.schema import Array, Check, Context, Object, Operation, String
 
 def _doctor(ctx: Context, node: str) -> dict[str, object]:
     from quorate.base.findings import Severity
+    from quorate.doctor.ceph import CEPH_SECONDS, diagnose
     from quorate.doctor.gather import LOCAL_SECONDS, gather
     from quorate.doctor.look import Look
     from quorate.doctor.rules import by_urgency, troubles
@@ -30,6 +31,7 @@ def _doctor(ctx: Context, node: str) -> dict[str, object]:
         "the VMs' disk images": Look(partial(review_images, host)),
     }
     ha_look, ha_deadline = Look(partial(check_ha, host)), time.monotonic() + CHECKUP_SECONDS + LOCAL_SECONDS
+    ceph, ceph_deadline = Look(partial(diagnose, host)), time.monotonic() + CEPH_SECONDS
     states = Look(partial(paused_by_io_error, host.settings))
     facts, checkup = replace(gather(host), io_errors=states.result(deadline) or ()), Checkup()
     if states.failure:
@@ -41,7 +43,10 @@ def _doctor(ctx: Context, node: str) -> dict[str, object]:
         facts = replace(
             facts, vm_findings=findings, unchecked=[*facts.unchecked, *failed, *checkup.unchecked]
         )
-    found = by_urgency([*troubles(facts), *checkup.troubles])
+    ceph_troubles = (ceph.result(ceph_deadline) if facts.mounted else None) or []
+    if facts.mounted and ceph.failure:
+        facts = replace(facts, unchecked=[*facts.unchecked, f"Ceph: {ceph.failure}"])
+    found = by_urgency([*troubles(facts), *ceph_troubles, *checkup.troubles])
     severities = {trouble.kind.severity for trouble in found}
     return {
         "status": "error" if Severity.ERROR in severities else "warning" if severities else "ok",

@@ -1,0 +1,1 @@
+"""Builds and manages the cluster's own Ceph, on Debian's packages (``pveceph``)."""

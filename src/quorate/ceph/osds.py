@@ -1,0 +1,165 @@
+"""Lists and destroys OSDs."""
+
+from __future__ import annotations
+
+import errno
+import json
+import os
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from quorate.ceph import services
+from quorate.ceph.connection import Ceph, CephError, run_local
+from quorate.ceph.inventory import daemon_nodes, data_directory, is_other_online_node
+from quorate.storage.disks.inventory import disk_lock
+
+
+@dataclass(frozen=True, slots=True)
+class LogicalVolume:
+    """One of ceph-volume's; its tags say which OSD it belongs to."""
+
+    tags: dict[str, str]
+    devices: tuple[str, ...]
+
+
+def logical_volumes() -> list[LogicalVolume]:
+    argv = ["lvs", "--reportformat=json", "-o", "lv_tags,devices"]
+    rows = json.loads(run_local(argv, "list LVM's volumes").stdout)["report"][0]["lv"]
+    volumes = [
+        LogicalVolume(
+            dict(re.findall(r"(ceph\.\w+)=([^,]*)", row["lv_tags"])),
+            tuple(re.findall(r"([^,]+)\(\d+\)", row["devices"])),
+        )
+        for row in rows
+    ]
+    return list({repr(each): each for each in volumes if each.tags.get("ceph.osd_id", "").isdigit()}.values())
+
+
+def osd_map(ceph: Ceph) -> dict[int, dict[str, Any]]:
+    """Return the entries of Ceph's OSD map by ID."""
+    return {entry["osd"]: entry for entry in ceph.query("osd", "dump")["osds"]}
+
+
+def require_osd(ceph: Ceph, osd: int) -> dict[str, Any]:
+    if (entry := osd_map(ceph).get(osd)) is None:
+        raise CephError(f"osd.{osd} does not exist")
+    return entry
+
+
+def osd_hosts(crush_tree: Mapping[str, Any]) -> dict[int, str]:
+    """Return {OSD: host} from the output of ``osd tree``."""
+    hosts = [bucket for bucket in crush_tree["nodes"] if bucket["type"] == "host"]
+    return {osd: bucket["name"] for bucket in hosts for osd in bucket.get("children", ()) if osd >= 0}
+
+
+def tree(ceph: Ceph) -> dict[str, Any]:
+    """Return the CRUSH hierarchy with each OSD's state and usage, and the flags that are set."""
+    crush, dump, manager = ceph.query_all("osd tree", "osd dump", "mgr stat")
+    # Only a manager knows the usage; without one the query would hang
+    usage = {row["id"]: row for row in ceph.query("osd", "df")["nodes"]} if manager["available"] else {}
+    states, hosts = {entry["osd"]: entry for entry in dump["osds"]}, osd_hosts(crush)
+    items = {item["id"]: item for item in (*crush["nodes"], *crush["stray"])}
+
+    def build(number: int) -> dict[str, Any]:
+        item = items[number]
+        row = {key: item[key] for key in ("id", "name", "type")}
+        if number < 0:
+            return row | {"leaf": 0, "children": [build(child) for child in sorted(item.get("children", ()))]}
+        row |= {
+            key: item[key] for key in ("status", "device_class", "crush_weight", "reweight") if key in item
+        }
+        row |= {"leaf": 1, "in": states.get(number, {}).get("in", 0)}
+        if number in hosts:
+            row["host"] = hosts[number]
+        if (used := usage.get(number)) is not None:
+            row |= {"total_space": used["kb"] << 10, "bytes_used": used["kb_used"] << 10}
+            row |= {"percent_used": used["utilization"], "pgs": used["pgs"]}
+        return row
+
+    children = {child for item in items.values() for child in item.get("children", ())}
+    roots = [build(number) for number in items if number not in children]
+    return {"root": {"leaf": 0, "children": roots}, "flags": dump["flags"]}
+
+
+def destroy(ceph: Ceph, osd: int, *, cleanup: bool) -> None:
+    """Destroy an OSD that is out and down: one of this node, or of a node that is offline or was removed.
+
+    Ceph forgets the OSD last, so that an interrupted command can be repeated.
+    """
+    host = ceph.host
+    with services.changing_daemons(host):
+        entry = require_osd(ceph, osd)
+        bucket = osd_hosts(ceph.query("osd", "tree")).get(osd)
+        node = daemon_nodes(host, "osd").get(str(osd), bucket)
+        if is_other_online_node(host, node):
+            raise CephError(f"osd.{osd} is on node '{node}': destroy it there")
+        if entry["up_from"]:
+            if entry["in"]:
+                raise CephError(f"osd.{osd} is in use (in): run 'pveceph osd out {osd}' first")
+            if entry["up"]:
+                raise CephError(f"osd.{osd} is still running (up): run 'pveceph stop --service osd.{osd}'")
+            _check_data_survives(ceph, osd)
+        if node in (None, host.node):
+            with disk_lock(host):
+                remove_local(ceph, osd, entry["uuid"], cleanup=cleanup)
+        elif cleanup:
+            host.out.warning(f"the disks of osd.{osd} are not wiped: they are in node '{node}'")
+        purge(ceph, osd)
+        if bucket is not None and bucket not in osd_hosts(ceph.query("osd", "tree")).values():
+            # Ceph refuses this if a rule names the host
+            ceph.run(["osd", "crush", "rm", bucket], f"remove host '{bucket}'", accept=(0, errno.EBUSY))
+    host.out.line(f"destroyed osd.{osd}")
+
+
+def remove_local(ceph: Ceph, osd: int, identity: str, *, cleanup: bool) -> None:
+    """Remove an OSD's units and directory; ``cleanup`` also wipes its disks. Hold `disk_lock`."""
+    host, what = ceph.host, f"remove osd.{osd}"
+    directory = data_directory(host.settings, "osd", str(osd))
+    block, recorded = directory / "block", directory / "fsid"
+    if recorded.exists() and recorded.read_text().strip() not in ("", identity):
+        raise CephError(f"unable to {what}: '{directory}' belongs to another OSD with the same number")
+    services.disable(host, "osd", str(osd))
+    if block.is_file():
+        if cleanup:
+            size = block.stat().st_size
+            os.truncate(block, 0)
+            os.truncate(block, size)
+    elif any(volume.tags.get("ceph.osd_fsid") == identity for volume in logical_volumes()):
+        run_local(["systemctl", "disable", f"ceph-volume@lvm-{osd}-{identity}.service"], what)
+        if cleanup:
+            host.out.line(f"wiping the disks of osd.{osd}")
+            run_local(["ceph-volume", "lvm", "zap", "--destroy", "--osd-fsid", identity], what, timeout=None)
+    elif cleanup:
+        host.out.warning(f"no LVM volume of osd.{osd} was found, so no disk is wiped")
+    services.remove_data(host, "osd", str(osd))
+
+
+def purge(ceph: Ceph, osd: int) -> None:
+    """Remove an OSD's CRUSH entry, keys and ID."""
+    ceph.run(["osd", "purge", str(osd)], f"remove osd.{osd}", options=("--yes-i-really-mean-it",))
+
+
+def unavailable_groups(statistics: Mapping[str, Any]) -> int:
+    """Count the placement groups in ``pg stat`` that may have no complete copy on the running OSDs."""
+    states = statistics.get("pg_summary", statistics)["num_pg_by_state"]
+    return sum(
+        state["num"]
+        for state in states
+        if not re.search(r"\bactive\b", state["name"]) or re.search("stale|unfound", state["name"])
+    )
+
+
+def _check_data_survives(ceph: Ceph, osd: int) -> None:
+    """Lost redundancy is accepted: a cluster with one OSD per replica cannot recover before a replacement."""
+    accept = (0, errno.EBUSY, errno.EAGAIN)
+    if ceph.run(["osd", "safe-to-destroy", str(osd)], f"check osd.{osd}", accept=accept).status == 0:
+        return
+    if count := unavailable_groups(ceph.query("pg", "stat")):
+        raise CephError(
+            f"osd.{osd} may hold the only copy of some data: {count} placement groups are unavailable. Start"
+            f" it and wait until 'ceph osd safe-to-destroy {osd}' agrees, or give the data up with"
+            f" 'ceph osd purge {osd} --yes-i-really-mean-it'"
+        )
+    ceph.host.out.warning(f"not all data has its full number of copies without osd.{osd}")
