@@ -27,8 +27,16 @@ from quorate.node.usage import NodeUsage, Space, node_value
 from quorate.statd.ballooning import adjust_balloons, spare_memory
 from quorate.statd.guests import Files, Guests, Reader as GuestReader
 from quorate.statd.lost_quorum import LostQuorum
+from quorate.statd.storage_alerts import StorageAlerts
 from quorate.statd.strays import Strays
-from quorate.storage.usage import LocalStorage, local_storages, parse_mounts, spaces, storage_value
+from quorate.storage.usage import (
+    IscsiTarget,
+    LocalStorage,
+    local_storages,
+    parse_mounts,
+    statuses,
+    storage_value,
+)
 from quorate.tasks import TaskStore, TaskStoreError
 from quorate.tasks.tasklist import KEY as TASK_KEY, task_list
 
@@ -57,6 +65,8 @@ class Readers:
     processors: int | None = None
     monitors: Monitors | None = None
     """For automatic ballooning; None turns it off."""
+    activate: Callable[[Mapping[str, Storage]], None] | None = None
+    """Gets the storages that need to be activated, in every round."""
 
 
 class Cycle:
@@ -81,6 +91,7 @@ class Cycle:
         self._strays = Strays(node, status)
         self._failures = Failures()
         self._storage_failures = Failures()
+        self._alerts = StorageAlerts(settings, node)
         self._storage_file: bytes | None = None
         self._storages: Mapping[str, Storage] = {}
         self._memory: Space | None = None
@@ -147,16 +158,23 @@ class Cycle:
         prefix = "rrd/pve-storage-9.0" if self._has_files("pve-storage-9.0") else "rrd/pve2-storage"
         self._read_storages()
         mounts = parse_mounts(self._settings.at("/proc/mounts").read_text("utf-8", "replace"))
-        found = spaces(
+        found = statuses(
             local_storages(self._storages, self._node), mounts, self._settings.root, self._readers.prober.ask
         )
-        self._storage_failures.forget_others(_asking(storage) for storage, _ in found)
-        for storage, space in found:
+        self._storage_failures.forget_others(_asking(status.storage) for status in found)
+        due = {}
+        for storage, space in ((status.storage, status.space) for status in found):
             if isinstance(space, Space):
                 self._storage_failures.ended(_asking(storage))
                 self._status.status_set(f"{prefix}/{self._node}/{storage.name}", storage_value(space, now))
             elif not space.late:
                 self._storage_failures.began(_asking(storage), space, warn=not space.absent)
+            # An active target may have lost a path, or got a new LUN
+            if isinstance(storage.place, IscsiTarget) or (not isinstance(space, Space) and space.absent):
+                due[storage.name] = self._storages[storage.name]
+        self._try("save the storages' warnings", lambda: self._alerts.update(found, now))
+        if self._readers.activate is not None:
+            self._readers.activate(due)
 
     def _read_storages(self) -> None:
         content = self._status.read_fresh(storage_config.FILE) or b""

@@ -20,6 +20,7 @@ from quorate.guests.qemu.monitors import Monitors
 from quorate.ipc.client import Client
 from quorate.ipc.shared import SharedClient
 from quorate.node.usage_reader import HostReader
+from quorate.statd.activation import Activator
 from quorate.statd.cycle import Cycle, Readers
 from quorate.statd.guestreader import GuestReader
 from quorate.tasks import local_node
@@ -71,6 +72,7 @@ def _serve(settings: Settings, version: Mapping[str, str], stop: threading.Event
         prober=prober,
         processors=os.cpu_count(),
         monitors=monitors,
+        activate=Activator(settings, local_node()),
     )
     cycle = Cycle(settings, local_node(), Cfs(settings, daemon=daemon), readers, version)
     _log.info("sending status every %.0f s", INTERVAL)

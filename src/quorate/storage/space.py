@@ -14,13 +14,18 @@ from quorate.base.prober import Answer, Question
 from quorate.node.usage import Space
 
 _STAT: Final = ("/usr/bin/stat", "--file-system", "--format=%b %f %S %a", "--")
-_LVM: Final = ("--reportformat", "json", "--units", "b", "--nosuffix")
-VOLUME_GROUPS: Final = Question("vgs", ("vgs", "--readonly", *_LVM, "--options", "vg_name,vg_size,vg_free"))
-THIN_POOLS: Final = Question(
-    "lvs",
-    ("lvs", *_LVM, "--select", "segtype=thin-pool", "--options", "vg_name,lv_name,lv_size,data_percent"),
+LVM_REPORT: Final = (
+    *("--reportformat", "json", "--units", "b", "--nosuffix"),
+    *("--config", "devices/ignore_suspended_devices=1"),  # reading a suspended device blocks
 )
-"""All at once: these tools look at every disk for one volume as well. Readonly: without waiting for locks."""
+_POOL_COLUMNS: Final = "vg_name,lv_name,lv_size,data_percent,metadata_percent,lv_health_status"
+VOLUME_GROUPS: Final = Question(
+    "vgs", ("vgs", "--readonly", *LVM_REPORT, "--options", "vg_name,vg_size,vg_free")
+)
+THIN_POOLS: Final = Question(
+    "lvs", ("lvs", "--nolocking", *LVM_REPORT, "--select", "segtype=thin-pool", "--options", _POOL_COLUMNS)
+)
+"""One call for all groups. Neither takes LVM's locks, so it neither waits for them nor hangs with them."""
 
 
 class SpaceError(Exception):
@@ -43,6 +48,11 @@ def directory(path: Path) -> Question:
 def dataset(name: str) -> Question:
     """For a pool or file system of ZFS; each by itself, since a suspended pool answers nothing."""
     return Question(f"zfs {name}", ("zfs", "list", "-H", "-p", "-d", "0", "-o", "used,available", name))
+
+
+def on_device(question: Question, device: str) -> Question:
+    """Restrict a query of LVM to one physical volume, so that no other disk can block it."""
+    return Question(f"{question.name} {device}", (*question.argv, "--devices", device))
 
 
 def directory_space(answer: Answer) -> Space:
@@ -80,16 +90,31 @@ def group_space(answer: Answer, group: str) -> Space:
 
 
 def pool_space(answer: Answer, group: str, pool: str) -> Space:
+    row = pool_row(answer, group, pool)
+    size = _size(row, "lv_size")
+    if row.get("lv_health_status") == "failed":
+        raise SpaceError(f"the thin pool '{group}/{pool}' has failed: see the kernel's log")
+    try:
+        share = float(str(row.get("data_percent")))
+    except ValueError:
+        raise SpaceError(f"the thin pool '{group}/{pool}' is not active", absent=True) from None
+    if not 0 <= share <= 100:
+        raise SpaceError(f"'lvs' answered data_percent={row.get('data_percent')!r}")
+    return Space(size, round(size * share / 100))
+
+
+def has_group(answer: Answer, kind: str, group: str) -> bool:
+    """Return whether a report of ``vg`` or ``lv`` rows mentions the group."""
+    try:
+        return any(row.get("vg_name") == group for row in _rows(answer, kind))
+    except SpaceError:
+        return False
+
+
+def pool_row(answer: Answer, group: str, pool: str) -> dict[str, object]:
     for row in _rows(answer, "lv"):
         if (row.get("vg_name"), row.get("lv_name")) == (group, pool):
-            size = _size(row, "lv_size")
-            try:
-                share = float(str(row.get("data_percent")))
-            except ValueError:
-                raise SpaceError(f"the thin pool '{group}/{pool}' is not active", absent=True) from None
-            if not 0 <= share <= 100:
-                raise SpaceError(f"'lvs' answered data_percent={row.get('data_percent')!r}")
-            return Space(size, round(size * share / 100))
+            return row
     raise SpaceError(f"there is no thin pool '{group}/{pool}'", absent=True)
 
 

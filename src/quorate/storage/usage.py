@@ -1,25 +1,29 @@
-"""Which storages this node can query, and how (guests 4.1). Pure.
+"""Which storages this node can query, and how (guests 4.1).
 
-Directories, mounted shares, volume groups and thin pools of LVM, datasets of ZFS; others are left to their
-own programs.
+Whatever can hang is a `Question` for the prober; only sysfs and udev's links are read here.
 """
 
 from __future__ import annotations
 
+import contextlib
+import os
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
 from quorate.base.mounttable import unescaped
 from quorate.base.prober import Answer, Question
+from quorate.base.settings import Settings
 from quorate.config.storage import Storage
 from quorate.node.usage import Space
 from quorate.rrd.layout import STORAGE, TIME
 from quorate.schema import TRUE_WORDS
-from quorate.storage import space
+from quorate.storage import ceph_client, space
+from quorate.storage.names import StorageError
 from quorate.storage.space import SpaceError
+from quorate.storage.thin_alerts import Gauge, Level, pool_gauges
 
 MAX_STORAGES: Final = 256
 """Shown of one node: each is asked for its space every half minute."""
@@ -29,6 +33,9 @@ _MOUNTED: Final = ("nfs", "cifs", "cephfs", "glusterfs")
 """Types whose path must be mounted."""
 _DATASET: Final = re.compile(r"[A-Za-z][A-Za-z0-9_.: /-]*")
 """Never what looks like an option."""
+_LVM_QUERIES: Final = (space.VOLUME_GROUPS, space.THIN_POOLS)
+
+Ask = Callable[[Iterable[Question]], Mapping[str, Answer]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -54,7 +61,17 @@ class Dataset:
     name: str
 
 
-Place = Directory | VolumeGroup | ThinPool | Dataset
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CephPool:
+    storage: Storage = field(hash=False)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class IscsiTarget:
+    name: str
+
+
+Place = Directory | VolumeGroup | ThinPool | Dataset | CephPool | IscsiTarget
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +80,20 @@ class LocalStorage:
 
     name: str
     place: Place
+
+
+@dataclass(frozen=True, slots=True)
+class Status:
+    """The result of querying a storage. ``gauges``: those of a thin pool."""
+
+    storage: LocalStorage
+    space: Space | SpaceError
+    gauges: tuple[Gauge, ...] = ()
+
+    @property
+    def warning(self) -> str:
+        """Empty unless a thin pool is nearly full."""
+        return "; ".join(gauge.text for gauge in self.gauges if gauge.level() is not Level.OK)
 
 
 def local_storages(storages: Mapping[str, Storage], node: str) -> list[LocalStorage]:
@@ -90,20 +121,38 @@ def spaces(
     found: Sequence[LocalStorage],
     mounted: Set[str],
     root: Path,
-    ask: Callable[[Iterable[Question]], Mapping[str, Answer]],
+    ask: Ask,
 ) -> list[tuple[LocalStorage, Space | SpaceError]]:
     """The space of each, or why it is not known. Paths are below ``root``; ``ask`` asks all at once."""
-    questions = {storage.name: _question(storage.place, root) for storage in found}
-    missing = {storage.name for storage in found if not _is_there(storage.place, mounted)}
-    answers = ask(asked for name, asked in questions.items() if name not in missing)
-    result: list[tuple[LocalStorage, Space | SpaceError]] = []
+    return [(status.storage, status.space) for status in statuses(found, mounted, root, ask)]
+
+
+def statuses(found: Sequence[LocalStorage], mounted: Set[str], root: Path, ask: Ask) -> list[Status]:
+    """Query all storages at once. Paths are below ``root``."""
+    plans = {storage.name: _plan(storage, mounted, root) for storage in found}
+    answers = ask(plan for plan in plans.values() if isinstance(plan, Question))
+    # One disk that hangs blocks LVM's report for all groups, so each disk is then queried separately
+    blocked = [query for query in _LVM_QUERIES if query.name in answers and _hangs(answers[query.name])]
+    devices = _physical_volumes(root) if blocked else []
+    separate = {query.name: [space.on_device(query, device) for device in devices] for query in blocked}
+    if devices:
+        answers = {**answers, **ask(query for queries in separate.values() for query in queries)}
+    result = []
     for storage in found:
+        plan, place = plans[storage.name], storage.place
+        if not isinstance(plan, Question):
+            result.append(Status(storage, plan))
+            continue
+        answer = answers[plan.name]
+        if isinstance(place, VolumeGroup | ThinPool):
+            parts = (answers[query.name] for query in separate.get(plan.name, ()))
+            answer = next(
+                (part for part in parts if space.has_group(part, plan.name[:2], place.group)), answer
+            )
         try:
-            if storage.name in missing:
-                raise SpaceError("it is not mounted", absent=True)
-            result.append((storage, _space(storage.place, answers[questions[storage.name].name])))
+            result.append(Status(storage, _space(place, answer), _gauges(place, answer)))
         except SpaceError as error:
-            result.append((storage, error))
+            result.append(Status(storage, error))
     return result
 
 
@@ -112,13 +161,12 @@ def storage_value(found: Space, now: int) -> bytes:
     return STORAGE.value({TIME: now, "total": found.total, "used": found.used})
 
 
-def _is_there(place: Place, mounted: Set[str]) -> bool:
-    return not isinstance(place, Directory) or place.mountpoint is None or place.mountpoint in mounted
-
-
-def _question(place: Place, root: Path) -> Question:
-    match place:
-        case Directory(path=path):
+def _plan(storage: LocalStorage, mounted: Set[str], root: Path) -> Question | Space | SpaceError:
+    """Return the query for a storage, or the result if it needs none."""
+    match storage.place:
+        case Directory(path=path, mountpoint=mountpoint):
+            if mountpoint is not None and mountpoint not in mounted:
+                return SpaceError("it is not mounted", absent=True)
             return space.directory(root / path.lstrip("/"))
         case VolumeGroup():
             return space.VOLUME_GROUPS
@@ -126,6 +174,46 @@ def _question(place: Place, root: Path) -> Question:
             return space.THIN_POOLS
         case Dataset(name=name):
             return space.dataset(name)
+        case CephPool(storage=section):
+            try:
+                return ceph_client.usage_question(
+                    ceph_client.storage_client(storage.name, section, Settings(root))
+                )
+            except StorageError as err:
+                return SpaceError(str(err))
+        case IscsiTarget(name=name):
+            return _session(root, name)
+
+
+def _session(root: Path, target: str) -> Space | SpaceError:
+    """A target has no size of its own; it is active while a session is logged in."""
+    states = []
+    for session in (root / "sys/class/iscsi_session").glob("session*"):
+        with contextlib.suppress(OSError):  # logged out meanwhile
+            if (session / "targetname").read_text("utf-8", "replace").strip().lower() == target.lower():
+                states.append((session / "state").read_text().strip())
+    if "LOGGED_IN" in states:
+        return Space(0, 0)
+    if states:
+        return SpaceError(f"the connection to target '{target}' is lost")
+    return SpaceError(f"there is no session with target '{target}'", absent=True)
+
+
+def _hangs(answer: Answer) -> bool:
+    return answer.late or (answer.failure is not None and "did not end" in answer.failure)
+
+
+def _physical_volumes(root: Path) -> list[str]:
+    """List them from udev's links, without reading a disk. Those inside guests' volumes are left out."""
+    links = (root / "dev/disk/by-id").glob("lvm-pv-uuid-*")
+    names = {Path(os.path.realpath(link)).name for link in links}
+    return [f"/dev/{name}" for name in sorted(names) if not name.startswith(("zd", "rbd", "nbd"))]
+
+
+def _gauges(place: Place, answer: Answer) -> tuple[Gauge, ...]:
+    if not isinstance(place, ThinPool):
+        return ()
+    return tuple(pool_gauges(space.pool_row(answer, place.group, place.pool)))
 
 
 def _space(place: Place, answer: Answer) -> Space:
@@ -139,6 +227,10 @@ def _space(place: Place, answer: Answer) -> Space:
             return space.pool_space(answer, group, pool)
         case Dataset():
             return space.dataset_space(answer)
+        case CephPool(storage=storage):
+            return ceph_client.pool_space(answer, ceph_client.usage_pool(storage))
+        case IscsiTarget():
+            raise AssertionError("a target needs no query")
 
 
 def _place(storage: Storage) -> Place | None:
@@ -157,6 +249,10 @@ def _place(storage: Storage) -> Place | None:
         return ThinPool(group=values["vgname"], pool=values["thinpool"])
     if kind == "zfspool" and _DATASET.fullmatch(values.get("pool", "")):
         return Dataset(name=values["pool"])
+    if kind == "rbd":
+        return CephPool(storage=storage)
+    if kind == "iscsi" and "target" in values:
+        return IscsiTarget(name=values["target"])
     return None
 
 

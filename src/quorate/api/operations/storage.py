@@ -16,6 +16,7 @@ from quorate.cfs.state import State, cluster_state_of, number
 from quorate.config.lines import decode
 from quorate.config.storage import FILE, Storage, disk_formats, parse_storages
 from quorate.node.files import digest_of
+from quorate.node.host import Host
 from quorate.node.usage import Space
 from quorate.rrd.layout import STORAGE, TIME
 from quorate.schema import (
@@ -33,7 +34,9 @@ from quorate.schema import (
     Operation,
     String,
 )
+from quorate.storage.drivers.table import DRIVERS, load_driver
 from quorate.storage.space import file_system_space
+from quorate.storage.status import read_alerts
 from quorate.storage.usage import Directory, local_storages
 
 FRESH_SECONDS: Final = 120
@@ -93,7 +96,7 @@ def _usages(
     wanted = set(content or ())
     elsewhere = target not in (None, ctx.node)
     return [
-        _usage(ctx, state, name, found) | (_formats(found) if format else {})
+        _usage(ctx, state, name, found) | (_formats(ctx, name, found) if format else {})
         for name, found in state.storages.items()
         if storage in (None, name)
         and found.covers(ctx.node)
@@ -123,6 +126,8 @@ def _usage(ctx: Context, state: State, name: str, storage: Storage) -> dict[str,
     entry: dict[str, object] = {"storage": name, "type": storage.kind, "content": storage.content}
     entry |= {"enabled": int(not storage.disabled), "active": int(active), "shared": int(storage.shared)}
     entry |= {"total": total, "used": used, "avail": max(0, total - used)}
+    if active and storage.kind == "lvmthin" and (warning := read_alerts(ctx.settings).warnings.get(name)):
+        entry["warning"] = warning
     return entry | ({"used_fraction": used / total} if total else {})
 
 
@@ -139,11 +144,15 @@ def _new_space(ctx: Context, name: str, storage: Storage) -> Space | None:
     return file_system_space(told.f_blocks, told.f_bfree, told.f_bavail, told.f_frsize)
 
 
-def _formats(storage: Storage) -> dict[str, object]:
-    supported = disk_formats(storage.kind)
+def _formats(ctx: Context, name: str, storage: Storage) -> dict[str, object]:
+    usual = supported = disk_formats(storage.kind)
+    if storage.kind in DRIVERS:
+        supported = load_driver(name, storage, Host(settings=ctx.settings, node=ctx.node)).formats()
     if not supported:
         return {}
-    return {"formats": {"supported": supported, "default": storage.options.get("format", supported[0])}}
+    # A driver lists its default first; clients get the type's usual order
+    ordered = [form for form in dict.fromkeys((*usual, *supported)) if form in supported]
+    return {"formats": {"supported": ordered, "default": supported[0]}}
 
 
 def _state(ctx: Context) -> State:
@@ -176,6 +185,7 @@ _USAGE: Final = {
     "used": Integer(description="Used space.", unit="bytes"),
     "avail": Integer(description="Free space.", unit="bytes"),
     "used_fraction": Number(description="Used fraction.", unit="fraction", optional=True),
+    "warning": String(description="Set while a thin pool is nearly full.", optional=True),
     "formats": Object(
         properties={"supported": Array(items=String()), "default": String()},
         description="Supported disk formats, if requested.",

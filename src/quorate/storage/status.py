@@ -1,0 +1,96 @@
+"""The status of this node's storages for commands, and the warnings that the status daemon shares."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import time
+from collections.abc import Mapping
+from contextlib import closing
+from dataclasses import dataclass, field, replace
+from typing import Final
+
+from quorate.base.commands import COMMAND_PATH
+from quorate.base.durable import write_file
+from quorate.base.prober import Prober
+from quorate.base.settings import Settings
+from quorate.config.storage import Storage
+from quorate.storage.space import SpaceError
+from quorate.storage.tools import missing_tool_text
+from quorate.storage.usage import Status, local_storages, parse_mounts, statuses
+
+ALERTS_FILE: Final = "/var/lib/pve-manager/storage-alerts.json"
+PATIENCE: Final = 6.0
+"""Seconds that a command waits for slow storages; a healthy Ceph can take three."""
+POLL_INTERVAL: Final = 0.1
+
+_TOOLS: Final = {
+    "btrfs": ("btrfs",),
+    "cifs": ("mount.cifs",),
+    "iscsi": ("iscsiadm",),
+    "lvm": ("lvs",),
+    "lvmthin": ("lvs", "thin_check"),
+    "nfs": ("mount.nfs",),
+    "rbd": ("rbd",),
+    "zfspool": ("zfs",),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Alerts:
+    """``warnings``: texts by storage. ``levels``: what has been notified, by `Gauge.key`."""
+
+    warnings: Mapping[str, str] = field(default_factory=dict)
+    levels: Mapping[str, int] = field(default_factory=dict)
+
+
+def measure(
+    settings: Settings, node: str, storages: Mapping[str, Storage], patience: float = PATIENCE
+) -> list[Status]:
+    """Query all storages of this node in parallel. One that hangs costs ``patience`` seconds in all."""
+    found, deadline = local_storages(storages, node), time.monotonic() + patience
+    mounts = parse_mounts(settings.at("/proc/mounts").read_text("utf-8", "surrogateescape"))
+    with closing(Prober()) as prober:
+        while True:
+            result = statuses(found, mounts, settings.root, prober.ask)
+            pending = any(isinstance(status.space, SpaceError) and status.space.late for status in result)
+            if not pending or time.monotonic() >= deadline:
+                return [_with_package(status, storages[status.storage.name]) for status in result]
+            time.sleep(POLL_INTERVAL)
+
+
+def missing_tools(storage: Storage) -> list[str]:
+    """Return the programs that a storage needs and that are not installed."""
+    tools: tuple[str, ...] = _TOOLS.get(storage.kind, ())
+    if storage.kind == "cephfs":
+        tools = ("ceph-fuse" if storage.options.get("fuse") else "mount.ceph",)
+    return [tool for tool in tools if shutil.which(tool, path=COMMAND_PATH) is None]
+
+
+def read_alerts(settings: Settings) -> Alerts:
+    """A missing or damaged file counts as empty; the next round of the status daemon replaces it."""
+    try:
+        saved = json.loads(settings.at(ALERTS_FILE).read_bytes())
+        return Alerts(
+            {name: str(text) for name, text in saved["warnings"].items()},
+            {key: int(level) for key, level in saved["levels"].items()},
+        )
+    except (OSError, ValueError, KeyError, TypeError, AttributeError):
+        return Alerts()
+
+
+def write_alerts(settings: Settings, alerts: Alerts) -> None:
+    """Raises OSError. Readable by all, for the unprivileged API server."""
+    path = settings.at(ALERTS_FILE)
+    path.parent.mkdir(parents=True, exist_ok=True)
+    content = json.dumps({"warnings": alerts.warnings, "levels": alerts.levels})
+    # Not flushed: the root file system may be on the very pool that is full
+    write_file(path, content.encode(), mode=0o644, durable=False)
+
+
+def _with_package(status: Status, storage: Storage) -> Status:
+    if isinstance(status.space, SpaceError) and not status.space.late and (tools := missing_tools(storage)):
+        text = missing_tool_text(tools[0])
+        text = text if "not installed" in str(status.space) else f"{status.space}; {text}"
+        return replace(status, space=SpaceError(text, absent=status.space.absent))
+    return status
