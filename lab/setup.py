@@ -78,6 +78,7 @@ TESTS = (
     "strace",
     # file servers, and the mount helpers that a test guest borrows
     "samba",
+    "smbclient",
     "nfs-ganesha",
     "nfs-ganesha-vfs",
     "nfs-common",

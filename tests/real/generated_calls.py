@@ -13,7 +13,17 @@ WRITES: Final = re.compile(
     r"|(POST|DELETE) /nodes/{node}/network"
 )
 """What an administrator may change here: nothing but files of the temporary cluster and node."""
-RELAYS: Final = frozenset({"GET /nodes/{node}/vncwebsocket", "GET /nodes/{node}/qemu/{vmid}/vncwebsocket"})
+PROBES: Final = tuple(
+    f"GET /nodes/{{node}}/{path}"
+    for path in (
+        *("disks/list", "disks/smart", "disks/lvm", "disks/lvmthin", "disks/zfs", "disks/zfs/{name}"),
+        *("scan/cifs", "scan/iscsi", "scan/lvm", "scan/lvmthin", "scan/nfs", "scan/zfs"),
+    )
+)
+"""These would query this machine's disks, or servers with generated names: never called with privileges."""
+RELAYS: Final = frozenset(
+    {"GET /nodes/{node}/vncwebsocket", "GET /nodes/{node}/qemu/{vmid}/vncwebsocket", *PROBES}
+)
 """What only who has a right may read."""
 SLOW: Final = re.compile(
     r"/access/(ticket|vncticket|password|tfa|openid).*|.*/unlock-tfa|/cluster/config/tokens/.*"
@@ -173,6 +183,12 @@ _MEMBERS: Final = "needs several members; tests with a stand-in for Corosync do 
 _VM: Final = "needs QEMU; test_vm_operations.py and the lab's tests of VMs do it"
 _AGENT: Final = "needs a VM that runs; test_guest_interfaces.py has a stand-in"
 WITHOUT_SUCCESS: Final = {
+    **dict.fromkeys(PROBES, "needs disks or servers; the lab's tests have them"),
+    **{
+        call.replace(" ", " /nodes/{node}/disks/"): _MACHINE
+        for kind in ("directory", "lvm", "lvmthin", "zfs")
+        for call in (f"POST {kind}", f"DELETE {kind}/{{name}}", "POST initgpt", "PUT wipedisk")
+    },
     "POST /cluster/config": _MACHINE,
     "POST /cluster/config/join": _MACHINE,
     "POST /cluster/config/links": _MEMBERS,

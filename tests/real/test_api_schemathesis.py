@@ -30,6 +30,7 @@ from tests.real.api_host import PASSWORDS, Reply, Session
 from tests.real.api_world import ADMIN_PASSWORD, WorldHost, an_api_on_pmxcfs
 from tests.real.generated_calls import (
     PLACES,
+    PROBES,
     QUERIES,
     RELAYS,
     SELDOM_VALID,
@@ -134,7 +135,7 @@ def _everything(host: WorldHost, begun: float, chosen: set[str]) -> None:
         run.right(name, places, parameters)
     called = {name for name, _, _ in changes}
     for name in _names(all_operations()):
-        if name.startswith("GET ") and name not in called:
+        if name.startswith("GET ") and name not in called and name not in PROBES:
             run.right(name, {}, QUERIES.get(name, {}))
     harmful, not_generated = _generated(run, chosen)
     names = _names(all_operations())

@@ -10,7 +10,7 @@ import re
 import socket
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
@@ -18,12 +18,12 @@ from quorate.api.operations.nodes.storage_content import OPERATIONS as CONTENT
 from quorate.api.operations.nodes.storage_volumes import OPERATIONS as VOLUMES, SIZE_PATTERN, size_in_bytes
 from quorate.api.operations.storage import OPERATIONS as STORAGES
 from quorate.api.operations.storage_changes import OPERATIONS as CHANGES
-from quorate.base.prober import Prober
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
 from quorate.cli.commandtree import Command, CommandFailed, CommandTree
 from quorate.cli.operation_commands import Entry, by_name, call, operation_command, task_of
 from quorate.cli.program import run_command_line
+from quorate.cli.pvesm_scan import scan_commands
 from quorate.cli.root_commands import run_tree, tree_with_help
 from quorate.cli.tables import terminal_width
 from quorate.cli.taskoutput import follow
@@ -34,9 +34,10 @@ from quorate.node.usage import Space
 from quorate.schema import Boolean, Parameters, String
 from quorate.storage.flushing import flush_open_file
 from quorate.storage.names import StorageError, parse_volume_id
+from quorate.storage.status import measure
 from quorate.storage.storages import Storages
 from quorate.storage.streams import FORMATS, NATIVE_FORMATS
-from quorate.storage.usage import local_storages, parse_mounts, spaces
+from quorate.storage.usage import Status
 from quorate.tasks import local_node
 
 PROGRAM: Final = "pvesm"
@@ -95,7 +96,9 @@ def build_tree(settings: Settings) -> CommandTree:
                 for name, each in COMMANDS.items()
             ),
             *_own_commands(settings),
+            *scan_commands(settings),
         ],
+        older=(*COMMANDS, *(command.name for command in _own_commands(settings)), "help"),
     )
 
 
@@ -179,13 +182,16 @@ def _status(settings: Settings, params: dict[str, Any]) -> int:
         ("Name", "Type", "Status", "Total (KiB)", "Used (KiB)", "Available (KiB)", "%")
     ]
     for row in sorted(rows, key=lambda row: str(row["storage"])):
-        name, space = row["storage"], found.get(row["storage"])
+        name, status = row["storage"], found.get(row["storage"])
+        space = status.space if status is not None else None
         total, used = (space.total >> 10, space.used >> 10) if isinstance(space, Space) else (0, 0)
         share = f"{used * 100 / total if total else 0:7.2f}%" if row["enabled"] else "N/A"
         state = "disabled" if not row["enabled"] else "active" if isinstance(space, Space) else "inactive"
         lines.append((name, row["type"], state, str(total), str(used), str(total - used), share))
         if isinstance(space, Exception):
             print(f"storage '{name}' is not available: {space}", file=sys.stderr)
+        elif status is not None and status.warning:
+            print(f"warning: storage '{name}': {status.warning}", file=sys.stderr)
     if terminal_width(sys.stdout) is not None:
         lines = [(*others, share.strip()) for *others, share in lines]
     widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
@@ -199,16 +205,13 @@ def _status(settings: Settings, params: dict[str, Any]) -> int:
     return 0
 
 
-def _measured(settings: Settings) -> dict[str, Space | Exception]:
+def _measured(settings: Settings) -> dict[str, Status]:
     """The space of each storage now; the API tells what the node measured last."""
     try:
         text = decode((settings.mountpoint / FILE).read_bytes())
     except FileNotFoundError:
         text = ""
-    mounts = parse_mounts(settings.at("/proc/mounts").read_text("utf-8", "surrogateescape"))
-    with closing(Prober()) as prober:
-        told = spaces(local_storages(parse_storages(text), local_node()), mounts, settings.root, prober.ask)
-    return {storage.name: space for storage, space in told}
+    return {status.storage.name: status for status in measure(settings, local_node(), parse_storages(text))}
 
 
 def _list(settings: Settings, params: dict[str, Any]) -> int:

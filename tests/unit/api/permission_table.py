@@ -158,6 +158,16 @@ SAMPLES_OF: Final[dict[str, dict[str, str]]] = {
     "POST /storage": {"type": "dir"},
     "GET /nodes/{node}/ceph/cmd-safety": {"action": "stop", "service": "osd"},
     "PUT /cluster/ceph/flags/{flag}": {"value": "1"},
+    "GET /nodes/{node}/disks/smart": {"disk": "/dev/none"},
+    "POST /nodes/{node}/disks/initgpt": {"disk": "/dev/none"},
+    "PUT /nodes/{node}/disks/wipedisk": {"disk": "/dev/none"},
+    "POST /nodes/{node}/disks/directory": {"device": "/dev/none"},
+    "POST /nodes/{node}/disks/lvm": {"device": "/dev/none"},
+    "POST /nodes/{node}/disks/lvmthin": {"device": "/dev/none"},
+    "POST /nodes/{node}/disks/zfs": {"devices": "/dev/none", "raidlevel": "single"},
+    "DELETE /nodes/{node}/disks/lvmthin/{name}": {"volume-group": "none"},
+    "GET /nodes/{node}/scan/iscsi": {"portal": "san.invalid"},
+    "GET /nodes/{node}/scan/lvmthin": {"vg": "none"},
     "POST /cluster/ha/groups": {"group": "old", "nodes": "n1"},
     "POST /cluster/ha/rules": {"type": "node-affinity", "resources": "vm:100"},
     "PUT /cluster/ha/rules/{rule}": {"type": "node-affinity"},
@@ -481,6 +491,26 @@ EXPECTED: Final[dict[str, Expected]] = {
     "GET /nodes/{node}/corosync": LOGGED_IN,
     "GET /nodes/{node}/corosync/links": NODE_AUDIT,
     "GET /nodes/{node}/corosync/qdevice": NODE_AUDIT,
+    "GET /nodes/{node}/disks": LOGGED_IN,
+    "GET /nodes/{node}/disks/list": needs("", "/:Sys.Audit", "/nodes/n1:Sys.Audit"),
+    "GET /nodes/{node}/disks/smart": AUDIT,
+    "GET /nodes/{node}/disks/zfs/{name}": AUDIT,
+    "POST /nodes/{node}/disks/initgpt": needs("/", "Sys.Modify"),
+    "PUT /nodes/{node}/disks/wipedisk": ROOT,
+    **{
+        call.format(f"/nodes/{{node}}/disks/{kind}"): needs("/", privilege)  # the handler: storage.cfg
+        for kind in ("directory", "lvm", "lvmthin", "zfs")
+        for call, privilege in (
+            ("GET {}", "Sys.Audit"),
+            ("POST {}", "Sys.Modify"),
+            ("DELETE {}/{{name}}", "Sys.Modify"),
+        )
+    },
+    "GET /nodes/{node}/scan": LOGGED_IN,
+    **{
+        f"GET /nodes/{{node}}/scan/{kind}": needs("/storage", "Datastore.Allocate")
+        for kind in ("cifs", "iscsi", "lvm", "lvmthin", "nfs", "zfs")
+    },
     "GET /nodes/{node}/dns": NODE_AUDIT,
     "GET /nodes/{node}/doctor": NODE_AUDIT,
     "PUT /nodes/{node}/dns": NODE_MODIFY,

@@ -40,11 +40,13 @@ _INDEX_PATHS: Final = {
     "/nodes/{node}/ceph/pool/{name}": "name",
     "/nodes/{node}/certificates": "name",
     "/nodes/{node}/corosync": "name",
+    "/nodes/{node}/disks": "name",
     "/nodes/{node}/lxc/{vmid}": "subdir",
     "/nodes/{node}/lxc/{vmid}/status": "subdir",
     "/nodes/{node}/qemu/{vmid}": "subdir",
     "/nodes/{node}/qemu/{vmid}/status": "subdir",
     "/nodes/{node}/replication/{id}": "subdir",
+    "/nodes/{node}/scan": "method",
     "/nodes/{node}/storage/{storage}": "subdir",
     "/nodes/{node}/tasks/{upid}": "name",
 }

@@ -1,0 +1,101 @@
+"""``/nodes/{node}/scan``: what a storage could be created on."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final
+
+from quorate.api.operations.nodes.nodes import NODE
+from quorate.schema import ApiError, Array, Check, Context, Object, Operation, Parameters, String
+from quorate.storage import scan
+from quorate.storage.disks import lvm, zfs
+from quorate.storage.names import StorageError
+
+_SERVER: Final = String(description="Name or address of the server.", min_length=1, max_length=255)
+_ONE_LINE: Final = r"[^\r\n\x00]*"
+
+
+def _operation(
+    kind: str,
+    description: str,
+    find: Callable[..., Sequence[Mapping[str, object]]],
+    parameters: Parameters,
+    fields: Mapping[str, str],
+) -> Operation:
+    def handler(ctx: Context, node: str, **values: Any) -> Sequence[Mapping[str, object]]:
+        try:
+            return find(**values)
+        except StorageError as err:
+            raise ApiError(500, str(err)) from err
+
+    properties = {name: String(description=text) for name, text in fields.items()}
+    return Operation(
+        method="GET",
+        path=f"/nodes/{{node}}/scan/{kind}",
+        name=f"{kind}scan",
+        description=description,
+        handler=handler,
+        parameters={"node": NODE, **parameters},
+        returns=Array(items=Object(properties=properties, columns=tuple(fields))),
+        permission=Check("/storage", ("Datastore.Allocate",)),
+        protected=True,
+        proxyto_node=True,
+    )
+
+
+OPERATIONS: Final = [
+    _operation(
+        "nfs",
+        "List the exports of an NFS server.",
+        scan.scan_nfs,
+        {"server": _SERVER},
+        {"path": "The exported path.", "options": "The clients that may mount it."},
+    ),
+    _operation(
+        "cifs",
+        "List the shares of a CIFS server.",
+        scan.scan_cifs,
+        {
+            "server": _SERVER,
+            # smbclient would take what follows a percent sign for the password
+            "username": String(description="Default: a guest.", pattern=r"[^%\r\n\x00]+", optional=True),
+            "password": String(
+                description="The user's password.", pattern=_ONE_LINE, max_length=127, optional=True
+            ),
+            "domain": String(description="The user's domain.", pattern=_ONE_LINE, optional=True),
+        },
+        {"share": "Name of the share.", "description": "The server's comment."},
+    ),
+    _operation(
+        "iscsi",
+        "List the targets of an iSCSI server.",
+        scan.scan_iscsi,
+        {"portal": String(description="HOST[:PORT] of the server.", min_length=1, max_length=261)},
+        {"target": "Name of the target.", "portal": "Its portals, separated by commas."},
+    ),
+    _operation(
+        "lvm",
+        "List this node's LVM volume groups.",
+        lambda: [{"vg": group["name"]} for group in lvm.list_groups()],
+        {},
+        {"vg": "Name of the volume group."},
+    ),
+    _operation(
+        "lvmthin",
+        "List the thin pools of a volume group.",
+        lambda vg: [{"lv": pool["lv"]} for pool in lvm.list_thin_pools(vg)],
+        {
+            "vg": String(
+                description="The volume group.", pattern=r"[a-zA-Z0-9.+_][a-zA-Z0-9.+_-]*", max_length=100
+            )
+        },
+        {"lv": "Name of the thin pool."},
+    ),
+    _operation(
+        "zfs",
+        "List this node's ZFS pools and their file systems.",
+        lambda: [{"pool": name} for name in zfs.list_filesystems()],
+        {},
+        {"pool": "Name of the pool or file system."},
+    ),
+]
