@@ -112,6 +112,20 @@ class VmFinding:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class StorageState:
+    """A storage of this node. ``failure``: why it is inactive. ``missing_tools``: each with its package.
+
+    ``warnings``: about a thin pool, each with the command that extends it.
+    """
+
+    name: str
+    failure: str = ""
+    mountpoint: str | None = None
+    missing_tools: Mapping[str, str] = field(default_factory=dict)
+    warnings: Mapping[str, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Facts:
     node: str
     now: float
@@ -153,4 +167,9 @@ class Facts:
     vm_findings: Sequence[VmFinding] = ()
     io_errors: Sequence[int] = ()
     """The VMs that QEMU has paused after a disk error."""
+    storages: Sequence[StorageState] = ()
+    zfs_pools: Mapping[str, str] = field(default_factory=dict)
+    """The health of each imported pool."""
+    failing_disks: Mapping[str, str] = field(default_factory=dict)
+    """Model and serial number, by path."""
     unchecked: Sequence[str] = ()

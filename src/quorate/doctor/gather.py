@@ -30,6 +30,7 @@ from quorate.doctor.look import Look
 from quorate.doctor.mounted import Pve, read_pve, read_versions
 from quorate.doctor.rules import UNKNOWN_KEY
 from quorate.doctor.senders import senders
+from quorate.doctor.storages import StorageChecks
 from quorate.node.host import Host
 
 LOCAL_SECONDS: Final = 8.0
@@ -41,11 +42,12 @@ MEMBERS_SECONDS: Final = 15.0
 def gather(host: Host) -> Facts:
     """All facts, within half a minute whatever hangs."""
     heard, end = Look(functools.partial(_strangers, host)), time.monotonic() + LOCAL_SECONDS
+    storages = StorageChecks(host)
     here = _look_here(host)
     pve, corosync = here.pve, here.corosync
     quorum = corosync.get("quorum")
     others, removed = _look_at_others(host, here, quorum)
-    return Facts(
+    facts = Facts(
         node=host.node,
         now=host.clock.now(),
         clustered=here.clustered,
@@ -76,6 +78,7 @@ def gather(host: Host) -> Facts:
             *([f"who sends to Corosync: {heard.failure}"] if heard.failure else []),
         ],
     )
+    return storages.added_to(facts)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -11,11 +11,21 @@ from quorate.base.commands import CommandError
 from quorate.cfs.client import CfsError
 from quorate.corosync.errors import CsError, MissingLibraryError
 from quorate.node.host import ClusterError
+from quorate.storage.names import StorageError
 
 T = TypeVar("T")
 
 HANGS: Final = "no answer in time"
-_FAILURES: Final = (OSError, CfsError, ClusterError, CommandError, CsError, MissingLibraryError, ValueError)
+_FAILURES: Final = (
+    OSError,
+    CfsError,
+    ClusterError,
+    CommandError,
+    CsError,
+    MissingLibraryError,
+    StorageError,
+    ValueError,
+)
 
 
 class Look(Generic[T]):

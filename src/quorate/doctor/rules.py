@@ -15,6 +15,7 @@ from typing import Final
 from quorate.base.findings import Severity
 from quorate.corosync.member_name import NAMELESS
 from quorate.doctor.facts import ACCEPTED_VOLUMES, Answer, Facts, Other, Quorum
+from quorate.doctor.storage_rules import storage_troubles
 from quorate.doctor.troubles import Kind, Trouble
 from quorate.schema.formats import is_ip
 
@@ -437,4 +438,5 @@ RULES: Final[tuple[Rule, ...]] = (
     _certificates,
     _vm_volumes,
     _vm_io_errors,
+    storage_troubles,
 )

@@ -173,6 +173,34 @@ class Kind(Enum):
             " it as running, since it would not fare better on another node."
         ),
     )
+    STORAGE_TOOL_MISSING = (
+        _WARNING,
+        "a storage needs a package that is not installed",
+        "This node cannot use the storage, so guests with volumes on it cannot start or migrate here.",
+    )
+    STORAGE_INACTIVE = (
+        _WARNING,
+        "a storage is inactive",
+        "Guests with volumes on it may fail to start on this node, and running ones may hang.",
+    )
+    THIN_POOL_FULL = (
+        _WARNING,
+        "a thin pool is full or nearly full",
+        (
+            "In a full pool, the writes of all its guests stall and then fail. Full metadata can require a"
+            " repair. Delete volumes or snapshots, or extend the pool."
+        ),
+    )
+    ZFS_POOL_DEGRADED = (
+        _ERROR,
+        "a ZFS pool is degraded or has failed",
+        "A disk is missing or faulty. One more failure may lose all data in the pool.",
+    )
+    DISK_FAILING = (
+        _ERROR,
+        "a disk predicts its own failure",
+        "Move the guests off it or check their backups, and replace the disk.",
+    )
     HA_NO_MASTER = (
         _ERROR,
         "HA has no working master",

@@ -8,7 +8,18 @@ from pathlib import Path
 
 import pytest
 
-from quorate.doctor.facts import Answer, Certificate, Device, Disk, Facts, Link, Other, Quorum, VmFinding
+from quorate.doctor.facts import (
+    Answer,
+    Certificate,
+    Device,
+    Disk,
+    Facts,
+    Link,
+    Other,
+    Quorum,
+    StorageState,
+    VmFinding,
+)
 from quorate.doctor.rules import troubles
 from quorate.doctor.troubles import Kind
 
@@ -81,6 +92,36 @@ TABLE = {
         Kind.VM_IO_ERROR,
         "VM 201 is in state io-error",
         "pvesm status",
+    ),
+    "a missing package": (
+        changed(storages=[StorageState(name="tank", failure="no", missing_tools={"zfs": "zfsutils-linux"})]),
+        Kind.STORAGE_TOOL_MISSING,
+        "storage 'tank' needs 'zfs'",
+        "apt install zfsutils-linux",
+    ),
+    "an inactive storage": (
+        changed(storages=[StorageState(name="nas", failure="it is not mounted")]),
+        Kind.STORAGE_INACTIVE,
+        "storage 'nas': it is not mounted",
+        "pvesm list nas  # activates it, or shows why that fails",
+    ),
+    "a nearly full thin pool": (
+        changed(storages=[StorageState(name="fast", warnings={"95% is used": "lvextend"})]),
+        Kind.THIN_POOL_FULL,
+        "storage 'fast': 95% is used",
+        "pvesm list fast",
+    ),
+    "a degraded pool": (
+        changed(zfs_pools={"rpool": "ONLINE", "tank": "DEGRADED"}),
+        Kind.ZFS_POOL_DEGRADED,
+        "'tank' is DEGRADED",
+        "zpool status -v tank",
+    ),
+    "a failing disk": (
+        changed(failing_disks={"/dev/sdb": "model"}),
+        Kind.DISK_FAILING,
+        "/dev/sdb (model)",
+        "smartctl --xall /dev/sdb",
     ),
     "the expected_votes message": (
         changed(stopped="it failed", quorum=None, unresolvable=["storage2"]),

@@ -1,0 +1,36 @@
+"""Recognizes problems of storages, ZFS pools and disks. No I/O."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+
+from quorate.doctor.facts import Facts
+from quorate.doctor.troubles import Kind, Trouble
+
+
+def storage_troubles(facts: Facts) -> Iterator[Trouble]:
+    for storage in facts.storages:
+        subject = f"storage '{storage.name}'"
+        if storage.missing_tools:
+            tools = ", ".join(
+                f"'{tool}' (package {package})" for tool, package in storage.missing_tools.items()
+            )
+            install = f"apt install {' '.join(dict.fromkeys(storage.missing_tools.values()))}"
+            yield Trouble(Kind.STORAGE_TOOL_MISSING, f"{subject} needs {tools}", (install,))
+        elif storage.failure and storage.mountpoint not in facts.stuck:
+            commands = (
+                f"pvesm list {storage.name}  # activates it, or shows why that fails",
+                f"pvesm set {storage.name} --nodes NODES  # if only other nodes have it",
+            )
+            yield Trouble(Kind.STORAGE_INACTIVE, f"{subject}: {storage.failure}", commands)
+        for warning, command in storage.warnings.items():
+            commands = (f"pvesm list {storage.name}", f"{command}  # if 'vgs' shows free space")
+            yield Trouble(Kind.THIN_POOL_FULL, f"{subject}: {warning}", commands)
+    for pool, health in facts.zfs_pools.items():
+        if health != "ONLINE":
+            status = f"zpool status -v {shlex.quote(pool)}"
+            yield Trouble(Kind.ZFS_POOL_DEGRADED, f"ZFS pool '{pool}' is {health}", (status,))
+    for path, label in facts.failing_disks.items():
+        evidence = f"{path} ({label}) fails its SMART health check"
+        yield Trouble(Kind.DISK_FAILING, evidence, (f"smartctl --xall {path}",))

@@ -1,0 +1,98 @@
+"""Collects the state of this node's storages, ZFS pools and disks. Changes nothing."""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from typing import Any, Final
+
+from quorate.config.lines import decode
+from quorate.config.storage import FILE, Storage, parse_storages
+from quorate.doctor.facts import Facts, StorageState
+from quorate.doctor.look import Look
+from quorate.node.host import Host
+from quorate.storage.disks import smart
+from quorate.storage.disks.devices import read_devices
+from quorate.storage.names import StorageError
+from quorate.storage.space import SpaceError
+from quorate.storage.status import PATIENCE, measure, missing_tools
+from quorate.storage.thin_alerts import Level
+from quorate.storage.tools import PACKAGES, MissingToolError, missing_tool_text
+from quorate.storage.usage import Directory, Status
+
+TIMEOUT: Final = PATIENCE + 6.0
+"""Seconds for all of it; the last round of queries may start just before the patience ends."""
+ZFS_STATISTICS: Final = "/proc/spl/kstat/zfs"
+
+
+class StorageChecks:
+    """Starts all checks at once, in the background."""
+
+    def __init__(self, host: Host) -> None:
+        self._deadline = time.monotonic() + TIMEOUT
+        self._storages = Look(partial(read_storages, host))
+        self._pools = Look(partial(read_pools, host))
+        self._disks = Look(partial(read_failing_disks, host))
+
+    def added_to(self, facts: Facts) -> Facts:
+        looks: dict[str, Look[Any]] = {"the ZFS pools": self._pools, "SMART": self._disks}
+        if facts.mounted:
+            looks["the storages"] = self._storages
+            facts = replace(facts, storages=self._storages.result(self._deadline) or ())
+        pools, disks = self._pools.result(self._deadline), self._disks.result(self._deadline)
+        unchecked = [f"{name}: {look.failure}" for name, look in looks.items() if look.failure]
+        return replace(
+            facts, zfs_pools=pools or {}, failing_disks=disks or {}, unchecked=[*facts.unchecked, *unchecked]
+        )
+
+
+def read_storages(host: Host) -> list[StorageState]:
+    content = b""
+    with suppress(FileNotFoundError):
+        content = host.cfs.read(FILE)
+    storages = parse_storages(decode(content))
+    return [
+        _state(status, storages[status.storage.name])
+        for status in measure(host.settings, host.node, storages)
+    ]
+
+
+def read_pools(host: Host) -> dict[str, str]:
+    """Return the health of each imported pool. Unlike ``zpool``, these files never wait for a pool."""
+    files = sorted(host.settings.at(ZFS_STATISTICS).glob("*/state"))
+    return {file.parent.name: file.read_text().strip() for file in files}
+
+
+def read_failing_disks(host: Host) -> dict[str, str]:
+    """Return model and serial number of each failing disk, by path."""
+    candidates = [
+        path.name for pattern in ("sd*", "nvme*") for path in host.settings.at("/dev").glob(pattern)
+    ]
+    if not candidates:
+        return {}
+    devices = {device.path: device for device in read_devices().values()}
+    reports = smart.read_all(devices.values(), PATIENCE)
+    if any(isinstance(report, MissingToolError) for report in reports.values()):
+        raise StorageError(missing_tool_text("smartctl"))
+    return {
+        path: f"{devices[path].model or 'unknown model'}, serial number {devices[path].serial or 'unknown'}"
+        for path, report in reports.items()
+        if isinstance(report, smart.Smart) and report.health == smart.FAILED
+    }
+
+
+def _state(status: Status, storage: Storage) -> StorageState:
+    place, error = status.storage.place, status.space if isinstance(status.space, SpaceError) else None
+    mountpoint = place.mountpoint if isinstance(place, Directory) else None
+    is_created_on_use = storage.options.get("create-base-path", storage.options.get("mkdir", True))
+    if storage.kind == "dir" and mountpoint is None and is_created_on_use and "No such file" in str(error):
+        error = None
+    return StorageState(
+        name=status.storage.name,
+        failure=str(error or ""),
+        mountpoint=mountpoint,
+        missing_tools={tool: PACKAGES[tool] for tool in missing_tools(storage)},
+        warnings={gauge.text: gauge.command for gauge in status.gauges if gauge.level() is not Level.OK},
+    )
