@@ -23,7 +23,7 @@ from quorate.cli.operation_commands import OUTPUT, Entry, by_name, call, operati
 from quorate.cli.program import run_command_line
 from quorate.cli.root_commands import run_tree, tree_with_help
 from quorate.config import ha
-from quorate.ha import progress, requests
+from quorate.ha import editing, progress, requests
 from quorate.ha.store import HaError, HaStore
 from quorate.node.host import Host
 from quorate.schema import Boolean, Parameters
@@ -164,20 +164,24 @@ def _status(settings: Settings, params: Params) -> None:
 
 def _config(settings: Settings, params: Params) -> None:
     resources = {each["sid"]: each for each in _call(settings, f"GET {_RESOURCES}", params)}
-    for sid, section in _open_store(settings).read(ha.RESOURCES)[0].entries.items():
+    store = _open_store(settings)
+    for sid, section in store.read(ha.RESOURCES)[0].entries.items():
         if sid in resources and "state" not in (*section.values, *section.texts):
             del resources[sid]["state"]  # the API fills in the default
     output.print_sections(resources)
+    output.print_warnings(editing.file_warnings(store, ha.RESOURCES))
 
 
 def _group_config(settings: Settings, params: Params) -> None:
     groups = _call(settings, f"GET {_GROUPS}", params)
     output.print_sections({f"group: {group.pop('group')}": group for group in groups})
+    output.print_warnings(editing.file_warnings(_open_store(settings), ha.GROUPS))
 
 
 def _rules(settings: Settings, params: Params) -> None:
     options = {key: params.pop(key) for key in OUTPUT if key in params}
     output.print_rules(_call(settings, f"GET {_RULES}", params), options)
+    output.print_warnings(editing.file_warnings(_open_store(settings), ha.RULES))
 
 
 def _add(store: HaStore, params: Params) -> Request:

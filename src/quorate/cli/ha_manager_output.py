@@ -60,6 +60,13 @@ def print_rules(rules: list[dict[str, Any]], output: Mapping[str, Any]) -> None:
             print(f"rule '{rule['rule']}' is ignored: {text}", file=sys.stderr)
 
 
+def print_warnings(warnings: Iterable[str]) -> None:
+    """Print warnings on standard error, after what has been printed so far."""
+    sys.stdout.flush()
+    for text in warnings:
+        print(f"warning: {_printable(text)}", file=sys.stderr)
+
+
 def _explanations(entry: Entry, *, verbose: bool) -> Iterator[str]:
     if "problem" in entry:
         yield f"set aside: {entry['problem']}"

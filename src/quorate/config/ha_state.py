@@ -28,6 +28,8 @@ MOVING: Final = frozenset({"migrate", "relocate", "request_start_balance"})
 """The service states that have a ``target``."""
 FENCED: Final = "it was fenced at"
 """Begins the entry in ``node_reasons`` of a fenced node, which is kept until the node returns."""
+STILL_RUNNING: Final = "checking that it still runs"
+"""Begins the reason of a service after a failed live migration, until its LRM has confirmed the guest."""
 
 
 class ExitCode(IntEnum):

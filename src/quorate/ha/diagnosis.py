@@ -9,7 +9,7 @@ from typing import Final
 from quorate.config.ha_state import ManagerStatus, Service
 from quorate.doctor.troubles import Kind, Trouble
 from quorate.guests.sizes import render_bytes
-from quorate.ha.engine.rules import apply_groups, check_rules
+from quorate.ha.engine.rules import apply_groups, check_node_names, check_rules
 from quorate.ha.engine.view import ClusterView
 from quorate.ha.engine.what_if import Forecast
 from quorate.ha.preview import list_names
@@ -55,9 +55,12 @@ def _config(facts: HaFacts) -> Iterator[Trouble]:
             _lines(map(str, config.problems)),
             tuple(f"editor /etc/pve/{file}" for file in files),
         )
-    if dropped := check_rules(apply_groups(config).rules, facts.view.members):
-        evidence = _lines(f"rule '{problem.rule}' is ignored: {problem.text}" for problem in dropped)
-        yield Trouble(Kind.HA_CONFIG, evidence, ("ha-manager rules config",))
+    dropped = check_rules(apply_groups(config).rules, facts.view.members)
+    evidence = [f"rule '{problem.rule}' is ignored: {problem.text}" for problem in dropped]
+    evidence += check_node_names((*config.rules, *config.groups), facts.view.members)
+    if evidence:
+        command = "ha-manager groupconfig" if config.groups else "ha-manager rules config"
+        yield Trouble(Kind.HA_CONFIG, _lines(evidence), (command,))
 
 
 def _resets(facts: HaFacts) -> Iterator[Trouble]:

@@ -5,7 +5,7 @@ All functions raise HaError for a refusal, and CfsError.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
 
@@ -13,9 +13,10 @@ from quorate.cfs.client import CfsError
 from quorate.config import ha, ha_changes
 from quorate.config.ha import HaError
 from quorate.config.ha_files import build_rule
-from quorate.config.ha_sections import HaFile
+from quorate.config.ha_model import Group, Problem, Rule
+from quorate.config.ha_sections import Format, HaFile
 from quorate.guests.config import current_section
-from quorate.ha.engine.rules import check_rules
+from quorate.ha.engine.rules import check_node_names, check_rules
 from quorate.ha.store import HaStore
 from quorate.schema import parse_boolean
 
@@ -118,6 +119,15 @@ def rule_errors(file: HaFile, nodes: Collection[str]) -> dict[str, dict[str, lis
     for problem in check_rules(usable, nodes):
         errors.setdefault(problem.rule, {}).setdefault(problem.property, []).append(problem.text)
     return errors
+
+
+def file_warnings(store: HaStore, declared: Format) -> list[str]:
+    """Return the problems of a file that no entry's errors show: skipped lines, and unknown nodes."""
+    config = store.config()
+    entries: dict[Format, Iterable[Rule | Group]] = {ha.RULES: config.rules, ha.GROUPS: config.groups}
+    faults = store.read(declared)[0].faults
+    warnings = [str(Problem(file=declared.file, line=fault.line, cause=fault.cause)) for fault in faults]
+    return warnings + check_node_names(entries.get(declared, ()), store.members())
 
 
 def has_groups(store: HaStore) -> bool:

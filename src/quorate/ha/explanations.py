@@ -13,7 +13,7 @@ from quorate.config.ha import is_managed
 from quorate.config.ha_model import HaConfig
 from quorate.config.ha_state import FENCED, AgentStatus, ManagerStatus, Service
 from quorate.ha.engine.effects import MANAGER_LOCK, agent_lock
-from quorate.ha.engine.rules import apply_groups, check_rules
+from quorate.ha.engine.rules import apply_groups, check_node_names, check_rules
 from quorate.ha.engine.timing import LOCK_LIFETIME
 from quorate.ha.status import INACTIVE_STATES, Entry, is_fresh
 
@@ -153,12 +153,13 @@ def _cluster_warnings(facts: Facts) -> Iterator[str]:
 
 
 def _problems(facts: Facts) -> list[str]:
-    """Return the broken lines that no service's entry shows, and the rules that conflict."""
+    """Return the broken lines that no service's entry shows, conflicting rules, and unknown nodes."""
     shown = set(facts.config.set_aside.values())
     problems = [facts.manager_problem] if facts.manager_problem else []
     problems += [str(problem) for problem in facts.config.problems if problem not in shown]
     conflicts = check_rules(apply_groups(facts.config).rules, facts.members)
     problems += [f"rule '{conflict.rule}' is ignored: {conflict.text}" for conflict in conflicts]
+    problems += check_node_names((*facts.config.rules, *facts.config.groups), facts.members)
     if len(problems) > MAX_PROBLEMS:
         problems[MAX_PROBLEMS:] = [f"and {len(problems) - MAX_PROBLEMS} more"]
     return problems

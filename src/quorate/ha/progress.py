@@ -8,7 +8,7 @@ from typing import Final, Literal
 
 from quorate.config.ha import is_managed
 from quorate.config.ha_model import HaConfig
-from quorate.config.ha_state import AgentStatus, ManagerStatus, Service
+from quorate.config.ha_state import STILL_RUNNING, AgentStatus, ManagerStatus, Service
 from quorate.ha.status import INACTIVE_STATES, is_fresh
 
 MAX_LISTED: Final = 5
@@ -149,6 +149,7 @@ def _describe(sid: str, service: Service) -> str:
     if service.target is not None:
         text = f"{sid}: {service.state} from {service.node} to {service.target}"
     else:
-        starting = service.state == "started" and not service.running
+        runs = service.running or (service.reason or "").startswith(STILL_RUNNING)
+        starting = service.state == "started" and not runs
         text = f"{sid}: {'starting' if starting else service.state} on {service.node}"
     return f"{text} ({service.reason})" if service.reason else text

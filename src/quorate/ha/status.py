@@ -6,6 +6,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from quorate.config.ha_state import STILL_RUNNING
+
 FRESH_SECONDS: Final = 30
 DRIFT_SECONDS: Final = 2
 DEFAULTS: Final = {"state": "started", "max_restart": 1, "max_relocate": 1, "failback": True}
@@ -153,6 +155,9 @@ def _service_state(files: Files, sid: str, tracked: Mapping[str, Any] | None) ->
     known = files.resources.get(sid)
     wanted = None if known is None else known.get("state", DEFAULTS["state"])
     state = str((tracked or {}).get("state", "unknown"))
+    runs = tracked is not None and (
+        tracked.get("running") or str(tracked.get("reason")).startswith(STILL_RUNNING)
+    )
     rules = (
         ((files.manager.get("disarm") or {}).get("mode") == "ignore", "ignore"),
         (wanted is None, "deleting"),
@@ -162,7 +167,7 @@ def _service_state(files: Files, sid: str, tracked: Mapping[str, Any] | None) ->
         (sid in files.set_aside, state),
         (state == "stopped" and wanted == "started", "starting"),
         (state == "stopped" and wanted == "disabled", "disabled"),
-        (state == "started" and not (tracked or {}).get("running"), "starting"),
+        (state == "started" and not runs, "starting"),
         (state == "started" and wanted in ("stopped", "disabled"), "stopping"),
         (state == "error" and wanted == "disabled", "clearing error flag"),
     )

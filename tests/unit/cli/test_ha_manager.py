@@ -1,6 +1,7 @@
 """``ha-manager`` on the files of a cluster. The test plays the master, on a virtual clock."""
 
 import json
+import re
 import time
 from functools import partial
 
@@ -245,3 +246,33 @@ def test_status_lists_the_commands_that_the_master_has_not_applied(run, world):
     assert "vm:100" not in run("status")[1].replace("service vm:100", "")
     world.set_manager({"vm:100": running("n1")}, applied=world.read("ha/crm_commands").splitlines())
     assert "is queued" not in run("status")[1]
+
+
+@pytest.mark.parametrize(
+    ("command", "file", "text"),
+    [
+        ("rules config", "rules.cfg", "node-affinity: 1st\n\tnodes n1\n\tresources vm:100\n"),
+        ("groupconfig", "groups.cfg", "group: valid\n\tnodes n1\n\ngroup: 1st\n\tnodes n1\n"),
+        ("config", "resources.cfg", "vm: 100\n\nvm: web\n"),
+    ],
+)
+def test_config_listing_reports_sections_with_invalid_names(run, world, command, file, text):
+    world.write(f"ha/{file}", text)
+    status, _, err = run(command)
+    assert status == 0
+    assert re.search(rf"^warning: ha/{file}, line \d: invalid name in ", err, re.MULTILINE)
+
+
+@pytest.mark.parametrize(
+    ("command", "file", "text"),
+    [
+        ("rules config", "rules.cfg", "node-affinity: near\n\tnodes n2,n9:2\n\tresources vm:100\n"),
+        ("groupconfig", "groups.cfg", "group: near\n\tnodes n2,n9:2\n"),
+    ],
+)
+def test_unknown_nodes_are_reported_but_offline_ones_are_not(run, world, command, file, text):
+    world.set_members(n1=True, n2=False, n3=True)
+    world.write(f"ha/{file}", text)
+    problem = f"{file.removesuffix('s.cfg')} 'near' names nodes that are not in the cluster: n9\n"
+    assert run(command)[2] == f"warning: {problem}"
+    assert f"problem: {problem}" in run("status")[1]

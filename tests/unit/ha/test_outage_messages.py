@@ -5,12 +5,15 @@ from dataclasses import replace
 import pytest
 
 from quorate.config.ha import HaError
+from quorate.config.ha_model import Group, NodeRule
 from quorate.doctor.troubles import Kind
 from quorate.ha import requests
 from quorate.ha.daemons.fence_notice import fencing_event
 from quorate.ha.diagnosis import HaFacts, diagnose
 from quorate.ha.engine import effects
 from quorate.ha.explanations import explain
+from quorate.ha.progress import Observation, resource_settled
+from quorate.ha.status import Files, status
 from quorate.ha.status_facts import read_facts
 from quorate.ha.store import HaStore
 from quorate.node.host import Host
@@ -91,3 +94,40 @@ def test_move_to_an_active_lrm_does_not_claim_to_wait_for_its_lock():
     cluster.intercept = failing(effects.WriteAgentStatus, on="node3")
     cluster.queue("migrate vm:100 node3", then=4)
     assert cluster.service("vm:100").reason == "waiting for the LRM of node 'node3' to accept the guest"
+
+
+def test_doctor_reports_unknown_nodes_in_groups_and_enabled_rules():
+    cluster = Cluster()
+    rule = NodeRule(name="near", resources=("vm:100",), nodes={"n1": 0, "gone": 0})
+    rules = (rule, replace(rule, name="off", disable=True))
+    config = replace(cluster.view.config, rules=rules, groups=(Group(name="old", nodes={"typo": 0}),))
+    [trouble] = diagnose(HaFacts(view=replace(cluster.view, config=config)))
+    assert trouble.evidence.splitlines() == [
+        "rule 'near' names nodes that are not in the cluster: gone",
+        "group 'old' names nodes that are not in the cluster: typo",
+    ]
+
+
+@pytest.mark.parametrize(("move", "shown"), [("migrate", "started"), ("relocate", "starting")])
+def test_failed_live_migration_is_not_shown_as_a_start(store, move, shown):
+    """A relocation has stopped the guest, so it does start again."""
+    cluster = Harness({"vm:101": "node1"})
+    cluster.guests.locks["vm:101"] = "backup"
+    cluster.slow = lambda job: job.state == "started"
+    cluster.queue(f"{move} vm:101 node2", then=3)
+    service = cluster.service("vm:101")
+    assert (service.state, service.running) == ("started", False)
+    assert "the move to node 'node2' failed" in service.reason
+
+    manager = {"service_status": {"vm:101": {"state": "started", "node": "n2", "reason": service.reason}}}
+    files = Files(node="n1", quorate=True, now=0, clock=str, manager=manager, resources={"vm:101": {}})
+    files = replace(files, guests=frozenset(files.resources))
+    assert [entry["state"] for entry in status(files) if entry["type"] == "service"] == [shown]
+    seen = Observation(now=0, config=store.config(), manager=cluster.manager, agents={}, guests=["vm:101"])
+    progress = resource_settled(seen, "vm:101")
+    assert (progress.result, progress.text.split()[1]) == ("waiting", shown)
+
+    cluster.slow = lambda job: False
+    cluster.finish_jobs()
+    cluster.advance(2)
+    assert cluster.service("vm:101").reason.startswith("the move to node 'node2' failed")

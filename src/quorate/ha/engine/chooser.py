@@ -33,6 +33,8 @@ class FailedMove:
     target: str | None
     reason: str
     retry_at: float
+    live: bool = False
+    """It was a live migration, which leaves the guest running."""
 
 
 class Chooser:
@@ -88,7 +90,8 @@ class Chooser:
         if self._policy.check_blockers:
             count = self.failed_moves[sid].count if sid in self.failed_moves else 0
             pause = MOVE_PAUSES[min(count, len(MOVE_PAUSES) - 1)]
-            self.failed_moves[sid] = FailedMove(count + 1, target, reason, self._now + pause)
+            live = self._status.service_status[sid].state == "migrate"
+            self.failed_moves[sid] = FailedMove(count + 1, target, reason, self._now + pause, live)
 
     def is_paused(self, sid: str) -> bool:
         return sid in self.failed_moves and self._now < self.failed_moves[sid].retry_at

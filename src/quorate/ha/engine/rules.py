@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from quorate.config.ha_model import HaConfig, NodeRule, ResourceRule, Rule
+from quorate.config.ha_model import Group, HaConfig, NodeRule, ResourceRule, Rule
 
 FALLBACK_PRIORITY: Final = -1
 """The priority of the nodes that a non-strict rule does not list."""
@@ -117,6 +117,18 @@ def check_rules(
         *_check_negative_node_rules(index),
     )
     return list(dict.fromkeys(RuleProblem(rule.name, "resources", text) for rule, text in failures))
+
+
+def check_node_names(entries: Iterable[Rule | Group], nodes: Collection[str]) -> list[str]:
+    """Return a warning for each enabled rule or group that names an unknown node. It is still applied."""
+    warnings = []
+    for entry in entries:
+        if isinstance(entry, ResourceRule) or (isinstance(entry, NodeRule) and entry.disable):
+            continue
+        if unknown := ", ".join(node for node in entry.nodes if node not in nodes):
+            kind = "group" if isinstance(entry, Group) else "rule"
+            warnings.append(f"{kind} '{entry.name}' names nodes that are not in the cluster: {unknown}")
+    return warnings
 
 
 def compile_rules(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from quorate.config.ha_state import MOVING, ExitCode, JobResult, Service, ServiceState
+from quorate.config.ha_state import MOVING, STILL_RUNNING, ExitCode, JobResult, Service, ServiceState
 from quorate.ha.engine.effects import Report, Steps
 from quorate.ha.engine.master_state import MasterState, Wait
 from quorate.ha.engine.protection import (
@@ -209,9 +209,10 @@ def _keep_placed(master: MasterState, sid: str, service: Service) -> Steps[None]
     if (failed := chooser.failed_moves.get(sid)) is not None and chooser.is_paused(sid):
         leaves = selection.node != service.node
         sequel = "HA tries to move it again after a pause" if leaves else "it stays where it is"
-        master.waits[sid] = Wait(
-            f"{failed.reason}; {sequel}", failed.retry_at - master.now if leaves else None
-        )
+        reason = f"{failed.reason}; {sequel}"
+        if failed.live and not service.running and not service.failed_nodes:
+            reason = f"{STILL_RUNNING}; {reason}"
+        master.waits[sid] = Wait(reason, failed.retry_at - master.now if leaves else None)
         return
     if selection.node != service.node and master.nodes.why_no_jobs(service.node) is not None:
         return
