@@ -54,6 +54,7 @@ class Laboratories:
         self._kept = kept
         self._watches: list[JournalWatch] = []
         self._complaints: list[Complaint] = []
+        self._last_journals: dict[str, str] = {}
 
     @contextmanager
     def lab(
@@ -149,7 +150,10 @@ class Laboratories:
 
     def _stop_watching(self, lab: Lab) -> None:
         for watch in [watch for watch in self._watches if watch.lab is lab]:
-            self._complaints += watch.complaints()
+            complaints = watch.complaints()
+            if complaints:  # the test may fail for them when the lab is gone
+                self._last_journals |= _journals(lab)
+            self._complaints += complaints
             self._watches.remove(watch)
 
     def complaints(self) -> list[Complaint]:
@@ -160,12 +164,16 @@ class Laboratories:
         return found
 
     def keep_journals(self, directory: Path) -> None:
-        """Write the whole journal of every node that there is to files."""
+        """Write every node's whole journal to a file, also for labs that ended with warnings."""
+        journals = dict(self._last_journals)
         for watch in self._watches:
-            for node in watch.lab.nodes if watch.lab.is_started else []:
-                file = directory / f"{watch.lab.name}-{node.name}.journal"
-                file.parent.mkdir(parents=True, exist_ok=True)
-                file.write_text(node.journal(None, "-o", "short-precise"))
+            journals |= _journals(watch.lab)
+        for name, text in journals.items():
+            directory.mkdir(parents=True, exist_ok=True)
+            (directory / name).write_text(text)
+
+    def forget_ended_labs(self) -> None:
+        self._last_journals.clear()
 
 
 @pytest.fixture(scope="session")
@@ -213,6 +221,7 @@ def allow_tracebacks(request: pytest.FixtureRequest) -> Callable[[str], None]:
 def quiet_journals(laboratories: Laboratories, request: pytest.FixtureRequest) -> Iterator[None]:
     """Fails a test during which one of our daemons logged a warning that was not announced."""
     shutil.rmtree(_directory(request.node), ignore_errors=True)  # of an earlier run
+    laboratories.forget_ended_labs()
     yield
     keep_journals_if_failed(laboratories, request.node)
     allowed = request.node.stash.get(ALLOWED, Announcements())
@@ -255,6 +264,12 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 def keep_journals_if_failed(laboratories: Laboratories, item: pytest.Item) -> None:
     if item.stash.get(FAILED, False):
         laboratories.keep_journals(_directory(item))
+
+
+def _journals(lab: Lab) -> dict[str, str]:
+    """Return the nodes' journals by file name."""
+    nodes = lab.nodes if lab.is_started else []
+    return {f"{lab.name}-{node.name}.journal": node.journal(None, "-o", "short-precise") for node in nodes}
 
 
 def _cpu_seconds(lab: Lab) -> float:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from lab.checking_guest import Pace
+from lab.cluster import wait_api
 from lab.ha import STORAGE, HaCluster
 from tests.lab.support_ha import NODE_FAILURE
 
@@ -38,4 +39,6 @@ def test_softdog_resets_a_cut_node_and_its_nfs_lock_does_not_block_recovery(
     vm.verify(n2)
     n3.wait_booted()
     assert "was reset by its watchdog" in n3.journal()
-    assert n3.failed_units() == [], n3.journal("pveproxy")
+    wait_api(n3)  # without quorum too
+    assert "ERROR" not in n3.journal("pveproxy"), n3.journal(None, "-u", "pveproxy", "-u", "pve-cluster")
+    assert n3.failed_units() == []
