@@ -300,7 +300,14 @@ def test_links_and_quorum_device_from_every_nodes_view(visitor: Visitor) -> None
     visitor.answer("/nodes/n1/corosync/qdevice", device | works)
     idle = {"registered": 0, "alive": 0, "votes_for_us": 0, "daemon": {}}
     visitor.answer("/nodes/n2/corosync/qdevice", device | idle)
+    page.clock.install()
     visitor.open("datacenter/cluster")
+    expect(page.get_by_role("grid", name="Link 0")).to_be_visible()
+    visitor.go("datacenter/users")
+    expect(page.get_by_role("grid", name="Users")).to_be_visible()
+    # The tab is loaded, so it shows without timers, and n2's time only runs out when the test lets it.
+    page.clock.pause_at(time.time() + 60)
+    visitor.go("datacenter/cluster")
 
     first = page.get_by_role("grid", name="Link 0").get_by_role("row", name="n1 10")
     heads = page.get_by_role("grid", name="Link 0").get_by_role("rowheader")
@@ -314,6 +321,8 @@ def test_links_and_quorum_device_from_every_nodes_view(visitor: Visitor) -> None
     card = page.get_by_role("grid", name="Quorum Device")
     expect(card.get_by_role("row").filter(has_text="n1")).to_contain_text("cast for this node")
     expect(card.get_by_role("row").filter(has_text="n2")).to_contain_text("does not run")
+    page.clock.fast_forward(10_000)
+    page.clock.resume()
     expect(page.get_by_text("n2 gave no answer within 10 s.")).to_be_visible()
     page.set_viewport_size({"width": 1280, "height": 1900})
     visitor.picture("22-links-and-device")
