@@ -4,8 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+import pytest
+
 from lab import Lab, wait_for
 from lab.cluster import is_writable, wait_read_only, wait_writable
+
+pytestmark = pytest.mark.long  # every other file with a cluster exercises this fixture
 
 
 def test_a_cluster_on_two_links_replicates(new_cluster: Callable[..., Lab]) -> None:

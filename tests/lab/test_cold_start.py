@@ -165,6 +165,7 @@ def test_guests_end_in_reverse_before_their_node_does(
     assert running(n1) == {101, 102}
 
 
+@pytest.mark.long
 def test_nodes_come_back_in_another_order(lab: Lab, allow_warnings: Callable[[str], None]) -> None:
     """First the one that was away, alone; then with one other; the last one long after them."""
     allow_warnings("end task UPID:n1:.*:qmstart:103:")

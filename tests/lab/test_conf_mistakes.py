@@ -17,10 +17,19 @@ from quorate.corosync.conf_changes import mark_of
 from tests.lab.conftest import Laboratories
 from tests.lab.support_corosync import CONF, running_version, version_of
 from tests.lab.support_warnings import COROSYNC_CONF_CHANGE, COROSYNC_CONF_MISTAKE, MEMBERSHIP_CHANGE
-from tests.support.conf_mistakes import KEPT, MISTAKES, MOMENT, UNDONE, USED, Mistake
+from tests.support.conf_mistakes import KEPT, MISTAKES, MOMENT, USED, Mistake
 
 OUTCOME_SECONDS: Final = 60
 BACK_SECONDS: Final = 120
+IN_CI: Final = {
+    "a bracket is missing",
+    "an unknown cipher",
+    "one node ID twice",
+    "`config_version` not raised",
+    "a wrong address on an additional link",
+}
+"""The others are `long`."""
+assert {mistake.name for mistake in MISTAKES} >= IN_CI
 
 WATCH: Final = """
 import sys, time
@@ -69,7 +78,7 @@ def table(request: pytest.FixtureRequest) -> Iterator[list[tuple[str, ...]]]:
 @pytest.mark.parametrize(
     "mistake",
     [
-        pytest.param(mistake, id=mistake.name, marks=[pytest.mark.long] if mistake.outcome == UNDONE else [])
+        pytest.param(mistake, id=mistake.name, marks=[] if mistake.name in IN_CI else [pytest.mark.long])
         for mistake in MISTAKES
     ],
 )

@@ -176,7 +176,9 @@ def test_a_node_that_lost_its_database_gets_the_clusters_state(whole: Lab) -> No
 # Daemons that die
 
 
-@pytest.mark.parametrize("victim", ["n1", pytest.param("n2", marks=pytest.mark.long), "n3"])
+@pytest.mark.parametrize(
+    "victim", ["n1", *(pytest.param(name, marks=pytest.mark.long) for name in ("n2", "n3"))]
+)
 def test_a_daemon_killed_while_it_writes_loses_nothing_acknowledged(
     whole: Lab, victim: str, allow_warnings: Callable[[str], None]
 ) -> None:
@@ -197,6 +199,7 @@ def test_a_daemon_killed_while_it_writes_loses_nothing_acknowledged(
     check_nothing_lost(whole.nodes, directory, all_numbers(writers))
 
 
+@pytest.mark.long
 def test_a_regular_restart_loses_nothing(whole: Lab) -> None:
     make(whole.node("n1"), "restarted")
     with writing(whole.nodes, f"{PVE}/restarted") as writers:
@@ -275,6 +278,7 @@ def test_corosync_dies_under_a_running_daemon(whole: Lab, allow_warnings: Callab
         two.call("mkdir", f"{PVE}/accepted")
 
 
+@pytest.mark.long
 def test_corosync_restarts_everywhere_at_once(whole: Lab, allow_warnings: Callable[[str], None]) -> None:
     allow_warnings(CUT_OFF)
     for node in whole.nodes:
@@ -333,6 +337,7 @@ def expect_newest(agent: Agent, directory: str) -> None:
     assert agent.call("read", f"{PVE}/{directory}/newest") == "not known to the first"
 
 
+@pytest.mark.long
 def test_all_nodes_start_at_once(whole: Lab) -> None:
     make(whole.node("n1"), "at-once")
     before = wait_converged(whole.nodes)

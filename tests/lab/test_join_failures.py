@@ -208,6 +208,7 @@ def test_corosync_that_does_not_start_on_the_joining_node(
 
 
 @pytest.mark.usefixtures("unchanged")
+@pytest.mark.long
 def test_a_file_system_that_does_not_start_on_the_joining_node(
     lab: Lab, allow_warnings: Callable[[str], None]
 ) -> None:
@@ -252,6 +253,7 @@ def test_a_filtered_network_is_noticed_before_anything_is_changed(lab: Lab) -> N
 
 
 @pytest.mark.usefixtures("unchanged")
+@pytest.mark.long
 def test_no_quorum_within_the_limit(lab: Lab) -> None:
     n1, n2 = lab.node("n1"), lab.node("n2")
     program = ("/opt/quorate/.venv/bin/python", "-c", IMPATIENT)

@@ -25,6 +25,8 @@ TOPICS = {
     "remove-a-node.md",
     "separate-a-node.md",
 }
+LONG = {"cold-start.md", "doctor.md", "lost-quorum.md"}
+"""CI covers their subjects in test_cold_start.py, test_doctor.py and test_missed_changes.py."""
 RUN_ELSEWHERE = {
     "ceph.md",
     "watchdog.md",
@@ -47,7 +49,9 @@ def test_sections_of_the_manual_lead_to_procedures() -> None:
     assert marked == TOPICS - {"doctor.md", "notifications.md"}
 
 
-@pytest.mark.parametrize("name", sorted(TOPICS))
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=[pytest.mark.long] if name in LONG else []) for name in sorted(TOPICS)]
+)
 def test_procedure(
     laboratories: Laboratories, name: str, record_property: Callable[[str, object], None]
 ) -> None:

@@ -67,6 +67,7 @@ def around(guest: Counting, types: list[str]) -> None:
     print(f"\n{moves}; counted to {guest.check()}, longest pause {max(guest.pauses):.2f} s")
 
 
+@pytest.mark.long
 def test_around_the_ring_once(guest: Counting, allow_warnings: Callable[[str], None]) -> None:
     allow_warnings("space of storage")  # a busy machine answers late
     around(guest, list(TYPES))

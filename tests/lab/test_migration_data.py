@@ -96,7 +96,7 @@ def vm(new_vm):
 # Migration
 
 
-@pytest.mark.parametrize("kind", ["secure", "insecure", "tls"])
+@pytest.mark.parametrize("kind", ["secure", pytest.param("insecure", marks=pytest.mark.long), "tls"])
 def test_migration_with_local_disks_there_and_back(vm, nodes, kind):
     vm.boot(RAW, QCOW2)
     for source, target in (nodes, nodes[::-1]):
@@ -166,6 +166,7 @@ def test_stopped_vm_migrates_with_saved_ram_and_rolls_back_on_target(vm, nodes):
     assert vm.reports()[0].passes > 0, "the guest booted instead of resuming"
 
 
+@pytest.mark.long
 def test_evacuation_moves_running_and_stopped_vms_and_back(new_vm, nodes):
     n1, n2 = nodes
     running, stopped, bound = new_vm(), new_vm(), new_vm()
@@ -360,7 +361,7 @@ def test_clone_of_running_vm_holds_one_point_in_time(new_vm, nodes):
     assert vm.verify(n1) > step
 
 
-@pytest.mark.parametrize("vmstate", ["0", "1"], ids=["disks", "ram"])
+@pytest.mark.parametrize("vmstate", [pytest.param("0", marks=pytest.mark.long), "1"], ids=["disks", "ram"])
 def test_snapshot_holds_one_point_in_time_and_rollback_returns_to_it(vm, nodes, vmstate):
     n1 = nodes[0]
     vm.boot(QCOW2, QCOW2)

@@ -43,6 +43,7 @@ def wait_votes(node: Node, *lines: str) -> None:
     )
 
 
+@pytest.mark.long
 def test_a_qdevice_without_its_server_is_taken_back(lab: Lab, allow_warnings: Callable[[str], None]) -> None:
     allow_warnings("corosync-qdevice")
     n1, n2, server, _ = lab.nodes
@@ -56,6 +57,7 @@ def test_a_qdevice_without_its_server_is_taken_back(lab: Lab, allow_warnings: Ca
         assert not node.is_active("corosync-qdevice")
 
 
+@pytest.mark.long
 def test_nodes_come_and_go_while_a_qdevice_is_in_place(
     lab: Lab, allow_warnings: Callable[[str], None]
 ) -> None:

@@ -91,7 +91,9 @@ def expected_warnings(allow_warnings):
     allow_warnings("space of storage")  # a busy machine answers late
 
 
-@pytest.mark.parametrize("kind", ["secure", "tls", pytest.param("insecure", marks=pytest.mark.long)])
+@pytest.mark.parametrize(
+    "kind", ["secure", *(pytest.param(kind, marks=pytest.mark.long) for kind in ("tls", "insecure"))]
+)
 def test_running_vm_migrates_between_versions(mixed, guests, kind):
     old, new = mixed
     assert version(old) == RELEASED_VERSION

@@ -103,6 +103,7 @@ def test_life_of_a_vm(lab: Lab) -> None:
     ]  # fmt: skip
 
 
+@pytest.mark.long
 def test_a_guest_goes_on_from_its_saved_memory(lab: Lab, allow_warnings: Callable[[str], None]) -> None:
     """It counts: first through a suspension to disk, then from a snapshot again."""
     n1 = lab.nodes[0]
@@ -198,6 +199,7 @@ def test_a_vm_whose_file_was_moved_by_hand_is_not_started_twice(
     assert "volume 'local:102/vm-102-disk-0.raw' does not exist" in qm(n2, "start", "102", check=False)
 
 
+@pytest.mark.long
 def test_snapshots_and_clones_of_a_vm_that_runs(lab: Lab) -> None:
     """Without a system: what its disk has is written from outside, while it is off."""
     n1 = lab.nodes[0]

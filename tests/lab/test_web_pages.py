@@ -201,13 +201,19 @@ def test_graphs_draw_the_figures_that_the_server_has(lab: Lab, visit: Callable[.
     person.picture("31-graphs-day")
 
 
-@pytest.mark.parametrize("dark", [False, True], ids=["light", "dark"])
-def test_every_page_fits_a_phone_and_keeps_nobody_out(dark: bool, visit: Callable[..., Person]) -> None:
+@pytest.mark.parametrize(
+    ("dark", "stride"),
+    [(False, 1), (True, 5), pytest.param(True, 1, marks=pytest.mark.long)],
+    ids=["light", "dark-sample", "dark"],
+)
+def test_every_page_fits_a_phone_and_keeps_nobody_out(
+    dark: bool, stride: int, visit: Callable[..., Person]
+) -> None:
     person = visit(dark=dark, screen=PHONE)
     person.log_in()
     kind = "dark" if dark else "light"
     places = [*product(["datacenter"], DATACENTER), *product(["node/n1"], NODE)]
-    for where, tab in places:
+    for where, tab in places[::stride]:
         place = f"{where}/{tab}"
         person.go(place)
         shown = person.page.get_by_role("tab", selected=True)
@@ -224,6 +230,7 @@ def test_every_page_fits_a_phone_and_keeps_nobody_out(dark: bool, visit: Callabl
     expect(banner.get_by_text(f"Cluster {CLUSTER}")).to_be_in_viewport(ratio=0.95)
 
 
+@pytest.mark.long
 def test_joining_by_hand_says_at_the_fields_what_is_wrong(
     lab: Lab, visit: Callable[..., Person], allow_warnings: Callable[[str], None]
 ) -> None:
@@ -287,6 +294,7 @@ def test_joining_by_hand_says_at_the_fields_what_is_wrong(
     person.picture("32-joined-by-hand")
 
 
+@pytest.mark.long
 def test_a_quorum_device_is_shown_as_every_node_sees_it(
     lab: Lab, visit: Callable[..., Person], allow_warnings: Callable[[str], None]
 ) -> None:

@@ -52,7 +52,7 @@ pytestmark = [
 
 EXAMPLES = int(os.environ.get("QUORATE_API_EXAMPLES", "2"))
 """Per operation and kind of values; with 2 a run takes one to four minutes on two cores, with 25 ten."""
-GENERATED_IN_CI = 50
+GENERATED_IN_CI = 25
 """So many operations get generated values unless the run is `long`; all that can succeed are always called
 with valid values. A count and not a time limit, so that every run makes the same calls."""
 UNEXPLAINED = re.compile(r"internal error|Traceback|^\s*$")

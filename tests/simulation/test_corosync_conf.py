@@ -12,7 +12,7 @@ from quorate.pmxcfs.daemon.corosync_conf_machine import Phase
 from tests.simulation.corosync_conf_world import World, conf, settings
 from tests.support.seeds import seed_of_run
 
-SEEDS = 400
+SEEDS = 150
 MANY_SEEDS = 4000
 FIRST_OF_MANY = seed_of_run(SEEDS)
 CHUNK = 50

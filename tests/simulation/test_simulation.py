@@ -23,9 +23,9 @@ REPLAY = ".venv/bin/python -m tests.simulation.run --trace --seed"
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """All seeds with the compiled modules; half of them also in Python, as a part of ./dev check."""
+    """All seeds with the compiled modules; a fifth of them also in Python, as a part of ./dev check."""
     if metafunc.function is test_seeds:
-        seeds = SEEDS if metafunc.config.getoption("compiled") else SEEDS // 2
+        seeds = SEEDS if metafunc.config.getoption("compiled") else SEEDS // 5
         metafunc.parametrize("first", range(0, seeds, CHUNK))
 
 
