@@ -15,7 +15,7 @@ from quorate.guests.qemu.monitor import MonitorError, ask
 from quorate.node.host import Host
 from quorate.node.names import parse_resolv_conf
 from quorate.schema.properties import properties
-from quorate.storage.names import StorageError
+from quorate.storage.names import StorageError, VolumeMissingError
 from quorate.storage.storages import Storages
 
 NEW: Final = "cloudinit"
@@ -56,10 +56,23 @@ def write(host: Host, vmid: int, conf: Mapping[str, str]) -> list[str]:
             with tempfile.NamedTemporaryFile(prefix="cloudinit-") as file:
                 Path(file.name).write_bytes(image)
                 for drive in found.values():
+                    _recreate_if_missing(host, vmid, drive)
                     Storages(host).copy(file.name, drive.file, format="raw")
     except (StorageError, ValueError, OSError) as err:
         raise GuestError(f"unable to write the cloud-init data of VM {vmid}: {err}") from err
     return [*found]
+
+
+def _recreate_if_missing(host: Host, vmid: int, drive: Drive) -> None:
+    """The volume holds nothing that the config does not, so backups and other tools leave it out."""
+    try:
+        Storages(host).info(drive.file)
+    except VolumeMissingError:
+        storage = drive.file.partition(":")[0]
+        if Storages(host).volume_id(storage, vmid, f"vm-{vmid}-{NEW}", drive.format) != drive.file:
+            raise
+        make(host, vmid, Drive(f"{storage}:{NEW}", {"format": drive.format}))
+        host.out.line(f"created the missing cloud-init volume '{drive.file}'")
 
 
 def check_ownership(vmid: int, conf: Mapping[str, str]) -> None:

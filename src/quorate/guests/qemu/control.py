@@ -200,11 +200,11 @@ def _forget_state(host: Host, vmid: int, file: GuestFile) -> list[str]:
 
 
 def activate_volumes(host: Host, conf: Mapping[str, str]) -> None:
-    """Make sure that every disk is there before QEMU looks for it."""
+    """Check that every disk exists; `launch` activates them. A cloud-init volume is created if missing."""
     storages = Storages(host)
     try:
         for _, drive in drives(conf):
-            if drive.volume is not None:
+            if drive.volume is not None and not drive.is_cloud_init:
                 storages.info(drive.volume)
     except (StorageError, ValueError) as err:
         raise GuestError(str(err)) from err
