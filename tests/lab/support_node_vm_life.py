@@ -1,0 +1,405 @@
+"""Takes VMs through their life on one storage, with real QEMU processes and ``qm``.
+
+This file runs inside a node, with the protocol of `support_node_contract`. The storage ``files`` is a
+directory. Disks are read and written by ``qemu-io``, not by the code under test.
+"""
+
+import json
+import os
+import random
+import signal
+import struct
+import subprocess
+import sys
+import tempfile
+import time
+import traceback
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+from quorate.cli import pvesh, qm as qm_program
+from quorate.guests.qemu.configuration import read_config
+from quorate.guests.qemu.monitor import MonitorError, ask, human_command
+from quorate.guests.qemu.runtime import running_pid
+from quorate.guests.qemu.volumes import recorded_vms
+from quorate.guests.sizes import parse_size
+from quorate.node.host import Host
+from quorate.storage.location import filename, local_path
+from quorate.storage.storages import Storages
+
+MIB = 1 << 20
+VM, CLONE, SECOND = 9101, 9102, 9103
+TIMEOUT = 600
+ANSWER = "answer: "
+CASES = {}
+ABILITIES = {
+    "btrfs": "tpm snapshot link read-snapshot",
+    "lvm": "tpm unmaps",
+    "lvmthin": "tpm snapshot link read-snapshot",
+    "rbd": "snapshot link read-snapshot",
+    "krbd": "tpm unmaps snapshot link read-snapshot",
+    "zfspool": "tpm snapshot link",
+}
+"""Stated here, so that a case cannot pass because a driver denies a feature. ``unmaps``: an inactive volume
+has no device. A TPM on ``rbd`` needs the kernel's client."""
+
+HALTING_BIOS = Path("/run/halting-bios")
+MEMORY_CONTENT = Path("/run/memory-content")
+MEMORY_ADDRESS = 8 * MIB
+ALTERNATING_WRITER = bytes.fromhex(
+    "31c0 8ec0 8ed8 fb"  # es = ds = 0; sti
+    "66ff060080 b280 e80700 b281 e80200 ebef"  # loop: count at 0x8000; write to disk 0x80, then to disk 0x81
+    "b80103 b90200 b600 bb0080 cd13 c3"  # write: the sector at 0x8000 to the disk's second sector
+).ljust(510, b"\0") + bytes.fromhex("55aa")
+
+host = Host()
+storages = Storages(host)
+
+
+def case(function):
+    CASES[function.__name__] = function
+    return function
+
+
+def run(main, *words):
+    """Run a command in this process, which saves its start-up time; return exit status and output."""
+    with tempfile.TemporaryFile("w+") as output:
+        sys.stdout.flush()
+        saved = [os.dup(1), os.dup(2)]
+        try:
+            os.dup2(output.fileno(), 1)
+            os.dup2(output.fileno(), 2)
+            status = main([str(word) for word in words])
+        finally:
+            sys.stdout.flush()
+            for target, copy in enumerate(saved, 1):
+                os.dup2(copy, target)
+                os.close(copy)
+        output.seek(0)
+        text = output.read()
+    print(">", *words, f"\n{text}", end="", flush=True)
+    return status, text
+
+
+def qm(*words, warns=False, **options):
+    status, text = run(qm_program.main, *words, *(w for k, v in options.items() for w in (f"--{k}", v)))
+    assert status == 0, text
+    assert ("WARN" in text) == warns, text
+    return text
+
+
+def refusal(*words):
+    status, text = run(qm_program.main, *words)
+    assert status != 0, text
+    return text
+
+
+def has_feature(vmid, feature, *more):
+    path = f"/nodes/{host.node}/qemu/{vmid}/feature"
+    status, text = run(pvesh.main, "get", path, "--feature", feature, *more, "--output-format", "json")
+    assert status == 0, text
+    assert json.loads(text)["nodes"] == [host.node]
+    return bool(json.loads(text)["hasFeature"])
+
+
+def wait_for(condition):
+    deadline = time.monotonic() + TIMEOUT
+    while not condition():
+        assert time.monotonic() < deadline, "timeout"
+        time.sleep(0.1)
+
+
+def create(**options):
+    """Create a VM whose CPU halts at once."""
+    HALTING_BIOS.write_bytes(b"\xf4" * 65536)
+    defaults = {"memory": 32, "vga": "none", "cpu": "qemu64", "args": f"-bios {HALTING_BIOS}"}
+    qm("create", VM, **(defaults | options))
+
+
+def config(vmid=VM):
+    return read_config(host, vmid).current.values
+
+
+def volume(key, vmid=VM):
+    return config(vmid)[key].partition(",")[0]
+
+
+def noted_size(key, vmid=VM):
+    return parse_size(config(vmid)[key].partition("size=")[2].partition(",")[0])
+
+
+def volumes_of(storage, vmid=VM):
+    return sorted(entry["volid"] for entry in storages.volumes(storage, vmid=vmid))
+
+
+def drive(key, vmid=VM):
+    blocks = ask(host.settings, vmid, "query-block")
+    return next(block["inserted"] for block in blocks if block["device"] == f"drive-{key}")
+
+
+def guest_writes(key, byte, offset=0):
+    for command in (f"write -P {byte} {offset} 64k", "flush"):
+        assert human_command(host.settings, VM, f'qemu-io -d {key} "{command}"') == ""
+
+
+def qemu_io(volid, command, *options):
+    with storages.activated(volid) as location:
+        argv = ["qemu-io", *options, "-f", storages.info(volid).format, "-c", command, filename(location)]
+        done = subprocess.run(argv, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, (volid, done.stdout, done.stderr)
+
+
+def assert_holds(volid, byte, offset=0):
+    qemu_io(volid, f"read -P {byte} {offset} 64k", "-r", "-U")
+
+
+def content(volid, size):
+    with storages.activated(volid) as location, tempfile.NamedTemporaryFile() as copy:
+        source = ["-U", "-f", storages.info(volid).format, f"if={filename(location)}"]
+        subprocess.run(["qemu-img", "dd", *source, f"of={copy.name}", f"bs={size}", "count=1"], check=True)
+        return Path(copy.name).read_bytes()
+
+
+def assert_released(storage, can):
+    assert recorded_vms(host.settings) == []
+    if "unmaps" in can:
+        for vmid in (VM, CLONE, SECOND):
+            mapped = [
+                volid for volid in volumes_of(storage, vmid) if local_path(storages.location(volid)).exists()
+            ]
+            assert mapped == []
+
+
+def fill_memory():
+    """Return the options of a VM that starts with random data in its RAM, and that data."""
+    data = random.Random(1).randbytes(3 * MIB)
+    MEMORY_CONTENT.write_bytes(data)
+    loader = f"-device loader,file={MEMORY_CONTENT},addr={MEMORY_ADDRESS},force-raw=on"
+    return {"args": f"-bios {HALTING_BIOS} {loader}"}, data
+
+
+def memory(size):
+    with tempfile.NamedTemporaryFile(dir="/run") as dump:
+        ask(host.settings, VM, "pmemsave", {"val": MEMORY_ADDRESS, "size": size, "filename": dump.name})
+        return dump.read()
+
+
+@case
+def disks_are_created_resized_detached_imported_and_destroyed(storage, can):
+    create(scsi0=f"{storage}:0.0101", scsihw="virtio-scsi-pci")
+    disk = volume("scsi0")
+    assert noted_size("scsi0") == storages.info(disk).size
+    qm("start", VM)
+    guest_writes("scsi0", 0x11)
+    qm("resize", VM, "scsi0", "+4100K")
+    size = storages.info(disk).size
+    assert size >= 14 * MIB
+    assert noted_size("scsi0") == drive("scsi0")["image"]["virtual-size"] == size
+    guest_writes("scsi0", 0x22, size - 65536)
+    qm("stop", VM)
+    assert_released(storage, can)
+    qm("resize", VM, "scsi0", "+4100K")
+    assert noted_size("scsi0") == storages.info(disk).size > size
+    assert_holds(disk, 0x11)
+    assert_holds(disk, 0x22, size - 65536)
+
+    Path("/run/import.raw").write_bytes(b"\x33" * 65536)
+    qm("disk", "import", VM, "/run/import.raw", storage)
+    assert_holds(volume("unused0"), 0x33)
+    qm("set", VM, delete="scsi0")
+    assert volume("unused1") == disk
+    qm("set", VM, delete="unused0")
+    assert volumes_of(storage) == [disk]
+    stray = storages.allocate(storage, VM, MIB)
+    qm("disk", "rescan", vmid=VM)
+    assert volume("unused0") == stray
+    assert_released(storage, can)
+
+
+@case
+def efi_tpm_and_cloud_init_volumes_work(storage, can):
+    extra = {"tpmstate0": f"{storage}:1,version=v2.0"} if "tpm" in can else {}
+    options = {"efidisk0": f"{storage}:1,efitype=4m", "ide2": f"{storage}:cloudinit", "ciuser": "alice"}
+    qm("create", VM, memory=32, cpu="qemu64", vga="none", bios="ovmf", freeze=1, **options, **extra)
+    variables = Path("/usr/share/OVMF/OVMF_VARS_4M.fd").read_bytes()
+    qm("start", VM)
+    flash = [
+        line for line in human_command(host.settings, VM, "info mtree -f").splitlines() if "flash1" in line
+    ]
+    assert "00000000ffc00000-00000000ffc83fff" in flash[0]
+    assert b"user: alice" in content(volume("ide2"), MIB)
+    qm("set", VM, ciuser="bob")
+    qm("cloudinit", "update", VM)
+    assert drive("ide2")["ro"]
+    assert b"user: bob" in content(volume("ide2"), MIB)
+    qm("clone", VM, CLONE, storage="files", format="qcow2")
+    qm("stop", VM)
+    assert_released(storage, can)
+    qm("clone", CLONE, SECOND, storage=storage, format="raw")
+    assert storages.info(volume("efidisk0", CLONE)).size == len(variables)
+    assert content(volume("efidisk0", SECOND), len(variables)) == variables
+    if extra:
+        state = content(volume("tpmstate0"), 65536)
+        assert any(state)
+        assert content(volume("tpmstate0", SECOND), 65536) == state
+    storages.free(volume("ide2", SECOND))
+    qm("start", SECOND)
+    assert b"user: bob" in content(volume("ide2", SECOND), MIB)
+    qm("stop", SECOND)
+    assert_released(storage, can)
+
+
+@case
+def volumes_are_deactivated_after_every_exit(storage, can):
+    create(virtio0=f"{storage}:0.004")
+    qm("start", VM)
+    os.kill(running_pid(host.settings, VM), signal.SIGKILL)
+    wait_for(lambda: running_pid(host.settings, VM) is None and not recorded_vms(host.settings))
+    assert_released(storage, can)
+
+    qm("start", VM)
+    # Map the chipset's power management ports, as a BIOS would, and power off
+    ports = ("/w 0xcf8 0x80000b40", "/w 0xcfc 0x601", "/w 0xcf8 0x80000b80", "/b 0xcfc 1")
+    for port in ports:
+        human_command(host.settings, VM, f"o {port}")
+    with suppress(MonitorError):  # QEMU may exit before it responds
+        human_command(host.settings, VM, "o /h 0x604 0x2000")
+    wait_for(lambda: running_pid(host.settings, VM) is None and not recorded_vms(host.settings))
+    assert_released(storage, can)
+
+    qm("set", VM, args="-device missing")
+    assert "start failed" in refusal("start", VM)
+    assert_released(storage, can)
+
+
+@case
+def hibernated_vm_resumes_with_its_memory(storage, can):
+    options, data = fill_memory()
+    create(virtio0=f"{storage}:0.004", **options)
+    qm("start", VM)
+    qm("suspend", VM, todisk=1)
+    assert config()["vmstate"].startswith(f"{storage}:")
+    assert_released(storage, can)
+    MEMORY_CONTENT.write_bytes(bytes(len(data)))
+    qm("resume", VM)
+    assert memory(len(data)) == data
+    assert volumes_of(storage) == [volume("virtio0")]
+
+
+@case
+def snapshots_span_storages_and_include_memory(storage, can):
+    options, data = fill_memory()
+    create(virtio0=f"{storage}:0.004", virtio1="files:0.004,format=qcow2", vmstatestorage=storage, **options)
+    assert has_feature(VM, "snapshot") == ("snapshot" in can)
+    if "snapshot" not in can:
+        assert "cannot be snapshotted" in refusal("snapshot", VM, "cold")
+        assert storages.snapshots(volume("virtio1")) == []
+        return
+    keys = {"virtio0": "virtio0/virtio-backend", "virtio1": "virtio1/virtio-backend"}
+    qm("snapshot", VM, "cold")
+    qm("start", VM)
+    for device in keys.values():
+        guest_writes(device, 0x11)
+    qm("snapshot", VM, "warm", vmstate=1)
+    for device in keys.values():
+        guest_writes(device, 0x22)
+    if "read-snapshot" not in can:  # ZFS rolls back to the newest snapshot only
+        refusal("rollback", VM, "cold")
+        assert running_pid(host.settings, VM) is not None
+        assert_holds(volume("virtio1"), 0x22)
+    MEMORY_CONTENT.write_bytes(bytes(len(data)))
+    qm("rollback", VM, "warm")
+    assert memory(len(data)) == data
+    for key in keys:
+        assert_holds(volume(key), 0x11)
+    qm("delsnapshot", VM, "warm")
+    assert volumes_of(storage) == [volume("virtio0")]
+    qm("rollback", VM, "cold")
+    for key in keys:
+        assert storages.snapshots(volume(key)) == ["cold"]
+        assert_holds(volume(key), 0)
+    assert_released(storage, can)
+
+
+@case
+def snapshot_of_a_writing_guest_is_consistent_across_disks(storage, can):
+    disks = {"virtio0": f"{storage}:0.004", "virtio1": "files:0.004,format=qcow2"}
+    create(**disks, kvm=0, args="-boot menu=off", boot="order=virtio0;virtio1")
+    if "snapshot" not in can:
+        assert "cannot be snapshotted" in refusal("snapshot", VM, "busy")
+        return
+    Path("/run/boot-sector").write_bytes(ALTERNATING_WRITER)
+    qemu_io(volume("virtio0"), "write -s /run/boot-sector 0 512")
+    qm("start", VM)
+
+    def writes():
+        return min(disk["stats"]["wr_operations"] for disk in ask(host.settings, VM, "query-blockstats"))
+
+    wait_for(lambda: writes() > 1)
+    qm("snapshot", VM, "busy")
+    before = writes()
+    wait_for(lambda: writes() > before)
+    qm("rollback", VM, "busy")
+    first, second = (struct.unpack_from("<I", content(volume(key), 1024), 512)[0] for key in disks)
+    assert second > 0
+    assert first - second in (0, 1), (first, second)
+
+
+@case
+def clones_have_the_data_of_their_source(storage, can):
+    create(scsi0=f"{storage}:0.004", scsihw="virtio-scsi-pci")
+    qm("start", VM)
+    guest_writes("scsi0", 0x11)
+    qm("clone", VM, CLONE)
+    assert_holds(volume("scsi0", CLONE), 0x11)
+    qm("destroy", CLONE)
+    if "snapshot" in can:
+        qm("snapshot", VM, "first")
+        guest_writes("scsi0", 0x22)
+        assert has_feature(VM, "copy", "--snapname", "first") == ("read-snapshot" in can)
+        for options in ({"storage": "files"}, {"full": 0}) if "read-snapshot" in can else ():
+            qm("clone", VM, CLONE, snapname="first", **options)
+            assert_holds(volume("scsi0", CLONE), 0x11)
+            qm("destroy", CLONE)
+        if "read-snapshot" not in can:
+            assert "cannot be copied from a snapshot" in refusal("clone", VM, CLONE, "--snapname", "first")
+        qm("delsnapshot", VM, "first")
+    guest_writes("scsi0", 0x33)
+    qm("stop", VM)
+
+    qm("template", VM)
+    assert has_feature(VM, "clone") == ("link" in can)
+    assert ("linked clone of" in qm("clone", VM, CLONE)) == ("link" in can)
+    qm("start", CLONE)
+    qm("clone", CLONE, SECOND, storage="files")
+    qm("stop", CLONE)
+    for vmid in (CLONE, SECOND):
+        assert_holds(volume("scsi0", vmid), 0x33)
+    qemu_io(volume("scsi0", CLONE), "write -P 0x44 0 64k")
+    assert_holds(volume("scsi0"), 0x33)
+    assert_released(storage, can)
+
+
+def destroy_all(storage):
+    for vmid in (SECOND, CLONE, VM):
+        if vmid in host.cfs.guests_fresh():
+            qm("stop", vmid, skiplock=1)
+            qm("destroy", vmid, skiplock=1)
+            assert volumes_of(storage, vmid) + volumes_of("files", vmid) == []
+
+
+def serve(storage, kind):
+    for line in sys.stdin:
+        failure = None
+        run_case = partial(CASES[line.strip()], storage, ABILITIES[kind].split())
+        for step in (run_case, partial(destroy_all, storage)):
+            try:
+                step()
+            except Exception:  # noqa: BLE001 - reported to the test
+                failure = failure or traceback.format_exc()
+        print(f"{ANSWER}{json.dumps(failure)}", flush=True)
+
+
+if __name__ == "__main__":
+    serve(*sys.argv[1:])

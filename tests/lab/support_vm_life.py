@@ -1,0 +1,55 @@
+"""Runs the cases of `support_node_vm_life` inside a node, all in one process."""
+
+import ast
+from pathlib import Path
+
+from lab.ceph import ADMIN_KEYRING, ExternalCeph
+from lab.cluster import wait_mounted
+from tests.lab.support_contract import Contract
+
+_SOURCE = Path(__file__).with_name("support_node_vm_life.py").read_text()
+CASES = [
+    node.name for node in ast.parse(_SOURCE).body if isinstance(node, ast.FunctionDef) and node.decorator_list
+]
+
+
+class VmLife(Contract):
+    """``kind``: a key of ``ABILITIES``."""
+
+    def __init__(self, node, storage, kind):
+        super().__init__(node, storage)
+        argv = ["/opt/quorate/.venv/bin/python", "-c", _SOURCE, storage, kind]
+        self._start = lambda: node.start_process(argv)
+
+
+def prepare(node):
+    """Start the daemons that VMs need on a node without any, and add the storage ``files``."""
+    node.systemctl("unmask", "pve-cluster", "qmeventd")
+    node.systemctl("start", "pve-cluster", "qmeventd")
+    wait_mounted(node)
+    node.run(["mkdir", "-p", f"/etc/pve/nodes/{node.name}/qemu-server", "/etc/pve/priv/lock"])
+    node.run(["pvesm", "add", "dir", "files", "--path", "/srv/files", "--content", "images"])
+
+
+def add_rbd(node, name="rbd", *options):
+    ceph = ExternalCeph(node).create()
+    node.run(["pvesm", "add", "rbd", name, "--monhost", ceph.monhost, "--keyring", ADMIN_KEYRING, *options])
+
+
+def add_local_storages(node):
+    """Add the storages ``lvmthin``, ``lvm`` (shared) and ``btrfs`` on partitions of the spare disk."""
+    script = f"""
+        printf ',2G\\n,2G\\n,2G\\n' | sfdisk -q {node.spare_disk}; udevadm settle
+        vgcreate thin {node.spare_disk}1; vgcreate thick {node.spare_disk}2
+        lvcreate --type thin-pool -L 1G -n data thin
+        pvesm add lvmthin lvmthin --vgname thin --thinpool data
+        pvesm add lvm lvm --vgname thick --shared 1
+        mkfs.btrfs -q {node.spare_disk}3; mkdir /srv/btrfs; mount {node.spare_disk}3 /srv/btrfs
+        pvesm add btrfs btrfs --path /srv/btrfs --content images
+    """
+    node.run(["sh", "-ec", script], timeout=120)
+
+
+def add_zfs(node):
+    node.run(["sh", "-ec", f"modprobe zfs; zpool create tank {node.spare_disk}"], timeout=120)
+    node.run(["pvesm", "add", "zfspool", "zfspool", "--pool", "tank", "--sparse", "1"])
