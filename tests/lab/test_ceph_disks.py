@@ -11,7 +11,7 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 
 
 def test_osd_on_a_disk_survives_a_reboot_and_is_wiped_when_destroyed(new_lab, allow_warnings):
-    allow_warnings("end task UPID:n1:.*:cephcreateosd")
+    allow_warnings("end task UPID:n1:.*:ceph(create|destroy)osd")
     node = new_lab(nodes=1, kernel="uml", ceph=True, daemons=False, memory=3072).node("n1")
     disk = node.spare_disk
     node.systemctl("unmask", "pve-cluster")
@@ -35,13 +35,24 @@ def test_osd_on_a_disk_survives_a_reboot_and_is_wiped_when_destroyed(new_lab, al
     wait_mounted(node)
     wait_until(node, "osd.0 to start", lambda: query(node, "ceph osd dump")["osds"][0]["up_from"] > booted)
 
-    run(node, "pveceph mgr create")
+    destroy(node)
+    assert run(node, f"wipefs {disk}") == ""
+    assert run(node, "find /var/lib/ceph/osd /etc/systemd -name ceph-0 -o -name 'ceph-volume@lvm*'") == ""
+
+    node.run(["sfdisk", disk], input="label: gpt\n,5500M\n,\n")
+    options = f"--db_dev {disk}2 --db_dev_size 1 --encrypted 1 --crush-device-class fast"
+    run(node, f"pveceph osd create {disk}1 {options}")
+    metadata = query(node, "ceph osd metadata 0")
+    assert metadata["bluefs_dedicated_db"] == "1"
+    assert run(node, f"lsblk --noheadings --output TYPE {disk}").split().count("crypt") == 2
+    assert query(node, "ceph osd crush class ls-osd fast") == [0]
+    destroy(node)
+    assert run(node, f"wipefs {disk}1 {disk}2") == ""
+
+
+def destroy(node):
     run(node, "pveceph osd out 0")
     run(node, "pveceph stop --service osd.0")
+    assert "no manager runs" in refused(node, "pveceph osd destroy 0 --cleanup 1")
+    run(node, "ceph osd purge 0 --yes-i-really-mean-it")
     run(node, "pveceph osd destroy 0 --cleanup 1")
-    assert run(node, f"wipefs {disk}") == ""
-    assert (
-        run(node, "find /var/lib/ceph/osd /etc/systemd/system -name 'ceph-0' -o -name 'ceph-volume@lvm*'")
-        == ""
-    )
-    assert query(node, "ceph osd ls") == []

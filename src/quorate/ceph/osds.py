@@ -90,7 +90,9 @@ def destroy(ceph: Ceph, osd: int, *, cleanup: bool) -> None:
     """
     host = ceph.host
     with services.changing_daemons(host):
-        entry = require_osd(ceph, osd)
+        if (entry := osd_map(ceph).get(osd)) is None:
+            _remove_leftovers(ceph, osd, cleanup=cleanup)
+            return
         bucket = osd_hosts(ceph.query("osd", "tree")).get(osd)
         node = daemon_nodes(host, "osd").get(str(osd), bucket)
         if is_other_online_node(host, node):
@@ -151,8 +153,22 @@ def unavailable_groups(statistics: Mapping[str, Any]) -> int:
     )
 
 
+def _remove_leftovers(ceph: Ceph, osd: int, *, cleanup: bool) -> None:
+    """Remove this node's part of an OSD that Ceph has purged already."""
+    directory = data_directory(ceph.host.settings, "osd", str(osd))
+    if not (directory / "ceph_fsid").exists():
+        raise CephError(f"osd.{osd} does not exist")
+    if (directory / "ceph_fsid").read_text().strip() != ceph.conf().get("global", "fsid"):
+        raise CephError(f"'{directory}' belongs to another Ceph cluster")
+    with disk_lock(ceph.host):
+        remove_local(ceph, osd, (directory / "fsid").read_text().strip(), cleanup=cleanup)
+    ceph.host.out.line(f"destroyed osd.{osd}")
+
+
 def _check_data_survives(ceph: Ceph, osd: int) -> None:
     """Lost redundancy is accepted: a cluster with one OSD per replica cannot recover before a replacement."""
+    if not ceph.query("mgr", "stat")["available"]:
+        raise CephError(f"unable to check for data on osd.{osd}: no manager runs, see 'pveceph mgr list'")
     accept = (0, errno.EBUSY, errno.EAGAIN)
     if ceph.run(["osd", "safe-to-destroy", str(osd)], f"check osd.{osd}", accept=accept).status == 0:
         return
@@ -160,6 +176,6 @@ def _check_data_survives(ceph: Ceph, osd: int) -> None:
         raise CephError(
             f"osd.{osd} may hold the only copy of some data: {count} placement groups are unavailable. Start"
             f" it and wait until 'ceph osd safe-to-destroy {osd}' agrees, or give the data up with"
-            f" 'ceph osd purge {osd} --yes-i-really-mean-it'"
+            f" 'ceph osd purge {osd} --yes-i-really-mean-it' and repeat this command"
         )
     ceph.host.out.warning(f"not all data has its full number of copies without osd.{osd}")
