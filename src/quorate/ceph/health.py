@@ -71,21 +71,7 @@ def stop_objections(ceph: Ceph, nodes: Collection[str]) -> list[str] | None:
     """Return Ceph's reasons against stopping these nodes; None if they run no monitor, OSD or MDS."""
     if not ceph.is_initialized() or not ceph.conf().get("global", "mon_host"):
         return None
-    placed = {kind: daemon_nodes(ceph.host, kind) for kind in ("mon", "osd", "mds")}
-    if set(nodes) == {ceph.host.node} and all(ceph.host.node not in ids.values() for ids in placed.values()):
-        return None
-    # A node with an older version publishes nothing, but Ceph knows where its running daemons are
-    crush, monitors, servers = ceph.query_all("osd tree", "mon metadata", "mds metadata")
-    reported = {
-        "osd": {str(osd): node for osd, node in osd_hosts(crush).items()},
-        "mon": {entry["name"]: entry.get("hostname") for entry in monitors},
-        "mds": {entry["name"]: entry.get("hostname") for entry in servers},
-    }
-    stopping = {
-        kind: names
-        for kind, known in reported.items()
-        if (names := [name for name, node in known.items() if placed[kind].get(name, node) in nodes])
-    }
+    stopping = _daemons_on(ceph, nodes)
     if not stopping:
         return None
     with ThreadPoolExecutor(len(stopping)) as pool:
@@ -95,6 +81,22 @@ def stop_objections(ceph: Ceph, nodes: Collection[str]) -> list[str] | None:
         for (kind, names), reason in zip(stopping.items(), reasons, strict=True)
         if reason is not None
     ]
+
+
+def _daemons_on(ceph: Ceph, nodes: Collection[str]) -> dict[str, list[str]]:
+    """Return {kind: IDs} of the monitors, OSDs and running metadata servers of these nodes."""
+    placed = {kind: daemon_nodes(ceph.host, kind) for kind in ("mon", "osd", "mds")}
+    published = {ceph.host.node, *(node for ids in placed.values() for node in ids.values())}
+    complete = published.issuperset(nodes)
+    if not complete:  # a node with an older version publishes nothing, but Ceph knows its daemons
+        crush, monitors = ceph.query_all("osd tree", "mon metadata")
+        placed["osd"] = {str(osd): node for osd, node in osd_hosts(crush).items()} | placed["osd"]
+        placed["mon"] = {entry["name"]: entry.get("hostname") for entry in monitors} | placed["mon"]
+    if not complete or any(node in nodes for node in placed["mds"].values()):
+        running = {entry["name"]: entry.get("hostname") for entry in ceph.query("mds", "metadata")}
+        placed["mds"] = {name: placed["mds"].get(name, node) for name, node in running.items()}
+    found = {kind: [name for name, node in ids.items() if node in nodes] for kind, ids in placed.items()}
+    return {kind: names for kind, names in found.items() if names}
 
 
 def _named(kind: str, names: Sequence[str]) -> str:

@@ -98,7 +98,7 @@ def ok_to_stop(settings: Settings, params: Mapping[str, Any]) -> int:
     host, nodes = Host(settings=settings), params.get("nodes") or []
     names = ", ".join(f"'{name}'" for name in nodes or [host.node])
     ceph = Look(partial(stop_objections, Ceph(host, READ_TIMEOUT), nodes or [host.node]))
-    deadline = time.monotonic() + 2 * READ_TIMEOUT + 1  # it locates the daemons, then asks about them
+    deadline = time.monotonic() + 2 * READ_TIMEOUT  # it locates the daemons, then asks about them
     try:
         cost = cost_of_absence(host, f"stopping {names}", nodes)
     except ClusterError as e:
