@@ -13,6 +13,7 @@ from quorate.base.commands import CommandError
 from quorate.base.settings import Settings
 from quorate.cli.program import run_command_line
 from quorate.hostsetup.installation import Installation
+from quorate.hostsetup.lvm_filter import install_filter
 from quorate.hostsetup.preparation import prepare, release
 from quorate.node.host import ClusterError, Host
 
@@ -32,7 +33,11 @@ def main(arguments: Sequence[str]) -> int:
         command = commands.add_parser(name, help=text, description=text)
         command.add_argument("--yes", action="store_true", help="do not ask")
     for name, text in (
-        ("prepare", "only give the host's name its address, and set aside Corosync's example"),
+        (
+            "prepare",
+            "only give the host's name its address, set aside Corosync's example, and set LVM's filter",
+        ),
+        ("lvm-filter", "only keep the host's LVM out of guests' disks"),
         ("release", "only turn the host's links into /etc/pve into files, before /etc/pve goes away"),
     ):
         commands.add_parser(name, help=text, description=text)
@@ -46,6 +51,8 @@ def main(arguments: Sequence[str]) -> int:
             if Path(sys.prefix) == PACKAGED:
                 Installation(host).take_over()
             prepare(host)
+        elif options.command == "lvm-filter":
+            install_filter(host)
         elif options.command == "release":
             release(host)
         elif options.command == "install":

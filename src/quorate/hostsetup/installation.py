@@ -16,6 +16,7 @@ from typing import Final
 
 from quorate.base.commands import CommandError
 from quorate.base.durable import write_file, write_link
+from quorate.hostsetup.lvm_filter import remove_filter
 from quorate.hostsetup.plan import (
     COMMANDS,
     HostFile,
@@ -143,6 +144,7 @@ class Installation:
             host.run(["systemctl", "stop", *stopped], timeout=START_SECONDS, check=False)
         for path in self._remove(written):
             host.out.error(f"'/{path}' was changed since: it stays")
+        remove_filter(host)
         self._record.unlink(missing_ok=True)
         host.run(["systemctl", "daemon-reload"])
 

@@ -12,6 +12,7 @@ from typing import Final
 
 from quorate.base.durable import write_file
 from quorate.config.lines import encode
+from quorate.hostsetup.lvm_filter import install_filter
 from quorate.hostsetup.ownaddress import candidates, name_address
 from quorate.node.addresses import parse_links
 from quorate.node.files import HostFileError, changing, editable, read_file, replace_file
@@ -26,6 +27,7 @@ def prepare(host: Host) -> None:
     """Run it before the services start for the first time; harmless later. Raises ClusterError."""
     set_example_aside(host)
     give_name_its_address(host)
+    install_filter(host)
 
 
 def release(host: Host) -> None:
