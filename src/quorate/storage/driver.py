@@ -215,6 +215,11 @@ class Driver(ABC):
     def flush(self, volume: VolumeName) -> None:
         """Write to stable storage what another process of this node wrote to the volume."""
 
+    @contextmanager
+    def sparse_source(self, volume: VolumeName, snapshot: str | None, size: int) -> Iterator[str | None]:
+        """Yield a qcow2 view of an active volume from which ``qemu-img`` reads only the data, or None."""
+        yield None
+
     def resize(self, volume: VolumeName, size: int) -> None:
         """Grow a disk to at least ``size``; the new part reads as zeros. Never shrinks it."""
         raise self.unsupported(volume, "resized")

@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Generator, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from pathlib import Path
 
 from quorate.cfs.client import CfsError
@@ -301,6 +301,7 @@ class Storages:
         driver, volume = self._ready(target)
         with (
             self._source(source, format, snapshot) as (name, info, options),
+            self._sparse_source(source, snapshot, info.size) as view,
             driver.activated(volume) as location,
             qemu_img.explaining(f"unable to copy '{source}'"),
         ):
@@ -309,6 +310,8 @@ class Storages:
                 image = {"driver": form, "file": block_node(self.location(source, snapshot))}
                 whole = image if form == "raw" else {"driver": "raw", "file": image}
                 name, form = f"json:{json.dumps({**whole, 'size': size})}", "raw"
+            elif view is not None:
+                name, form = view, "qcow2"
             options += ["-f", form, "-O", volume.format]
             options += ["--target-is-zero"] if target_is_zero else []
             options += ["-r", str(speed)] if speed else []
@@ -489,6 +492,14 @@ class Storages:
             path = Path(filename(driver.location(volume)))
         with pinned(path) as stable:
             yield str(stable), check_self_contained(stable, form, source), internal
+
+    def _sparse_source(
+        self, source: str, snapshot: str | None, size: int
+    ) -> AbstractContextManager[str | None]:
+        if source.startswith("/"):
+            return nullcontext()
+        driver, volume = self._volume(source)
+        return driver.sparse_source(volume, snapshot, size)
 
     def _format_by_name(self, path: Path) -> str | None:
         """Return the format of the volume that is stored at ``path``; None if its name does not tell.

@@ -41,7 +41,7 @@ _TOOLS: Final = {
     " vgchange vgcreate vgremove vgs vgscan",
     "nfs-common": "mount.nfs showmount",
     "open-iscsi": "iscsiadm",
-    "qemu-utils": "qemu-img qemu-nbd",
+    "qemu-utils": "qemu-img qemu-io qemu-nbd",
     "smartmontools": "smartctl",
     "smbclient": "smbclient",
     "thin-provisioning-tools": "thin_check thin_dump",

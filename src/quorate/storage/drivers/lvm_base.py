@@ -55,13 +55,7 @@ class LogicalVolumeDriver(BlockDriver):
         return self.group.path(self.device_name(volume, snapshot)).is_block_device()
 
     def is_open(self, volume: VolumeName) -> bool:
-        if not self.group.is_mapped(volume.file) or not self._is_open(volume.file):
-            return False
-        # udev opens a device for a moment after it was created or written
-        with suppress(MissingToolError):
-            argv = ["udevadm", "settle", f"--timeout={SETTLE_SECONDS}"]
-            run_tool(argv, "unable to wait for udev", accept=(0, 1))
-        return self._is_open(volume.file)
+        return self._stays_open(volume.file)
 
     def find(self, volumes: Volumes, volume: VolumeName, snapshot: str | None = None) -> LogicalVolume:
         """Return the row of a volume or its snapshot; raise VolumeMissingError if this storage has none."""
@@ -89,7 +83,7 @@ class LogicalVolumeDriver(BlockDriver):
         """Remove devices from this node, also those whose logical volume another node has deleted."""
         what = f"unable to deactivate volume '{self.volid(volume)}'"
         for name in filter(self.group.is_mapped, names):
-            if self._is_open(name) and (name != volume.file or self.is_open(volume)):
+            if self._stays_open(name):
                 raise VolumeInUseError(f"{what}: '{self.group.path(name)}' is in use")
             with suppress(ToolError):  # the volume or the group may be gone; dmsetup reports other causes
                 run_tool(["lvchange", "-aln", self.group.full_name(name)], what)
@@ -99,6 +93,15 @@ class LogicalVolumeDriver(BlockDriver):
     def check_closed(self, volume: VolumeName, what: str) -> None:
         if self.is_open(volume):
             raise VolumeInUseError(f"{what}: it is in use")
+
+    def _stays_open(self, name: str) -> bool:
+        if not self.group.is_mapped(name) or not self._is_open(name):
+            return False
+        # udev opens a device for a moment after it was created or written
+        with suppress(MissingToolError):
+            argv = ["udevadm", "settle", f"--timeout={SETTLE_SECONDS}"]
+            run_tool(argv, "unable to wait for udev", accept=(0, 1))
+        return self._is_open(name)
 
     def _is_open(self, name: str) -> bool:
         """Ask the kernel, which answers even if the group's disks do not."""
@@ -115,13 +118,14 @@ def snapshots_of(origins: Mapping[str, str], stem: str, suffix: str = "") -> dic
     """Return the logical volumes that are snapshots of ``stem``, by snapshot name.
 
     ``origins``: for each logical volume, the origin that LVM records, if any. Underscores make the names
-    ambiguous: ``snap_A_B_C`` belongs to the volume ``A_B`` if that exists, unless its origin is ``A``.
+    ambiguous: without an origin, ``snap_A_B_C`` belongs to the volume ``A_B`` if that exists.
     """
     prefix, snapshots = f"snap_{stem}_", {}
     for name, origin in origins.items():
         if name.startswith(prefix) and name.endswith(suffix):
             snapshot = name.removeprefix(prefix).removesuffix(suffix)
             rivals = (f"{stem}_{snapshot[:end]}{suffix}" for end, char in enumerate(snapshot) if char == "_")
-            if origin == stem or not any(rival in origins for rival in rivals):
+            recorded = bool(origin) and name.startswith(f"snap_{origin}_")
+            if origin == stem if recorded else not any(rival in origins for rival in rivals):
                 snapshots[snapshot] = name
     return snapshots

@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
@@ -26,7 +27,10 @@ from quorate.storage.tools import ToolError, run_tool
 KINDS: Final = ("lvm", "lvmthin")
 MAX_NAME: Final = 127
 """Characters that LVM allows in a name."""
+PRESENCE_SECONDS: Final = 10.0
+"""A task need not look for the group before each step: a step that misses it fails with the same message."""
 
+_last_seen: dict[str, float] = {}
 _NAME: Final = re.compile(rf"(?!\.\.?$)[A-Za-z0-9_.+][A-Za-z0-9_.+-]{{0,{MAX_NAME - 1}}}")
 _FIELDS: Final = (
     "lv_name,lv_uuid,lv_attr,lv_size,pool_lv,origin,data_percent,metadata_percent,lv_tags,lv_time,lv_host"
@@ -85,6 +89,8 @@ class VolumeGroup:
 
     def require(self) -> None:
         """Raise MissingGroupError if the group is missing even after a scan for new disks."""
+        if self.name in _last_seen and time.monotonic() - _last_seen[self.name] < PRESENCE_SECONDS:
+            return
         try:
             self.report("vgs", "vg_name")
         except MissingGroupError:
@@ -104,11 +110,14 @@ class VolumeGroup:
         """Return the rows of ``lvs`` or ``vgs`` for the group or one volume. Raises MissingGroupError."""
         target = self.name if volume is None else self.full_name(volume)
         try:
-            return report(tool, fields, [*options, target], f"unable to read volume group '{self.name}'")
+            rows = report(tool, fields, [*options, target], f"unable to read volume group '{self.name}'")
         except ToolError as err:
+            _last_seen.pop(self.name, None)
             if f'Volume group "{self.name}" not found' in err.stderr:
                 raise MissingGroupError(f"no such volume group '{self.name}'") from err
             raise
+        _last_seen[self.name] = time.monotonic()
+        return rows
 
     def full_name(self, name: str) -> str:
         return f"{self.name}/{checked_name(name)}"

@@ -6,12 +6,16 @@ reports only the usage of active ones. Bases and snapshots are active only while
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
 from quorate.storage.driver import Feature, Volume, VolumeInfo
 from quorate.storage.drivers.lvm_base import LogicalVolumeDriver, Volumes, snapshots_of
 from quorate.storage.drivers.lvm_group import LogicalVolume, checked_name
+from quorate.storage.drivers.lvmthin_map import mapped_ranges
+from quorate.storage.drivers.sparse_view import sparse_view
 from quorate.storage.location import Location
 from quorate.storage.names import StorageError, VolumeExistsError, VolumeName
 from quorate.storage.tools import require_tool, run_tool
@@ -20,6 +24,8 @@ NEARLY_FULL: Final = 80.0
 """Percent of data or metadata; LVM's own monitoring starts to warn here too."""
 CHECK_SECONDS: Final = 600.0
 """Activating a pool runs thin_check, which reads up to 16 GiB of metadata."""
+MIN_MAPPED_SIZE: Final = 256 << 20
+"""A smaller volume is read faster than its block map."""
 ROLLBACK_PREFIX: Final = "rollback_"
 """Of the volume that a rollback has prepared. It stands in for the real one if that is already deleted."""
 
@@ -31,14 +37,21 @@ class LvmThinDriver(LogicalVolumeDriver):
 
     def activate(self) -> None:
         self._check_local()
-        mapped = Path("/dev/mapper", f"{self.group.mapper_name(self.pool)}-tpool")
-        if mapped.exists():
+        if self._is_pool_active():
             return
         what = f"unable to activate storage '{self.name}'"
         self.group.require()
-        if self._find_pool(self.group.volumes()).data_percent is None:
-            require_tool("thin_check", what)
-            run_tool(["lvchange", "-ay", "-K", self.group.full_name(self.pool)], what, timeout=CHECK_SECONDS)
+        self._find_pool(self.group.volumes())
+        require_tool("thin_check", what)
+        with self.lock():
+            # A thin_check that was killed, as by udev's timeout at boot, leaves these active, and LVM then
+            # refuses to activate the pool
+            parts = [
+                name for name in (f"{self.pool}_tmeta", f"{self.pool}_tdata") if self.group.is_mapped(name)
+            ]
+            if parts and not self._is_pool_active():
+                run_tool(["lvchange", "-an", *map(self.group.full_name, parts)], what, accept=(0, 5))
+        run_tool(["lvchange", "-ay", "-K", self.group.full_name(self.pool)], what, timeout=CHECK_SECONDS)
 
     def holds(self, found: LogicalVolume) -> bool:
         return found.kind == "V" and found.pool == self.pool
@@ -90,6 +103,8 @@ class LvmThinDriver(LogicalVolumeDriver):
         return VolumeInfo(format="raw", size=found.size, used=_used(found))
 
     def activate_volume(self, volume: VolumeName, snapshot: str | None = None) -> Location:
+        if self.is_active(volume, snapshot) and self._is_on_pool(self.device_name(volume, snapshot)):
+            return self.location(volume, snapshot)
         volumes = self._volumes()
         found = self.find(volumes, volume, snapshot)
         if found.name.startswith(ROLLBACK_PREFIX):
@@ -118,6 +133,23 @@ class LvmThinDriver(LogicalVolumeDriver):
 
     def size_at(self, volume: VolumeName, snapshot: str | None) -> int:
         return self.find(self._volumes(), volume, snapshot).size
+
+    def data_ranges(self, volume: VolumeName, snapshot: str | None, size: int) -> Iterable[tuple[int, int]]:
+        if size >= MIN_MAPPED_SIZE:
+            try:
+                return mapped_ranges(self.group, self.pool, self.device_name(volume, snapshot), size)
+            except StorageError as err:
+                self.host.out.error(f"reading all of volume '{self.volid(volume)}': {err}")
+        return [(0, size)]
+
+    @contextmanager
+    def sparse_source(self, volume: VolumeName, snapshot: str | None, size: int) -> Iterator[str | None]:
+        ranges = list(self.data_ranges(volume, snapshot, size))
+        if ranges == [(0, size)]:
+            yield None
+        else:
+            with sparse_view(self.group.path(self.device_name(volume, snapshot)), size, ranges) as view:
+                yield view
 
     def list_snapshots(self, volume: VolumeName) -> list[str]:
         volumes = self._volumes()
@@ -188,6 +220,21 @@ class LvmThinDriver(LogicalVolumeDriver):
             clone = self._new_name(volumes, vmid, None)
             self._create(clone, clone.file, ["-prw", "-kn", "--snapshot", source])
         return clone
+
+    def _is_pool_active(self) -> bool:
+        """A pool gets its ``-tpool`` device with its first volume."""
+        layer = Path("/dev/mapper", f"{self.group.mapper_name(self.pool)}-tpool")
+        return layer.exists() or (
+            self.group.is_mapped(self.pool) and self.group.is_mapped(f"{self.pool}_tmeta")
+        )
+
+    def _is_on_pool(self, name: str) -> bool:
+        """Return whether an active volume belongs to this storage's pool, without running LVM."""
+        try:
+            below = [path.read_text().strip() for path in self.group.sysfs(name).glob("slaves/*/dm/name")]
+        except OSError:
+            return False
+        return f"{self.group.mapper_name(self.pool)}-tpool" in below
 
     def _check_local(self) -> None:
         if self.storage.shared:
