@@ -25,7 +25,7 @@ def api(tmp_path):
     )
     (mount / "storage.cfg").write_text(
         "dir: files\n\tpath /data\n\tcontent images,iso,backup,vztmpl\n\tcontent-dirs iso=cds\n\n"
-        "lvm: group\n\tvgname vg\n\ndir: other\n\tpath /x\n\tnodes n2\n"
+        "iscsidirect: group\n\ttarget t\n\ndir: other\n\tpath /x\n\tnodes n2\n"
     )
     for name, content in {
         "images/100/vm-100-disk-0.qcow2": QCOW2,
@@ -90,7 +90,7 @@ def test_one_broken_entry_hides_no_other(api):
 
 
 def test_storages_that_cannot_be_listed(api):
-    with pytest.raises(ApiError, match="is of type 'lvm'"):
+    with pytest.raises(ApiError, match="is of type 'iscsidirect'"):
         api("GET", "/nodes/n1/storage/group/content")
     for name in ("other", "gone"):
         with pytest.raises(ApiError) as refused:

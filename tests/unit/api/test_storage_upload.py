@@ -43,7 +43,7 @@ class Host:
             "dir: disks\n\tpath /data\n\tcontent images\n\n"
             "dir: stick\n\tpath /data\n\tcontent iso\n\tis_mountpoint 1\n\n"
             "dir: strict\n\tpath /none\n\tcontent iso\n\tcreate-base-path 0\n\n"
-            "lvm: group\n\tvgname vg\n\ndir: other\n\tpath /x\n\tcontent iso\n\tnodes n2\n"
+            "iscsidirect: group\n\ttarget t\n\ndir: other\n\tpath /x\n\tcontent iso\n\tnodes n2\n"
         )
         mounts = self.settings.at("/proc/mounts")
         mounts.parent.mkdir(parents=True)
@@ -170,7 +170,7 @@ def test_a_file_that_breaks_off_leaves_nothing(host: Host, cut: int) -> None:
         ({"storage": "disks"}, "storage 'disks' does not support content type 'iso'"),
         ({"storage": "stick"}, "is not mounted: '/data'"),
         ({"storage": "strict"}, "does not exist or is unreachable"),
-        ({"storage": "group"}, "is of type 'lvm'"),
+        ({"storage": "group"}, "is of type 'iscsidirect'"),
         ({"storage": "other"}, "storage 'other' is not available on node 'n1'"),
         ({"storage": "nix"}, "storage 'nix' does not exist"),
         ({"node": "n2"}, "duplicate parameter"),

@@ -30,7 +30,7 @@ def world(tmp_path, monkeypatch):
         "dir: off\n\tpath /off\n\tdisable\n\ndir: far\n\tpath /far\n\tnodes n2\n\n"
         "dir: share\n\tpath /share\n\tis_mountpoint yes\n\n"
         "nfs: nas\n\tpath /nas\n\tserver nas\n\texport /x\n\n"
-        "lvm: group\n\tvgname vg\n"
+        "iscsidirect: group\n\ttarget t\n"
     )
     proc = settings.at("/proc/mounts")
     proc.parent.mkdir()

@@ -70,7 +70,7 @@ def test_refused_allocations(world):
     assert refusal("off", 106, MIB) == "storage 'off' is disabled"
     assert refusal("far", 106, MIB) == "storage 'far' is not available on node 'n1'"
     assert refusal("cds", 106, MIB) == "storage 'cds' does not support content type 'images'"
-    assert "type 'lvm'" in refusal("group", 106, MIB)
+    assert "type 'iscsidirect'" in refusal("group", 106, MIB)
     text = f"unable to activate storage 'strict' - directory '{place}/none' does not exist or is unreachable"
     assert refusal("strict", 106, MIB) == text
 

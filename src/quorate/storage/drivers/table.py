@@ -16,6 +16,8 @@ DRIVERS: Final = {
     "cifs": "directory:DirectoryDriver",
     "dir": "directory:DirectoryDriver",
     "glusterfs": "directory:DirectoryDriver",
+    "iscsi": "iscsi:IscsiDriver",
+    "lvm": "lvm:LvmDriver",
     "lvmthin": "lvmthin:LvmThinDriver",
     "nfs": "directory:DirectoryDriver",
     "rbd": "rbd:RbdDriver",
