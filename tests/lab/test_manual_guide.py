@@ -29,6 +29,7 @@ LONG = {"cold-start.md", "doctor.md", "lost-quorum.md"}
 """CI covers their subjects in test_cold_start.py, test_doctor.py and test_missed_changes.py."""
 RUN_ELSEWHERE = {
     "ceph.md",
+    "lvm.md",
     "watchdog.md",
 }
 """Pages that their subsystem's test runs, in a lab that it needs anyway."""

@@ -300,6 +300,26 @@ class Kind(Enum):
         "Ceph reports a warning",
         "Ceph serves its data, but may not survive another failure. Resolve this before stopping a node.",
     )
+    LVM_GUEST_DISKS = (
+        _WARNING,
+        "the host can activate volume groups or pools of guests",
+        "A guest's disk that the host also uses cannot be moved or deleted, and may be corrupted.",
+    )
+    LVM_NO_ZEROING = (
+        _WARNING,
+        "a thin pool does not zero new blocks",
+        "Its guests can read the data of deleted disks. Creating and growing disks there is refused.",
+    )
+    LVM_SHARED_ACTIVE = (
+        _WARNING,
+        "volumes on shared LVM are active without being used",
+        "A node does not notice when another one deletes an active volume and gives its space to a guest.",
+    )
+    LVM_LEFTOVER = (
+        _WARNING,
+        "an interrupted operation left a logical volume",
+        "No guest uses it, but it takes space and may contain the data of a deleted disk.",
+    )
 
     def __init__(self, severity: Severity, title: str, meaning: str) -> None:
         self.severity = severity

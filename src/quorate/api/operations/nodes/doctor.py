@@ -19,6 +19,7 @@ def _doctor(ctx: Context, node: str) -> dict[str, object]:
     from quorate.doctor.ceph import CEPH_SECONDS, diagnose
     from quorate.doctor.gather import LOCAL_SECONDS, gather
     from quorate.doctor.look import Look
+    from quorate.doctor.lvm import check_lvm
     from quorate.doctor.rules import by_urgency, troubles
     from quorate.guests.qemu.review import review_configs, review_images
     from quorate.guests.qemu.run_state import paused_by_io_error
@@ -32,6 +33,7 @@ def _doctor(ctx: Context, node: str) -> dict[str, object]:
     }
     ha_look, ha_deadline = Look(partial(check_ha, host)), time.monotonic() + CHECKUP_SECONDS + LOCAL_SECONDS
     ceph, ceph_deadline = Look(partial(diagnose, host)), time.monotonic() + CEPH_SECONDS
+    lvm = Look(partial(check_lvm, host))
     states = Look(partial(paused_by_io_error, host.settings))
     facts, checkup = replace(gather(host), io_errors=states.result(deadline) or ()), Checkup()
     if states.failure:
@@ -46,7 +48,10 @@ def _doctor(ctx: Context, node: str) -> dict[str, object]:
     ceph_troubles = (ceph.result(ceph_deadline) if facts.mounted else None) or []
     if facts.mounted and ceph.failure:
         facts = replace(facts, unchecked=[*facts.unchecked, f"Ceph: {ceph.failure}"])
-    found = by_urgency([*troubles(facts), *ceph_troubles, *checkup.troubles])
+    lvm_troubles = lvm.result(deadline) or ()
+    if lvm.failure and facts.mounted:
+        facts = replace(facts, unchecked=[*facts.unchecked, f"LVM: {lvm.failure}"])
+    found = by_urgency([*troubles(facts), *ceph_troubles, *lvm_troubles, *checkup.troubles])
     severities = {trouble.kind.severity for trouble in found}
     return {
         "status": "error" if Severity.ERROR in severities else "warning" if severities else "ok",
