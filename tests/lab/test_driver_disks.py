@@ -55,9 +55,9 @@ def status(node):
     return {row[0]: row[2] for row in map(str.split, done.stdout.splitlines()[1:])}, done.stderr
 
 
-def test_guide(lab, record_property):
+def test_guide(lab, node, record_property):
     perform_and_count(lab, disks_guide(zfs=False), record_property)
-    assert sh(lab.nodes[0], "wipefs /dev/sda /dev/sdb; ls /mnt/pve; cat /etc/pve/storage.cfg") == ""
+    assert sh(node, "wipefs /dev/sda /dev/sdb; ls /mnt/pve; cat /etc/pve/storage.cfg") == ""
 
 
 def test_disk_with_data_or_a_user_is_refused_and_unchanged(node, api):

@@ -26,7 +26,10 @@ def erase(device: Device) -> None:
         run_tool([*zero, "conv=fsync,nocreat"], what)
     if device.partitions:
         settle()  # udev has the partitions open while it probes them
-        run_tool(["partx", "--delete", device.path], what)
+        # It fails if udev has already made the kernel read the table again
+        run_tool(["partx", "--delete", device.path], what, accept=(0, 1))
+        if find_device(device.path).partitions:
+            raise StorageError(f"{what}: the kernel still has its partitions; try again")
     settle()
     if left := read_signatures(device):
         raise StorageError(f"{what}: it still has signatures of type {', '.join(left)}")
