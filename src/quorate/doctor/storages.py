@@ -17,13 +17,15 @@ from quorate.storage.disks import smart
 from quorate.storage.disks.devices import read_devices
 from quorate.storage.names import StorageError
 from quorate.storage.space import SpaceError
-from quorate.storage.status import PATIENCE, measure, missing_tools
+from quorate.storage.status import measure, missing_tools
 from quorate.storage.thin_alerts import Level
 from quorate.storage.tools import PACKAGES, MissingToolError, missing_tool_text
 from quorate.storage.usage import Directory, Status
 
-TIMEOUT: Final = PATIENCE + 6.0
-"""Seconds for all of it; the last round of queries may start just before the patience ends."""
+QUERY_TIMEOUT: Final = 8.0
+"""Seconds for the storages and for SMART, as for the other local checks."""
+TIMEOUT: Final = QUERY_TIMEOUT + 6.0
+"""Seconds for all of it; the last round of queries may start just before its timeout."""
 ZFS_STATISTICS: Final = "/proc/spl/kstat/zfs"
 
 
@@ -55,7 +57,7 @@ def read_storages(host: Host) -> list[StorageState]:
     storages = parse_storages(decode(content))
     return [
         _state(status, storages[status.storage.name])
-        for status in measure(host.settings, host.node, storages)
+        for status in measure(host.settings, host.node, storages, QUERY_TIMEOUT)
     ]
 
 
@@ -73,7 +75,7 @@ def read_failing_disks(host: Host) -> dict[str, str]:
     if not candidates:
         return {}
     devices = {device.path: device for device in read_devices().values()}
-    reports = smart.read_all(devices.values(), PATIENCE)
+    reports = smart.read_all(devices.values(), QUERY_TIMEOUT)
     if any(isinstance(report, MissingToolError) for report in reports.values()):
         raise StorageError(missing_tool_text("smartctl"))
     return {

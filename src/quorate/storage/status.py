@@ -5,14 +5,14 @@ from __future__ import annotations
 import json
 import shutil
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import closing
 from dataclasses import dataclass, field, replace
 from typing import Final
 
 from quorate.base.commands import COMMAND_PATH
 from quorate.base.durable import write_file
-from quorate.base.prober import Prober
+from quorate.base.prober import Answer, Prober, Question
 from quorate.base.settings import Settings
 from quorate.config.storage import Storage
 from quorate.storage.space import SpaceError
@@ -20,8 +20,10 @@ from quorate.storage.tools import missing_tool_text
 from quorate.storage.usage import Status, local_storages, parse_mounts, statuses
 
 ALERTS_FILE: Final = "/var/lib/pve-manager/storage-alerts.json"
-PATIENCE: Final = 6.0
-"""Seconds that a command waits for slow storages; a healthy Ceph can take three."""
+PATIENCE: Final = 10.0
+"""Seconds after the last answer until the remaining storages count as hanging. A busy node needs several."""
+TIMEOUT: Final = 25.0
+"""Seconds for all storages; less than the prober keeps an answer, so none is queried twice."""
 POLL_INTERVAL: Final = 0.1
 
 _TOOLS: Final = {
@@ -45,15 +47,24 @@ class Alerts:
 
 
 def measure(
-    settings: Settings, node: str, storages: Mapping[str, Storage], patience: float = PATIENCE
+    settings: Settings, node: str, storages: Mapping[str, Storage], timeout: float = TIMEOUT
 ) -> list[Status]:
-    """Query all storages of this node in parallel. One that hangs costs ``patience`` seconds in all."""
-    found, deadline = local_storages(storages, node), time.monotonic() + patience
+    """Query all storages of this node in parallel, until all have answered or the rest seem to hang."""
+    found, started = local_storages(storages, node), time.monotonic()
     mounts = parse_mounts(settings.at("/proc/mounts").read_text("utf-8", "surrogateescape"))
+    answered_at: dict[str, float] = {}
+
+    def ask(questions: Iterable[Question]) -> Mapping[str, Answer]:
+        answers = prober.ask(questions)
+        for name in (name for name, answer in answers.items() if not answer.late):
+            answered_at.setdefault(name, time.monotonic())
+        return answers
+
     with closing(Prober()) as prober:
         while True:
-            result = statuses(found, mounts, settings.root, prober.ask)
+            result = statuses(found, mounts, settings.root, ask)
             pending = any(isinstance(status.space, SpaceError) and status.space.late for status in result)
+            deadline = min(started + timeout, max(answered_at.values(), default=started) + PATIENCE)
             if not pending or time.monotonic() >= deadline:
                 return [_with_package(status, storages[status.storage.name]) for status in result]
             time.sleep(POLL_INTERVAL)
