@@ -15,6 +15,7 @@ from tempfile import TemporaryFile
 from typing import IO, Final
 
 from quorate.base.commands import COMMAND_PATH, CommandError, Result, start
+from quorate.storage import stall
 from quorate.storage.flushing import flush_device, flush_open_file, write_back_in_background
 from quorate.storage.location import BlockDevice, File, Location, filename
 from quorate.storage.names import StorageError
@@ -71,8 +72,8 @@ def convert(
     if isinstance(target, File):
         modify([*words, "--", source, str(target.path)], target.path, report)
         return
-    # Out-of-order writes keep several requests in flight. The default cache mode would never flush.
-    words += ["-W", "-t", "none" if isinstance(target, BlockDevice) else "writeback"]
+    # Out-of-order writes keep several requests in flight. Without a cache, every write reports its own error.
+    words += ["-W", "-t", "none"]
     argv = [*words, "--", source, filename(target)]
     _check_closed(argv, _run(argv, (0,), None, report))
     if isinstance(target, BlockDevice):  # qemu-img ignores the result of its last flush
@@ -104,7 +105,7 @@ def _check_closed(arguments: Sequence[str], result: Result) -> None:
 def _run(
     arguments: Sequence[str], accept: Sequence[int], image: int | None, report: Callable[[str], None] | None
 ) -> Result:
-    argv = ["qemu-img", *arguments]
+    argv = ["qemu-img", *map(_with_ceph_timeouts, arguments)]
     with TemporaryFile() as stdout, TemporaryFile() as stderr:
         process = start(argv, stdout=stdout, stderr=stderr)
         try:
@@ -117,6 +118,14 @@ def _run(
         reason = f"got signal {-result.status}" if result.status < 0 else f"exit code {result.status}"
         raise CommandError(argv, reason, result.stderr)
     return result
+
+
+def _with_ceph_timeouts(argument: str) -> str:
+    """librbd retries a dead cluster forever, and its CPU time would pass for progress."""
+    if not argument.startswith("rbd:"):
+        return argument
+    keys = ("rados_osd_op_timeout", "rados_mon_op_timeout", "client_mount_timeout")
+    return ":".join([argument, *(f"{key}={stall.STALL_TIMEOUT:.0f}" for key in keys)])
 
 
 def _watch(process: subprocess.Popen[bytes], what: str, image: int | None, tick: Callable[[], None]) -> None:
