@@ -104,7 +104,11 @@ class CephClient:
         plain = [line for line in lines if not re.match(r"\d{4}-\d\d-\d\dT|.*% complete", line)]
         reason = f"got signal {-status}" if status < 0 else f"exit code {status}"
         text = "; ".join((plain or lines)[-5:]) or reason
-        if is_rejected(stderr):
+        if is_rejected(stderr) and self.monitors and self.keyring is None and self.keyfile is None:
+            text = (
+                f"Ceph requires authentication: give the key of 'client.{self.user}' with --keyring ({text})"
+            )
+        elif is_rejected(stderr):
             text = f"Ceph rejected user 'client.{self.user}': check the user name and its key ({text})"
         elif is_unreachable(stderr):
             where = ", ".join(map(str, self.monitors)) or f"see '{self.conf}'"

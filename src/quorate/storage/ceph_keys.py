@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from quorate.cfs.client import CfsError
+from quorate.config.ceph import CephConf, CephConfError
 from quorate.config.storage import Storage
 from quorate.node.host import Host
 from quorate.storage.ceph_client import (
@@ -26,6 +27,7 @@ from quorate.storage.ceph_client import (
     conf_file,
     is_rejected,
     key_file,
+    parse_monitors,
     storage_client,
     user_of,
 )
@@ -77,15 +79,20 @@ class CephKeys:
         """Return the key file and the settings file, relative to /etc/pve."""
         return key_file(self.name, self.storage.kind), conf_file(self.name)
 
+    def written_files(self) -> tuple[str, ...]:
+        """Return all files that `add` may write."""
+        needs_own = not self._client().monitors and not self.host.cfs.exists(self._own_keyring)
+        return (*self.files(), self._own_keyring) if needs_own else self.files()
+
     def add(self, secrets: Mapping[str, str]) -> None:
         """Store the given key; else keep one that is in place; else copy the admin's of our own Ceph."""
-        external, user = bool(self._client().monitors), user_of(self.storage)
+        external = bool(self._client().monitors)
         text = secrets.get("keyring", self._read(self.files()[0]))
         if text is None and not external:
-            text = self._read(f"priv/ceph.client.{user}.keyring") or self._read(ADMIN_KEYRING)
+            text = self._read(self._own_keyring) or self._read(ADMIN_KEYRING)
         if text is not None:
             self._write(self.files()[0], self._content(text))
-        self.ensure_conf()
+        self.publish_keyring()
 
     def change(self, secrets: Mapping[str, str]) -> None:
         """Replace the key, unless Ceph rejects the new one. A cluster that is down does not prevent it."""
@@ -94,8 +101,11 @@ class CephKeys:
         content = self._content(secrets["keyring"])
         if self.storage.is_for(self.host.node):
             self._try_key(content)
+        previous = self._read(self.files()[0])
+        if previous and not self._client().monitors and previous == self._read(self._own_keyring):  # our copy
+            self._write(self._own_keyring, content)
         self._write(self.files()[0], content)
-        self.ensure_conf()
+        self.publish_keyring()
 
     def remove(self) -> None:
         try:
@@ -105,26 +115,42 @@ class CephKeys:
             raise StorageError(str(err)) from err
 
     def check_online(self) -> None:
-        """Raise unless the storage's Ceph is configured and, if external, accepts connections."""
-        if monitors := self._client().monitors:
-            check_online(self.name, monitors)
-        elif not self.host.cfs.exists(OWN_CONF):
+        """Raise unless the storage's Ceph is configured and a monitor accepts connections."""
+        monitors = self._client().monitors
+        if not monitors and not self.host.cfs.exists(OWN_CONF):
             raise StorageError(
                 f"storage '{self.name}' has no 'monhost', and this cluster has no Ceph of its own: set"
                 " 'monhost' to the monitors of an external Ceph, or create one with 'pveceph init'"
             )
+        # Ceph can also find its monitors by other settings and through DNS; then its tools report an outage
+        if monitors := monitors or parse_monitors(self._settings(OWN_CONF).get("global", "mon_host")):
+            check_online(self.name, monitors)
 
-    def ensure_conf(self) -> None:
-        """Name the keyring in an external cluster's settings: ``blockdev-add`` has no option for it."""
+    def publish_keyring(self) -> None:
+        """Let QEMU find the key through Ceph's settings: ``blockdev-add`` has no option for a keyring."""
         client = self._client()
-        if not client.monitors or client.keyring is None:
+        if client.keyring is None:
             return
-        text = self._read(conf_file(self.name)) or ""
-        if re.search(r"^\s*keyring\s*=", text, re.MULTILINE):
-            return
-        section = f"[global]\n\tkeyring = {client.keyring}\n"
-        text, found = re.subn(r"^\s*\[global\].*\n?", lambda _: section, text, count=1, flags=re.MULTILINE)
-        self._write(conf_file(self.name), text if found else section + text)
+        if client.monitors:
+            settings = self._settings(conf_file(self.name))
+            if not any(
+                settings.get(name, "keyring") for name in ("global", "client", f"client.{client.user}")
+            ):
+                settings.set("global", "keyring", str(client.keyring))
+                self._write(conf_file(self.name), settings.to_text())
+        elif not self.host.cfs.exists(self._own_keyring) and (text := self._read(self.files()[0])):
+            self._write(self._own_keyring, text)
+
+    @property
+    def _own_keyring(self) -> str:
+        """Where the ceph.conf of ``pveceph init`` tells clients to look."""
+        return f"priv/ceph.client.{user_of(self.storage)}.keyring"
+
+    def _settings(self, file: str) -> CephConf:
+        try:
+            return CephConf(self._read(file) or "")
+        except CephConfError as err:
+            raise StorageError(f"unable to parse '{self.host.settings.mountpoint / file}': {err}") from err
 
     def _client(self) -> CephClient:
         return storage_client(self.name, self.storage, self.host.settings)

@@ -55,13 +55,13 @@ class RbdDriver(BlockDriver):
         self._keys.remove()
 
     def secret_files(self) -> tuple[str, ...]:
-        return self._keys.files()
+        return self._keys.written_files()
 
     def activate(self) -> None:
         require_tool("rbd", f"unable to activate storage '{self.name}'")
         self._keys.check_online()
         if self.host.cfs.quorate():
-            self._keys.ensure_conf()
+            self._keys.publish_keyring()
 
     def list_volumes(self, vmid: int | None = None) -> list[Volume]:
         volumes: list[Volume] = []
@@ -144,10 +144,10 @@ class RbdDriver(BlockDriver):
         return bool(rbd_users.users(self._pool, self._kernel(volume)))
 
     def is_open_elsewhere(self, volume: VolumeName) -> bool:
-        return bool(rbd_users.remote_users(self._pool, volume.file))
+        return bool(rbd_users.remote_users(self.host, self._pool, volume.file))
 
     def break_lock(self, volume: VolumeName) -> list[str]:
-        return rbd_users.break_remote_locks(self._pool, volume.file)
+        return rbd_users.break_remote_locks(self.host, self._pool, volume.file)
 
     def is_active(self, volume: VolumeName, snapshot: str | None = None) -> bool:
         return not self._krbd or self._kernel(volume, snapshot).is_linked()

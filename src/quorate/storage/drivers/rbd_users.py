@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import contextlib
-import socket
 from pathlib import Path
 from typing import Final
 
+from quorate.base.commands import CommandError
+from quorate.node.host import Host
 from quorate.storage.drivers.rbd_kernel import KernelImage, is_device_open
 from quorate.storage.drivers.rbd_pool import Pool, host_of
-from quorate.storage.names import VolumeMissingError
+from quorate.storage.names import StorageError, VolumeMissingError
 
 WATCH_TIMEOUT: Final = 40.0
 """Seconds until Ceph has dropped the watch of a killed client: its default of 30, and a margin."""
@@ -32,38 +33,36 @@ def users(pool: Pool, image: KernelImage) -> list[str]:
         except VolumeMissingError:
             return []
         hosts = sorted({host for host, client in watchers if mapping is None or client != mapping.client_id})
-        if not hosts or not all(map(_is_local, hosts)) or _is_argument(pool.spec(image.image)):
+        if not hosts or not all(_is_local(image.host, address) for address in hosts):
             return hosts
-        if clock.monotonic() >= deadline:
+        if _is_argument(pool.spec(image.image)) or clock.monotonic() >= deadline:
             return hosts
         clock.sleep(POLL_INTERVAL)
 
 
-def remote_users(pool: Pool, image: str) -> list[str]:
+def remote_users(host: Host, pool: Pool, image: str) -> list[str]:
     """Return the addresses of the other hosts that have an image open or mapped."""
     try:
-        return sorted({host for host, _ in pool.watchers(image) if not _is_local(host)})
+        return sorted({address for address, _ in pool.watchers(image) if not _is_local(host, address)})
     except VolumeMissingError:
         return []
 
 
-def break_remote_locks(pool: Pool, image: str) -> list[str]:
+def break_remote_locks(host: Host, pool: Pool, image: str) -> list[str]:
     """Remove the exclusive lock of another host's client, which Ceph then blocklists; return its address."""
     broken = []
     for lock in pool.locks(image):
-        if lock.id.startswith("auto ") and not _is_local(host_of(lock.address)):
+        if lock.id.startswith("auto ") and not _is_local(host, host_of(lock.address)):
             pool.change("unlock", image, "lock", "rm", pool.spec(image), lock.id, lock.holder)
             broken.append(lock.address)
     return broken
 
 
-def _is_local(address: str) -> bool:
+def _is_local(host: Host, address: str) -> bool:
     try:
-        with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as probe:
-            probe.bind((address, 0))
-    except OSError:
-        return False
-    return True
+        return host.has_address(address)
+    except (ValueError, CommandError) as err:
+        raise StorageError(f"unable to check whether Ceph's client '{address}' is this node: {err}") from err
 
 
 def _is_argument(spec: str) -> bool:
