@@ -1,0 +1,382 @@
+"""The drivers ``rbd`` (through librbd) and ``cephfs`` (through FUSE) on a real, external Ceph."""
+
+import json
+from contextlib import contextmanager
+
+import pytest
+
+from lab.ceph import ADMIN_KEYRING, CONFIG, ExternalCeph
+from lab.cluster import wait_mounted
+from lab.waiting import wait_for
+from tests.lab.guide import PAGES, perform_and_count, read_guide
+from tests.lab.support_contract import CASES, Contract
+from tests.lab.support_rbd import (
+    MIB,
+    add_storage,
+    listed,
+    opened,
+    path_of,
+    qemu_io,
+    rbd,
+    rbd_json,
+    use_storages,
+)
+
+OPEN_BLOCK_NODE = """
+from quorate.storage.location import block_node
+location = storages.location(storages.allocate("{storage}", 130, 1 << 20))
+subprocess.run(["qemu-img", "info", "json:" + json.dumps(block_node(location))], check=True)
+"""
+
+
+@pytest.fixture(scope="module")
+def lab(laboratories):
+    with laboratories.lab(nodes=1, ceph=True, daemons=False) as lab:
+        yield lab
+
+
+@pytest.fixture(scope="module")
+def node(lab):
+    node = lab.nodes[0]
+    node.systemctl("unmask", "pve-cluster")
+    node.systemctl("start", "pve-cluster")
+    wait_mounted(node)
+    return node
+
+
+@pytest.fixture(scope="module")
+def ceph(node):
+    ceph = ExternalCeph(node).create()
+    add_storage(node, ceph, "rbd", "ext")
+    return ceph
+
+
+@pytest.fixture(scope="module")
+def contract(node, ceph):
+    with Contract(node, "ext") as contract:
+        yield contract
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_contract(contract, case):
+    contract.run(case)
+
+
+@pytest.fixture
+def clean(node, ceph):
+    """Delete the images that a test leaves in the storage ``ext``."""
+    yield
+    use_storages(
+        node,
+        """
+        for entry in sorted(storages.volumes("ext"), key=lambda entry: -entry["vmid"]):
+            storages.free(entry["volid"])
+        """,
+    )
+
+
+@contextmanager
+def storage(node, ceph, kind, name, *options, **keywords):
+    add_storage(node, ceph, kind, name, *options, **keywords)
+    try:
+        yield
+    finally:
+        node.run(["pvesm", "remove", name])
+
+
+def key_files(node, name):
+    return sorted(
+        file for file in node.run(["ls", "/etc/pve/priv/ceph"]).stdout.split() if f"{name}." in file
+    )
+
+
+def test_images_created_with_rbd_alone_are_taken_over(node, ceph, clean):
+    for image in ("base-100-disk-0", "vm-100-cloudinit", "foreign"):
+        rbd(ceph, "create", "--size", "8M", image)
+    qemu_io(node, path_of(node, "ext:base-100-disk-0"), "write -P 7 5M 4k")
+    rbd(ceph, "snap", "create", "base-100-disk-0@__base__")
+    rbd(ceph, "snap", "protect", "base-100-disk-0@__base__")
+    rbd(ceph, "clone", "base-100-disk-0@__base__", "vm-101-disk-0")
+    rbd(ceph, "snap", "create", "vm-101-disk-0@before")
+    clone = "ext:base-100-disk-0/vm-101-disk-0"
+    assert listed(node, "ext") == dict.fromkeys(
+        ["ext:base-100-disk-0", "ext:vm-100-cloudinit", clone], 8 * MIB
+    )
+    path, keys = path_of(node, clone), "/etc/pve/priv/ceph/ext"
+    assert path == (
+        f"rbd:rbd/vm-101-disk-0:conf={keys}.conf:mon_host={ceph.monhost}:auth_supported=cephx"
+        f":id=admin:keyring={keys}.keyring"
+    )
+    qemu_io(node, path, "write -P 8 0 4k")
+    # The export of a clone includes its parent's data, in objects that it has written and in others
+    node.run(
+        ["sh", "-ec", f"pvesm export {clone} raw+sparse - | pvesm import ext:vm-102-disk-0 raw+sparse -"]
+    )
+    qemu_io(node, path_of(node, "ext:vm-102-disk-0"), "read -P 8 0 4k", "read -P 7 5M 4k")
+    use_storages(node, f"storages.snapshot('{clone}', 'roll back to', 'before')")
+    qemu_io(node, path, "read -P 0 0 4k", "read -P 7 5M 4k")
+    assert "rbd/vm-101-disk-0" in node.run(["pvesm", "free", "ext:base-100-disk-0"], check=False).stderr
+    assert rbd_json(ceph, "snap", "ls", "base-100-disk-0")[0]["protected"] == "true"
+
+
+def test_open_image_keeps_its_snapshots_when_deletion_is_refused(node, ceph, clean):
+    rbd(ceph, "create", "--size", "8M", "vm-110-disk-0")
+    with opened(node, path_of(node, "ext:vm-110-disk-0")) as qemu:
+        use_storages(node, "storages.snapshot('ext:vm-110-disk-0', 'create', 'live')")
+        assert "wrote" in qemu("write -P 2 0 4k")
+        for call in ("free('ext:vm-110-disk-0')", "snapshot('ext:vm-110-disk-0', 'roll back to', 'live')"):
+            assert (
+                f"is open or mapped on {node.address()}"
+                in use_storages(node, f"storages.{call}", False).stderr
+            )
+    use_storages(node, "storages.snapshot('ext:vm-110-disk-0', 'roll back to', 'live')")
+    qemu_io(node, path_of(node, "ext:vm-110-disk-0"), "read -P 1 0 4k")
+
+
+@pytest.mark.long
+def test_stream_of_a_huge_sparse_image_has_only_its_data(node, ceph, clean):
+    rbd(ceph, "create", "--size", "1T", "vm-120-disk-0")
+    qemu_io(node, path_of(node, "ext:vm-120-disk-0"), "write -P 3 900G 4k")
+
+    def reads():
+        return json.loads(ceph.run(["ceph", "daemon", "osd.0", "perf", "dump", "osd"]).stdout)["osd"]["op"]
+
+    before = reads()
+    copy = "pvesm export ext:vm-120-disk-0 raw+sparse - | pvesm import ext:vm-121-disk-0 raw+sparse -"
+    node.run(["sh", "-ec", copy])
+    assert reads() - before < 1000  # the image has 262,144 objects
+    qemu_io(node, path_of(node, "ext:vm-121-disk-0"), "read -P 3 900G 4k")
+
+
+def test_blockdev_add_finds_the_key(node, ceph, clean):
+    assert "virtual size: 1 MiB" in use_storages(node, OPEN_BLOCK_NODE.format(storage="ext")).stdout
+
+
+@pytest.mark.long
+def test_restricted_user_with_namespace_and_data_pool(node, ceph):
+    ceph.add_pool("data")
+    options = ["--namespace", "tenant", "--data-pool", "data", "--username", "pve"]
+    osd = "profile rbd pool=rbd namespace=tenant, profile rbd pool=data namespace=tenant"
+    key = ceph.run(
+        ["ceph", "auth", "get-or-create-key", "client.pve", "mon", "profile rbd", "osd", osd]
+    ).stdout
+    node.write_file("/root/key", key.strip())
+    refused = add_storage(node, ceph, "rbd", "tenant", *options[:4], check=False)
+    assert "rbd namespace create rbd/tenant" in refused.stderr
+    rbd(ceph, "namespace", "create", "rbd/tenant")
+    with storage(node, ceph, "rbd", "tenant", *options, keyring="/root/key"):
+        use_storages(
+            node, "storages.clone(storages.make_base(storages.allocate('tenant', 140, 1 << 20)), 141)"
+        )
+        clone = "tenant:base-140-disk-0/vm-141-disk-0"
+        qemu_io(node, path_of(node, clone), "write -P 4 0 4k")
+        copy = f"pvesm export {clone} raw+size - | pvesm import tenant:vm-142-disk-0 raw+size -"
+        node.run(["sh", "-ec", copy])
+        assert list(listed(node, "tenant")) == ["tenant:base-140-disk-0", clone, "tenant:vm-142-disk-0"]
+        for image in ("base-140-disk-0", "vm-141-disk-0", "vm-142-disk-0"):
+            assert rbd_json(ceph, "info", f"rbd/tenant/{image}")["data_pool"] == "data"
+        assert listed(node, "ext") == {}
+        use_storages(node, f"storages.free('{clone}'), storages.free('tenant:base-140-disk-0')")
+    assert key_files(node, "tenant") == []
+    assert rbd_json(ceph, "ls", "rbd/tenant") == ["vm-142-disk-0"]
+
+
+@pytest.mark.long
+def test_own_ceph_with_the_admin_key_or_a_restricted_user(node, ceph, clean):
+    node.write_file(
+        "/etc/pve/ceph.conf",
+        f"[global]\nmon_host = {ceph.monhost}\n[client]\nkeyring = /etc/pve/priv/$cluster.$name.keyring\n",
+    )
+    node.write_file("/etc/pve/priv/ceph.client.admin.keyring", ceph.keyring())
+    caps = ["mon", "profile rbd", "osd", "profile rbd"]
+    ceph.run(["ceph", "auth", "get-or-create", "client.own", *caps, "-o", "/root/own"])
+    for options in ([], ["--username", "own", "--keyring", "/root/own"]):
+        node.run(["pvesm", "add", "rbd", "own", *options])
+        use_storages(node, OPEN_BLOCK_NODE.format(storage="own"))
+        node.run(["pvesm", "remove", "own"])
+    assert node.read_file("/etc/pve/priv/ceph.client.admin.keyring") == ceph.keyring()
+    node.run(["rm", "/etc/pve/ceph.conf"])
+    assert "pveceph init" in node.run(["pvesm", "add", "rbd", "own"], check=False).stderr
+
+
+@pytest.mark.long
+def test_lock_of_another_host_is_broken_and_its_writes_fail(node, ceph):
+    rbd(ceph, "create", "--size", "8M", "vm-180-disk-0")
+    as_another_host = """
+        Host.has_address = lambda *_: False
+        print(storages.is_open_elsewhere("ext:vm-180-disk-0"), len(storages.break_lock("ext:vm-180-disk-0")))
+        """
+    with opened(node, path_of(node, "ext:vm-180-disk-0")) as qemu:
+        assert use_storages(node, as_another_host.replace("Host.", "# ")).stdout == "False 0\n"
+        assert use_storages(node, as_another_host).stdout == "True 1\n"
+        qemu_io(node, path_of(node, "ext:vm-180-disk-0"), "write -P 2 0 4k", "flush")
+        qemu("write -P 3 0 4k")
+    qemu_io(node, path_of(node, "ext:vm-180-disk-0"), "read -P 2 0 4k")
+    rbd(ceph, "rm", "vm-180-disk-0")
+
+
+def test_wrong_key_or_pool_is_refused_and_existing_keys_survive(node, ceph):
+    wrong = node.run(["ceph-authtool", "--gen-print-key"]).stdout
+    node.write_file("/root/wrong", wrong)
+    by_hand = ceph.keyring().replace("\n", "\r\n")
+    node.write_file("/etc/pve/priv/ceph/manual.keyring", by_hand)
+    digest = node.run(["sha256sum", "/etc/pve/priv/ceph/manual.keyring"]).stdout
+    for options, keyring, message in (
+        ([], "/root/wrong", "Ceph rejected user 'client.admin'"),
+        (["--pool", "typo"], None, "Ceph has no pool 'typo'"),
+    ):
+        refused = add_storage(node, ceph, "rbd", "manual", *options, keyring=keyring, check=False)
+        assert message in refused.stderr
+        assert wrong.strip() not in refused.stderr
+        assert key_files(node, "manual") == ["manual.keyring"]
+        assert node.run(["sha256sum", "/etc/pve/priv/ceph/manual.keyring"]).stdout == digest
+    assert "--keyring" in add_storage(node, ceph, "rbd", "keyless", keyring=None, check=False).stderr
+    with storage(node, ceph, "rbd", "manual", keyring=None):
+        assert (
+            "rejected" in node.run(["pvesm", "set", "manual", "--keyring", "/root/wrong"], check=False).stderr
+        )
+        assert listed(node, "manual") == {}
+        node.run(["pvesm", "set", "manual", "--keyring", ADMIN_KEYRING])
+
+
+@pytest.mark.long
+def test_long_operations_fail_when_ceph_stops_responding(node, ceph, clean):
+    rbd(ceph, "create", "--size", "8M", "vm-150-disk-0")
+    ceph.freeze("osd")
+    try:
+        result = use_storages(
+            node,
+            """
+            from quorate.storage import qemu_img
+            stall.STALL_TIMEOUT = 3
+            driver = storages.driver("ext")
+            volume = driver.parse_name("vm-150-disk-0")
+            for operation in (
+                lambda: list(driver.read_pieces(volume, None, 8 << 20)),
+                lambda: driver.write_pieces(volume, [(0, b"x")]),
+            ):
+                try:
+                    operation()
+                except stall.StalledError as err:
+                    print(err)
+            with qemu_img.explaining("unable to copy"):
+                qemu_img.convert(["-f", "raw", "-O", "raw"], "/etc/passwd", driver.location(volume))
+            """,
+            check=False,
+        )
+    finally:
+        ceph.thaw("osd")
+    assert result.stdout.count("made no progress") == 2
+    assert "Connection timed out" in result.stderr
+
+
+@pytest.mark.long
+def test_stopped_monitor_is_reported_and_blocks_no_other_storage(node, ceph):
+    ceph.stop("mon")
+    try:
+        assert "storage 'ext' is not online" in node.run(["pvesm", "list", "ext"], check=False).stderr
+        status = node.run(["pvesm", "status"]).stdout.splitlines()[1:]
+        assert {row.split()[0]: row.split()[2] for row in status} == {"ext": "inactive", "local": "active"}
+        use_storages(node, "storages.deactivate_volume('ext:vm-100-disk-0')")
+    finally:
+        ceph.start("mon")
+    ceph.run(["ceph", "fsid"])
+
+
+@pytest.mark.long
+def test_image_of_a_killed_qemu_can_be_deleted_at_once(node, ceph):
+    rbd(ceph, "create", "--size", "8M", "vm-160-disk-0")
+    command = [
+        "qemu-io",
+        "-f",
+        "raw",
+        "-c",
+        "write 0 4k",
+        "-c",
+        "sigraise 9",
+        path_of(node, "ext:vm-160-disk-0"),
+    ]
+    node.run(command, check=False)
+    assert rbd_json(ceph, "status", "vm-160-disk-0")["watchers"]
+    node.run(["pvesm", "free", "ext:vm-160-disk-0"], timeout=120)
+    assert "vm-160-disk-0" not in rbd_json(ceph, "ls")
+
+
+@pytest.mark.long
+def test_interrupted_deletion_is_listed_and_can_be_repeated(node, ceph):
+    rbd(ceph, "create", "--size", "40G", "--image-feature", "layering", "vm-170-disk-0")
+    remove = node.start_process(["rbd", "-c", CONFIG, "rm", "vm-170-disk-0"])
+    assert remove.stdout.read(len("\rRemoving image")).strip() == "Removing image"
+    remove.kill()
+    assert listed(node, "ext") == {"ext:vm-170-disk-0": 0}
+    wait_for(
+        lambda: node.run(["pvesm", "free", "ext:vm-170-disk-0"], check=False, timeout=300).returncode == 0,
+        timeout=300,
+        period=5,
+        what="the killed client's watch to expire",
+    )
+    assert listed(node, "ext") == {}
+    assert rbd_json(ceph, "trash", "ls", "--all") == []
+
+
+@pytest.mark.long
+def test_listing_1000_images_takes_two_calls(node, ceph):
+    ceph.add_pool("many")
+    create = f"""
+import rados, rbd
+with rados.Rados(conffile="{CONFIG}") as cluster, cluster.open_ioctx("many") as pool:
+    for vmid in range(1000, 2000):
+        rbd.RBD().create(pool, f"vm-{{vmid}}-disk-0", 1 << 20, features=1)
+"""
+    node.run(["/usr/bin/python3", "-c", create], timeout=500)
+    with storage(node, ceph, "rbd", "many", "--pool", "many"):
+        count = """
+            import sys
+            calls = []
+            sys.addaudithook(lambda event, arguments: event == "subprocess.Popen" and calls.append(arguments))
+            print(len(storages.volumes("many")), len(calls))
+            """
+        assert use_storages(node, count).stdout.split() == ["1000", "2"]
+
+
+@pytest.fixture(scope="module")
+def filesystem(ceph):
+    ceph.add_filesystem()
+
+
+@pytest.mark.long
+def test_cephfs_fuse_mount_fulfils_the_contract_and_recovers_from_a_crash(filesystem, node, ceph):
+    unit = r"mnt-pve-my\x2dfiles.mount"
+    with storage(node, ceph, "cephfs", "my-files", "--fuse", "1", "--content", "iso,backup"):
+        assert node.read_file("/etc/pve/priv/ceph/my-files.secret") == f"{ceph.secret()}\n"
+        assert "fuse.ceph-fuse" in node.run(["findmnt", "/mnt/pve/my-files"]).stdout
+        with Contract(node, "my-files") as contract:
+            for case in CASES:
+                contract.run(case)
+        node.run(
+            ["sh", "-ec", "echo x > /mnt/pve/my-files/template/iso/a.iso; sync /mnt/pve/my-files/*/iso/*"]
+        )
+        node.systemctl("kill", "--signal=KILL", unit)
+        assert listed(node, "my-files") == {"my-files:iso/a.iso": 2}
+        node.run(["pvesm", "set", "my-files", "--subdir", "/dump"])
+        assert listed(node, "my-files") == {}
+    assert "my-files" not in node.read_file("/proc/mounts")
+    assert key_files(node, "my-files") == []
+
+
+@pytest.mark.long
+def test_guide(filesystem, lab, record_property):
+    perform_and_count(lab, read_guide(PAGES / "ceph-storage.md"), record_property)
+
+
+@pytest.mark.long
+def test_cephfs_failed_mount_names_its_cause_and_leaves_nothing(filesystem, node, ceph, allow_warnings):
+    allow_warnings("mnt-pve-bad.mount")
+    for option, value, message in (
+        ("--fs-name", "typo", "available: cephfs"),
+        ("--subdir", "/typo", "No such"),
+    ):
+        refused = add_storage(node, ceph, "cephfs", "bad", "--fuse", "1", option, value, check=False)
+        assert message in refused.stderr
+    assert key_files(node, "bad") == []
+    assert "bad" not in node.run(["ls", "/run/systemd/system"]).stdout
