@@ -1,6 +1,8 @@
 """Runs the cases of `support_node_vm_life` inside a node, all in one process."""
 
 import ast
+import base64
+import subprocess
 from pathlib import Path
 
 from lab.ceph import ADMIN_KEYRING, ExternalCeph
@@ -29,6 +31,19 @@ def prepare(node):
     wait_mounted(node)
     node.run(["mkdir", "-p", f"/etc/pve/nodes/{node.name}/qemu-server", "/etc/pve/priv/lock"])
     node.run(["pvesm", "add", "dir", "files", "--path", "/srv/files", "--content", "images"])
+
+
+def install_swtpm(node):
+    """Copy the machine's swtpm, with its libraries, to a node of the same Debian release."""
+    script = """
+        programs=$(dpkg -L swtpm swtpm-tools | grep -E '^/(usr/bin|etc)/.'; echo /usr/bin/certtool)
+        libraries=$(ldd $programs 2>/dev/null | awk '$2 == "=>" {sub("^/lib/", "/usr/lib/", $3); print $3}')
+        printf '%s\\n' $programs $libraries | sort -u | grep -vE '/lib(c|m|glib-2.0|crypto)\\.so' |
+            tar -czh --files-from - 2>/dev/null
+    """
+    archive = subprocess.run(["sh", "-ec", script], check=True, capture_output=True).stdout
+    unpack = "base64 -d | tar -xz --skip-old-files -C /; mkdir -p /var/lib/swtpm-localca"
+    node.run(["sh", "-ec", unpack], input=base64.b64encode(archive).decode(), timeout=120)
 
 
 def add_rbd(node, name="rbd", *options):

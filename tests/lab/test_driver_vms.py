@@ -6,7 +6,15 @@ import pytest
 
 from lab.checking_guest import NO_KVM, kvm_runs_guest
 from lab.checking_vm import CheckingVM
-from tests.lab.support_vm_life import CASES, VmLife, add_local_storages, add_rbd, add_zfs, prepare
+from tests.lab.support_vm_life import (
+    CASES,
+    VmLife,
+    add_local_storages,
+    add_rbd,
+    add_zfs,
+    install_swtpm,
+    prepare,
+)
 
 
 @pytest.fixture(scope="module")
@@ -21,6 +29,7 @@ def namespace_node(laboratories):
 def uml_node(laboratories):
     with laboratories.lab(nodes=1, kernel="uml", ceph=True, daemons=False) as lab:
         prepare(lab.nodes[0])
+        install_swtpm(lab.nodes[0])
         add_local_storages(lab.nodes[0])
         yield lab.nodes[0]
 
@@ -28,6 +37,7 @@ def uml_node(laboratories):
 @pytest.fixture(scope="module")
 def zfs_node(laboratories):
     with laboratories.lab(nodes=1, kernel="qemu", zfs=True, daemons=False) as lab:
+        install_swtpm(lab.nodes[0])
         prepare(lab.nodes[0])
         yield lab.nodes[0]
 
@@ -56,7 +66,12 @@ def life(request):
         yield life
 
 
-@pytest.mark.parametrize("case", CASES)
+SLOW = ("clones_", "efi_", "snapshot_of_a_writing_")
+
+
+@pytest.mark.parametrize(
+    "case", [pytest.param(case, marks=pytest.mark.long if case.startswith(SLOW) else ()) for case in CASES]
+)
 def test_vm(life, case):
     life.run(case)
 
