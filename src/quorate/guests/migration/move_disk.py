@@ -55,6 +55,7 @@ from quorate.guests.sizes import size_text
 from quorate.guests.watcher import watched
 from quorate.node.host import Host
 from quorate.storage.driver import Feature
+from quorate.storage.location import filename
 from quorate.storage.names import StorageError, parse_any_name, parse_volume_id
 from quorate.storage.storages import Storages
 
@@ -200,6 +201,8 @@ class _Move:
                 undo.pop_all()
             if is_live:
                 self._switch(monitor)
+            else:
+                self._change_medium(monitor)
 
     def recover(self) -> None:
         """Finish or roll back a move whose process was killed, depending on what the config names."""
@@ -211,6 +214,8 @@ class _Move:
             elif self._is_in_use(monitor):
                 self._switch(monitor)
                 deactivate_volume(self.host, self.vmid, self.drive.file)
+            else:
+                self._change_medium(monitor)
             if self.was_executing and running_pid(self.host.settings, self.vmid) is not None:
                 undo_pause(monitor)
 
@@ -222,6 +227,18 @@ class _Move:
         is_base = parse_any_name(parse_volume_id(self.drive.file).name).is_base
         if is_base and Feature.TEMPLATE in storages.features(self.new):
             self.new = storages.make_base(self.new)
+
+    def _change_medium(self, monitor: KeptMonitor) -> None:
+        """Insert the copy of a cloud-init drive. A mirror's target would stay open after an eject."""
+        if not self.drive.is_cloud_init or running_pid(self.host.settings, self.vmid) is None:
+            return
+        try:
+            if inserted_image(monitor, self.key) is not None:
+                path = filename(activate_volume(self.host, self.vmid, self.new))
+                medium = {"id": self.key, "filename": path, "format": Drive(self.new).format, "force": True}
+                monitor.execute("blockdev-change-medium", {**medium, "read-only-mode": "read-only"})
+        except (MonitorError, StorageError) as err:
+            self.host.out.warning(f"'{self.new}' is inserted only at the VM's next start: {err}")
 
     def _mirror(self, monitor: KeptMonitor, held: ExitStack) -> None:
         """Return with the copy flushed and the guest's I/O to this disk waiting."""
@@ -251,8 +268,9 @@ class _Move:
         if "cache" in self.drive.options:
             is_direct = self.drive.options["cache"] in ("none", "directsync")
         else:
-            is_disk = self.key != firmware.KEY and not self.drive.is_cdrom
-            is_direct = is_disk and Feature.DIRECT_IO in Storages(self.host).features(self.new)
+            is_direct = self.key != firmware.KEY and Feature.DIRECT_IO in Storages(self.host).features(
+                self.new
+            )
         return replace(target, options={**target.options, "cache": {"direct": is_direct}})
 
     def _name_new(self) -> None:
@@ -354,6 +372,7 @@ class _Move:
         return BlockJobs(monitor, self.host.clock, self.host.out.line, [device_of(self.key)])
 
     def _is_in_use(self, monitor: KeptMonitor) -> bool:
-        if self.key in UNUSED or running_pid(self.host.settings, self.vmid) is None:
+        """Return whether the disk has to be mirrored."""
+        if self.key in UNUSED or self.drive.is_cdrom or running_pid(self.host.settings, self.vmid) is None:
             return False
         return inserted_image(monitor, self.key) is not None
