@@ -1,0 +1,69 @@
+"""Starting a VM whose shared disks have no file locks, after its node left the cluster."""
+
+from __future__ import annotations
+
+import pytest
+
+from quorate.cfs.client import Cfs, Member, Members
+from quorate.guests.power import GuestError
+from quorate.guests.qemu.image_locks import excused_locks
+from quorate.guests.recovery_notes import Note, Role, write_note
+from quorate.node.host import Host
+from quorate.storage.names import StorageError
+from quorate.storage.storages import Storages
+from tests.unit.api.test_vm_operations import api as api
+
+RBD, SAN = "rbd:vm-100-disk-0", "san:vm-100-disk-0"
+
+
+@pytest.fixture
+def host(api, monkeypatch):
+    """Node n1. Node n2 is offline, and its last report lists VM 100."""
+    storages = "rbd: rbd\n\tmonhost 10.77.0.1\n\nlvm: san\n\tvgname san\n\tshared 1\n"
+    (api.settings.mountpoint / "storage.cfg").write_text(storages)
+    members = {"n1": Member(1, online=True), "n2": Member(2, online=False)}
+    monkeypatch.setattr(Cfs, "members", lambda _: Members("n1", 1, members, "lab", quorate=True))
+    monkeypatch.setattr(Cfs, "status_of_all", lambda *_: {"n2": b"[100]\0"})
+    monkeypatch.setattr(Storages, "is_open_elsewhere", lambda _, volume: volume.startswith("rbd:"))
+    return Host(settings=api.settings, node="n1")
+
+
+def fence(host):
+    write_note(host.cfs, Note(vmid=100, node="n2", role=Role.FENCED, owner="n1"))
+
+
+def test_image_that_an_unfenced_node_has_open_is_refused(host):
+    with pytest.raises(GuestError, match="is still open, and VM 100 ran on node 'n2'"):
+        excused_locks(host, 100, {"scsi0": RBD})
+    assert excused_locks(host, 101, {"scsi0": "rbd:vm-101-disk-0"}) == []
+
+
+def test_shared_lvm_of_an_unfenced_node_warns(host, capsys):
+    assert excused_locks(host, 100, {"scsi0": SAN}) == []
+    assert f"both write to {SAN}" in capsys.readouterr().err
+
+
+def test_recovery_breaks_the_locks_of_exclusive_disks_once(host, monkeypatch):
+    broken = []
+    monkeypatch.setattr(Storages, "break_lock", lambda _, volume: broken.append(volume) or [])
+    conf = {
+        "scsi0": RBD,
+        "scsi1": "rbd:vm-100-disk-1,shared=1",
+        "scsi2": "rbd:vm-100-disk-2,ro=1",
+        "scsi3": "rbd:vm-200-disk-0",
+        "tpmstate0": "rbd:vm-100-disk-3",
+    }
+    fence(host)
+    for _ in range(2):
+        assert excused_locks(host, 100, conf) == []
+    assert broken == [RBD, "rbd:vm-100-disk-3"]
+
+
+def test_lock_that_cannot_be_broken_does_not_stop_the_recovery(host, monkeypatch, capsys):
+    def refuse(*_):
+        raise StorageError("permission denied")
+
+    monkeypatch.setattr(Storages, "break_lock", refuse)
+    fence(host)
+    assert excused_locks(host, 100, {"scsi0": RBD}) == []
+    assert "may wait for the fenced node's lock: permission denied" in capsys.readouterr().err
