@@ -119,13 +119,13 @@ class Scratch:
         self._group.rename(found.name, name, what)
         return name
 
-    def reclaim(self, volumes: Volumes) -> list[str]:
+    def reclaim(self, volumes: dict[str, LogicalVolume]) -> list[str]:
         """Delete what crashed operations left, and return those that `dispose` has to zero first.
 
-        The caller holds the lock.
+        Deleted volumes are also removed from ``volumes``. The caller holds the lock.
         """
         slow = []
-        for name, found in volumes.items():
+        for name, found in list(volumes.items()):
             if not is_scratch(name) or found.is_open or (worker := worker_host(found)) is None:
                 continue
             if (worker != os.uname().nodename and self._group.is_shared()) or not self._try_claim(name):
@@ -136,6 +136,7 @@ class Scratch:
                 self._host.out.error(f"removing '{self._group.full_name(name)}' of an interrupted operation")
                 self._group.remove([name], f"unable to remove '{self._group.full_name(name)}'")
                 self._forget(name)
+                del volumes[name]
         return slow
 
     def dispose(self, name: str) -> None:
