@@ -53,8 +53,10 @@ def wait_clean(node):
 def troubles(node):
     """Return what ``pvecm doctor`` reports about Ceph, as {code: evidence of all of that code}."""
     done = node.run(["pvecm", "doctor", "--output-format=json"], timeout=TIMEOUT, check=False)
-    found = {}
-    for trouble in json.loads(done.stdout)["troubles"]:
+    report, found = json.loads(done.stdout), {}
+    assert not [text for text in report["unchecked"] if text.startswith("Ceph")], report
+    assert "FILE_SYSTEM_DOWN" not in [trouble["code"] for trouble in report["troubles"]], report
+    for trouble in report["troubles"]:
         if trouble["code"].startswith("CEPH_"):
             found[trouble["code"]] = found.get(trouble["code"], "") + trouble["evidence"]
     return found
