@@ -50,7 +50,7 @@ def publish(host: Host) -> None:
 def daemon_nodes(host: Host, kind: str) -> dict[str, str]:
     """Return {ID: node} as the members published it. One that has been offline for long may be missing."""
     members = host.cfs.members().nodes
-    nodes = {}
+    nodes: dict[str, str] = {}
     for node, value in host.cfs.status_of_all(f"ceph-{kind}").items():
         if node == host.node or node not in members:
             continue

@@ -81,7 +81,8 @@ def create(
     for pool in (data, metadata):
         _check_new(ceph, pool, existing)
     profile = erasure.get("profile") or _create_profile(ceph, name, erasure)
-    replicated = {key: settings[key] for key in ("size", "min_size", "crush_rule") if key in settings}
+    keys: tuple[str, ...] = ("size", "min_size", "crush_rule")
+    replicated = {key: settings[key] for key in keys if key in settings}
     shared = {key: value for key, value in settings.items() if key not in (*replicated, "application")}
     _create_pool(ceph, data, shared, "erasure", profile)
     ceph.run(["osd", "pool", "set", data, "allow_ec_overwrites", "true"], f"set up pool '{data}'")

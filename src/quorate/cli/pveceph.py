@@ -61,6 +61,7 @@ GROUPS: Final = ("flags", "mon", "mgr", "osd", "pool", "mds", "fs")
 _BY_NAME: Final = by_name([*CLUSTER, *DAEMONS, *OSDS, *POOLS])
 _OSD_TREE: Final = _BY_NAME[f"GET {_CEPH}/osd"]
 _OSD_TABLE: Final = rows(
+    None,
     name=String(),
     host=String(optional=True),
     status=String(),

@@ -67,8 +67,8 @@ def read_claims(host: Host, devices: Mapping[str, Device]) -> Claims:
     for directory in host.settings.at(OSD_DIRECTORY).glob("*-*"):
         osd = directory.name.rpartition("-")[2]
         for link, role in _OSD_LINKS.items():
-            if osd.isdecimal() and (number := device_number(directory / link)):
-                osds.setdefault(number, []).append(OsdClaim(int(osd), role))
+            if osd.isdecimal() and (device := device_number(directory / link)):
+                osds.setdefault(device, []).append(OsdClaim(int(osd), role))
     return Claims(guests, osds)
 
 

@@ -51,7 +51,9 @@ def creating(host: Host, paths: Sequence[str]) -> Iterator[Creation]:
         except BaseException:
             host.out.line("rolling back")
             paths = [device.path for device in creation.devices]
-            for step in (*reversed(creation.undo), *(partial(erase_idle, host, path) for path in paths)):
+            steps = creation.undo[::-1]
+            steps.extend(partial(erase_idle, host, path) for path in paths)
+            for step in steps:
                 try:
                     step()
                 except (StorageError, OSError) as err:  # must not hide the cause

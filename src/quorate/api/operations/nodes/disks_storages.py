@@ -156,7 +156,9 @@ def _list_pools(ctx: Context, node: str) -> list[dict[str, object]]:
 def _pool_detail(ctx: Context, node: str, name: str) -> dict[str, object]:
     with refusing():
         fields, vdevs = zfs.pool_status(name)
-    texts = {key: fields[key] for key in ("state", "status", "action", "scan", "errors") if key in fields}
+    texts = {
+        key: text for key, text in fields.items() if key in ("state", "status", "action", "scan", "errors")
+    }
     return {"name": name, "errors": "", **texts, "leaf": 0, "children": [_vdev(vdev) for vdev in vdevs]}
 
 
