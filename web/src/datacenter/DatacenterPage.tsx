@@ -14,6 +14,7 @@ import { Summary } from "./Summary";
 const Cluster = lazy(() => import("./Cluster"));
 const Options = lazy(() => import("./Options"));
 const HighAvailability = lazy(() => import("../ha/HighAvailability"));
+const Storages = lazy(() => import("../storage/Storages"));
 const Notifications = lazy(() => import("../notifications/Notifications"));
 const Users = lazy(() => import("../access/Users"));
 const Tokens = lazy(() => import("../access/Tokens"));
@@ -30,6 +31,9 @@ export function DatacenterPage({ tab, live }: { tab: string; live: Live }): Reac
     tabs.push(["cluster", "Cluster", () => <Cluster live={live} />]);
     tabs.push(["options", "Options", () => <Options />]);
     tabs.push(["ha", "HA", () => <HighAvailability tab={tab} live={live} />]);
+  }
+  if (["Datastore.Audit", "Datastore.AllocateSpace"].some((privilege) => may("storage", privilege))) {
+    tabs.push(["storage", "Storage", () => <Storages live={live} />]);
   }
   if (["Mapping.Audit", "Mapping.Modify", "Mapping.Use"].some((privilege) => may("mapping", privilege))) {
     tabs.push(["notifications", "Notifications", () => <Notifications />]);

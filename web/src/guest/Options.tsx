@@ -1,15 +1,20 @@
 /* A VM's options, with what waits for its next start. */
 
 import { Label } from "@patternfly/react-core";
-import type { ReactElement } from "react";
+import { useState, type ReactElement } from "react";
 
 import { usePolled } from "../api/hooks";
 import type { Resource } from "../api/model";
+import { useRights } from "../api/rights";
+import { storageOfDisk } from "../logic/storage";
 import { DataTable } from "../shared/DataTable";
 import { Failure } from "../shared/Failure";
+import { MoveDiskDialog } from "./MoveDiskDialog";
 
 export default function Options({ guest }: { guest: Resource }): ReactElement {
   const found = usePolled("/nodes/{node}/qemu/{vmid}/pending", { node: guest.node ?? "", vmid: String(guest.vmid) }, 10, ["resources"]);
+  const mayMove = useRights().on(`/vms/${guest.vmid ?? ""}`, "VM.Config.Disk");
+  const [moving, setMoving] = useState<{ disk: string; source: string }>();
   return (
     <>
       <Failure failure={found.failure} title="The options could not be read" />
@@ -28,7 +33,12 @@ export default function Options({ guest }: { guest: Resource }): ReactElement {
               row.delete ? <Label isCompact color="orange">removed</Label> : (row.pending ?? ""),
           },
         ]}
+        actions={(row) => {
+          const source = storageOfDisk(row.key, String(row.value ?? ""));
+          return mayMove && source ? [{ title: "Move disk", onClick: () => setMoving({ disk: row.key, source }) }] : [];
+        }}
       />
+      {moving && <MoveDiskDialog node={guest.node ?? ""} vmid={String(guest.vmid)} {...moving} onClose={() => setMoving(undefined)} />}
     </>
   );
 }

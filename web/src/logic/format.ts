@@ -91,6 +91,19 @@ const PRESENT: Readonly<Record<string, string>> = {
   migrateall: "Migrate all guests",
   vncproxy: "Console of VM",
   resize: "Resize disk of VM",
+  dircreate: "Create directory storage",
+  lvmcreate: "Create volume group",
+  lvmthincreate: "Create thin pool",
+  zfscreate: "Create ZFS pool",
+  wipedisk: "Wipe disk",
+  cephcreatemon: "Create Ceph monitor",
+  cephdestroymon: "Destroy Ceph monitor",
+  cephcreatemgr: "Create Ceph manager",
+  cephdestroymgr: "Destroy Ceph manager",
+  cephcreateosd: "Create Ceph OSD",
+  cephdestroyosd: "Destroy Ceph OSD",
+  cephcreatepool: "Create Ceph pool",
+  cephdestroypool: "Destroy Ceph pool",
 };
 
 /** What a task does, e.g. "Restart service pvestatd". */

@@ -16,6 +16,8 @@ import Summary from "./NodeSummary";
 import { Power } from "./Power";
 
 const Network = lazy(() => import("./Network"));
+const Disks = lazy(() => import("../storage/Disks"));
+const Ceph = lazy(() => import("../ceph/Ceph"));
 const Services = lazy(() => import("./Services"));
 const History = lazy(() => import("./TaskHistory"));
 const SystemLog = lazy(() => import("./SystemLog"));
@@ -27,6 +29,8 @@ export default function NodePage({ node, tab, live }: { node: string; tab: strin
   const tabs: [key: string, label: string, show: () => ReactElement][] = [
     ["summary", "Summary", () => <Summary node={node} />],
     ["network", "Network", () => <Network node={node} />],
+    ["disks", "Disks", () => <Disks node={node} />],
+    ["ceph", "Ceph", () => <Ceph node={node} />],
     ["services", "Services", () => <Services node={node} />],
     ["tasks", "Task History", () => <History node={node} />],
     ["certificates", "Certificates", () => <Certificates node={node} />],

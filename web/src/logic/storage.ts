@@ -1,0 +1,119 @@
+/* The storage types that can be added, their form fields, and the parameters that a form results in. */
+
+export interface StorageField {
+  key: string;
+  label: string;
+  kind?: "switch" | "password" | "lines";
+  hint?: string;
+  isRequired?: boolean;
+  /** Cannot be changed after the storage was added. */
+  isFixed?: boolean;
+}
+
+export interface StorageType {
+  label: string;
+  fields: readonly StorageField[];
+  contents: readonly string[];
+  /** Preselected content types. */
+  usual: readonly string[];
+}
+
+export const CONTENT_LABELS: Readonly<Record<string, string>> = {
+  images: "VM disks",
+  rootdir: "Container volumes",
+  iso: "ISO images",
+  vztmpl: "Container templates",
+  backup: "Backups",
+  snippets: "Snippets",
+  import: "Images to import",
+};
+
+const GUESTS = ["images", "rootdir"];
+const FILES = ["iso", "vztmpl", "backup", "snippets", "import"];
+const ALL = [...GUESTS, ...FILES];
+const fixed = (key: string, label: string, hint?: string): StorageField => ({ key, label, isRequired: true, isFixed: true, ...(hint ? { hint } : {}) });
+const SHARED: StorageField = { key: "shared", label: "Shared", kind: "switch", hint: "Only if all nodes really see the same data. Nothing is copied." };
+const MOUNT_POINT: StorageField = { key: "is_mountpoint", label: "Required mount point", hint: "The storage is used only while this path is mounted." };
+const CEPH: readonly StorageField[] = [
+  { key: "monhost", label: "Monitors", hint: "Addresses of an external Ceph cluster. Empty: this cluster's own Ceph." },
+  { key: "username", label: "User", hint: "Without “client.”. Default: admin." },
+  { key: "keyring", label: "Keyring or secret", kind: "lines", hint: "For an external cluster: the content of the user's key file." },
+];
+
+export const STORAGE_TYPES: Readonly<Record<string, StorageType>> = {
+  dir: { label: "Directory", fields: [fixed("path", "Directory"), MOUNT_POINT, SHARED], contents: ALL, usual: ["images", "iso"] },
+  lvmthin: { label: "LVM-thin", fields: [fixed("vgname", "Volume group"), fixed("thinpool", "Thin pool")], contents: GUESTS, usual: GUESTS },
+  zfspool: {
+    label: "ZFS",
+    fields: [fixed("pool", "Pool or dataset"), { key: "sparse", label: "Thin provisioning", kind: "switch" }, { key: "blocksize", label: "Block size", hint: "Such as 16k." }],
+    contents: GUESTS,
+    usual: GUESTS,
+  },
+  btrfs: { label: "Btrfs", fields: [fixed("path", "Directory"), MOUNT_POINT], contents: ALL, usual: GUESTS },
+  lvm: {
+    label: "LVM",
+    fields: [
+      fixed("vgname", "Volume group"),
+      { key: "base", label: "iSCSI volume", isFixed: true, hint: "Creates the group on this LUN. Empty: the group exists." },
+      SHARED,
+      { key: "saferemove", label: "Zero removed volumes", kind: "switch" },
+    ],
+    contents: GUESTS,
+    usual: GUESTS,
+  },
+  nfs: { label: "NFS", fields: [fixed("server", "Server"), fixed("export", "Export"), { key: "options", label: "Mount options" }], contents: ALL, usual: ["images"] },
+  cifs: {
+    label: "SMB/CIFS",
+    fields: [fixed("server", "Server"), fixed("share", "Share"), { key: "username", label: "User" }, { key: "password", label: "Password", kind: "password" }, { key: "domain", label: "Domain" }],
+    contents: ALL,
+    usual: ["images"],
+  },
+  rbd: {
+    label: "Ceph RBD",
+    fields: [fixed("pool", "Pool"), { key: "namespace", label: "Namespace", isFixed: true }, ...CEPH, { key: "krbd", label: "Use the kernel's client", kind: "switch" }],
+    contents: GUESTS,
+    usual: ["images"],
+  },
+  cephfs: { label: "CephFS", fields: [{ key: "fs-name", label: "File system" }, ...CEPH], contents: FILES, usual: ["iso", "backup"] },
+  iscsi: { label: "iSCSI", fields: [fixed("portal", "Portal"), fixed("target", "Target")], contents: ["images"], usual: [] },
+};
+
+export type StorageValues = Readonly<Record<string, string>>;
+
+export function listOf(text: string | undefined): string[] {
+  return (text ?? "").split(",").filter((word) => word !== "" && word !== "none");
+}
+
+/** A storage's configuration as the form holds it: text only, and nothing for a switch that is off. */
+export function formValues(stored: Readonly<Record<string, unknown>>): StorageValues {
+  return Object.fromEntries(Object.entries(stored).flatMap(([key, value]) => (typeof value === "string" || (typeof value === "number" && value !== 0) ? [[key, String(value)]] : [])));
+}
+
+/** The parameters that turn `before` into `after`; `before` is empty for a new storage. */
+export function storageChanges(type: StorageType, before: StorageValues, after: StorageValues): Record<string, string> {
+  const changes: Record<string, string> = {};
+  const removed = [];
+  for (const { key, kind } of [...type.fields, ...["nodes", "disable"].map((key) => ({ key, kind: undefined }))]) {
+    const value = kind === "password" ? (after[key] ?? "") : (after[key] ?? "").trim();
+    if (value === (before[key] ?? "")) continue;
+    if (value === "") removed.push(key);
+    else changes[key] = value;
+  }
+  const content = after["content"] || "none";
+  if (content !== before["content"]) changes["content"] = content;
+  return removed.length > 0 ? { ...changes, delete: removed.join(",") } : changes;
+}
+
+/** Where a storage keeps its data, in a few words. */
+export function sourceOf(values: StorageValues): string {
+  const { server, share, portal, target, vgname, thinpool, pool, path } = values;
+  if (server) return share ? `//${server}/${share}` : `${server}:${values["export"] ?? ""}`;
+  if (portal) return `${portal} ${target ?? ""}`;
+  return vgname ? [vgname, thinpool].filter(Boolean).join("/") : (pool ?? path ?? "");
+}
+
+/** The storage of a VM option that is a disk; undefined for other options, CD-ROM drives and host devices. */
+export function storageOfDisk(key: string, value: string): string | undefined {
+  if (!/^(?:ide|sata|scsi|virtio|efidisk|tpmstate)\d+$/.test(key) || value.includes("media=cdrom")) return undefined;
+  return /^(?:file=)?([A-Za-z][\w.-]*):/.exec(value)?.[1];
+}

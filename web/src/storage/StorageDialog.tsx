@@ -1,0 +1,70 @@
+/* Adds or edits a storage of any type. */
+
+import { useState, type ReactElement } from "react";
+
+import { change } from "../api/client";
+import type { ParametersOf } from "../api/operations";
+import { CONTENT_LABELS, listOf, STORAGE_TYPES, storageChanges, type StorageField, type StorageValues } from "../logic/storage";
+import { AreaField, CheckField, ChoiceField, ManyField, TextField } from "../shared/fields";
+import { FormDialog } from "../shared/FormDialog";
+
+const blank = (type: string): StorageValues => ({ type, content: STORAGE_TYPES[type]?.usual.join(",") ?? "" });
+
+export function StorageDialog({ stored, nodes, onClose }: { stored: StorageValues | undefined; nodes: readonly string[]; onClose: () => void }): ReactElement | null {
+  const [name, setName] = useState(stored?.["storage"] ?? "");
+  const [values, setValues] = useState(stored ?? blank("dir"));
+  const kind = values["type"] ?? "";
+  const type = STORAGE_TYPES[kind];
+  if (!type) return null;
+  const set = (key: string, value: string): void => setValues((before) => ({ ...before, [key]: value }));
+  const save = async (): Promise<undefined> => {
+    const common = { storage: name.trim(), ...storageChanges(type, stored ?? {}, values) };
+    if (stored) await change("PUT", "/storage/{storage}", { ...common, digest: stored["digest"] });
+    else await change("POST", "/storage", { ...common, type: kind as ParametersOf<"POST", "/storage">["type"] });
+    return undefined;
+  };
+  return (
+    <FormDialog
+      title={stored ? `Edit storage ${name}` : "Add storage"}
+      submitLabel={stored ? "OK" : "Add"}
+      failureTitle="The storage could not be saved"
+      size="medium"
+      canSubmit={name.trim() !== "" && (stored !== undefined || type.fields.every((field) => !field.isRequired || values[field.key]?.trim()))}
+      fields={["storage", ...type.fields.filter((field) => field.kind !== "switch").map((field) => field.key)]}
+      onSubmit={save}
+      onClose={onClose}
+    >
+      {(faults) => (
+        <>
+          {!stored && (
+            <>
+              <TextField label="Name" value={name} onChange={setName} isRequired autoFocus fault={faults["storage"]} />
+              <ChoiceField label="Type" value={kind} onChange={(chosen) => setValues(blank(chosen))} choices={Object.entries(STORAGE_TYPES).map(([key, { label }]) => [key, label] as const)} />
+            </>
+          )}
+          {type.fields.map((field) => (
+            <Field key={field.key} field={field} value={values[field.key] ?? ""} onChange={(value) => set(field.key, value)} isStored={stored !== undefined} fault={faults[field.key]} />
+          ))}
+          <ManyField
+            label="Content"
+            value={new Set(listOf(values["content"]))}
+            onChange={(chosen) => set("content", [...chosen].join(","))}
+            choices={type.contents}
+            labelOf={(content) => CONTENT_LABELS[content] ?? content}
+          />
+          <ManyField label="Nodes" value={new Set(listOf(values["nodes"]))} onChange={(chosen) => set("nodes", [...chosen].join(","))} choices={nodes} hint="None selected: all nodes." />
+          <CheckField label="Enabled" value={!values["disable"]} onChange={(isOn) => set("disable", isOn ? "" : "1")} />
+        </>
+      )}
+    </FormDialog>
+  );
+}
+
+function Field(props: { field: StorageField; value: string; onChange: (value: string) => void; isStored: boolean; fault: string | undefined }): ReactElement {
+  const { field, value, onChange, isStored, fault } = props;
+  if (field.kind === "switch") return <CheckField label={field.label} value={value !== ""} onChange={(isOn) => onChange(isOn ? "1" : "")} hint={field.hint} />;
+  const common = { label: field.label, value, onChange, fault, hint: field.hint, isRequired: field.isRequired, isDisabled: isStored && field.isFixed };
+  if (field.kind === "lines") return <AreaField {...common} rows={3} placeholder={isStored ? "Unchanged" : ""} />;
+  if (field.kind === "password") return <TextField {...common} type="password" autoComplete="new-password" placeholder={isStored ? "Unchanged" : ""} />;
+  return <TextField {...common} />;
+}

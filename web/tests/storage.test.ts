@@ -1,0 +1,29 @@
+import { describe, expect, it } from "vitest";
+
+import { formValues, sourceOf, STORAGE_TYPES, storageChanges, storageOfDisk, type StorageType } from "../src/logic/storage";
+
+const type = (name: string): StorageType => STORAGE_TYPES[name] as StorageType;
+
+describe("a storage form", () => {
+  it("sends only what was filled in", () => {
+    expect(storageChanges(type("lvm"), {}, { vgname: " vg ", base: "", content: "images" })).toEqual({ vgname: "vg", content: "images" });
+    expect(storageChanges(type("iscsi"), {}, { portal: "p", target: "t", content: "" })).toMatchObject({ content: "none" });
+  });
+  it("sends only changes, and deletes cleared options", () => {
+    const stored = formValues({ path: "/a", shared: 1, disable: 0, nodes: "n1", content: "iso", bwlimit: "default=1" });
+    expect(storageChanges(type("dir"), stored, stored)).toEqual({});
+    expect(storageChanges(type("dir"), stored, { ...stored, shared: "", nodes: "", disable: "1" })).toEqual({ disable: "1", delete: "shared,nodes" });
+  });
+  it("keeps blanks in a password", () => {
+    expect(storageChanges(type("cifs"), { content: "iso" }, { content: "iso", password: " a " })).toEqual({ password: " a " });
+  });
+});
+
+it("names where a storage keeps its data", () => {
+  expect([{ vgname: "pve", thinpool: "data" }, { server: "nas", export: "/x", path: "/mnt" }, { pool: "tank" }].map((values) => sourceOf(formValues(values)))).toEqual(["pve/data", "nas:/x", "tank"]);
+});
+
+it("finds the storage of disks only", () => {
+  expect(storageOfDisk("scsi0", "local-lvm:vm-100-disk-0,size=8G")).toBe("local-lvm");
+  expect([storageOfDisk("ide2", "local:iso/a.iso,media=cdrom"), storageOfDisk("sata0", "/dev/disk/by-path/pci-0:1"), storageOfDisk("name", "a:b")]).toEqual([undefined, undefined, undefined]);
+});
