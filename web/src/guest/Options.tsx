@@ -34,7 +34,7 @@ export default function Options({ guest }: { guest: Resource }): ReactElement {
           },
         ]}
         actions={(row) => {
-          const source = storageOfDisk(row.key, String(row.value ?? ""));
+          const source = storageOfDisk(row.key, row.value ?? "");
           return mayMove && source ? [{ title: "Move disk", onClick: () => setMoving({ disk: row.key, source }) }] : [];
         }}
       />

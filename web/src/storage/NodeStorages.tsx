@@ -26,7 +26,7 @@ export function NodeStorages({ node }: { node: string }): ReactElement {
           { label: "Name", show: (row) => row.storage, by: (row) => row.storage },
           { label: "Type", show: (row) => STORAGE_TYPES[row.type]?.label ?? row.type },
           { label: "State", show: (row) => <State state={row.active ? "active" : "inactive"} tone={row.active ? "success" : "warning"} /> },
-          { label: "Used", show: (row) => (row.total ? `${percent(row.used, row.total)} of ${bytes(row.total)}` : "–"), by: (row) => (row.used ?? 0) / (row.total || 1) },
+          { label: "Used", show: (row) => (row.total ? `${percent(row.used, row.total)} of ${bytes(row.total)}` : "–"), by: (row) => row.used / (row.total || 1) },
           { label: "Available", show: (row) => (row.total ? bytes(row.avail) : "–") },
         ]}
       />
