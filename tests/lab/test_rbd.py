@@ -148,6 +148,41 @@ def test_stream_of_a_huge_sparse_image_has_only_its_data(node, ceph, clean):
     qemu_io(node, path_of(node, "ext:vm-121-disk-0"), "read -P 3 900G 4k")
 
 
+@pytest.mark.long
+def test_export_by_object_map_equals_a_full_read(node, ceph, clean):
+    """Objects that are older than a snapshot, discarded, rolled back or inherited must all come out right."""
+    use_storages(
+        node,
+        """
+        import tempfile
+
+        def change(volid, *commands):
+            words = [word for command in commands for word in ("-c", command)]
+            subprocess.run(["qemu-io", "-d", "unmap", "-f", "raw", *words, storages.path(volid)], check=True)
+
+        def compare(volid):
+            with tempfile.TemporaryFile() as stream:
+                storages.send(volid, "raw+size", stream.fileno())
+                stream.seek(8)
+                argv = ["rbd", "-c", "/srv/ceph/ceph.conf", "export", volid.split(":")[1].split("/")[-1], "-"]
+                assert stream.read() == subprocess.run(argv, check=True, capture_output=True).stdout
+
+        volid = storages.allocate("ext", 190, 17 << 20)
+        change(volid, "write -P 1 1M 4k", "write -P 2 5M 4k", "write -P 3 16M 4k")
+        storages.snapshot(volid, "create", "first")
+        change(volid, "discard 4M 4M", "write -P 4 9M 4k")
+        compare(volid)
+        storages.snapshot(volid, "roll back to", "first")
+        compare(volid)
+        clone = storages.clone(storages.make_base(volid), 191)
+        change(clone, "discard 0 4M", "write -P 5 6M 4k")
+        compare(clone)
+        storages.snapshot(clone, "create", "second")
+        compare(storages.clone(clone, 192, "second"))
+        """,
+    )
+
+
 def test_blockdev_add_finds_the_key(node, ceph, clean):
     assert "virtual size: 1 MiB" in use_storages(node, OPEN_BLOCK_NODE.format(storage="ext")).stdout
 
