@@ -55,6 +55,7 @@ def status(node):
     return {row[0]: row[2] for row in map(str.split, done.stdout.splitlines()[1:])}, done.stderr
 
 
+@long
 def test_guide(lab, node, record_property):
     perform_and_count(lab, disks_guide(zfs=False), record_property)
     assert sh(node, "wipefs /dev/sda /dev/sdb; ls /mnt/pve; cat /etc/pve/storage.cfg") == ""

@@ -109,7 +109,7 @@ def create_directory(host: Host, name: str, device: str, filesystem: str) -> Ite
             write_file(unit, text.encode(), mode=0o644)
         except OSError as err:
             raise StorageError(f"{what}: unable to write '{unit}': {err.strerror}") from err
-        _systemctl(what, "enable", "--now", unit.name)
+        _systemctl(what, "enable", "--no-reload", "--now", unit.name)  # a new unit is loaded on demand
         if not _is_mounted(host, mountpoint(name)):
             raise StorageError(f"{what}: it was not mounted; see 'systemctl status {unit.name}'")
         run_tool(["sync", "--file-system", str(unit)], what)  # the link that enables the unit
@@ -155,7 +155,7 @@ def _remove_unit(host: Host, name: str, what: str) -> None:
     if _is_mounted(host, path):
         run_tool(["umount", path], what, timeout=MOUNT_TIMEOUT)  # unlike systemctl, it reports the reason
     if unit.exists():
-        _systemctl(what, "disable", "--now", unit.name)
+        _systemctl(what, "disable", "--no-reload", "--now", unit.name)
         unit.unlink()
         _systemctl(what, "daemon-reload")
     with contextlib.suppress(OSError):
