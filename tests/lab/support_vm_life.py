@@ -8,6 +8,7 @@ from pathlib import Path
 from lab.ceph import ADMIN_KEYRING, ExternalCeph
 from lab.cluster import wait_mounted
 from tests.lab.support_contract import Contract
+from tests.lab.support_lvm import speed_up
 
 _SOURCE = Path(__file__).with_name("support_node_vm_life.py").read_text()
 CASES = [
@@ -53,6 +54,7 @@ def add_rbd(node, name="rbd", *options):
 
 def add_local_storages(node):
     """Add the storages ``lvmthin``, ``lvm`` (shared) and ``btrfs`` on partitions of the spare disk."""
+    speed_up(node)
     script = f"""
         printf ',2G\\n,2G\\n,2G\\n' | sfdisk -q {node.spare_disk}; udevadm settle
         vgcreate thin {node.spare_disk}1; vgcreate thick {node.spare_disk}2
