@@ -21,6 +21,7 @@ def node(laboratories):
         node.systemctl("unmask", "pve-cluster")
         node.systemctl("start", "pve-cluster")
         wait_mounted(node)
+        run(node, "mkdir -p /etc/pve/nodes/n1")  # as the daemons would; pvecm doctor needs it
         assert "pveceph configuration not initialized" in refused(node, "pveceph mon create")
         node.write_file("/etc/ceph/ceph.conf", "[global]\n")
         assert "is not a symlink" in refused(node, "pveceph init")
@@ -71,6 +72,7 @@ def test_last_monitor_and_used_osd_are_protected(node):
     assert node.read_file("/srv/notes") == "data"
 
 
+@long
 def test_doctor_reports_a_flag(node):
     run(node, "pveceph flags set --noout 1")
     assert "noout flag(s) set" in troubles(node)["CEPH_WARNING"]

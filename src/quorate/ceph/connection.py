@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any, Final
 
 from quorate.base.commands import Result
@@ -79,6 +79,7 @@ class Ceph:
         options: Sequence[str] = (),
         accept: Sequence[int] = (0,),
         tool: str = "ceph",
+        stdin: str = "",
     ) -> Result:
         """Run a command. ``what``: completes "unable to". Users' text belongs in ``arguments``."""
         for argument in arguments:
@@ -88,7 +89,12 @@ class Ceph:
             raise CephError(f"unable to {what}: Ceph has no monitor yet, run 'pveceph mon create'")
         with _as_ceph_error():
             return own_cluster(self.host.settings).run(
-                tool, [*arguments, *options], f"unable to {what}", timeout=self._timeout, accept=accept
+                tool,
+                [*arguments, *options],
+                f"unable to {what}",
+                timeout=self._timeout,
+                accept=accept,
+                stdin=stdin,
             )
 
     def query(self, *arguments: str, tool: str = "ceph") -> Any:
@@ -99,9 +105,19 @@ class Ceph:
             return parse_json(result.stdout, f"unable to {what}")
 
     def query_all(self, *commands: str) -> list[Any]:
-        """Run several fixed queries in parallel, so that they share one time limit."""
-        with ThreadPoolExecutor(len(commands)) as pool:
-            return list(pool.map(lambda command: self.query(*command.split()), commands))
+        """Run several fixed queries in one process: starting ``ceph`` costs far more than a query."""
+        what = "query " + ", ".join(f"'ceph {command}'" for command in commands)
+        script = "".join(f"{command}\n" for command in commands)
+        result = self.run([], what, options=("--format", "json"), stdin=script)
+        answers, text = [], result.stdout.strip()
+        with suppress(ValueError):
+            while text:
+                answer, end = json.JSONDecoder().raw_decode(text)
+                answers.append(answer)
+                text = text[end:].lstrip()
+        if len(answers) != len(commands):  # in this mode a failed command does not change the exit status
+            raise CephError(f"unable to {what}: {result.stderr.strip() or 'Ceph returned invalid JSON'}")
+        return answers
 
     def create_key(self, entity: str, **caps: str) -> bytes:
         """Return the keyring of a Ceph user, creating the user if needed."""
