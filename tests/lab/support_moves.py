@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 
 from lab import wait_for
 from lab.btrfs import mount_btrfs
 from lab.ceph import ADMIN_KEYRING, ExternalCeph
-from lab.checking_guest import USED_BYTES, Pace
-from lab.checking_vm import PYTHON, CheckingVM
+from lab.checking_guest import USED_BYTES, Pace, qemu_arguments
+from lab.checking_vm import PYTHON, ROM, CheckingVM
 from quorate.guests.sizes import parse_size
 from tests.lab.support_counting import left_behind
 
@@ -106,7 +107,8 @@ class MovingVM(CheckingVM):
     def define(self, node, storage="local", **options):
         name = f"vm-{self.vmid}-disk-0{'.raw' if storage in ('local', 'btrfs') else ''}"
         created = sh(node, f"pvesm alloc {storage} {self.vmid} {name} {ODD_SIZE >> 10}")
-        args = f"{self.arguments(PACE)} -qmp unix:/run/test-{self.vmid}.qmp,server=on,wait=off"
+        guest = shlex.join(qemu_arguments(ROM, self.log, PACE, kvm=options.get("kvm") != 0))
+        args = f"{guest} -qmp unix:/run/test-{self.vmid}.qmp,server=on,wait=off"
         self.create(node, args=args, virtio0=created.split("'")[1], **options)
 
     def qm(self, node, command, *arguments, check=True):
