@@ -54,5 +54,6 @@ def destroy(node):
     run(node, "pveceph osd out 0")
     run(node, "pveceph stop --service osd.0")
     assert "no manager runs" in refused(node, "pveceph osd destroy 0 --cleanup 1")
-    run(node, "ceph osd purge 0 --yes-i-really-mean-it")
+    for command in ("osd crush rm osd.0", "auth rm osd.0", "osd rm 0"):  # 'osd purge' needs a manager
+        run(node, f"ceph {command}")
     run(node, "pveceph osd destroy 0 --cleanup 1")

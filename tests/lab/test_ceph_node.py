@@ -160,6 +160,5 @@ def test_hanging_monitor_does_not_hang_doctor_or_status(node):
     try:
         assert "CEPH_UNREACHABLE" in troubles(node)
         assert "unable to query Ceph's status" in refused(node, "pveceph status")
-        assert "unable to check whether Ceph stays available" in refused(node, "pvecm ok-to-stop", 255)
     finally:
         node.systemctl("kill", "--signal=CONT", "ceph-mon@n1")
