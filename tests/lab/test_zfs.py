@@ -47,3 +47,25 @@ def test_contract(contract, case):
 @pytest.mark.parametrize("page", ["zfs.md", "btrfs.md"])
 def test_guide(lab, page, record_property):
     perform_and_count(lab, read_guide(PAGES / page), record_property)
+
+
+def test_running_vm_is_resized_and_snapshotted_on_a_zvol(lab, contract):
+    def sh(script):
+        return lab.node("n1").run(["sh", "-ec", script], timeout=300).stdout
+
+    sh(
+        """zfs create tank/vms
+        pvesm add zfspool vms --pool tank/vms --sparse 1
+        qm create 200 --memory 32 --kvm 0 --cpu qemu64 --freeze 1 --vga none --virtio0 vms:0.0625
+        qm start 200
+        qm resize 200 virtio0 +8M
+        qm snapshot 200 saved --vmstate 1"""
+    )
+    assert sh("zfs get -Hp -o value volsize tank/vms/vm-200-disk-0") == f"{72 << 20}\n"
+    assert sh("zfs list -H -r -t all -o name tank/vms").split()[1:] == [
+        "tank/vms/vm-200-disk-0",
+        "tank/vms/vm-200-disk-0@saved",
+        "tank/vms/vm-200-state-saved",
+    ]
+    sh("qm rollback 200 saved; qm stop 200; qm destroy 200")
+    assert sh("zfs list -H -r -t all -o name tank/vms") == "tank/vms\n"
