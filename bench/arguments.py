@@ -8,8 +8,8 @@ from pathlib import Path
 OUTPUT = Path(__file__).resolve().parent.parent / "artifacts/bench.json"
 ROUNDS = 5
 PARTS = ("ops", "visible", "disk", "writers", "size", "join", "status", "token", "nodes", "web", "migration")
-ON_REQUEST = ("ha",)
-"""Parts that run only if named: each round of failovers waits six minutes for the real timers."""
+ON_REQUEST = ("ha", "storage")
+"""Parts that run only if named: a round of failovers waits six minutes, and storages need Ceph and UML."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

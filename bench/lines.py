@@ -167,6 +167,19 @@ def _rest(rotations: int) -> tuple[Line, Line]:
     return Line(f"{name}, CPU", "%", None, scale=1), Line(f"{name}, write", "µs", None)
 
 
+def _storage(kind: str) -> dict[str, Line]:
+    found = {}
+    for name, tool in (("copy", "qemu-img"), ("stream", "rbd" if kind == "rbd" else "dd")):
+        native = found[f"native {name}"] = Line(f"{kind}: {name} by {tool}", "MB/s", None)
+        found[name] = Line(f"{kind}: {name}", "MB/s", Goal(0.9, Basis.LINE, Better.HIGHER, line=native.name))
+    return found | {
+        "memory": Line(f"{kind}: peak memory", "MiB", None),
+        "thin": Line(f"{kind}: space of a thin copy", "B/B", Goal(1.1)),
+        "calls": Line(f"{kind}: tool calls to list 1,000", "calls", Goal(5)),
+    }
+
+
+STORAGE = {kind: _storage(kind) for kind in ("dir", "btrfs", "rbd", "lvmthin")}
 RESTS = {rotations: _rest(rotations) for rotations in (1, 3, 30)}
 MIGRATIONS = {kind: _migration(kind) for kind in ("secure", "tls", "insecure")}
 THIN = {(format_, online): _thin(format_, online) for format_ in ("raw", "qcow2") for online in (True, False)}
@@ -210,6 +223,7 @@ ONCE = (
     *(line for group in MIGRATIONS.values() for line in group.all),
     *(line for group in THIN.values() for line in group),
     *MIRRORS.values(),
+    *(line for group in STORAGE.values() for line in group.values()),
     *(line for group in (HA_FAILOVER, HA_COMMANDS, HA_DORMANT, HA_ACTIVE) for line in group.values()),
     *(line for group in RESTS.values() for line in group),
 )

@@ -22,6 +22,7 @@ from bench.lines import NODES
 from bench.measure import TREE, Figures, Side
 from bench.migration import migration
 from bench.priorities import place, prefer
+from bench.storage import storage
 from bench.table import as_json, render, render_alone, render_markdown, render_spent
 from bench.token import token
 from bench.web import web
@@ -45,7 +46,7 @@ def run(arguments: argparse.Namespace) -> int:
     begin = time.monotonic()
     apart = own and not arguments.together
     figures = {directory: Figures() for directory in directories}
-    if parts - {"migration", "nodes", "ha"}:
+    if parts - {"migration", "nodes", "ha", "storage"}:
         with measured_cluster(arguments.nodes) if own else nullcontext(Lab.open(arguments.lab)) as lab:
             _measure(figures, lab, lab.node(arguments.node), parts, arguments)
     if "migration" in parts:
@@ -53,6 +54,9 @@ def run(arguments: argparse.Namespace) -> int:
         _try("migration", lambda: migration(first, arguments.rounds, _say, only=arguments.only))
     if "ha" in parts:
         _try("ha", lambda: ha(next(iter(figures.values())), arguments.rounds, _say, only=arguments.only))
+    if "storage" in parts:
+        first = next(iter(figures.values()))
+        _try("storage", lambda: storage(first, arguments.rounds, _say, only=arguments.only))
     if "nodes" in parts:
         _other_sizes(next(iter(figures.values())), arguments.rounds, apart)
     for directory, found in figures.items():
