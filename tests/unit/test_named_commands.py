@@ -20,7 +20,7 @@ from quorate.schema import ApiError
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")])
 METHODS = {"get": "GET", "create": "POST", "set": "PUT", "delete": "DELETE"}
-SHOWING = {"--output-format", "--verbose"}
+SHOWING = {"--noborder", "--output-format", "--verbose"}
 """Options of `pvesh` itself."""
 ROUTER = make_router()
 TREES = {program.PROGRAM: program.build_tree(Settings()) for program in (ha_manager, pvecm, pvesm, pveum, qm)}

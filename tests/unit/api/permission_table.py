@@ -93,6 +93,7 @@ SAMPLES: Final[dict[str, str]] = {
     "disk": "scsi0",
     "ds": "cpu",
     "dev": "/dev/none",
+    "feature": "snapshot",
     "flag": "noout",
     "monid": "n1",
     "osdid": "0",

@@ -75,7 +75,7 @@ def _ask(gate: Gate, operation: Operation, caller: str | None, **special: str) -
     for key, parameter in operation.parameters.items():
         if key in special:
             values[key] = special[key]
-        elif not parameter.optional:
+        elif not parameter.optional or f"{{{key}}}" in operation.path:
             sample = SAMPLES_OF.get(name, {}).get(key) or SAMPLES.get(key)
             assert sample is not None, f"{name}: no sample for '{key}' in permission_table.py"
             values[key] = sample

@@ -216,3 +216,12 @@ def test_bandwidth_limit_of_a_storage_reaches_qemu_img(
     api("POST", f"{ONE}/move_disk", disk="scsi0", storage="limited")
     [convert] = [argv for argv in calls if argv[0] == "convert"]
     assert convert[convert.index("-r") + 1] == str(50000 << 10)
+
+
+def test_snapshot_feature_follows_the_format_of_the_disks(vm: tuple[Api, Host]) -> None:
+    api, _ = vm
+    (api.settings.mountpoint / ".members").write_text('{"nodename": "n1", "version": 0}')
+    assert not api("GET", f"{ONE}/feature", feature="snapshot")["hasFeature"]
+    assert api("GET", f"{ONE}/feature", feature="copy")["hasFeature"]
+    api("PUT", f"{ONE}/config", delete="scsi0", scsi1="other:0.01,format=qcow2", force=1)
+    assert api("GET", f"{ONE}/feature", feature="snapshot")["hasFeature"]

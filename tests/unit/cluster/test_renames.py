@@ -154,7 +154,8 @@ def names(**changed: object) -> Names:
 
 
 def test_only_what_has_the_old_name_is_changed() -> None:
-    assert list(parts(names())) == list(Part)
+    assert list(parts(names(has_ceph=True))) == list(Part)
+    assert Part.CEPH not in parts(names())
     assert parts(names())[Part.FILES] == "Move 2 guests and other files from nodes/n3 to nodes/db"
     # It stopped when the host had its new name
     left = parts(names(listed="db", host="db", references=()))
