@@ -158,7 +158,7 @@ def content(volid, size):
     with storages.activated(volid) as location, tempfile.NamedTemporaryFile() as copy:
         source = ["-U", "-f", storages.info(volid).format, f"if={filename(location)}"]
         subprocess.run(["qemu-img", "dd", *source, f"of={copy.name}", f"bs={size}", "count=1"], check=True)
-        return Path(copy.name).read_bytes()
+        return Path(copy.name).read_bytes().ljust(size, b"\0")  # swtpm shrinks a file to its content
 
 
 def assert_released(storage, can):
