@@ -46,6 +46,8 @@ PLACES: Final = {
     "poolid": "web",
     "iface": "eth0",
     "osdid": "0",
+    "flag": "noout",
+    "name": "none",
     "service": "corosync",
     "storage": "local",
 }
@@ -61,6 +63,7 @@ SELDOM_VALID: Final = frozenset(
 _HOUR: Final = {"timeframe": "hour"}
 _GRAPH: Final = {**_HOUR, "ds": "cpu"}
 QUERIES: Final = {
+    "GET /nodes/{node}/qemu/{vmid}/feature": {"feature": "copy"},
     "GET /nodes/{node}/rrddata": _HOUR,
     "GET /nodes/{node}/rrd": _GRAPH,
     "GET /nodes/{node}/qemu/{vmid}/rrddata": _HOUR,

@@ -32,7 +32,7 @@ from quorate.guests.qemu.drives import volumes
 from quorate.guests.qemu.kept_monitor import KeptMonitor
 from quorate.guests.qemu.mirror_target import local_target
 from quorate.guests.qemu.monitor import ask, human_command, state_of
-from quorate.guests.qemu.runtime import send_signal
+from quorate.guests.qemu.runtime import running_pid, send_signal, wait_for_end
 from quorate.node.host import Host
 from quorate.storage.storages import Storages
 from tests.support.faulty_storage import faulty_storage
@@ -100,7 +100,10 @@ class Guest:
         check_disks(self.read_disks(), acknowledged=self.step())
 
     def kill(self):
+        pid = running_pid(self.host.settings, VMID)
         send_signal(self.host.settings, VMID, signal.SIGKILL)
+        # A dying process loses its command line before it releases its image locks
+        assert pid is None or wait_for_end(pid, 60)
         control.end_process(self.host, VMID)
 
 
