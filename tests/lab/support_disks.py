@@ -77,6 +77,7 @@ def prepare(node):
         udevadm wait --timeout=120 --settle /dev/sda /dev/sdb /dev/sdc /dev/sdd""",
     )
     wait_mounted(node)
+    sh(node, "mkdir -p /etc/pve/nodes/n1/qemu-server")  # as the daemons would
 
 
 def disks_guide(*, zfs):
