@@ -100,7 +100,7 @@ def test_all_forms_of_citing_are_found(text: str, cited: list[str]) -> None:
 
 def test_a_citation_that_leads_nowhere_is_noticed() -> None:
     where = citations.known()
-    for text in ("core 6.12", "core 6.3 step 11", "core 6.3 step 8d", "W29", "decision 99", "G99"):
+    for text in ("core 6.12", "core 6.3 step 11", "core 6.3 step 8d", "W29", "decision 999", "G99"):
         assert [citations.leads_nowhere(each, where) for each in citations.citations(text)] == [True], text
     assert len(citations.nameless("see section 4.2; (6.4a), spec 2, issue 11 and (ha 4.2, 4.3)")) == 5
 
