@@ -57,6 +57,7 @@ def test_directory_and_ceph(new_cluster, tmp_path):
         page.get_by_role("button", name="Set up Ceph").click()
         submit(admin, "Set up", {"Public network": "10.77.0.0/24"})
         wait_for_task(admin)
+        node.run(["ceph", "config", "set", "global", "mon_allow_pool_size_one", "true"])
         node.run(["truncate", "-s", "4G", "/srv/osd.img"])
         node.run(["pveceph", "osd", "create", "/srv/osd.img"], timeout=900)
         expect(row(admin, "OSDs", "osd.0")).to_contain_text("up, in", timeout=TASK_MS)
