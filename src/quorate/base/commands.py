@@ -56,7 +56,9 @@ class Runner(Protocol):
 
 def command_environment() -> dict[str, str]:
     """Ours, with the system's programs and messages that do not depend on the caller's language."""
-    return {**os.environ, "PATH": COMMAND_PATH, "LC_ALL": "C.UTF-8"}
+    # Tools such as systemctl would report to our unit's socket, which systemd logs as a warning
+    inherited = {name: value for name, value in os.environ.items() if name != "NOTIFY_SOCKET"}
+    return {**inherited, "PATH": COMMAND_PATH, "LC_ALL": "C.UTF-8"}
 
 
 def run_command(
