@@ -54,7 +54,8 @@ def test_preview_shows_targets_blockers_and_loss_of_quorum(person):
     person.picture("42-ha-what-if-quorum")
 
 
-def test_fence_test_reports_a_wrong_password_then_the_power_state(ha, person):
+def test_fence_test_reports_a_wrong_password_then_the_power_state(ha, person, allow_warnings):
+    allow_warnings("Unable to obtain correct plug status")  # the agent, about the wrong password
     page, bmc = person.page, Bmc(ha.lab.record, "n3")
     bmc.start()
     person.go("datacenter/ha-fencing")
