@@ -108,7 +108,7 @@ class StateStream:
                 self._send_zeros(offset)
                 self._ours.sendall(data)
                 self.copied += len(data)
-            self._send_zeros(self.copied + PIECE)  # the stream's own last bytes may lie in a hole
+            self._send_zeros(self.copied + PIECE)  # the stream's own last bytes may be in a hole
 
     def _send_zeros(self, end: int) -> None:
         while self.copied < end:
