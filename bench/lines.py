@@ -174,8 +174,8 @@ def _storage(kind: str) -> dict[str, Line]:
         found[name] = Line(f"{kind}: {name}", "MB/s", Goal(0.9, Basis.LINE, Better.HIGHER, line=native.name))
     return found | {
         "memory": Line(f"{kind}: peak memory", "MiB", None),
-        "thin": Line(f"{kind}: space of a thin copy", "B/B", Goal(1.1)),
-        "calls": Line(f"{kind}: tool calls to list 1,000", "calls", Goal(5)),
+        "thin": Line(f"{kind}: thin space", "B/B", Goal(1.1)),
+        "calls": Line(f"{kind}: list 1,000", "calls", Goal(5)),
     }
 
 
