@@ -60,9 +60,10 @@ def add_lvm(nodes):
     sh(nodes[0], "pvesm add lvmthin thin --vgname local --thinpool data; pvesm add lvm thick --vgname local")
 
 
-def add_zfs(node):
-    sh(node, "modprobe zfs; truncate -s 1G /srv/zfs.img; zpool create tank /srv/zfs.img")
-    sh(node, "pvesm add zfspool zfs --pool tank --sparse 1")
+def add_zfs(*nodes):
+    for node in nodes:
+        sh(node, "modprobe zfs; truncate -s 1G /srv/zfs.img; zpool create tank /srv/zfs.img")
+    sh(nodes[0], "pvesm add zfspool zfs --pool tank --sparse 1")
 
 
 def add_shared_lvm(nodes):

@@ -85,8 +85,7 @@ def test_daemons_are_destroyed_on_their_own_node_only(lab):
     assert [row["host"] for row in query(n1, "pveceph mon list") if row["quorum"]] == ["n1", "n2", "n3"]
 
 
-def test_renamed_node_keeps_its_place_in_the_crush_map(lab, allow_warnings):
-    allow_warnings(".")  # the rename restarts the file system under all daemons
+def test_renamed_node_keeps_its_place_in_the_crush_map(lab):
     n1, _, n3 = lab.nodes
 
     def hosts():
