@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import os
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -151,21 +150,6 @@ class KernelImage:
                 yield
         except (LockTimeoutError, OSError) as err:
             raise StorageError(f"{self._what(action)}: {err}") from err
-
-
-def is_device_open(device: Path) -> bool:
-    """Return whether a device is mounted, held by the kernel, or open in a process."""
-    try:
-        os.close(os.open(device, os.O_RDONLY | os.O_EXCL))
-    except OSError as err:
-        return err.errno == errno.EBUSY
-    for process in Path("/proc").glob("[0-9]*"):
-        with contextlib.suppress(OSError):
-            for descriptor in (process / "fd").iterdir():
-                with contextlib.suppress(OSError):
-                    if descriptor.readlink() == device:
-                        return True
-    return False
 
 
 def _attributes(entry: Path, *names: str) -> list[str]:

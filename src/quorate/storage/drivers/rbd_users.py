@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import contextlib
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from quorate.base.commands import CommandError
 from quorate.node.host import Host
-from quorate.storage.drivers.rbd_kernel import KernelImage, is_device_open
+from quorate.storage.device_users import is_in_use
+from quorate.storage.drivers.rbd_kernel import KernelImage
 from quorate.storage.drivers.rbd_pool import Pool, host_of
 from quorate.storage.names import StorageError, VolumeMissingError
 
@@ -24,8 +26,9 @@ def users(pool: Pool, image: KernelImage) -> list[str]:
     destroyed right after it was stopped.
     """
     mapping, clock = image.find(), image.host.clock
-    if mapping is not None and is_device_open(mapping.device):
-        return ["this node"]
+    with suppress(OSError):  # the device was unmapped meanwhile
+        if mapping is not None and is_in_use(mapping.device):
+            return ["this node"]
     deadline = clock.monotonic() + WATCH_TIMEOUT
     while True:
         try:

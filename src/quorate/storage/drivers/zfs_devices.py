@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import errno
 import fcntl
 import os
-import re
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -13,6 +11,7 @@ from typing import Final
 
 from quorate.base.mounttable import unescaped
 from quorate.node.host import Host
+from quorate.storage.device_users import is_in_use
 from quorate.storage.drivers import zfs_datasets as zfs
 from quorate.storage.names import StorageError
 from quorate.storage.stall import POLL_INTERVAL, BackgroundSteps
@@ -121,17 +120,6 @@ def _check_key(values: dict[str, str], what: str) -> None:
 
 def _is_used(link: Path, what: str) -> bool:
     try:
-        os.close(os.open(link, os.O_RDONLY | os.O_EXCL))  # fails for mounts and device-mapper targets
+        return is_in_use(link)
     except OSError as err:
-        if err.errno == errno.EBUSY:
-            return True
         raise StorageError(f"{what}: {err.strerror}") from err
-    # Descriptors are compared by name: a stat of each would hang on a dead network share
-    pattern = re.compile(rf"{re.escape(str(link.resolve()))}(p[0-9]+)?")
-    for process in filter(str.isdigit, os.listdir("/proc")):  # noqa: PTH208
-        with suppress(OSError), os.scandir(f"/proc/{process}/fd") as descriptors:
-            for descriptor in descriptors:
-                with suppress(OSError):
-                    if pattern.fullmatch(os.readlink(descriptor.path)):  # noqa: PTH115
-                        return True
-    return False
