@@ -5,6 +5,8 @@ The tests share the cluster, and the last ones take it apart.
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from lab.cluster import wait_writable
@@ -71,6 +73,14 @@ def test_erasure_coded_pool_stores_a_volume(lab):
     run(n1, "pveceph pool destroy ec-data --remove_storages 1 --force 1")
     run(n1, "pveceph pool destroy ec-metadata --force 1")
     assert query(n1, "ceph osd erasure-code-profile ls") == ["default"]
+
+
+def test_pool_with_one_copy_is_refused_with_the_way_to_allow_it(lab):
+    n1, create = lab.node("n1"), "pveceph pool create single --size 1 --pg_num 1"
+    run(n1, re.search(r"until you run '(.*?)'", refused(n1, create))[1])
+    run(n1, create)
+    assert query(n1, "pveceph pool get single")["size"] == 1
+    run(n1, "pveceph pool destroy single")
 
 
 def test_daemons_are_destroyed_on_their_own_node_only(lab):

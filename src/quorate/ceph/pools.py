@@ -25,6 +25,10 @@ _SETTINGS: Final = (
     *("target_size", "target_size_ratio"),
 )
 """In the order in which they are set: setting ``size`` resets ``min_size``."""
+_SINGLE_COPY: Final = (
+    "one failed disk would destroy its data, so Ceph refuses this until you run"
+    " 'ceph config set mon mon_allow_pool_size_one true'"
+)
 _FLAGS: Final = (
     *("hashpspool", "nodelete", "nopgchange", "nosizechange", "noscrub", "nodeep-scrub"),
     "write_fadvise_dontneed",
@@ -261,10 +265,14 @@ def _apply(ceph: Ceph, name: str, settings: Mapping[str, Any]) -> None:
         if key == "target_size":
             unit = "KMGT".find(value[-1]) + 1
             option, value = "target_size_bytes", int(float(value.rstrip("KMGT")) * 1024**unit)
-        # Ceph still refuses a single copy unless 'mon_allow_pool_size_one' is set
         confirmation = ["--yes-i-really-mean-it"] if (key, value) == ("size", 1) else []
         arguments = ["osd", "pool", "set", name, option, str(value)]
-        ceph.run(arguments, f"set '{key}' of pool '{name}'", options=confirmation)
+        try:
+            ceph.run(arguments, f"set '{key}' of pool '{name}'", options=confirmation)
+        except CephError as err:
+            if confirmation and "disabled by default" in str(err):
+                raise CephError(f"cannot set the size of pool '{name}' to 1: {_SINGLE_COPY}") from err
+            raise
         if key == "size":
             current = _require_pool(ceph, name)
     if "application" in settings:
