@@ -184,7 +184,7 @@ def test_thick_volumes_of_the_native_tools_are_taken_over(run):
         assert read("thick:vm-100-disk-0")[:4] == b"data"
         storages.allocate("thick", 102, MIB)
         assert set(listed("tagged")) == {"tagged:vm-100-disk-0", "tagged:vm-102-disk-0"}
-        made = sh("lvs --noheadings --binary -o lv_tags,autoactivation,lv_active b-vg/vm-102-disk-0")
+        made = sh("lvs --noheadings --binary -o lv_tags,autoactivation,lv_active_locally b-vg/vm-102-disk-0")
         assert made.split() == ["pve-vm-102", "0", "0"], made
         with refused("no such volume group 'absent'"):
             storages.volumes("absent")
@@ -342,7 +342,7 @@ def test_group_with_a_stuck_command_or_disk_blocks_no_other(run):
         import fcntl
         from quorate.storage import tools
         from quorate.storage.stall import StalledError
-        sh("vgcreate slow /dev/mapper/disk4")
+        sh("vgcreate slow /dev/mapper/disk4; pvs")  # LVM notes which disks belong to each group
         with open("/run/lock/lvm/V_slow", "w") as lock, storages.driver("slow").lock():
             fcntl.flock(lock, fcntl.LOCK_EX)
             sh("dmsetup suspend disk4")

@@ -34,7 +34,7 @@ _last_seen: dict[str, float] = {}
 _NAME: Final = re.compile(rf"(?!\.\.?$)[A-Za-z0-9_.+][A-Za-z0-9_.+-]{{0,{MAX_NAME - 1}}}")
 _FIELDS: Final = (
     "lv_name,lv_uuid,lv_attr,lv_size,pool_lv,origin,data_percent,metadata_percent,lv_tags,lv_time,lv_host"
-    ",autoactivation"
+    ",lv_autoactivation"
 )
 _FORMAT: Final = ("--reportformat", "json", "--units", "b", "--nosuffix", "--binary")
 
@@ -238,5 +238,5 @@ def parse_volume(row: dict[str, str]) -> LogicalVolume:
         tags=tuple(filter(None, row.get("lv_tags", "").split(","))),
         created=int(created) if created else None,
         creator=row.get("lv_host", ""),
-        autoactivation=row.get("autoactivation") in ("1", "enabled"),
+        autoactivation=row.get("lv_autoactivation") in ("1", "enabled"),
     )
