@@ -36,21 +36,24 @@ class Look(Generic[T]):
         self._result: T | None = None
         self.failure: str = HANGS
         """Why there is no result; empty if there is one."""
+        self._outcome: tuple[T | None, str] | None = None
         self._thread = threading.Thread(target=self._run, daemon=True)
         self._thread.start()
 
     def result(self, until: float) -> T | None:
         """What was seen, waited for until this moment of the monotonic clock; None: see `failure`."""
         self._thread.join(max(0.0, until - time.monotonic()))
+        # `failure` and `hangs` change only here, so that a late answer cannot contradict the result
+        if self._outcome is not None:
+            self._result, self.failure = self._outcome
         return self._result
 
     @property
     def hangs(self) -> bool:
-        return self._thread.is_alive()
+        return self.failure == HANGS
 
     def _run(self) -> None:
         try:
-            self._result = self._look()
-            self.failure = ""
+            self._outcome = self._look(), ""
         except _FAILURES as err:
-            self.failure = str(err) or type(err).__name__
+            self._outcome = None, str(err) or type(err).__name__

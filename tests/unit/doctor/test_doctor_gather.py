@@ -116,6 +116,15 @@ def test_what_hangs_is_left_behind() -> None:
     assert (look.hangs, look.failure) == (False, "")
 
 
+def test_late_answer_does_not_turn_a_timeout_into_an_empty_result() -> None:
+    release = threading.Event()
+    look = Look(release.wait)
+    assert look.result(time.monotonic()) is None
+    release.set()
+    look._thread.join()
+    assert (look.hangs, look.failure) == (True, HANGS)
+
+
 def test_what_fails_says_why() -> None:
     look = Look(lambda: Path("/none/such").read_text())
     assert look.result(time.monotonic() + 10) is None
