@@ -231,6 +231,14 @@ def read_storages(text: str) -> tuple[dict[str, Storage], list[str]]:
     return found, [text for _, text in sorted(warnings, key=lambda warning: warning[0])]
 
 
+def skipped_storages(text: str) -> dict[str, str]:
+    """Return why each section that yields no storage is left out, by name."""
+    found = (
+        re.fullmatch(r"(line \d+) \(skip section '(.*?)'\): (.*)", line) for line in read_storages(text)[1]
+    )
+    return {match[2]: f"{FILE}, {match[1]}: {match[3]}" for match in found if match}
+
+
 class _SkippedError(Exception):
     """The section does not make a storage."""
 

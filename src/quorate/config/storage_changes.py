@@ -138,7 +138,8 @@ def change_storage(text: str, name: str, values: Mapping[str, object], delete: C
         section.values.pop(key, None)
     for key, value in values.items():
         new = _text(key, value)
-        if key in FIXED and new != section.values.get(key):
+        is_missing = key not in section.values and not declared_keys(section.type)[key].optional
+        if key in FIXED and new != section.values.get(key) and not is_missing:
             raise StorageChangeError(f"can't change value of fixed parameter '{key}'", key)
         section.values[key] = new
     _check(section, known)

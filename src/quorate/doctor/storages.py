@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any, Final
 
 from quorate.config.lines import decode
-from quorate.config.storage import FILE, Storage, parse_storages
+from quorate.config.storage import FILE, Storage, parse_storages, skipped_storages
 from quorate.doctor.facts import Facts, StorageState
 from quorate.doctor.look import Look
 from quorate.node.host import Host
@@ -55,10 +55,12 @@ def read_storages(host: Host) -> list[StorageState]:
     with suppress(FileNotFoundError):
         content = host.cfs.read(FILE)
     storages = parse_storages(decode(content))
-    return [
+    states = [
         _state(status, storages[status.storage.name])
         for status in measure(host.settings, host.node, storages, QUERY_TIMEOUT)
     ]
+    skipped = skipped_storages(decode(content))
+    return states + [StorageState(name=name, failure=cause) for name, cause in skipped.items()]
 
 
 def read_pools(host: Host) -> dict[str, str]:

@@ -28,6 +28,7 @@ def adding(
         yield {}
         return
     driver = load_driver(name, storage, host)
+    driver.check_options()
     with ExitStack() as undo:
         for file in driver.secret_files():
             try:

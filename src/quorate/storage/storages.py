@@ -15,7 +15,7 @@ from pathlib import Path
 
 from quorate.cfs.client import CfsError
 from quorate.config.lines import decode
-from quorate.config.storage import FILE, Storage, parse_storages
+from quorate.config.storage import FILE, Storage, parse_storages, skipped_storages
 from quorate.node.host import Host
 from quorate.storage import qemu_img
 from quorate.storage.driver import LOCK_SECONDS as LOCK_SECONDS, Driver, Feature, Transfer, Volume, VolumeInfo
@@ -51,7 +51,10 @@ class Storages:
         """One that ``node`` (None: this one) may use."""
         found = self._all().get(name)
         if found is None:
-            raise StorageError(f"storage '{name}' does not exist")
+            cause = skipped_storages(self._text()).get(name) if self._known is None else None
+            raise StorageError(
+                f"storage '{name}' " + (f"is invalid ({cause})" if cause else "does not exist")
+            )
         if found.disabled:
             raise StorageError(f"storage '{name}' is disabled")
         if not found.is_for(node or self._host.node):
@@ -447,12 +450,13 @@ class Storages:
         return driver, volume
 
     def _all(self) -> Mapping[str, Storage]:
-        if self._known is not None:
-            return self._known
+        return self._known if self._known is not None else parse_storages(self._text())
+
+    def _text(self) -> str:
         try:
-            return parse_storages(decode(self._host.cfs.read(FILE)))
+            return decode(self._host.cfs.read(FILE))
         except FileNotFoundError:
-            return parse_storages("")
+            return ""
         except CfsError as err:
             raise StorageError(str(err)) from err
 

@@ -7,7 +7,7 @@ Everything else, including qcow2 and vmdk files, is handled as on a ``dir`` stor
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -30,6 +30,16 @@ from quorate.storage.volumes import SUBVOLUME_IMAGE as IMAGE
 
 class BtrfsVolumes(DirectoryDriver):
     """New volumes are built in a staging directory and renamed, so incomplete data never has a name."""
+
+    def on_add(self, secrets: Mapping[str, str]) -> Mapping[str, str]:
+        if self.storage.is_for(self.host.node) and "images" in self.storage.content.split(","):
+            existing = next(path for path in (self.files.root, *self.files.root.parents) if path.exists())
+            if not subvolumes.is_btrfs(existing):
+                self.host.out.warning(
+                    f"'{self.files.root}' is not a btrfs file system: storage '{self.name}' cannot hold disks"
+                    " until one is mounted there"
+                )
+        return super().on_add(secrets)
 
     def features(self, volume: VolumeName, snapshot: str | None = None) -> frozenset[Feature]:
         features = set(super().features(volume, snapshot))

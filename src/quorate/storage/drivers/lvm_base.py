@@ -9,7 +9,7 @@ from typing import Final
 
 from quorate.storage.driver import Volume
 from quorate.storage.drivers.block import BlockDriver
-from quorate.storage.drivers.lvm_group import LogicalVolume, VolumeGroup
+from quorate.storage.drivers.lvm_group import LogicalVolume, VolumeGroup, checked_name
 from quorate.storage.location import BlockDevice, Location
 from quorate.storage.names import StorageError, VolumeInUseError, VolumeMissingError, VolumeName
 from quorate.storage.tools import MissingToolError, ToolError, run_tool
@@ -30,6 +30,9 @@ class LogicalVolumeDriver(BlockDriver):
         if self._group is None:
             self._group = VolumeGroup(self.name, self.storage, self.host)
         return self._group
+
+    def check_options(self) -> None:
+        checked_name(str(self.storage.options["vgname"]))
 
     def lock(self) -> AbstractContextManager[None]:  # type: ignore[override]
         return self.group.lock()

@@ -35,6 +35,11 @@ class LvmThinDriver(LogicalVolumeDriver):
     def pool(self) -> str:
         return checked_name(str(self.storage.options["thinpool"]))
 
+    def check_options(self) -> None:
+        super().check_options()
+        checked_name(self.pool)
+        self._check_unshared()
+
     def activate(self) -> None:
         self._check_local()
         if self._is_pool_active():
@@ -236,15 +241,21 @@ class LvmThinDriver(LogicalVolumeDriver):
             return False
         return f"{self.group.mapper_name(self.pool)}-tpool" in below
 
-    def _check_local(self) -> None:
+    def _check_unshared(self) -> None:
         if self.storage.shared:
             raise StorageError(
                 f"storage '{self.name}' is a thin pool, which nodes cannot share: remove its option 'shared'"
             )
-        if len(self.storage.nodes or ()) != 1 and self.group.is_shared():
+
+    def _check_local(self) -> None:
+        self._check_unshared()
+        if len(self.storage.nodes or ()) == 1:
+            return
+        if sharing := [name for name, other in self.group.storages().items() if other.shared]:
             raise StorageError(
-                f"storage '{self.name}' is a thin pool in the shared volume group '{self.group.name}', and a"
-                " second node would corrupt it: restrict it to one node with its option 'nodes'"
+                f"storage '{self.name}' is a thin pool in the shared volume group '{self.group.name}' (shared"
+                f" by storage '{min(sharing)}'), and a second node would corrupt it: restrict it to one node"
+                " with its option 'nodes'"
             )
 
     def _volumes(self) -> Volumes:

@@ -30,7 +30,7 @@ def load_driver(name: str, storage: Storage, host: Host) -> Driver:
     if storage.kind not in DRIVERS:
         raise StorageError(
             f"storage '{name}' is of type '{storage.kind}', which has no driver: move its volumes to a"
-            f" storage of type {', '.join(DRIVERS)}"
+            " storage of another type, such as dir, nfs, lvmthin, zfspool or rbd"
         )
     module, _, driver = DRIVERS[storage.kind].partition(":")
     found: type[Driver] = getattr(import_module(f"{__package__}.{module}"), driver)
