@@ -47,7 +47,8 @@ def test_osd_on_a_disk_survives_a_reboot_and_is_wiped_when_destroyed(new_lab, al
     assert run(node, f"lsblk --noheadings --output TYPE {disk}").split().count("crypt") == 2
     assert query(node, "ceph osd crush class ls-osd fast") == [0]
     destroy(node)
-    assert run(node, f"wipefs {disk}1 {disk}2") == ""
+    assert run(node, f"wipefs {disk}1") == ""
+    assert "No such file" in refused(node, f"wipefs {disk}2")
 
 
 def destroy(node):
