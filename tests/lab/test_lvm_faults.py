@@ -342,7 +342,8 @@ def test_group_with_a_stuck_command_or_disk_blocks_no_other(run):
         import fcntl
         from quorate.storage import tools
         from quorate.storage.stall import StalledError
-        sh("vgcreate slow /dev/mapper/disk4; pvs")  # LVM notes which disks belong to each group
+        sh("vgcreate slow /dev/mapper/disk4; udevadm settle")
+        sh("pvs")  # as pvestatd would: LVM notes which disks belong to each group
         with open("/run/lock/lvm/V_slow", "w") as lock, storages.driver("slow").lock():
             fcntl.flock(lock, fcntl.LOCK_EX)
             sh("dmsetup suspend disk4")

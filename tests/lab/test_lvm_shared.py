@@ -89,6 +89,7 @@ def troubles(node):
 
 
 def log_in_again(node):
+    run_in(node, "storages.activate('san')")
     sh(node, "udevadm settle; iscsiadm --mode node --logout; udevadm settle")
     run_in(node, "storages.activate('san')")
     sh(node, "udevadm settle; while systemctl is-active --quiet 'lvm-activate-*'; do sleep 1; done")
