@@ -260,7 +260,8 @@ def test_share_and_synced_data_survive_a_power_cut(lab, tmp_path):
     assert (tmp_path / "file").read_text() == "from the node"
     sh(node, "echo kept > kept; sync; systemd-run --wait --unit last echo last words")
     # The journal reads a service's output some time after the service has exited
-    sh(node, "until journalctl -o cat | grep -qx 'last words'; do sleep 1; done; journalctl --sync")
+    sh(node, "until journalctl -o cat | grep -qx 'last words'; do sleep 1; done")
+    sh(node, "journalctl --sync; sync")  # journald answers before its own flush has finished
     node.power_cut()
     assert not node.is_on
     assert "last words" in node.journal(None, "-o", "cat").splitlines()
