@@ -24,6 +24,7 @@ from quorate.storage.stall import (
     BackgroundSteps,
     StalledError,
     Watchdog,
+    has_exited,
     kill_process,
     process_counters,
 )
@@ -137,10 +138,7 @@ def _watch(process: subprocess.Popen[bytes], what: str, image: int | None, tick:
     watchdog = Watchdog(what)
     write_back: BackgroundSteps | None = None
     previous = followed = None
-    while True:
-        with contextlib.suppress(subprocess.TimeoutExpired):
-            process.wait(POLL_INTERVAL)
-            break
+    while not has_exited(process, POLL_INTERVAL):
         counters = process_counters(process.pid)
         paused = counters == previous and counters != followed
         if image is not None and paused and (write_back is None or write_back.is_finished()):

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import os
+import select
 import subprocess
 import threading
 import time
@@ -21,6 +23,19 @@ POLL_INTERVAL: Final = 0.1
 
 class StalledError(StorageError):
     """An operation made no progress. Further access to the same storage is likely to block."""
+
+
+def has_exited(process: subprocess.Popen[bytes], timeout: float) -> bool:
+    """Wait up to ``timeout`` seconds for a child. `Popen.wait` would notice its exit up to 50 ms late."""
+    if process.poll() is None:
+        pidfd = os.pidfd_open(process.pid)
+        try:
+            exits = select.poll()
+            exits.register(pidfd, select.POLLIN)
+            exits.poll(timeout * 1000)
+        finally:
+            os.close(pidfd)
+    return process.poll() is not None
 
 
 def kill_process(process: subprocess.Popen[bytes]) -> None:

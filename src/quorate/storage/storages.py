@@ -34,7 +34,7 @@ from quorate.storage.names import (
     stem_of,
 )
 from quorate.storage.raw_streams import Pieces
-from quorate.storage.streams import check_import, naming_errors
+from quorate.storage.streams import check_import, enlarge_pipe, naming_errors
 from quorate.storage.usage import Directory, local_storages
 from quorate.storage.volumes import KINDS, place_of
 
@@ -406,6 +406,7 @@ class Storages:
         possible = driver.export_formats(volume, transfer)
         if form not in possible:
             raise _wrong_format(volid, "exported in", form, transfer, possible)
+        enlarge_pipe(out)
         driver.export_volume(volume, form, out, transfer)
 
     def receive(
@@ -429,6 +430,7 @@ class Storages:
             raise _wrong_format(volid, "imported from", form, transfer, possible)
         driver.check_content(volume.content)
         driver.activate()
+        enlarge_pipe(source)
         return driver.volid(driver.import_volume(volume, form, source, transfer, allow_rename=allow_rename))
 
     def read_pieces(self, volid: str) -> Generator[tuple[int, bytes], None, None]:
@@ -481,7 +483,7 @@ class Storages:
             form = form or self._format_by_name(path)
         else:
             driver, volume = self._ready(source)
-            form, size = volume.format, driver.info(volume).size
+            form, size = volume.format, _size_of(driver, volume)
             if Feature.COPY not in driver.features(volume, snapshot):
                 raise driver.unsupported(
                     volume, f"copied from snapshot '{snapshot}'" if snapshot else "copied"
@@ -530,6 +532,11 @@ class Storages:
                     yield content, directory
                     if local:
                         yield content, Path(os.path.realpath(directory))
+
+
+def _size_of(driver: Driver, volume: VolumeName) -> int:
+    """A block driver's `info` also counts the used space, which can be slow."""
+    return driver.size_at(volume, None) if isinstance(driver, BlockDriver) else driver.info(volume).size
 
 
 def _wrong_format(

@@ -8,11 +8,12 @@ guest sees it, and all the content follows. ``+sparse`` leaves out zeros: see `s
 from __future__ import annotations
 
 import errno
+import fcntl
 import os
 import struct
 import subprocess
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, Final
 
@@ -231,6 +232,12 @@ def _run(words: list[str], *, stdin: int = subprocess.DEVNULL, stdout: int = sub
         run_connected(words, stdin=stdin, stdout=stdout)
     except CommandError as err:
         raise StorageError(str(err)) from err
+
+
+def enlarge_pipe(fd: int) -> None:
+    """Let a pipe hold a whole piece, so that its two ends work at the same time."""
+    with suppress(OSError):  # not a pipe, or above the system's limit
+        fcntl.fcntl(fd, fcntl.F_SETPIPE_SZ, PIECE)
 
 
 def write_all(out: int, data: bytes) -> None:

@@ -5,7 +5,6 @@ A tool that is blocked in the kernel cannot be killed, so it is abandoned rather
 
 from __future__ import annotations
 
-import contextlib
 import shlex
 import shutil
 import subprocess
@@ -16,7 +15,14 @@ from typing import Final
 
 from quorate.base.commands import COMMAND_PATH, CommandError, Result, start
 from quorate.storage.names import StorageError
-from quorate.storage.stall import POLL_INTERVAL, StalledError, Watchdog, kill_process, process_counters
+from quorate.storage.stall import (
+    POLL_INTERVAL,
+    StalledError,
+    Watchdog,
+    has_exited,
+    kill_process,
+    process_counters,
+)
 
 TIMEOUT: Final = 60.0
 """Seconds for a command that only reads or changes metadata."""
@@ -130,10 +136,7 @@ def _wait(
     process: subprocess.Popen[bytes], what: str, timeout: float | None, progress: Callable[[], object] | None
 ) -> None:
     watchdog, started = Watchdog(what), time.monotonic()
-    while True:
-        with contextlib.suppress(subprocess.TimeoutExpired):
-            process.wait(POLL_INTERVAL)
-            return
+    while not has_exited(process, POLL_INTERVAL):
         if timeout is None:
             watchdog.check(process_counters(process.pid) if progress is None else progress())
         elif time.monotonic() - started > timeout:

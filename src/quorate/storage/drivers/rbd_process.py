@@ -23,7 +23,7 @@ from quorate.base.commands import CommandError, start
 from quorate.storage.ceph_client import CephClient
 from quorate.storage.names import StorageError
 from quorate.storage.qemu_img import REPORT_INTERVAL
-from quorate.storage.stall import POLL_INTERVAL, Watchdog, kill_process
+from quorate.storage.stall import Watchdog, has_exited, kill_process
 from quorate.storage.tools import MAX_MESSAGE, require_tool
 
 CHECK_INTERVAL: Final = 1.0
@@ -74,10 +74,7 @@ class RbdProcess:
         if self._process.stdin is not None:
             self._process.stdin.close()
         watchdog, reported = Watchdog(f"{self._what}: 'rbd'"), time.monotonic()
-        while True:
-            with contextlib.suppress(subprocess.TimeoutExpired):
-                self._process.wait(CHECK_INTERVAL - POLL_INTERVAL)
-                break
+        while not has_exited(self._process, CHECK_INTERVAL):
             watchdog.check(self._count_requests())
             if report is not None and time.monotonic() - reported >= REPORT_INTERVAL:
                 reported = time.monotonic()
