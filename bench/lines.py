@@ -172,6 +172,7 @@ def _storage(kind: str) -> dict[str, Line]:
     for name, tool in (("copy", "qemu-img"), ("stream", "rbd" if kind == "rbd" else "dd")):
         native = found[f"native {name}"] = Line(f"{kind}: {name} by {tool}", "MB/s", None)
         found[name] = Line(f"{kind}: {name}", "MB/s", Goal(0.9, Basis.LINE, Better.HIGHER, line=native.name))
+        found[f"{name} set-up"] = Line(f"{kind}: {name} set-up", "ms", None)
     return found | {
         "memory": Line(f"{kind}: peak memory", "MiB", None),
         "thin": Line(f"{kind}: thin space", "B/B", Goal(1.1)),

@@ -20,9 +20,9 @@ from lab.ceph import ADMIN_KEYRING, CONFIG, ExternalCeph
 from lab.checking_vm import PYTHON
 from lab.cluster import wait_mounted
 
-DATA_MIB = {"dir": 512, "btrfs": 512, "rbd": 128, "lvmthin": 128}
-MAX_ROUNDS = 3
-"""Keeps a run within five minutes."""
+DATA_MIB = {"dir": 1024, "btrfs": 1024, "rbd": 256, "lvmthin": 192}
+MAX_ROUNDS = 5
+"""Keeps a run within a quarter of an hour."""
 LISTED = 1000
 SECONDS = 1800.0
 _SCRIPT = Path(__file__).with_name("storage_node.py")
@@ -30,7 +30,7 @@ _ADD = {
     "dir": "pvesm add dir dir --path /srv/dir --content images",
     "btrfs": "pvesm add btrfs btrfs --path /srv/btrfs --content images",
     "rbd": f"pvesm add rbd rbd --monhost {{address}} --keyring {ADMIN_KEYRING}",
-    "lvmthin": "vgcreate --metadatasize 4M bench {disk}; lvcreate --thinpool data -L 512M bench;"
+    "lvmthin": "vgcreate --metadatasize 4M bench {disk}; lvcreate --thinpool data -L 1G bench;"
     " pvesm add lvmthin lvmthin --vgname bench --thinpool data",
 }
 _NAMES = f"seq -f vm-200-disk-%g {LISTED}"
@@ -89,7 +89,7 @@ def _measure(figures: Figures, node: Node, kind: str, rounds: int) -> None:
     if kind == "rbd":
         ExternalCeph(node).create()
     elif kind == "btrfs":
-        mount_btrfs(node, "/srv/btrfs", gib=3)
+        mount_btrfs(node, "/srv/btrfs", gib=4)
     shell(_ADD[kind].format(address=node.address(), disk=node.spare_disk if kind == "lvmthin" else ""))
     record(kind, kind, DATA_MIB[kind], rounds)
     if kind == "lvmthin":  # written as metadata, since 1,000 calls of lvcreate would take many minutes

@@ -1,7 +1,7 @@
 """Runs inside a node: measures one storage against its native tools, and prints the figures as JSON.
 
-Arguments: the storage, its type, MiB of data, rounds. Interpreter start-up is not measured, since it does not
-grow with the disk.
+Arguments: the storage, its type, MiB of data, rounds. A rate leaves out the time that the same operation
+takes on an empty disk; what quorate adds to that time is reported as set-up.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from quorate.storage.storages import Storages
 MIB = 1 << 20
 VMID = 100
 THIN_SIZE, THIN_EXTENTS, THIN_EXTENT = 1024 * MIB, 8, 4 * MIB
+TINY = 4 * MIB
 LISTED = 1000
 STREAM = "raw+sparse"
 
@@ -31,10 +32,15 @@ Step = Callable[[], object]
 def main(storage: str, kind: str, mib: int, rounds: int) -> None:
     storages, figures = Storages(Host()), dict[str, list[float]]()
     source = _filled(storages, storage, mib * MIB, [(offset * MIB, MIB) for offset in range(mib)])
+    tiny = _filled(storages, storage, TINY, [(0, 4096)])
+    fixed = {name: min(run(storages, tiny, kind)[0] for _ in range(2)) for name, run in _OPERATIONS.items()}
+    storages.free(tiny)
+    for name in ("copy", "stream"):
+        figures[f"{name} set-up"] = [(fixed[name] - fixed[f"native {name}"]) * 1000]
     for number in range(rounds):
         for name in sorted(_OPERATIONS, reverse=number % 2 == 1):
             seconds, memory, _ = _OPERATIONS[name](storages, source, kind)
-            figures.setdefault(name, []).append(mib * MIB / 1e6 / seconds)
+            figures.setdefault(name, []).append(mib * MIB / 1e6 / (seconds - fixed[name]))
             if not name.startswith("native"):
                 figures.setdefault("memory", []).append(memory / MIB)
     storages.free(source)
