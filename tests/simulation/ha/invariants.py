@@ -52,6 +52,10 @@ class Violation(AssertionError):
         self.invariant = invariant
 
 
+ROUND_SECONDS = 0.1
+"""A round of the master that waits for nothing: a few writes."""
+
+
 class KnownLimit(Exception):
     """An invariant broke after the file system lost a change in a way that its guarantees allow."""
 
@@ -64,6 +68,8 @@ class Invariants:
         self.fork: str | None = None
         self._had_minority_writer = False
         self._trusted = None
+        self._merged_at: dict[str, float] = {}
+        """By node: when a merge of two sides that both had quorum last replaced its manager lock."""
         self._expiry: dict[tuple[str, str], float] = defaultdict(float)
         """By lock and holder: the earliest time at which another node can take it."""
         self._impaired: dict[str, list[list[float]]] = defaultdict(list)
@@ -97,6 +103,8 @@ class Invariants:
     def copy_replaced(self, node: Node, newest: Copy) -> None:
         if not self.was_forced and self.world.scenario.quorum != "two_node":
             return
+        if node.copy.lock(MANAGER_LOCK) != newest.lock(MANAGER_LOCK):
+            self._merged_at[node.name] = self.clock.now
         own, merged = (copy.lock(agent_lock(node.name)) for copy in (node.copy, newest))
         if own and merged and own.inode != merged.inode:
             self.note_pause(node, LOCK_LIFETIME)  # the other side's older lock must expire first
@@ -173,7 +181,9 @@ class Invariants:
             self.fail(5, f"{effect.sid} is recovered in a healthy cluster")
 
     def master_writes(self, daemon: Daemon, data: bytes) -> None:
-        self._check_master(daemon, "writes manager_status")
+        # No check can precede a write atomically: the losing master of a merge may finish its round
+        if self.clock.now - self._merged_at.get(daemon.node.name, -ROUND_SECONDS) >= ROUND_SECONDS:
+            self._check_master(daemon, "writes manager_status")
         before = daemon.node.view_fields()["manager"].service_status
         after = parse_manager_status(data).service_status
         for sid, service in after.items():

@@ -97,6 +97,24 @@ def test_order_that_only_the_cut_off_node_has_does_not_disarm_its_watchdog(event
     assert [name for _, name, _ in world.resets] == ["n1"]
 
 
+def test_master_survives_the_last_write_of_the_other_side_after_a_merge() -> None:
+    scenario = Scenario(
+        seed=484,
+        nodes=2,
+        quorum="two_node",
+        owners=(("vm:100", "n2"), ("vm:101", "n1"), ("vm:102", "n2")),
+        config=Config(states=(("vm:100", "started"),)),
+        events=((192.39, "cut_at_write", "n1", 200),),
+        seconds=412,
+    )
+    world = World(scenario)
+    world.clock.run_until(393.92)
+    assert world.nodes["n2"].view_fields()["manager"].master_node == "n1"
+    world.clock.run_until(412)
+    assert world.nodes["n2"].view_fields()["manager"].master_node == "n2"
+    assert (world.resets, set(world.guests.running["vm:100"])) == ([], {"n2"})
+
+
 def test_every_invariant_has_a_mutant() -> None:
     assert {mutant.invariant for mutant in mutants.MUTANTS} == set(range(1, 9))
 
