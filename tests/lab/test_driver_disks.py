@@ -20,7 +20,8 @@ swapoff -a
 umount -q /dev/sd?* /dev/ubdb* || true
 for group in $(vgs --noheadings -o vg_name); do vgremove -qqff "$group"; done
 dmsetup remove_all --retry
-for disk in /dev/sd? /dev/ubdb; do wipefs -qaf "$disk"*; blockdev --rereadpt "$disk" || true; done
+for part in /dev/sd?[0-9] /dev/ubdb[0-9]; do [ ! -e "$part" ] || wipefs -qaf "$part"; done
+for disk in /dev/sd? /dev/ubdb; do wipefs -qaf "$disk"; blockdev --rereadpt "$disk" || true; done
 udevadm settle
 """
 
