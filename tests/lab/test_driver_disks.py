@@ -291,6 +291,7 @@ def test_scan_of_nfs_and_iscsi_and_status_of_a_target(node, api, allow_warnings)
 @long
 def test_nearly_full_thin_pool_is_reported_and_notified_once(node, api, allow_warnings):
     allow_warnings("thin pool 'fast/fast' is nearly full")
+    allow_warnings("could not notify via target 'mail-to-root': no recipients")
     api("POST", "/nodes/n1/disks/lvmthin", name="fast", device="/dev/sda", add_storage=1)
     node.write_file("/usr/sbin/sendmail", "#!/bin/sh\ncat >> /run/mails\n")
     node.write_file(

@@ -31,6 +31,9 @@ lvm: safe
 lvm: slow
 \tvgname slow
 
+lvm: healthy
+\tvgname healthy
+
 lvm: absent
 \tvgname absent
 """
@@ -41,7 +44,7 @@ def node(laboratories):
     with laboratories.lab(nodes=1, kernel="uml", daemons=False) as lab:
         (node,) = lab.nodes
         speed_up(node)
-        for number, mib in enumerate((1024, 64, 64, 64), 1):
+        for number, mib in enumerate((1024, 64, 64, 64, 64), 1):
             table = f"0 {mib << 11} linear {node.spare_disk} {number << 21}"
             sh(node, f"dmsetup create disk{number} --table '{table}'")
         sh(node, "cd /dev/mapper; vgcreate a-vg $PWD/disk1; vgcreate b-vg $PWD/disk2 $PWD/disk3")
@@ -342,19 +345,20 @@ def test_group_with_a_stuck_command_or_disk_blocks_no_other(run):
         import fcntl
         from quorate.storage import tools
         from quorate.storage.stall import StalledError
-        sh("vgcreate slow /dev/mapper/disk4; udevadm settle")
+        # Without hyphens: LVM 2.03.16 reads every disk for a group that has one in its name
+        sh("vgcreate slow /dev/mapper/disk4; vgcreate healthy /dev/mapper/disk5; udevadm settle")
         sh("pvs")  # as pvestatd would: LVM notes which disks belong to each group
         with open("/run/lock/lvm/V_slow", "w") as lock, storages.driver("slow").lock():
             fcntl.flock(lock, fcntl.LOCK_EX)
             sh("dmsetup suspend disk4")
             try:
-                assert storages.free(storages.allocate("thick", 100, MIB))
+                assert storages.free(storages.allocate("healthy", 100, MIB))
                 tools.run_tool.__kwdefaults__["timeout"] = 5
                 with refused("did not finish", StalledError):
                     storages.volumes("slow")
             finally:
                 sh("dmsetup resume disk4")
-        sh("wipefs --all /dev/mapper/disk4")
+        sh("wipefs --all /dev/mapper/disk5 /dev/mapper/disk4")
     """)
 
 
