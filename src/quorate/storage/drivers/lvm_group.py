@@ -152,11 +152,20 @@ class VolumeGroup:
 
     def remove(self, names: Sequence[str], what: str) -> None:
         """Delete volumes. The caller holds `lock`."""
-        self.change(["lvremove", "-f", *map(self.full_name, names)], what)
+        devices = self._own_devices() if len(names) > 1 else []
+        self.change(["lvremove", *devices, "-f", *map(self.full_name, names)], what)
 
     def rename(self, old: str, new: str, what: str) -> None:
         """Rename a volume. The caller holds `lock`."""
-        self.change(["lvrename", self.name, checked_name(old), checked_name(new)], what)
+        self.change(["lvrename", *self._own_devices(), self.name, checked_name(old), checked_name(new)], what)
+
+    def _own_devices(self) -> list[str]:
+        """Return options that keep a command away from other groups' disks, which may hang.
+
+        LVM does this by itself only for commands with a single argument.
+        """
+        paths = [row["pv_name"] for row in self.report("vgs", "pv_name")]
+        return [word for path in paths if path.startswith("/") for word in ("--devices", path)]
 
     def storages(self) -> dict[str, Storage]:
         """Return all storages that use this group, by name. Other nodes can have groups of the same name."""
