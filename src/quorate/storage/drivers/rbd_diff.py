@@ -14,6 +14,8 @@ from quorate.storage.names import StorageError
 from quorate.storage.raw_streams import PIECE, Pieces
 
 BANNER: Final = b"rbd diff v1\n"
+OBJECT_SIZE: Final = 4 << 20
+"""Ceph's default. Adjacent pieces within an object become one write, which an OSD commits once."""
 
 _EXTENT: Final = struct.Struct("<QQ")
 
@@ -44,8 +46,16 @@ def decode(read: Callable[[int], bytes], size: int) -> Iterator[tuple[int, bytes
 def encode(pieces: Pieces) -> Iterator[bytes]:
     """Yield the stream that writes the pieces to an existing image. It ends only if the pieces do."""
     yield BANNER
+    run: list[bytes] = []
+    start = end = 0
     for offset, data in pieces:
-        if data:
-            yield b"w" + _EXTENT.pack(offset, len(data))
-            yield data
+        if not data:
+            continue
+        if run and (offset != end or offset // OBJECT_SIZE != start // OBJECT_SIZE):
+            yield from (b"w" + _EXTENT.pack(start, end - start), *run)
+            run = []
+        start, end = start if run else offset, offset + len(data)
+        run.append(data)
+    if run:
+        yield from (b"w" + _EXTENT.pack(start, end - start), *run)
     yield b"e"
