@@ -20,7 +20,7 @@ from lab.ceph import ADMIN_KEYRING, CONFIG, ExternalCeph
 from lab.checking_vm import PYTHON
 from lab.cluster import wait_mounted
 
-DATA_MIB = {"dir": 1024, "btrfs": 1024, "rbd": 256, "lvmthin": 192}
+DATA_MIB = {"dir": 1024, "btrfs": 1024, "rbd": 256, "lvmthin": 768}
 MAX_ROUNDS = 5
 """Keeps a run within a quarter of an hour."""
 LISTED = 1000
@@ -30,7 +30,7 @@ _ADD = {
     "dir": "pvesm add dir dir --path /srv/dir --content images",
     "btrfs": "pvesm add btrfs btrfs --path /srv/btrfs --content images",
     "rbd": f"pvesm add rbd rbd --monhost {{address}} --keyring {ADMIN_KEYRING}",
-    "lvmthin": "vgcreate --metadatasize 4M bench {disk}; lvcreate --thinpool data -L 1G bench;"
+    "lvmthin": "vgcreate --metadatasize 4M bench {disk}; lvcreate --thinpool data -L 2G bench;"
     " pvesm add lvmthin lvmthin --vgname bench --thinpool data",
 }
 _NAMES = f"seq -f vm-200-disk-%g {LISTED}"
