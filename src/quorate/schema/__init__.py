@@ -39,6 +39,7 @@ from quorate.schema.parameters import (
     Unit as Unit,
     indexed as indexed,
     parse_boolean as parse_boolean,
+    unsupported as unsupported,
     verified as verified,
     verify as verify,
 )

@@ -44,6 +44,8 @@ class Parameter:
     ``requires`` names another parameter that must then be given too. ``nullable``: in results, null may
     stand for the value; ``optional`` there means that the property may be missing. ``root_only``: of an
     operation's parameter: nobody but root@pam may set it, not even its API tokens.
+    ``unsupported``: the missing feature that the parameter belongs to. `verify` then refuses it by that name,
+    unless the value is the default or requests nothing; such a value is dropped.
     """
 
     description: str = ""
@@ -53,6 +55,7 @@ class Parameter:
     default: object = None
     requires: str | None = None
     typetext: str | None = None
+    unsupported: str | None = None
 
     type_name = "any"
 
@@ -70,6 +73,8 @@ class Parameter:
 
     def describe(self) -> str:
         """The description for callers who may not be root."""
+        if self.unsupported is not None:
+            return f"{self.description} Not supported: {self.unsupported}.".lstrip()
         return f"{self.description} Only for root@pam.".lstrip() if self.root_only else self.description
 
 
@@ -78,6 +83,7 @@ class String(Parameter):
     """Text; ``format`` names a rule of `schema.formats`, with ``-list`` or ``-opt`` behind it if wanted.
 
     A value with a ``-list`` format is handed over as ``list[str]``, every other as ``str``.
+    ``unsupported_values`` maps further values of the original's ``enum`` to the missing feature.
     """
 
     format: str | None = None
@@ -85,6 +91,7 @@ class String(Parameter):
     max_length: int | None = None
     min_length: int | None = None
     enum: tuple[str, ...] | None = None
+    unsupported_values: Mapping[str, str] = field(default_factory=dict, hash=False)
 
     type_name = "string"
 
@@ -97,6 +104,8 @@ class String(Parameter):
             return None, f"type check ('{self.type_name}') failed"
         if words and self.enum is not None and value not in self.enum:
             value = next((word for word in self.enum if word.lower() == value.lower()), value)
+        if value in self.unsupported_values:
+            return None, _not_supported(self.unsupported_values[value])
         if self.format is not None:
             try:
                 check_format(self.format, value)
@@ -377,6 +386,18 @@ def indexed(name: str, count: int, parameter: Parameter) -> dict[str, Parameter]
     return {f"{name}{n}": parameter for n in range(count)}
 
 
+def unsupported(feature: str, *names: str, **defaults: bool | int | str) -> dict[str, Parameter]:
+    """Declare parameters of the original that belong to a missing feature; see `Parameter.unsupported`.
+
+    ``names`` are text without a default. The type of the others is that of their default.
+    """
+    kinds: dict[type, type[Parameter]] = {bool: Boolean, int: Integer, str: String}
+    declared: dict[str, Parameter] = dict.fromkeys(names, String(optional=True, unsupported=feature))
+    for name, default in defaults.items():
+        declared[name] = kinds[type(default)](optional=True, default=default, unsupported=feature)
+    return declared
+
+
 # -- checking -------------------------------------------------------------------------------------------
 
 
@@ -399,6 +420,9 @@ def verify(
         converted, problem = parameter.check(key, value, words=words)
         if problem is not None:
             problems.setdefault(key, []).append(problem)
+        elif parameter.unsupported is not None:
+            if not _requests_nothing(parameter, converted):
+                problems.setdefault(key, []).append(_not_supported(parameter.unsupported))
         else:
             values[key] = converted
         if parameter.requires is not None and parameter.requires not in given:
@@ -427,6 +451,16 @@ def parse_boolean(text: str) -> bool | None:
     if lowered in FALSE_WORDS:
         return False
     return None
+
+
+def _requests_nothing(parameter: Parameter, value: object) -> bool:
+    if parameter.default is None:
+        return not value or value == "0"
+    return value in (parameter.default, "")
+
+
+def _not_supported(feature: str) -> str:
+    return f"not supported: {feature}"
 
 
 def _type_failed(type_name: str, value: object) -> str:
