@@ -12,7 +12,6 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
-from pathlib import Path
 from typing import Final
 
 from quorate.base.commands import CommandError, Result
@@ -28,12 +27,13 @@ from quorate.guests.qemu.command import (
     without_effect,
     without_locking,
 )
-from quorate.guests.qemu.devices import tap_name
-from quorate.guests.qemu.drives import Drive, Nic, nics
+from quorate.guests.qemu.drives import Drive, nics
 from quorate.guests.qemu.firmware import KEY, firmware_of, missing_file_error
 from quorate.guests.qemu.image_locks import excused_locks
 from quorate.guests.qemu.kvm import kvm_works
 from quorate.guests.qemu.runtime import DIRECTORY, RuntimeFiles, running_pid
+from quorate.guests.qemu.taps import check_taps, connect_taps
+from quorate.guests.qemu.termination import kill_process
 from quorate.guests.qemu.volume_access import Protocol, VolumeAccess
 from quorate.guests.qemu.volumes import activate_volumes, deactivate_volumes
 from quorate.guests.qemu.whereabouts import tell
@@ -126,8 +126,7 @@ def _start(
         usual = START_SECONDS + max(0, memory_of(conf) // 1024 - START_SECONDS) + 5 * len(bridges)
     except (CommandLineError, StorageError, ValueError) as err:
         raise GuestError(str(err)) from err
-    for nic in bridges.values():
-        _check_bridge(host, nic)
+    check_taps(host, vmid, conf)
     _check_firmware(host, conf)
     words = without_locking(words, excused_locks(host, vmid, conf) if unlocked is None else unlocked)
     _arm_shutdown(host)
@@ -147,8 +146,12 @@ def _start(
     except BaseException:
         _end_tpm(host, vmid)
         raise
-    for number, nic in bridges.items():
-        _attach(host, tap_name(vmid, number), nic)
+    try:
+        connect_taps(host, vmid, conf)
+    except GuestError:
+        kill_process(host, vmid, pid)  # a VM never runs without a device that it was given
+        RuntimeFiles(host.settings, vmid).remove()
+        raise
     tell(host)
     return pid
 
@@ -289,34 +292,3 @@ def _check_firmware(host: Host, conf: Mapping[str, str]) -> None:
         raise GuestError(missing_file_error(firmware.code, host.node))
     if KEY not in conf:
         host.out.warning(f"no {KEY}: what the guest changes in its UEFI settings is lost when the VM ends")
-
-
-def _check_bridge(host: Host, nic: Nic) -> None:
-    place = host.settings.at(f"/sys/class/net/{nic.bridge}/bridge")
-    if not place.is_dir():
-        raise GuestError(f"bridge '{nic.bridge}' does not exist on node '{host.node}'")
-    if "tag" in nic.options and _is_off(place / "vlan_filtering"):
-        raise GuestError(
-            f"bridge '{nic.bridge}' does not know VLANs: set 'bridge-vlan-aware yes' for it,"
-            " or remove the tag of the network card"
-        )
-
-
-def _attach(host: Host, tap: str, nic: Nic) -> None:
-    run = partial(host.run, timeout=START_SECONDS)
-    try:
-        run(["ip", "link", "set", "dev", tap, "master", str(nic.bridge), "up"])
-        if tag := nic.options.get("tag"):
-            run(["bridge", "vlan", "del", "dev", tap, "vid", "1"], check=False)
-            run(["bridge", "vlan", "add", "dev", tap, "vid", tag, "pvid", "untagged"])
-        for trunk in filter(None, nic.options.get("trunks", "").split(";")):
-            run(["bridge", "vlan", "add", "dev", tap, "vid", trunk])
-    except CommandError as err:
-        host.out.warning(f"'{tap}' is not connected to bridge '{nic.bridge}': {err}")
-
-
-def _is_off(path: Path) -> bool:
-    try:
-        return path.read_text().strip() == "0"
-    except OSError:
-        return True

@@ -1,0 +1,110 @@
+"""Creates the bridge ``BRIDGEvN`` that carries one VLAN of a bridge that is not VLAN-aware.
+
+Its uplinks are VLAN devices on the other bridge's physical ports. They stay until the node reboots.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import Any, Final
+
+from quorate.base.commands import CommandError
+from quorate.node.host import ClusterError, Host
+from quorate.node.locks import local_lock
+
+LOCK: Final = "/run/lock/pve-vlan-bridges.lck"
+MAX_NAME: Final = 15
+"""The kernel's limit for interface names."""
+_GUEST_PORT: Final = re.compile(r"(tap|veth|fwln)\d+i\d+|fwpr\d+p\d+")
+
+Link = dict[str, Any]
+"""An entry of ``ip -json -details address``."""
+
+
+class BridgeError(ValueError):
+    """A port cannot be set up; the text says why and what to do."""
+
+
+def vlan_bridge_name(bridge: str, tag: int) -> str:
+    """Raises BridgeError if the kernel would refuse the name."""
+    name = f"{bridge}v{tag}"
+    if len(name) > MAX_NAME:
+        raise BridgeError(
+            f"VLAN {tag} needs a bridge '{name}', but names are limited to {MAX_NAME} characters:"
+            f" set 'bridge-vlan-aware yes' for '{bridge}', or give it a shorter name"
+        )
+    return name
+
+
+def ensure_vlan_bridge(host: Host, bridge: str, tag: int, mtu: int) -> str:
+    """Create what is missing of the VLAN's bridge, and return its name. Raises BridgeError."""
+    name = vlan_bridge_name(bridge, tag)
+    try:
+        with local_lock(host, host.settings.at(LOCK)):
+            links: list[Link] = json.loads(host.run(["ip", "-json", "-details", "address"]).stdout)
+            uplinks = [(port, _vlan_device(links, port, tag, name)) for port in _uplinks(links, bridge)]
+            if not any(link["ifname"] == name for link in links):
+                host.run(["ip", "link", "add", "name", name, "mtu", str(mtu), "type", "bridge"])
+                disable_ipv6(host, name)
+            for port, existing in uplinks:
+                device = existing or _add_vlan_device(host, port, tag)
+                host.run(["ip", "link", "set", "dev", device, "master", name, "up"])
+            host.run(["ip", "link", "set", "dev", name, "up"])
+    except (CommandError, ClusterError) as err:
+        raise BridgeError(f"cannot set up VLAN {tag} on bridge '{bridge}': {err}") from err
+    return name
+
+
+def disable_ipv6(host: Host, name: str) -> None:
+    """Keep guests from reaching the node's services by the link-local address of an interface."""
+    path = host.settings.at(f"/proc/sys/net/ipv6/conf/{name}/disable_ipv6")
+    try:
+        path.write_text("1")
+    except FileNotFoundError:
+        return  # the kernel has no IPv6
+    except OSError as err:
+        host.out.warning(f"cannot disable IPv6 on '{name}': {err.strerror}")
+
+
+def _uplinks(links: list[Link], bridge: str) -> list[Link]:
+    return [
+        link
+        for link in links
+        if link.get("master") == bridge and _kind(link) != "tun" and not _GUEST_PORT.fullmatch(link["ifname"])
+    ]
+
+
+def _vlan_device(links: list[Link], port: Link, tag: int, bridge: str) -> str | None:
+    """Return the port's existing device for this VLAN; refuse one that the node uses for something else."""
+    for link in links:
+        is_on_port = _kind(link) == "vlan" and link.get("link") == port["ifname"]
+        if not is_on_port or link["linkinfo"]["info_data"]["id"] != tag:
+            continue
+        name = str(link["ifname"])
+        if link.get("master", bridge) != bridge:
+            raise BridgeError(
+                f"VLAN {tag} of '{port['ifname']}' is already connected to '{link['master']}' as '{name}':"
+                " use that bridge, without a tag"
+            )
+        if "master" not in link and any(entry["scope"] != "link" for entry in link["addr_info"]):
+            raise BridgeError(
+                f"the node has an address on '{name}', which would stop working in a bridge:"
+                f" move it to a bridge '{bridge}' with the port '{name}'"
+            )
+        return name
+    return None
+
+
+def _add_vlan_device(host: Host, port: Link, tag: int) -> str:
+    name = f"{port['ifname']}.{tag}"
+    if len(name) > MAX_NAME:
+        name = f"if{port['ifindex']}.{tag}"
+    host.run(["ip", "link", "add", "link", port["ifname"], "name", name, "type", "vlan", "id", str(tag)])
+    disable_ipv6(host, name)
+    return name
+
+
+def _kind(link: Link) -> str | None:
+    kind: str | None = link.get("linkinfo", {}).get("info_kind")
+    return kind
