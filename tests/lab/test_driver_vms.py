@@ -73,7 +73,7 @@ SLOW = ("clones_", "efi_", "snapshot_of_a_writing_")
     "case", [pytest.param(case, marks=pytest.mark.long if case.startswith(SLOW) else ()) for case in CASES]
 )
 def test_vm(life, case, allow_warnings):
-    allow_warnings("still has active volumes: trying again")  # it was restarted during its cleanup
+    allow_warnings("is not cleaned up yet: trying again")  # it was restarted during its cleanup
     life.run(case)
 
 

@@ -138,10 +138,11 @@ def start(
     stdout: int | IO[bytes] = subprocess.DEVNULL,
     stderr: int | IO[bytes] = subprocess.DEVNULL,
     own_session: bool = False,
+    environment: Mapping[str, str] | None = None,
 ) -> subprocess.Popen[bytes]:
     """Start a program for somebody who talks with it while it runs, and ends it. Raises CommandError.
 
-    ``own_session``: Ctrl-C on our terminal does not reach it.
+    ``own_session``: Ctrl-C on our terminal does not reach it. ``environment``: further variables.
     """
     try:
         return subprocess.Popen(
@@ -149,7 +150,7 @@ def start(
             stdin=stdin,
             stdout=stdout,
             stderr=stderr,
-            env=command_environment(),
+            env={**command_environment(), **(environment or {})},
             start_new_session=own_session,
         )
     except OSError as e:

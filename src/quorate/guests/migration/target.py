@@ -21,7 +21,7 @@ from quorate.guests.migration.protocol import MigrationError, Place
 from quorate.guests.migration.records import Arriving, Outgoing
 from quorate.guests.migration.tls import add_credentials
 from quorate.guests.power import GuestError
-from quorate.guests.qemu import firmware
+from quorate.guests.qemu import firmware, hooks
 from quorate.guests.qemu.announce import announce
 from quorate.guests.qemu.configuration import config_lock, owner_of, read_config, write_config
 from quorate.guests.qemu.drives import Drive
@@ -298,7 +298,10 @@ class Destination:
         for key, size in limits.items():
             arguments = shlex.join(size_limit_arguments(f"drive-{key}", size))
             conf["args"] = f"{conf.get('args', '')} {arguments}"
-        with config_lock(self._host, self._vmid):
+        with (
+            config_lock(self._host, self._vmid),
+            hooks.starting(self._host, self._vmid, conf, migrated_from=self._known.source),
+        ):
             launch(
                 self._host,
                 self._vmid,

@@ -18,7 +18,7 @@ from quorate.config.guest import GuestFile
 from quorate.guests import recovery_notes
 from quorate.guests.managed import find_managed
 from quorate.guests.power import GuestError
-from quorate.guests.qemu import cloud_drive
+from quorate.guests.qemu import cloud_drive, hooks
 from quorate.guests.qemu.announce import announce
 from quorate.guests.qemu.command import agent_enabled
 from quorate.guests.qemu.configuration import (
@@ -37,6 +37,7 @@ from quorate.guests.qemu.monitor import (
     ask,
     state_of,
 )
+from quorate.guests.qemu.release import release_node
 from quorate.guests.qemu.run_control import (
     AGENT_SECONDS as AGENT_SECONDS,
     NOT_RUNNING as NOT_RUNNING,
@@ -61,7 +62,7 @@ from quorate.guests.qemu.termination import (
     with_pending as with_pending,
 )
 from quorate.guests.qemu.unattended import can_apply_pending, without_missing_isos
-from quorate.guests.qemu.volumes import deactivate_volumes, free_volumes as free_volumes
+from quorate.guests.qemu.volumes import free_volumes as free_volumes
 from quorate.guests.qemu.whereabouts import active_vms, require_stopped_elsewhere
 from quorate.guests.startup import StartupError, is_true, parse_startup
 from quorate.node.host import Host
@@ -115,17 +116,18 @@ def start(
                 file.current.values["vmgenid"] = str(uuid.uuid4())
                 write_config(host, vmid, file)
         conf: Mapping[str, str] = file.current.values
-        if unattended and state is None:
-            conf = without_missing_isos(host, conf)
-        activate_volumes(host, conf)
-        if state is None:
-            cloud_drive.write(host, vmid, conf)
-            pid = launch(host, vmid, conf, machine=machine, cpu=cpu, seconds=seconds)
-            apply_runtime_options(host, vmid, conf)
-            free_volumes(host, _forget_state(host, vmid, file))
-        else:
-            pid = _load(host, vmid, file, state)
-        announce(host, vmid, conf, "running")
+        with hooks.starting(host, vmid, conf):
+            if unattended and state is None:
+                conf = without_missing_isos(host, conf)
+            activate_volumes(host, conf)
+            if state is None:
+                cloud_drive.write(host, vmid, conf)
+                pid = launch(host, vmid, conf, machine=machine, cpu=cpu, seconds=seconds)
+                apply_runtime_options(host, vmid, conf)
+                free_volumes(host, _forget_state(host, vmid, file))
+            else:
+                pid = _load(host, vmid, file, state)
+            announce(host, vmid, conf, "running")
     syslog.syslog(syslog.LOG_INFO, f"VM {vmid} started with PID {pid}.")
 
 
@@ -222,10 +224,13 @@ def stop(
     that has its configuration, if that is not this one."""
     with config_lock(host, vmid):
         if running_pid(host.settings, vmid) is None:
-            deactivate_volumes(host, vmid, {})  # of one that has just crashed
+            release_node(host, vmid)  # of one that has just crashed
             return
         if not skiplock:
             check_lock(read_config(host, vmid, owner))
+        if owner in (None, host.node):
+            with contextlib.suppress(GuestError):  # with ``skiplock`` the config need not be readable
+                hooks.pre_stop(host, vmid, read_config(host, vmid).current.values)
         end_process(host, vmid, seconds)
         after_exit(host, vmid)
 
@@ -242,6 +247,7 @@ def shut_down(
         file = read_config(host, vmid)
         if not skiplock:
             check_lock(file)
+        hooks.pre_stop(host, vmid, file.current.values)
         _power_down(host, vmid, pid, file, seconds if seconds is not None else _limit(file), force=force)
         after_exit(host, vmid)
 
@@ -259,6 +265,8 @@ def shut_down_with_node(host: Host, vmid: int, *, seconds: int | None) -> None:
             host.out.warning(f"another task of VM {vmid} is running: shutting the guest down nevertheless")
             is_exclusive = False
         if (pid := running_pid(host.settings, vmid)) is not None:
+            with contextlib.suppress(GuestError):
+                hooks.pre_stop(host, vmid, read_config(host, vmid).current.values)
             if seconds == 0:
                 end_process(host, vmid)
             else:

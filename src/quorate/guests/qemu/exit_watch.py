@@ -1,4 +1,4 @@
-"""The part of qmeventd that has volumes deactivated after QEMU exited without a task that stopped it.
+"""The part of qmeventd that has a VM's resources released after QEMU exited without a stop task.
 
 The daemon's sandbox forbids device access, so ``qm cleanup`` runs in a transient systemd unit. It takes the
 VM's lock and leaves a VM that has a process alone, so it cannot disturb a new start or an incoming migration.
@@ -15,12 +15,12 @@ from typing import Final, NoReturn
 from quorate.base.commands import CommandError, start
 from quorate.base.lock import try_lock
 from quorate.guests.qemu.configuration import lock_path
+from quorate.guests.qemu.release import vms_with_records
 from quorate.guests.qemu.runtime import running_pid
-from quorate.guests.qemu.volumes import recorded_vms
 from quorate.node.host import Host
 
 SCAN_INTERVAL: Final = 1.0
-"""Seconds. A scan lists one directory in /run and reads two small files for each VM with active volumes."""
+"""Seconds. A scan lists one directory in /run and reads two small files for each VM that has a record."""
 FIRST_RETRY: Final = 10.0
 LAST_RETRY: Final = 600.0
 """Seconds before a failed cleanup is repeated; the delay doubles up to this."""
@@ -41,7 +41,7 @@ class ExitWatch:
     async def run(self) -> NoReturn:
         """Watch until cancelled."""
         while True:
-            exited = [vmid for vmid in recorded_vms(self._host.settings) if self._has_exited(vmid)]
+            exited = [vmid for vmid in vms_with_records(self._host.settings) if self._has_exited(vmid)]
             for vmid in [vmid for vmid in self._cleanups if vmid not in exited]:
                 self._cleanups.pop(vmid).cancel()
             for vmid in exited:
@@ -56,13 +56,13 @@ class ExitWatch:
             while self._is_locked(vmid):  # a task that starts or stops the VM handles its volumes
                 await asyncio.sleep(SCAN_INTERVAL)
             if self._is_due(vmid):
-                _log.info("VM %d has exited: deactivating its volumes", vmid)
+                _log.info("VM %d has exited: cleaning up", vmid)
                 try:
                     await self._run_cleanup(vmid)
                 except CommandError as err:
                     _log.warning("cleanup of VM %d failed: %s", vmid, err)
                 if self._is_due(vmid) and not self._is_locked(vmid):
-                    _log.warning("VM %d still has active volumes: trying again in %d s", vmid, delay)
+                    _log.warning("VM %d is not cleaned up yet: trying again in %d s", vmid, delay)
                     await asyncio.sleep(delay)
                     delay = min(2 * delay, LAST_RETRY)
             await asyncio.sleep(SCAN_INTERVAL)
@@ -87,7 +87,7 @@ class ExitWatch:
             await asyncio.sleep(SCAN_INTERVAL)
 
     def _is_due(self, vmid: int) -> bool:
-        return self._has_exited(vmid) and vmid in recorded_vms(self._host.settings)
+        return self._has_exited(vmid) and vmid in vms_with_records(self._host.settings)
 
     def _has_exited(self, vmid: int) -> bool:
         return running_pid(self._host.settings, vmid) is None

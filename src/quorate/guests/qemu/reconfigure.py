@@ -13,7 +13,7 @@ from typing import Final
 from quorate.config.guest import GuestFile
 from quorate.config.lines import decode
 from quorate.guests.power import GuestError
-from quorate.guests.qemu import cloud_drive
+from quorate.guests.qemu import cloud_drive, hooks
 from quorate.guests.qemu.changes import (
     FORCED,
     apply_pending,
@@ -101,6 +101,7 @@ def change(
         except BaseException:
             free_volumes(host, made)
             raise
+        hooks.follow(host, vmid, file.current.values)
         deactivate_unused(host, vmid, file.current.values, ejected)
         free_volumes(host, doomed)
 

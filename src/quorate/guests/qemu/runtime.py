@@ -63,6 +63,14 @@ class RuntimeFiles:
         """Exists while the process is a migration's paused copy, which only that migration may resume."""
         return self.path("standby")
 
+    def write(self, word: str, text: str) -> None:
+        """Replace a file atomically. Raises OSError."""
+        path = self.path(word)
+        path.parent.mkdir(parents=True, exist_ok=True)
+        draft = path.with_name(f"{path.name}.{os.getpid()}")
+        draft.write_text(text)
+        draft.replace(path)
+
     def remove(self) -> None:
         """Remove what a process that is gone left behind."""
         for word in (*_ENDED, *(f"serial{number}" for number in range(4))):

@@ -14,7 +14,7 @@ from typing import Final
 from quorate.config.guest import GuestFile
 from quorate.config.keyvalue import KeyValues
 from quorate.guests.power import GuestError
-from quorate.guests.qemu import disk_snapshots
+from quorate.guests.qemu import disk_snapshots, hooks
 from quorate.guests.qemu.changes import SECTION
 from quorate.guests.qemu.command import agent_enabled
 from quorate.guests.qemu.configuration import write_config
@@ -106,6 +106,7 @@ def roll_back(host: Host, vmid: int, name: str) -> SavedState | None:
                 Storages(host).info(section.values["vmstate"])
             for key, path in _writable_paths(section.values).items():
                 host.out.warning(f"{key}: '{path}' is not part of the snapshot and keeps its current content")
+        hooks.pre_stop(host, vmid, file.current.values)
         end_process(host, vmid)
         # If it fails between two disks, the VM stays locked: they do not fit together
         with _locked(host, vmid, file, "rollback", after_error=True), failing():

@@ -15,8 +15,9 @@ from quorate.guests.qemu.announce import announce
 from quorate.guests.qemu.changes import apply_pending
 from quorate.guests.qemu.configuration import config_lock, owner_of, read_config, write_config
 from quorate.guests.qemu.monitor import MonitorError, ask
+from quorate.guests.qemu.release import release_node
 from quorate.guests.qemu.runtime import RuntimeFiles, running_pid, send_signal, wait_for_end
-from quorate.guests.qemu.volumes import deactivate_volumes, free_volumes
+from quorate.guests.qemu.volumes import free_volumes
 from quorate.guests.qemu.whereabouts import tell
 from quorate.node.host import Host
 
@@ -32,7 +33,7 @@ def end_process(host: Host, vmid: int, seconds: float = SHUTDOWN_SECONDS) -> Non
     pid = running_pid(host.settings, vmid)
     if pid is None:
         RuntimeFiles(host.settings, vmid).remove()  # of one that was killed
-        deactivate_volumes(host, vmid, {})
+        release_node(host, vmid)
         return
     deadline = host.clock.monotonic() + seconds
     try:
@@ -46,11 +47,11 @@ def end_process(host: Host, vmid: int, seconds: float = SHUTDOWN_SECONDS) -> Non
     kill_process(host, vmid, pid, max(TERM_SECONDS, deadline - host.clock.monotonic()))
     RuntimeFiles(host.settings, vmid).remove()
     tell(host)
-    deactivate_volumes(host, vmid, {})
+    release_node(host, vmid)
 
 
 def clean_up(host: Host, vmid: int) -> None:
-    """Wait for the VM's process to exit, then deactivate its volumes and apply its pending changes."""
+    """Wait for the VM's process to exit, then release its resources and apply its pending changes."""
     if (pid := running_pid(host.settings, vmid)) is not None:
         wait_for_end(pid, CLEAN_UP_SECONDS)  # without the lock: this may be the process of a new start
     with config_lock(host, vmid):
@@ -73,10 +74,10 @@ def kill_process(host: Host, vmid: int, pid: int, term_timeout: float = TERM_SEC
 
 
 def after_exit(host: Host, vmid: int) -> None:
-    """Deactivate the volumes and apply pending changes. Without quorum, those wait for the next start."""
+    """Release the VM's resources and apply pending changes; without quorum, at the next start."""
     RuntimeFiles(host.settings, vmid).remove()
     tell(host)
-    deactivate_volumes(host, vmid, {})
+    release_node(host, vmid)
     try:
         if owner_of(host, vmid) != host.node:
             return

@@ -1,0 +1,31 @@
+"""Releases what a VM holds on this node besides its volumes, after its QEMU has exited in whatever way.
+
+Each such resource is recorded in a runtime file. qmeventd runs ``qm cleanup`` for a VM that has a record and
+no process, so a crash or a killed task leaves nothing behind.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from quorate.base.settings import Settings
+from quorate.guests.qemu import hooks, volumes
+from quorate.guests.qemu.runtime import DIRECTORY, running_pid
+from quorate.node.host import Host
+
+RECORDS: Final = (volumes.RECORD, hooks.RECORD)
+"""Suffixes of the runtime files that call for a cleanup."""
+
+
+def release_node(host: Host, vmid: int) -> None:
+    """Release the resources of a VM without a process, then run its ``post-stop``. A failure is a warning."""
+    if running_pid(host.settings, vmid) is not None:
+        return
+    volumes.deactivate_volumes(host, vmid, {})
+    hooks.post_stop(host, vmid)
+
+
+def vms_with_records(settings: Settings) -> list[int]:
+    """List the VMs that hold resources on this node, whether they run or not."""
+    paths = settings.at(DIRECTORY).glob("*.*")
+    return sorted({int(path.stem) for path in paths if path.suffix[1:] in RECORDS and path.stem.isdecimal()})
