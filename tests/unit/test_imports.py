@@ -90,6 +90,7 @@ PURE = [
     "quorate.ha.watchdog.protocol",
     "quorate.guests.qemu.agent_sync",
     "quorate.guests.qemu.balloon",
+    "quorate.guests.qemu.options",
     "quorate.guests.qemu.volume_access",
 ]
 

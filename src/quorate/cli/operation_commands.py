@@ -210,7 +210,7 @@ def _as_given(params: Mapping[str, Any], operation: Operation) -> dict[str, obje
     values: dict[str, object] = {}
     for key, value in params.items():
         declared = operation.parameters[key]
-        if isinstance(declared, PropertyString):
+        if isinstance(declared, PropertyString) and isinstance(value, Mapping):
             values[key] = declared.to_text(value)
         else:
             values[key] = ",".join(value) if isinstance(value, list) else value

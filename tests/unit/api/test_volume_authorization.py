@@ -22,28 +22,21 @@ api, tenants = test_vm_operations.api, tenant_world.tenants  # fixtures
 
 PROBES = (
     *(MARKER, "srv/marker", "/dev/ttyS0", "cdrom", OTHER_DISK, "private:iso/a.iso", "private:snippets/a"),
-    *("private:1", "private:cloudinit", "private"),
+    *("private:1", "private:cloudinit", "private", "01:00.0", "1-2", "/dev/parport0"),
 )
 """Names that the tenant must not use. Each field gets those that its declaration accepts."""
 
 PLAIN_OPTIONS = {
-    *(
-        "boot",
-        "bootdisk",
-        "cipassword",
-        "ciuser",
-        "cpu",
-        "description",
-        "hotplug",
-        "lock",
-        "machine",
-        "memory",
-        "meta",
-        "name",
-    ),
-    *("nameserver", "searchdomain", "smbios1", "sshkeys", "startup", "tags", "vga", "vmgenid"),
-    *(f"{bus}N.{key}" for bus in ("ide", "sata", "scsi", "virtio") for key in ("serial", "size")),
+    *("affinity", "boot.legacy", "boot.order", "bootdisk", "cipassword", "ciuser", "description", "hotplug"),
+    *("lock", "machine.type", "meta", "name", "nameserver", "searchdomain", "sshkeys", "startdate", "tags"),
+    *("vmgenid", "numaN.cpus", "numaN.hostnodes"),
+    *(f"cpu.{key}" for key in ("cputype", "flags", "hv-vendor-id", "phys-bits", "reported-model")),
+    *(f"smbios1.{key}" for key in ("family", "manufacturer", "product", "serial", "sku", "uuid", "version")),
+    *(f"{bus}.{key}" for bus in ("cdrom", "ideN", "sataN", "scsiN", "virtioN") for key in ("serial", "size")),
+    *("cdrom.model", "cdrom.wwn", "ideN.model", "ideN.wwn", "sataN.wwn", "scsiN.wwn"),
+    *("scsiN.product", "scsiN.vendor"),
     *("efidiskN.ms-cert", "efidiskN.size", "tpmstateN.size"),
+    *(f"hostpciN.{prefix}{key}-id" for prefix in ("", "sub-") for key in ("vendor", "device")),
     *(f"ipconfigN.{key}" for key in ("ip", "ip6", "gw", "gw6")),
     *(f"netN.{key}" for key in ("bridge", "macaddr", "trunks", *MODELS)),
 }
@@ -102,10 +95,10 @@ def option_fields(declarations):
     for key, declared in declarations.items():
         label = re.sub(r"\d+$", "N", key) if key != "smbios1" else key
         if isinstance(declared, PropertyString):
-            base = "none," if "file" in declared.keys else ""
+            base = "none," if "file" in declared.keys else "size=1," if key == "ivshmem" else ""
             for name, field in declared.keys.items():
                 if is_free_text(field):
-                    yield f"{label}.{name}", key, f"{'' if name == 'file' else base}{name}="
+                    yield f"{label}.{name}", key, f"{'' if name in ('file', 'volume') else base}{name}="
         elif is_free_text(declared):
             yield label, key, ""
 
@@ -122,7 +115,7 @@ def unauthorized_options(api, declarations, method, path, **call):
         ]
         if not values:
             found.add(f"{label}: accepts no probe")
-        if label.endswith(".file") and "media" in declarations[key].keys:
+        if label.endswith((".file", ".volume")) and "media" in declarations[key].keys:
             values += [f"{value},media=cdrom" for value in values]
         for value in values:
             if status_of(api, method, path, "admin@pve", **call, **{key: value}) != 403:
@@ -154,13 +147,13 @@ def test_option_check_detects_new_unauthorized_option_and_sub_key(tenants, any_o
     mutants = {
         "splash": String(optional=True),
         "template-image": String(pattern=r"\w+:vztmpl/\S+", optional=True),
-        "scsi0": replace(drive, keys={**drive.keys, "import-from": String(optional=True)}),
+        "scsi0": replace(drive, keys={**drive.keys, "overlay": String(optional=True)}),
     }
     for key, declared in mutants.items():
         monkeypatch.setitem(options.OPTIONS, key, declared)
         monkeypatch.setitem(config.OPERATIONS[0].parameters, key, declared)
     assert unauthorized_options(tenants, mutants, "PUT", f"{VM}/config") == [
-        "scsiN.import-from",
+        "scsiN.overlay",
         "splash",
         "template-image: accepts no probe",
     ]

@@ -125,8 +125,8 @@ def test_without_quorum_every_change_is_refused_with_the_reason(
 @pytest.mark.parametrize(
     ("words", "reason"),
     [
-        (("--memory", "8"), "'8' is no number of MiB from 16 up"),
-        (("--startup", "abc"), "unable to parse startup options"),
+        (("--memory", "8"), "memory.current: value must have a minimum value of 16"),
+        (("--startup", "abc"), "startup.order: type check ('integer') failed - got 'abc'"),
         (("--boot", "order=scsi7"), "device 'scsi7' does not exist"),
     ],
 )

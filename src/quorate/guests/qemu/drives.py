@@ -35,6 +35,7 @@ MODELS: Final = {
     "i82551": "i82551",
     "i82557b": "i82557b",
     "i82559er": "i82559er",
+    "ne2k_isa": "ne2k_isa",
     "ne2k_pci": "ne2k_pci",
     "pcnet": "pcnet",
     "rtl8139": "rtl8139",

@@ -14,7 +14,7 @@ from quorate.guests.qemu.drives import DISKS, DRIVES, EMPTY, VOLUMES, Drive, dri
 from quorate.schema.properties import property_parts
 from quorate.storage.access import Access
 
-_HOST_OPTIONS: Final = re.compile(r"args|hookscript|(hostpci|parallel|serial|usb|virtiofs)\d+")
+_HOST_OPTIONS: Final = re.compile(r"args|hookscript|ivshmem|(hostpci|parallel|serial|usb|virtiofs)\d+")
 _WITHOUT_HOST_DEVICE: Final = ("socket", "spice")
 
 
@@ -42,6 +42,8 @@ def resources_of(key: str, value: str, default_storage: str | None = None) -> It
 
 def _drive_resources(key: str, drive: Drive, default_storage: str | None) -> Iterator[Resource]:
     is_cdrom = key in DRIVES and drive.is_cdrom
+    if source := drive.options.get("import-from"):
+        yield Resource(source, Access.READ)
     if key in DRIVES and drive.file == EMPTY:
         return
     if key in DRIVES and drive.is_new_cloud_init:

@@ -14,7 +14,7 @@ from quorate.cfs.client import CfsError
 from quorate.guests.power import GuestError
 from quorate.guests.qemu.cloud_drive import dump
 from quorate.guests.qemu.configuration import read_config
-from quorate.guests.qemu.options import to_text
+from quorate.guests.qemu.options import config_values
 from quorate.guests.qemu.reconfigure import update_cloud_init
 from quorate.guests.shown_config import HIDDEN
 from quorate.schema import ApiError, Check, Context, Operation, String
@@ -27,7 +27,7 @@ _HASH: Final = re.compile(r"\$(?:[156]|2[ay])\$.+\$.+")
 
 def texts_of(options: Mapping[str, object]) -> dict[str, str]:
     """Options as the configuration keeps them: of a password the hash."""
-    found = {key: to_text(key, value) for key, value in options.items()}
+    found = config_values(options)
     if (password := found.get("cipassword")) and not _HASH.fullmatch(password):
         try:
             found["cipassword"] = hash_password(password)

@@ -1,0 +1,72 @@
+"""VM options for the board: machine type, firmware, boot order, clock and identity. Pure."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from quorate.guests.qemu.options.fields import UUID, OptionString, keyed, switch, text, word
+from quorate.schema import Number, String
+from quorate.schema.parameters import Parameters
+
+FIRMWARES: Final = ("seabios", "ovmf")
+MACHINE: Final = String(
+    description="Machine type: pc, q35, or a version of them.",
+    pattern=r"(type=)?[\w.+-]+(,[\w-]+=[\w.]+)*",
+    max_length=128,
+    optional=True,
+)
+"""The parameter of a single start."""
+
+_SMBIOS_TEXTS: Final = ("family", "manufacturer", "product", "serial", "sku", "version")
+
+OPTIONS: Final[Parameters] = {
+    "acpi": switch("Show ACPI to the guest.", True),
+    "arch": word("Architecture. aarch64 is refused.", "x86_64", "aarch64"),
+    "bios": word("Firmware; ovmf is UEFI, and needs Debian's package ovmf.", *FIRMWARES, default="seabios"),
+    "boot": OptionString(
+        description="Devices to boot from, for example order=scsi0;net0.",
+        keys={
+            "legacy": text("Older form: c for 'bootdisk', d for CD drives, n for NICs.", r"[acdn]{1,4}"),
+            "order": text("Drives, NICs, hostpciN and usbN, separated by semicolons.", r"[\w; ]+"),
+        },
+        default_key="legacy",
+        blanks=("order=",),
+    ),
+    "bootdisk": text("Disk to boot from. Use 'boot' instead.", r"(ide|sata|scsi|virtio)\d+"),
+    "localtime": switch("The guest's clock shows local time. Default: with Windows."),
+    "machine": keyed(
+        "Chipset and its version.",
+        {
+            "type": text("pc, q35, or a version such as pc-i440fx-7.2 or pc-q35-7.2.", r"[\w.+-]+"),
+            "viommu": word("Virtual IOMMU; intel needs q35.", "intel", "virtio"),
+            "aw-bits": Number(
+                description="Address width of the virtual IOMMU.", minimum=32, maximum=64, optional=True
+            ),
+            "enable-s3": switch("Let the guest suspend to RAM."),
+            "enable-s4": switch("Let the guest hibernate."),
+        },
+        "type",
+        128,
+    ),
+    "ostype": word(
+        "Operating system. Choosing Windows pins the machine version.",
+        *("other", "wxp", "w2k", "w2k3", "w2k8", "wvista", "win7", "win8", "win10", "win11", "l24", "l26"),
+        "solaris",
+        default="other",
+    ),
+    "smbios1": keyed(
+        "System information that the firmware reports (SMBIOS type 1).",
+        {
+            "uuid": text("UUID of the system.", UUID),
+            "base64": switch("All fields but the UUID are in Base64."),
+            **{name: text(f"The field '{name}'.") for name in _SMBIOS_TEXTS},
+        },
+        longest=512,
+    ),
+    "startdate": text(
+        "Time of the guest's clock at each start: now, 2020-01-11 or 2020-01-11T08:00:00. Default: now.",
+        r"now|\d{4}-\d{1,2}-\d{1,2}(T\d{1,2}:\d{1,2}:\d{1,2})?",
+    ),
+    "tdf": switch("Make up for lost timer interrupts. Default: with Windows."),
+    "vmgenid": text("VM generation ID; 1 generates one, 0 disables it.", rf"{UUID}|[01]"),
+}
