@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import hashlib
 import shutil
+from collections.abc import Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
 from lab.alone import alone, require_room
@@ -18,11 +20,11 @@ from lab.releases import own_suite
 DISK_MIB = 1024
 ROOT_OFFSET = 1 << 20
 """Start of the root partition in bytes; GRUB is stored before it."""
-BUILD_MIB = 1600
+BUILD_MIB = 2000
 """Peak use of the cache: the root, the raw disk and the image."""
 
 PACKAGES = words(
-    # tiny-initramfs satisfies the kernel's dependency; CUSTOMIZE builds the initrd that is used
+    # tiny-initramfs satisfies the kernel's dependency; BOOT builds the initrd that is used
     "linux-image-cloud-amd64 tiny-initramfs busybox-static grub-pc-bin fdisk",
     "systemd systemd-sysv udev ifupdown iproute2 netbase openssh-server",
     "cloud-init qemu-guest-agent",
@@ -43,8 +45,8 @@ MASKED = words(
 )
 
 KERNEL_OPTIONS = (
-    "console=ttyS0 quiet systemd.show_status=1 net.ifnames=0 "
-    "mitigations=off no_timer_check cryptomgr.notests nowatchdog audit=0"
+    "console=ttyS0 quiet systemd.show_status=1 mitigations=off no_timer_check cryptomgr.notests nowatchdog"
+    " audit=0"
 )
 
 CLOUD_CONFIG = """\
@@ -66,7 +68,7 @@ busybox mount -t ext4 -o noatime /dev/sda1 /root
 exec busybox switch_root /root /sbin/init
 """
 
-CUSTOMIZE = f"""
+BOOT = f"""
 set -eu
 root=$1
 cd "$root"
@@ -83,10 +85,6 @@ DefaultDeviceTimeoutSec=1h
 END
 printf '[Service]\\nWatchdogSec=0\\n' > etc/systemd/system/service.d/slow.conf
 echo event_timeout=3600 >> etc/udev/udev.conf
-echo 'LoginGraceTime 0' > etc/ssh/sshd_config.d/slow.conf
-cat > etc/cloud/cloud.cfg.d/99-lab.cfg <<'END'
-{CLOUD_CONFIG}END
-chroot . python3 -m compileall -q /usr/lib/python3 >/dev/null
 
 version=$(ls lib/modules)
 mkdir -p tmp/initrd/bin tmp/initrd/dev tmp/initrd/root tmp/initrd/modules
@@ -112,6 +110,15 @@ END
 chroot . grub-mkimage -O i386-pc -p '(hd0,msdos1)/boot/grub' -o /boot/grub/core.img \\
     biosdisk part_msdos ext2 normal linux boot
 """
+"""Trims the boot, and sets up the initrd and GRUB. Leaves the shell in the root."""
+
+CLOUD = f"""
+sed -i '/^linux /s/$/ net.ifnames=0/' boot/grub/grub.cfg
+echo 'LoginGraceTime 0' > etc/ssh/sshd_config.d/slow.conf
+cat > etc/cloud/cloud.cfg.d/99-lab.cfg <<'END'
+{CLOUD_CONFIG}END
+chroot . python3 -m compileall -q /usr/lib/python3 >/dev/null
+"""
 
 # grub-install needs a block device. By default, boot.img loads core.img from the sectors after it.
 PACK = f"""
@@ -124,37 +131,52 @@ echo 'start={ROOT_OFFSET // 512}, bootable' | chroot root sfdisk --no-tell-kerne
 mv root/disk.raw disk.raw
 mke2fs -q -t ext4 -E offset={ROOT_OFFSET},nodiscard,lazy_itable_init=0,lazy_journal_init=0 -d root \\
     disk.raw {DISK_MIB - (ROOT_OFFSET >> 20)}M
-qemu-img convert -f raw -O qcow2 disk.raw disk.qcow2
 """
 
 
-def image_path() -> Path:
+@dataclass(frozen=True)
+class Recipe:
+    """``customize``: a shell script that gets the root; ``pack``: one that gets the directory above the
+    root, and writes disk.raw there."""
+
+    name: str
+    packages: Sequence[str]
+    excluded: Sequence[str]
+    customize: str
+    pack: str
+
+
+CLOUD_GUEST = Recipe("debian-guest", PACKAGES, EXCLUDED, BOOT + CLOUD, PACK)
+
+
+def image_path(recipe: Recipe = CLOUD_GUEST) -> Path:
     """Return the cache path of the image; its name has a hash of the recipe."""
-    recipe = "\n".join([own_suite(), *PACKAGES, *EXCLUDED, CUSTOMIZE, PACK])
-    return CACHE / f"debian-guest-{hashlib.sha256(recipe.encode()).hexdigest()[:12]}.qcow2"
+    digest = hashlib.sha256(f"{own_suite()} {recipe}".encode()).hexdigest()
+    return CACHE / f"{recipe.name}-{digest[:12]}.qcow2"
 
 
-def ensure_debian_guest() -> Path:
+def ensure_debian_guest(recipe: Recipe = CLOUD_GUEST) -> Path:
     """Return the qcow2 image, building it first if it is not cached. Raises LabError.
 
     The guest boots from a disk on a virtio SCSI controller.
     """
-    image = image_path()
-    with alone(CACHE / "debian-guest.lock", "builds the Debian guest"):
+    image = image_path(recipe)
+    with alone(CACHE / f"{recipe.name}.lock", "builds the Debian guest"):
         if not image.exists():
             require_room(CACHE, BUILD_MIB, "The Debian guest")
-            _build(image)
+            _build(recipe, image)
     return image
 
 
-def _build(image: Path) -> None:
+def _build(recipe: Recipe, image: Path) -> None:
     directory = image.with_suffix(".build")
     directory.mkdir(exist_ok=True)
-    options = [f"--dpkgopt=path-exclude={pattern}" for pattern in EXCLUDED]
+    options = [f"--dpkgopt=path-exclude={pattern}" for pattern in recipe.excluded]
     root = directory / "root"
     if not root.exists():  # else an earlier build failed after this step
-        build_root("Building the Debian guest", root, own_suite(), PACKAGES, CUSTOMIZE, options)
-    argv = ["sh", "-c", PACK, "sh", str(directory)]
-    run_step("Writing the Debian guest's disk", argv, log=CACHE / "debian-guest.log")
+        build_root("Building the Debian guest", root, own_suite(), recipe.packages, recipe.customize, options)
+    script = f"{recipe.pack}qemu-img convert -f raw -O qcow2 disk.raw disk.qcow2"
+    argv = ["sh", "-c", script, "sh", str(directory)]
+    run_step("Writing the Debian guest's disk", argv, log=CACHE / f"{recipe.name}.log")
     (directory / "disk.qcow2").rename(image)
     shutil.rmtree(directory)
