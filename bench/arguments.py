@@ -8,8 +8,9 @@ from pathlib import Path
 OUTPUT = Path(__file__).resolve().parent.parent / "artifacts/bench.json"
 ROUNDS = 5
 PARTS = ("ops", "visible", "disk", "writers", "size", "join", "status", "token", "nodes", "web", "migration")
-ON_REQUEST = ("ha", "storage")
-"""Parts that run only if named: a round of failovers waits six minutes, and storages need Ceph and UML."""
+ON_REQUEST = ("ha", "storage", "qm")
+"""Parts that run only if named: a round of failovers waits six minutes, storages need Ceph and UML, and
+``qm`` needs the history of a git clone."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

@@ -85,6 +85,11 @@ SEND_100M = Line("send 100 MiB by CPG", "s", None, scale=1)
 JOIN_100M = Line("join syncs 100 MiB", "s", Goal(2.0, Basis.LINE, line=SEND_100M.name), scale=1)
 STATUS = Line("pvecm status, CPU", "ms", Goal(150), scale=1e3)
 STATUS_WALL = Line("pvecm status, wall", "ms", None, scale=1e3)
+QM_STATUS_BEFORE = Line("qm status of 824094b, CPU", "ms", None, scale=1e3)
+QM_STATUS = Line("qm status, CPU", "ms", Goal(0.5, Basis.LINE, line=QM_STATUS_BEFORE.name), scale=1e3)
+QEMU_START = Line("QEMU alone starts", "ms", None, scale=1e3)
+QM_START = Line("qm start adds", "ms", Goal(500), scale=1e3)
+QM = (QM_STATUS_BEFORE, QM_STATUS, QEMU_START, QM_START)
 
 WRITERS = {
     writers: Line(f"create_1k, writers {writers}", "1/s", None, 60 * writers, scale=0)
@@ -212,6 +217,7 @@ ONCE = (
     JOIN_100M,
     STATUS,
     STATUS_WALL,
+    *QM,
     *WRITERS.values(),
     GROWN,
     *NODES.values(),

@@ -22,6 +22,7 @@ from bench.lines import NODES
 from bench.measure import TREE, Figures, Side
 from bench.migration import migration
 from bench.priorities import place, prefer
+from bench.qm import qm
 from bench.storage import storage
 from bench.table import as_json, render, render_alone, render_markdown, render_spent
 from bench.token import token
@@ -46,7 +47,7 @@ def run(arguments: argparse.Namespace) -> int:
     begin = time.monotonic()
     apart = own and not arguments.together
     figures = {directory: Figures() for directory in directories}
-    if parts - {"migration", "nodes", "ha", "storage"}:
+    if parts - {"migration", "nodes", "ha", "storage", "qm"}:
         with measured_cluster(arguments.nodes) if own else nullcontext(Lab.open(arguments.lab)) as lab:
             _measure(figures, lab, lab.node(arguments.node), parts, arguments)
     if "migration" in parts:
@@ -57,6 +58,8 @@ def run(arguments: argparse.Namespace) -> int:
     if "storage" in parts:
         first = next(iter(figures.values()))
         _try("storage", lambda: storage(first, arguments.rounds, _say, only=arguments.only))
+    if "qm" in parts:
+        _try("qm", lambda: qm(next(iter(figures.values())), arguments.rounds, _say))
     if "nodes" in parts:
         _other_sizes(next(iter(figures.values())), arguments.rounds, apart)
     for directory, found in figures.items():

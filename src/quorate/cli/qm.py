@@ -26,6 +26,7 @@ from quorate.cli.operation_commands import Entry, by_name, operation_command
 from quorate.cli.program import run_command_line
 from quorate.cli.qm_command import own_command
 from quorate.cli.qm_disks import disk_commands
+from quorate.cli.qm_main import POWER_COMMANDS
 from quorate.cli.qm_show import show_commands
 from quorate.cli.qm_terminal import console_commands
 from quorate.cli.root_commands import run_tree, tree_with_help
@@ -56,10 +57,7 @@ COMMANDS: Final[Mapping[str, Entry]] = {
     "snapshot": Entry(f"POST {_VM}/snapshot", ("vmid", "snapname")),
     "delsnapshot": Entry(f"DELETE {_VM}/snapshot/{{snapname}}", ("vmid", "snapname")),
     "rollback": Entry(f"POST {_VM}/snapshot/{{snapname}}/rollback", ("vmid", "snapname")),
-    **{
-        name: Entry(f"POST {_VM}/status/{name}", ("vmid",))
-        for name in ("start", "stop", "shutdown", "reboot", "reset", "suspend", "resume")
-    },
+    **POWER_COMMANDS,
 }
 OLDER: Final = ("importdisk", "move-disk", "rescan")
 """Commands that stand below ``disk`` as well."""

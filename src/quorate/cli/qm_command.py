@@ -9,10 +9,8 @@ from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
 from quorate.cli.commandtree import Command, CommandFailed
 from quorate.guests.power import GuestError
-from quorate.guests.qemu.command import CommandLineError
 from quorate.node.host import ClusterError
 from quorate.schema import Parameter, String
-from quorate.storage.names import StorageError
 
 VMID: Final = String(description="ID of the VM.", format="pve-vmid")
 
@@ -32,7 +30,7 @@ def own_command(
     def failing(params: dict[str, Any]) -> int:
         try:
             return run(settings, params)
-        except (GuestError, CommandLineError, StorageError, CfsError, ClusterError) as err:
+        except _failures() as err:
             raise CommandFailed(str(err)) from err
 
     given = {"vmid": VMID, **parameters} if "vmid" in positionals else parameters
@@ -44,3 +42,11 @@ def own_command(
         description=description,
         parameters=given,
     )
+
+
+def _failures() -> tuple[type[Exception], ...]:
+    """Imported only once something has failed, which keeps ``qm status`` cheap."""
+    from quorate.guests.qemu.command import CommandLineError
+    from quorate.storage.names import StorageError
+
+    return GuestError, CommandLineError, StorageError, CfsError, ClusterError

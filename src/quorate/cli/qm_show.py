@@ -14,6 +14,7 @@ from quorate.base.settings import Settings
 from quorate.cli.commandtree import Command, CommandFailed
 from quorate.cli.operation_commands import by_name, call
 from quorate.cli.qm_command import own_command
+from quorate.cli.qm_status import status_command
 from quorate.config.keyvalue import escape
 from quorate.guests.qemu.command import command_line, pretty
 from quorate.guests.qemu.configuration import read_config
@@ -41,13 +42,7 @@ def show_commands(settings: Settings) -> Iterator[Command]:
         positionals=(),
         full=Boolean(description="Show the state as reported by QEMU.", optional=True),
     )
-    yield own_command(
-        settings,
-        "status",
-        "Show whether a VM runs.",
-        _status,
-        verbose=Boolean(description="Show all that is known.", optional=True),
-    )
+    yield status_command(settings)
     yield own_command(
         settings,
         "config",
@@ -99,33 +94,6 @@ def _list(settings: Settings, params: dict[str, Any]) -> int:
         state = "stopped" if pid is None else row["qmpstatus"] if params.get("full") else "running"
         memory, disk = int(row["maxmem"]) >> 20, f"{int(row['maxdisk']) / (1 << 30):.2f}"
         print(LIST_FORM.format(vmid, row["name"], state, memory, disk, pid or 0))
-    return 0
-
-
-def _status(settings: Settings, params: dict[str, Any]) -> int:
-    host, vmid = Host(settings=settings), int(params["vmid"])
-    read_config(host, vmid)
-    from quorate.guests.qemu.monitor import MonitorError, state_of
-
-    state = "stopped"
-    if running_pid(settings, vmid) is not None:
-        try:
-            state = state_of(settings, vmid)
-        except MonitorError:
-            state = "running"  # it is busy, or ends just now
-    if not params.get("verbose"):
-        print(f"status: {state}")
-        return 0
-    values = {"node": local_node(), "vmid": str(vmid)}
-    told: Any = call(settings, _BY_NAME[f"GET {_VM}/status/current"], values)
-    told |= {"status": "stopped" if state == "stopped" else "running", "qmpstatus": state}
-    for key, value in sorted(told.items()):
-        if isinstance(value, dict):
-            print(f"{key}:")
-            for inner, each in sorted(value.items()):
-                print(f"\t{inner}: {each}")
-        else:
-            print(f"{key}: {value}")
     return 0
 
 

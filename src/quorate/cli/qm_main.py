@@ -1,0 +1,50 @@
+"""The program ``qm``. Loading all commands costs more than running most, so frequent ones load alone."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final, NoReturn
+
+from quorate.base.settings import Settings
+from quorate.cli.commandtree import Command
+from quorate.cli.operation_commands import Entry, by_name, operation_command
+from quorate.cli.program import run_command_line
+from quorate.cli.root_commands import run_tree, tree_with_help
+
+PROGRAM: Final = "qm"
+POWER_COMMANDS: Final[Mapping[str, Entry]] = {
+    name: Entry(f"POST /nodes/{{node}}/qemu/{{vmid}}/status/{name}", ("vmid",))
+    for name in ("start", "stop", "shutdown", "reboot", "reset", "suspend", "resume")
+}
+
+
+def main(argv: Sequence[str], settings: Settings | None = None) -> int:
+    """Behaves like `quorate.cli.qm.main`."""
+    settings = settings or Settings()
+    command = _frequent_command(settings, argv[0]) if argv else None
+    if command is not None:
+        return run_tree(tree_with_help(PROGRAM, [command]), argv, settings, guests="qemu")
+    from quorate.cli import qm
+
+    return qm.main(argv, settings)
+
+
+def entry() -> NoReturn:
+    """The console script."""
+    run_command_line(PROGRAM, main)
+
+
+def _frequent_command(settings: Settings, name: str) -> Command | None:
+    if name == "status":
+        from quorate.cli.qm_status import status_command
+
+        return status_command(settings)
+    if (power := POWER_COMMANDS.get(name)) is not None:
+        from quorate.api.operations.nodes.qemu.power import OPERATIONS
+
+        return operation_command(settings, name, power, by_name(OPERATIONS)[power.operation])
+    return None
+
+
+if __name__ == "__main__":
+    entry()
