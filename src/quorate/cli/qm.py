@@ -47,6 +47,7 @@ COMMANDS: Final[Mapping[str, Entry]] = {
     "disk resize": Entry(f"PUT {_VM}/resize", ("vmid", "disk", "size")),
     "disk move": Entry(f"POST {_VM}/move_disk", ("vmid", "disk", "storage")),
     "move-disk": Entry(f"POST {_VM}/move_disk", ("vmid", "disk", "storage")),
+    "move_disk": Entry(f"POST {_VM}/move_disk", ("vmid", "disk", "storage")),
     "disk unlink": Entry(f"PUT {_VM}/unlink", ("vmid",)),
     "resize": Entry(f"PUT {_VM}/resize", ("vmid", "disk", "size")),
     "migrate": Entry(f"POST {_VM}/migrate", ("vmid", "target")),
@@ -59,7 +60,7 @@ COMMANDS: Final[Mapping[str, Entry]] = {
     "rollback": Entry(f"POST {_VM}/snapshot/{{snapname}}/rollback", ("vmid", "snapname")),
     **POWER_COMMANDS,
 }
-OLDER: Final = ("importdisk", "move-disk", "rescan")
+OLDER: Final = ("importdisk", "move-disk", "move_disk", "rescan")
 """Commands that stand below ``disk`` as well."""
 GROUPS: Final = (
     ("list", "create", "destroy", "clone", "template"),

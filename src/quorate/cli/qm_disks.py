@@ -10,21 +10,29 @@ from quorate.cli.commandtree import FAILED, Command
 from quorate.cli.qm_command import own_command
 from quorate.guests.power import GuestError
 from quorate.guests.qemu.disk_import import import_disk, rescan
+from quorate.guests.qemu.drives import DISKS, UNUSED
 from quorate.node.host import Host
 from quorate.schema import Boolean, String
 
 
 def disk_commands(settings: Settings) -> Iterator[Command]:
+    target = String(
+        description="Attach the disk as this drive, which must be free.",
+        enum=(*DISKS, *UNUSED),
+        typetext="<ideN | sataN | scsiN | virtioN | efidisk0 | tpmstate0 | unusedN>",
+        optional=True,
+    )
     for name in ("disk import", "importdisk"):
         yield own_command(
             settings,
             name,
-            "Import an image as an unused disk of a VM. Attach it with 'qm set'.",
+            "Import an image as a disk of a VM. Without --target-disk, it becomes an unused disk.",
             _import,
             positionals=("vmid", "source", "storage"),
-            source=String(description="Path of the image, or a volume ID.", min_length=1),
+            source=String(description="File name of the image, or a volume ID.", min_length=1),
             storage=String(description="Storage for the disk.", format="pve-storage-id"),
             format=String(description="Format of the disk.", enum=("raw", "qcow2", "vmdk"), optional=True),
+            **{"target-disk": target},
         )
     for name in ("disk rescan", "rescan"):
         yield own_command(
@@ -41,7 +49,14 @@ def disk_commands(settings: Settings) -> Iterator[Command]:
 
 def _import(settings: Settings, params: dict[str, Any]) -> int:
     host, vmid = Host(settings=settings), int(params["vmid"])
-    import_disk(host, vmid, params["source"], params["storage"], params.get("format"))
+    import_disk(
+        host,
+        vmid,
+        params["source"],
+        params["storage"],
+        params.get("format"),
+        target=params.get("target-disk"),
+    )
     return 0
 
 

@@ -3,11 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from typing import NamedTuple
 
 from quorate.config import datacenter
 from quorate.config.lines import decode
 from quorate.node.host import Host
 from quorate.storage.storages import Storages
+
+
+class Limit(NamedTuple):
+    """The ``bwlimit`` of a request, in KiB/s. ``unrestricted``: it may exceed the configured limits."""
+
+    kib: float | None = None
+    unrestricted: bool = False
 
 
 def allowed_speed(
@@ -31,7 +39,7 @@ def allowed_speed(
     return int(min((limit for limit in (asked, *found) if limit), default=0))
 
 
-def copy_speed(host: Host, operation: str, *volumes: str) -> int:
+def copy_speed(host: Host, operation: str, *volumes: str, limit: Limit | None = None) -> int:
     """Return the bytes per second for a ``move`` or ``clone`` between volumes, 0 for no limit.
 
     Raises StorageError.
@@ -42,4 +50,5 @@ def copy_speed(host: Host, operation: str, *volumes: str) -> int:
         cluster = None
     storages = [Storages(host).storage(volume.partition(":")[0]).options.get("bwlimit") for volume in volumes]
     first, *others = (limits if isinstance(limits, dict) else {} for limits in (cluster, *storages))
-    return 1024 * allowed_speed(None, others, first, free=False, operation=operation)
+    asked, free = limit or Limit()
+    return 1024 * allowed_speed(asked, others, first, free=free, operation=operation)

@@ -19,10 +19,16 @@ from typing import Final, NamedTuple
 from quorate.base.commands import CommandError
 from quorate.storage import qemu_img
 from quorate.storage.names import StorageError
+from quorate.storage.ova import Member
 
 HEAD_SIZE: Final = 1 << 16
 """Covers the headers, and the 10 KiB after the first sector in which QEMU looks for the parent of a vmdk."""
 
+_SECTOR: Final = 512
+_CLUSTER: Final = 1 << 16
+"""The usual cluster size of qcow2 and vmdk."""
+_CHECK_PASSED: Final = (0, 3, 63)
+"""Exit codes of ``qemu-img check``: consistent; only leaked clusters; the format has no check."""
 _QCOW: Final = struct.Struct(">4sIQ56xQ")
 """Magic, version, offset of the backing file's name, incompatible features (version 3)."""
 _EXTERNAL_DATA_FILE: Final = 1 << 2
@@ -41,32 +47,75 @@ class ImageInfo(NamedTuple):
     """Bytes, as a guest sees the disk."""
 
 
-def check_self_contained(path: Path, format: str | None, name: str | None = None) -> ImageInfo:  # noqa: A002
+def check_self_contained(
+    path: Path,
+    format: str | None,  # noqa: A002
+    name: str | None = None,
+    member: Member | None = None,
+) -> ImageInfo:
     """Return format and size of an image; raise StorageError if it is invalid or refers to another file.
 
     No file that the image names is opened. ``format``: None to detect it. ``name``: the file, in messages.
+    ``member``: the image is this part of the file; then ``format`` must be given.
     """
     name = name or str(path)
     with _reading(name), path.open("rb") as file:
-        head, size = file.read(HEAD_SIZE), file.seek(0, os.SEEK_END)
+        offset, size = member or (0, file.seek(0, os.SEEK_END))
+        file.seek(offset)
+        head = file.read(min(size, HEAD_SIZE))
     if format == "raw":
         return ImageInfo("raw", size)
     # Even "qemu-img info" opens extents and data files, so these are ruled out before it runs
     if reference := reference_in_header(head, format):
         raise _not_self_contained(name, reference)
+    image = image_name(path, format, member)
     try:
-        output = qemu_img.query(
-            ["info", "--output=json", *(["-f", format] if format else []), "--", str(path)]
-        )
+        output = qemu_img.query(["info", "--output=json", *(["-f", format] if format else []), "--", image])
     except CommandError as err:
-        reason = err.stderr.strip().replace(str(path), name) or str(err)
+        reason = err.stderr.strip().replace(image, name).replace(str(path), name) or str(err)
         raise InvalidImageError(f"'{name}' is not a valid {format or 'disk'} image: {reason}") from err
     info = json.loads(output)
     details = info.get("format-specific", {}).get("data", {})
     extents = {extent["filename"] for extent in details.get("extents", [])}
-    if "backing-filename" in info or "data-file" in details or extents - {str(path)}:
+    # QEMU spells the name of a member's only extent in its own way
+    has_other_extents = len(extents) > 1 if member is not None else bool(extents - {str(path)})
+    if "backing-filename" in info or "data-file" in details or has_other_extents:
         raise _not_self_contained(name, "a backing file or external data")
     return ImageInfo(info["format"], info["virtual-size"])
+
+
+def check_complete(path: Path, form: str, name: str, member: Member | None = None) -> None:
+    """Raise StorageError if a self-contained image is damaged or truncated.
+
+    QEMU reads whatever is beyond the end of a file as zeros, so the copy of half a download would succeed.
+    """
+    if form == "raw":
+        return
+    with _reading(name), path.open("rb") as file:
+        length = member.size if member is not None else file.seek(0, os.SEEK_END)
+    arguments = ["--output=json", "-f", form, "--", image_name(path, form, member)]
+    damaged = f"'{name}' is truncated or damaged: download or export it again"
+    try:
+        qemu_img.query(["check", *arguments], accept=_CHECK_PASSED)
+        # "check" overlooks a partial last cluster
+        if form not in ("qcow2", "vmdk") or length % _CLUSTER:
+            extents = json.loads(qemu_img.query(["map", *arguments]))
+            ends = (part["offset"] + part["length"] for part in extents if part["data"] and "offset" in part)
+            if max(ends, default=0) > length + -length % _SECTOR:
+                raise InvalidImageError(damaged)
+    except CommandError as err:
+        reason = err.stderr.strip().rpartition("\n")[2].replace(arguments[-1], name)
+        raise InvalidImageError(f"{damaged} ({reason})" if reason else damaged) from err
+
+
+def image_name(path: Path, form: str | None, member: Member | None) -> str:
+    """Return the name by which ``qemu-img`` opens a file, or a member of an archive."""
+    if member is None:
+        return str(path)
+    size = member.size + -member.size % _SECTOR  # tar pads with zeros
+    file = {"driver": "file", "filename": str(path)}
+    part = {"driver": "raw", "offset": member.offset, "size": size, "file": file}
+    return f"json:{json.dumps(part if form == 'raw' else {'driver': form, 'file': part})}"
 
 
 @contextmanager

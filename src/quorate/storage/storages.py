@@ -22,7 +22,7 @@ from quorate.storage.driver import LOCK_SECONDS as LOCK_SECONDS, Driver, Feature
 from quorate.storage.drivers.block import BlockDriver
 from quorate.storage.drivers.directory import DirectoryDriver
 from quorate.storage.drivers.table import DRIVERS, load_driver
-from quorate.storage.images import ImageInfo, check_self_contained, pinned
+from quorate.storage.images import ImageInfo, check_complete, check_self_contained, image_name, pinned
 from quorate.storage.location import BlockDevice, Location, block_node, filename
 from quorate.storage.names import (
     PLACES,
@@ -33,6 +33,7 @@ from quorate.storage.names import (
     parse_volume_id,
     stem_of,
 )
+from quorate.storage.ova import find_member
 from quorate.storage.raw_streams import Pieces
 from quorate.storage.streams import check_import, enlarge_pipe, naming_errors
 from quorate.storage.usage import Directory, local_storages
@@ -303,7 +304,7 @@ class Storages:
         """
         driver, volume = self._ready(target)
         with (
-            self._source(source, format, snapshot) as (name, info, options),
+            self._source(source, format, snapshot, verify=True) as (name, info, options),
             self._sparse_source(source, snapshot, info.size) as view,
             driver.activated(volume) as location,
             qemu_img.explaining(f"unable to copy '{source}'"),
@@ -474,16 +475,20 @@ class Storages:
 
     @contextmanager
     def _source(
-        self, source: str, form: str | None, snapshot: str | None
+        self, source: str, form: str | None, snapshot: str | None, *, verify: bool = False
     ) -> Iterator[tuple[str, ImageInfo, list[str]]]:
-        """Yield the name from which ``qemu-img`` copies a source, its format and size, and its options."""
+        """Yield the name from which ``qemu-img`` copies a source, its format and size, and its options.
+
+        ``verify``: also read the metadata of a foreign image, to refuse a truncated one.
+        """
         internal = ["-l", f"snapshot.name={snapshot}"] if snapshot else []
         if source.startswith("/"):
             path = Path(source)
             form = form or self._format_by_name(path)
         else:
             driver, volume = self._ready(source)
-            form, size = volume.format, _size_of(driver, volume)
+            form = volume.format
+            size = 0 if form.startswith("ova+") else _size_of(driver, volume)
             if Feature.COPY not in driver.features(volume, snapshot):
                 raise driver.unsupported(
                     volume, f"copied from snapshot '{snapshot}'" if snapshot else "copied"
@@ -496,8 +501,17 @@ class Storages:
                     yield filename(location), ImageInfo(form, size), [*internal, *direct]
                 return
             path = Path(filename(driver.location(volume)))
-        with pinned(path) as stable:
-            yield str(stable), check_self_contained(stable, form, source), internal
+        in_archive = path.parent.suffix.lower() == ".ova" and not path.parent.is_dir()
+        if in_archive:
+            form = path.suffix[1:] if path.suffix in (".qcow2", ".vmdk") else "raw"
+        elif path.suffix.lower() in (".ova", ".ovf"):
+            raise StorageError(f"'{source}' is an appliance, not a disk: import it with 'qm importovf'")
+        with pinned(path.parent if in_archive else path) as stable:
+            member = find_member(stable, path.name, source.rpartition("/")[0]) if in_archive else None
+            info = check_self_contained(stable, form, source, member)
+            if verify:
+                check_complete(stable, info.format, source, member)
+            yield image_name(stable, info.format, member), info, internal
 
     def _sparse_source(
         self, source: str, snapshot: str | None, size: int

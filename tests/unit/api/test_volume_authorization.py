@@ -64,6 +64,7 @@ PLAIN_PARAMETERS = {
     "archive",  # always refused
     "command",  # root only, except for 'info' and 'help'
     "filename",  # a name within the authorized storage
+    "import-working-storage",  # accepted and never used
     "url",  # HTTP only
 }
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import secrets
 import uuid
 from collections.abc import Callable, Mapping
+from contextlib import AbstractContextManager, ExitStack, nullcontext
 from typing import Final
 
 from quorate.cfs.client import CfsError
@@ -49,9 +50,20 @@ CREATED_BY: Final = "7.2"
 """Version of QEMU that new VMs are made for."""
 
 
-def create(host: Host, vmid: int, values: Mapping[str, str], *, storage: str | None = None) -> None:
+Imports = Callable[[Mapping[str, str]], AbstractContextManager[Mapping[str, str]]]
+"""Replaces ``import-from`` in options with new volumes, which it deletes if its block fails."""
+
+
+def create(
+    host: Host,
+    vmid: int,
+    values: Mapping[str, str],
+    *,
+    storage: str | None = None,
+    imports: Imports = nullcontext,
+) -> None:
     """Make a VM with these options. ``storage``: for new disks that name none."""
-    with config_lock(host, vmid, NUMBER_SECONDS):
+    with config_lock(host, vmid, NUMBER_SECONDS), ExitStack() as stack:
         take_number(host, vmid)
         made: list[str] = []
         try:
@@ -59,7 +71,7 @@ def create(host: Host, vmid: int, values: Mapping[str, str], *, storage: str | N
                 check_values(values, values)
             except ValueError as err:
                 raise GuestError(str(err)) from err
-            conf = with_volumes(host, vmid, values, made, storage=storage)
+            conf = with_volumes(host, vmid, stack.enter_context(imports(values)), made, storage=storage)
             file = GuestFile("")
             for key, value in {**identity(host), "boot": _boot(conf), **conf}.items():
                 if key == "description":

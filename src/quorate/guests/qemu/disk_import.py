@@ -5,45 +5,71 @@ Everything raises GuestError.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
+from pathlib import Path
 
 from quorate.config.guest import GuestFile
 from quorate.guests.power import GuestError
+from quorate.guests.qemu.changes import coming
 from quorate.guests.qemu.configuration import write_config
 from quorate.guests.qemu.creation import copy_format
-from quorate.guests.qemu.drives import drives, free_unused, image_id, volumes
-from quorate.guests.qemu.reconfigure import opened
-from quorate.guests.qemu.volumes import free_volumes
+from quorate.guests.qemu.drives import DISKS, IMPORT_FROM, Drive, drives, free_unused, image_id, volumes
+from quorate.guests.qemu.importing.attach import require_same_vm
+from quorate.guests.qemu.importing.disks import Copy, copied, imported
+from quorate.guests.qemu.reconfigure import Change, change, opened
+from quorate.guests.qemu.snapshots import failing
 from quorate.guests.sizes import size_text
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 
 
-def import_disk(host: Host, vmid: int, source: str, storage: str, form: str | None = None) -> None:
-    """Copy a file or volume to a new disk of the VM, which becomes an unused one.
+def import_disk(
+    host: Host, vmid: int, source: str, storage: str, form: str | None = None, *, target: str | None = None
+) -> None:
+    """Copy a file or volume to a new disk of the VM: the free drive ``target``, or else an unused disk.
 
-    An image that refers to another file is refused.
+    ``source`` may be a relative file name. An image that refers to another file is refused. The VM is not
+    locked during the copy.
     """
-    storages = Storages(host)
-    with opened(host, vmid, None, skiplock=False) as file:
-        made: list[str] = []
-        try:
+    source = resolve_source(source)
+    with opened(host, vmid, None, skiplock=False) as before:
+        key = _free_key(before, target)
+
+    def check(file: GuestFile) -> None:
+        require_same_vm(vmid, before, file)
+        _free_key(file, target)
+
+    host.out.line(f"importing disk '{source}' to VM {vmid} ...")
+    if key in DISKS:
+        request = Drive(f"{storage}:0").with_options(format=form, **{IMPORT_FROM: source})
+        with imported(host, vmid, {}, requests={key: request}) as values:
+            change(host, vmid, Change(values=values), authorize=check)
+        volume = Drive.parse(values[key]).file
+    else:
+        storages = Storages(host)
+        with failing():
             size = storages.source_info(source).size
-            form = copy_format(host, storage, form)
-            made.append(storages.allocate(storage, vmid, size, format=form, thin=True))
-            host.out.line(f"importing disk '{source}' to VM {vmid} ...")
-            storages.copy(source, made[0], target_is_zero=True)
-            key = free_unused(file.current.values)
-            file.current.values[key] = made[0]
+            volume = storages.allocate(
+                storage, vmid, size, format=copy_format(host, storage, form), thin=True
+            )
+        with (
+            copied(host, vmid, [Copy(source=source, target=volume)]),
+            opened(host, vmid, None, skiplock=False) as file,
+        ):
+            check(file)
+            key = _free_key(file, target)
+            file.current.values[key] = volume
             write_config(host, vmid, file)
-        except (StorageError, ValueError) as err:
-            free_volumes(host, made)
-            raise GuestError(str(err)) from err
-        except BaseException:
-            free_volumes(host, made)
-            raise
-    host.out.line(f"{key}: successfully imported disk '{made[0]}'")
+    host.out.line(f"{key}: successfully imported disk '{volume}'")
+
+
+def resolve_source(source: str) -> str:
+    """Return a volume ID as it is, and a file's name as an absolute path. An existing file wins."""
+    if Drive(source).volume_name is not None and not os.path.lexists(source):
+        return source
+    return str(Path(source).absolute())
 
 
 def rescan(host: Host, vmid: int, *, dry_run: bool = False) -> None:
@@ -87,3 +113,11 @@ def _add_volumes(host: Host, vmid: int, file: GuestFile) -> Iterator[str]:
                 key = free_unused(file.current.values)
                 file.current.values[key] = volume
                 yield f"add unreferenced volume '{volume}' as '{key}' to config"
+
+
+def _free_key(file: GuestFile, target: str | None) -> str:
+    with failing():
+        key = target or free_unused(file.current.values)
+    if key in file.current.values or key in coming(file):
+        raise GuestError(f"'{key}' is already in use: choose another target disk")
+    return key

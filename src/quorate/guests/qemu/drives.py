@@ -22,6 +22,8 @@ DISKS: Final = (*DRIVES, "efidisk0", "tpmstate0")
 VOLUMES: Final = (*DISKS, *UNUSED, "vmstate")
 """Every key that may hold a volume."""
 NICS: Final = tuple(f"net{number}" for number in range(32))
+IMPORT_FROM: Final = "import-from"
+"""Sub-key of a new disk that is a copy. It is never stored."""
 EMPTY: Final = "none"
 HOST_DRIVE: Final = "cdrom"
 """The CD drive of the node itself."""

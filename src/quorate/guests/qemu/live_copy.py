@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterable, Mapping
 
-from quorate.guests.bandwidth import copy_speed
+from quorate.guests.bandwidth import Limit, copy_speed
 from quorate.guests.qemu import firmware
 from quorate.guests.qemu.block_jobs import (
     BlockJobError,
@@ -27,7 +27,9 @@ from quorate.node.host import Host
 from quorate.storage.storages import Storages
 
 
-def copy_running(host: Host, vmid: int, conf: Mapping[str, str], copies: Mapping[str, str]) -> None:
+def copy_running(
+    host: Host, vmid: int, conf: Mapping[str, str], copies: Mapping[str, str], *, limit: Limit | None = None
+) -> None:
     """Copy the disks of a running VM as they are at one point in time. ``copies``: new volumes, by key.
 
     A backup job would be simpler, but passes errors of the copy's storage on to the guest's writes.
@@ -52,7 +54,7 @@ def copy_running(host: Host, vmid: int, conf: Mapping[str, str], copies: Mapping
         reactivate_disks(monitor, host.settings, vmid)
         jobs = BlockJobs(monitor, host.clock, host.out.line)
         for key, target in targets.items():
-            speed = copy_speed(host, "clone", disks_of(conf)[key], copies[key])
+            speed = copy_speed(host, "clone", disks_of(conf)[key], copies[key], limit=limit)
             jobs.mirror(key, target, speed=speed, hold=key != firmware.KEY)
             jobs.wait_ready()
         monitor.close()

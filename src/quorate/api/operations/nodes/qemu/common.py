@@ -12,12 +12,14 @@ from quorate.access.store import change_users
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.cfs.client import CfsError
+from quorate.guests.bandwidth import Limit
 from quorate.guests.managed import ManagedGuest, find_managed
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.power import GuestError
 from quorate.guests.qemu.configuration import read_content
 from quorate.node.host import Host
 from quorate.schema import VERIFICATION_FAILED, ApiError, Boolean, Context, Parameter, String
+from quorate.schema.permissions import ROOT
 from quorate.tasks import Steps, start_worker
 
 PATH: Final = "/nodes/{node}/qemu/{vmid}"
@@ -27,6 +29,11 @@ UPID: Final = String(description="Identifier of the task.")
 SKIPLOCK: Final = Boolean(description="Ignore locks.", root_only=True, optional=True)
 DIGEST: Final = String(
     description="Refuse the change if the configuration has another digest.", max_length=64, optional=True
+)
+WORKING_STORAGE: Final = String(
+    description="Without effect: disks are read directly from an OVA archive, so no scratch space is needed.",
+    format="pve-storage-id",
+    optional=True,
 )
 
 
@@ -38,6 +45,14 @@ def require_privilege(ctx: Context, path: str, *privileges: str) -> None:
     """Raises ApiError unless the caller has one of them."""
     if not Caller.of(ctx).may(path, *privileges):
         raise ApiError(403, f"Permission check failed ({path}, {'|'.join(privileges)})")
+
+
+def bandwidth_limit(ctx: Context, bwlimit: float | None) -> Limit:
+    """Return a request's limit. It overrides the configured ones only for a caller who could change those."""
+    if bwlimit is None or ctx.user == ROOT:
+        return Limit(bwlimit, unrestricted=True)
+    caller = Caller.of(ctx)
+    return Limit(bwlimit, caller.may("/storage", "Datastore.Allocate") or caller.may("/", "Sys.Modify"))
 
 
 def require_pool(ctx: Context, pool: str) -> None:

@@ -12,6 +12,7 @@ from quorate.api.operations.nodes.qemu.common import (
     PATH,
     SKIPLOCK,
     UPID,
+    WORKING_STORAGE,
     host_of,
     run_task,
 )
@@ -23,8 +24,9 @@ from quorate.guests.power import GuestError
 from quorate.guests.qemu.changes import FORCED, check_keys, pending_entries
 from quorate.guests.qemu.configuration import read_config, read_content
 from quorate.guests.qemu.drives import DRIVES
+from quorate.guests.qemu.importing.attach import change_with_imports
 from quorate.guests.qemu.options import OPTIONS
-from quorate.guests.qemu.reconfigure import Change, change, resize
+from quorate.guests.qemu.reconfigure import Change, resize
 from quorate.schema import (
     ApiError,
     Array,
@@ -61,13 +63,20 @@ def _wanted(
 def _set(ctx: Context, node: str, vmid: str, **given: object) -> None:
     wanted = _wanted(**given)  # type: ignore[arg-type] # checked by the declaration
     try:
-        change(host_of(ctx), int(vmid), wanted, authorize=partial(require_change, ctx, vmid, wanted))
+        change_with_imports(
+            host_of(ctx), int(vmid), wanted, authorize=partial(require_change, ctx, vmid, wanted)
+        )
     except (GuestError, CfsError) as err:
         raise ApiError(500, str(err)) from err
 
 
 def _set_in_task(
-    ctx: Context, node: str, vmid: str, background_delay: int | None = None, **given: object
+    ctx: Context,
+    node: str,
+    vmid: str,
+    background_delay: int | None = None,
+    import_working_storage: str | None = None,
+    **given: object,
 ) -> str:
     wanted = _wanted(**given)  # type: ignore[arg-type] # checked by the declaration
     authorize = partial(require_change, ctx, vmid, wanted)
@@ -76,7 +85,9 @@ def _set_in_task(
         authorize(read_config(host_of(ctx), int(vmid)))
     except GuestError as err:
         raise ApiError(500, str(err)) from err
-    return run_task(ctx, "qmconfig", vmid, partial(change, wanted=wanted, authorize=authorize), quorum=True)
+    return run_task(
+        ctx, "qmconfig", vmid, partial(change_with_imports, wanted=wanted, authorize=authorize), quorum=True
+    )
 
 
 def _pending(ctx: Context, node: str, vmid: str) -> list[dict[str, object]]:
@@ -151,6 +162,7 @@ OPERATIONS: Final = [
         handler=_set_in_task,
         parameters={
             **_CHANGE,
+            "import-working-storage": WORKING_STORAGE,
             "background_delay": Integer(description="Ignored.", minimum=1, maximum=30, optional=True),
         },
         returns=UPID,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 from quorate.access import changes as access_changes
@@ -16,7 +17,9 @@ from quorate.api.operations.nodes.qemu.common import (
     SKIPLOCK,
     UPID,
     VMID,
+    WORKING_STORAGE,
     add_to_pool,
+    bandwidth_limit,
     host_of,
     require_pool,
     require_privilege,
@@ -29,6 +32,7 @@ from quorate.guests.managed import add_to_ha
 from quorate.guests.power import GuestError
 from quorate.guests.qemu import creation
 from quorate.guests.qemu.configuration import read_config, taken
+from quorate.guests.qemu.importing.disks import imported
 from quorate.guests.qemu.options import OPTIONS
 from quorate.node.host import Host
 from quorate.schema import ApiError, Boolean, Check, Context, Integer, Named, Operation, String
@@ -47,6 +51,7 @@ def _create(
     force: bool = False,
     unique: bool = False,
     bwlimit: int | None = None,
+    import_working_storage: str | None = None,
     **options: object,
 ) -> str:
     refused = {
@@ -63,7 +68,7 @@ def _create(
     if start and not (pool is not None and Caller.of(ctx).may(f"/pool/{pool}", "VM.PowerMgmt")):
         require_privilege(ctx, f"/vms/{vmid}", "VM.PowerMgmt")
     require_options(ctx, vmid, values, storage=storage, pool=pool)
-    host = host_of(ctx)
+    host, limit = host_of(ctx), bandwidth_limit(ctx, bwlimit)
     try:
         host.cfs.require_quorate()
         why = taken(host, int(vmid))
@@ -73,7 +78,8 @@ def _create(
         raise ApiError(500, f"unable to create VM {vmid} - {why}")
 
     def work(host: Host, number: int) -> None:
-        creation.create(host, number, values, storage=storage)
+        imports = partial(imported, host, number, storage=storage, limit=limit)
+        creation.create(host, number, values, storage=storage, imports=imports)
         if pool is not None:
             add_to_pool(ctx, pool, vmid)
         if ha_managed:
@@ -152,7 +158,8 @@ OPERATIONS: Final = [
             "unique": Boolean(
                 description="Without effect: generated MAC addresses are always unique.", optional=True
             ),
-            "bwlimit": Integer(description="Without effect.", minimum=0, optional=True),
+            "bwlimit": Integer(description="Limit for imported disks, in KiB/s.", minimum=0, optional=True),
+            "import-working-storage": WORKING_STORAGE,
             **OPTIONS,
         },
         returns=UPID,

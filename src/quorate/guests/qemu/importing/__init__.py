@@ -1,0 +1,1 @@
+"""Imports of disk images and OVF appliances, and reassignment of disks between VMs."""
