@@ -50,6 +50,7 @@ PLACES: Final = {
     "name": "none",
     "service": "corosync",
     "storage": "local",
+    "snapname": "none",
 }
 """What stands for a placeholder where the object has to be there; tasks are added when they are made."""
 
@@ -233,6 +234,8 @@ WITHOUT_SUCCESS: Final = {
     "GET /nodes/{node}/vncwebsocket": _CONSOLE,
     f"PUT {_CONTENT}/{{volume}}": "needs a backup; test_storage_changes.py does it",
     "GET /cluster/backup/{id}": _NO_ENTRY,
+    "GET /nodes/{node}/qemu/{vmid}/snapshot/{snapname}/config": _NO_ENTRY,
+    "GET /nodes/{node}/lxc/{vmid}/snapshot/{snapname}/config": _NO_ENTRY,
     **{
         f"{method} {prefix}/ceph/{path}": "needs Ceph; test_ceph_node.py and test_ceph_cluster.py have one"
         for method, prefix, paths in (

@@ -21,6 +21,7 @@ from quorate.config.lines import decode
 from quorate.config.storage import FILE as STORAGE_FILE, Storage, parse_storages
 from quorate.ipc.shared import Changes
 from quorate.rrd.layout import GUEST, NODE, TIME
+from quorate.schema import parse_boolean
 
 USAGE_SECONDS: Final = 2.0
 """As long as the daemon gives the same usage data (status 3.6)."""
@@ -63,6 +64,10 @@ class State:
         properties = self.properties.get(vmid, {})
         told = GUEST.known(self.guest_columns(vmid) or ()).get("name")
         return properties.get("name") or properties.get("hostname") or told or str(vmid)
+
+    def is_template(self, vmid: int) -> bool:
+        """According to its config. The usage data has a column for it too, but lags by up to 10 s."""
+        return parse_boolean(self.properties.get(vmid, {}).get("template", "")) is True
 
     def level(self, node: str) -> str:
         """Letter of the node's subscription, or nothing."""
@@ -174,6 +179,15 @@ class ClusterState:
 def cluster_state_of(settings: Settings) -> ClusterState:
     """The one of these settings in this process."""
     return ClusterState(Cfs(settings))
+
+
+def is_online(settings: Settings, node: str) -> bool:
+    """Return whether the node is a member now; False also if that cannot be found out."""
+    try:
+        member = Cfs(settings).members().nodes.get(node)
+    except CfsError:
+        return False
+    return member is not None and member.online
 
 
 def number(text: str) -> int | float | None:

@@ -170,9 +170,14 @@ class Shell:
         given, output = self._split(command, path, operation, words)
         in_path = self._local_names(place.parameters)
         node = in_path.get("node", self._node)
-        if operation.proxyto_node and node != self._node and not output.get("noproxy"):
+        is_remote = operation.proxyto_node and node != self._node
+        if is_remote and operation.answers_offline:
+            from quorate.cfs.state import is_online
+
+            is_remote = not output.get("noproxy") and is_online(self._settings, node)
+        if is_remote and not output.get("noproxy"):
             return self._remote(node, [command, path, *words])
-        if operation.proxyto_node and node != self._node:
+        if is_remote:
             raise CommandFailed(f"500 proxy loop detected: this is '{self._node}', not '{node}'")
         context = Context(settings=self._settings, user=ROOT, node=self._node)
         try:

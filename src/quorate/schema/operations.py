@@ -78,7 +78,8 @@ class Operation:
     opens_websocket: a request for an upgrade becomes a WebSocket to the ``port`` of the result, on this node;
     file: the parameter that is a file of any size in a form (multipart/form-data), for the handler its name,
     while the content is `Context.file`; returns_stream: the answer is a content of any size without an
-    envelope. Operations with one of these two are protected.
+    envelope. Operations with one of these two are protected. answers_offline: with proxyto_node, it runs here
+    if that node is offline.
     """
 
     method: Method
@@ -91,6 +92,7 @@ class Operation:
     permission: Permission = ROOT_ONLY
     protected: bool = False
     proxyto_node: bool = False
+    answers_offline: bool = False
     allow_token: bool = True
     is_image: bool = False
     may_be_text: bool = False

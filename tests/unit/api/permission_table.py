@@ -68,6 +68,7 @@ NOTIFY_ENDPOINT = needs(
     "Mapping.Modify & /:Sys.AccessNetwork",
     "Mapping.Modify & /:Sys.Audit & /:Sys.Modify",
 )
+READ_SNAPSHOT = needs("/vms/100", "VM.Audit", "VM.Snapshot", "VM.Snapshot.Rollback")
 HA_CHANGE = needs("/", "Sys.Console")
 NODE_AUDIT = needs("/nodes/n1", "Sys.Audit")
 NODE_CONSOLE = needs("/nodes/n1", "Sys.Console")
@@ -296,6 +297,8 @@ EXPECTED: Final[dict[str, Expected]] = {
     "GET /nodes/{node}/qemu/{vmid}/status": LOGGED_IN,
     "GET /nodes/{node}/qemu/{vmid}/config": needs("/vms/100", "VM.Audit"),
     "GET /nodes/{node}/qemu/{vmid}/snapshot": needs("/vms/100", "VM.Audit"),
+    "GET /nodes/{node}/qemu/{vmid}/snapshot/{snapname}": LOGGED_IN,
+    "GET /nodes/{node}/qemu/{vmid}/snapshot/{snapname}/config": READ_SNAPSHOT,
     "GET /nodes/{node}/qemu/{vmid}/status/current": needs("/vms/100", "VM.Audit"),
     **{
         f"GET /nodes/{{node}}/qemu/{{vmid}}/agent/{question}": needs(
@@ -348,6 +351,8 @@ EXPECTED: Final[dict[str, Expected]] = {
     "GET /nodes/{node}/lxc/{vmid}/status": LOGGED_IN,
     "GET /nodes/{node}/lxc/{vmid}/config": needs("/vms/100", "VM.Audit"),
     "GET /nodes/{node}/lxc/{vmid}/snapshot": needs("/vms/100", "VM.Audit"),
+    "GET /nodes/{node}/lxc/{vmid}/snapshot/{snapname}": LOGGED_IN,
+    "GET /nodes/{node}/lxc/{vmid}/snapshot/{snapname}/config": READ_SNAPSHOT,
     "GET /nodes/{node}/lxc/{vmid}/status/current": needs("/vms/100", "VM.Audit"),
     "GET /nodes/{node}/storage": LOGGED_IN,  # the handler: storages
     "GET /nodes/{node}/storage/{storage}/content": needs(

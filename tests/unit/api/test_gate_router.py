@@ -54,6 +54,7 @@ OPERATIONS = [
     _operation("/option/root", parameters=FORCE, protected=True),
     _operation("/nodes/{node}/here", proxyto_node=True),
     _operation("/nodes/{node}/both", proxyto_node=True, protected=True),
+    _operation("/nodes/{node}/status", proxyto_node=True, protected=True, answers_offline=True),
 ]
 PROTECTED, BOTH = (
     next(each for each in OPERATIONS if each.path == path) for path in ("/protected", "/nodes/{node}/both")
@@ -94,6 +95,7 @@ def _decide(
         directory=directory,
         node="n1",
         privileged=privileged,
+        is_online=lambda node: node != "n3",
         check_token=lambda credential: credential.partition("=")[0],
     )
     sent = dict(headers or {})
@@ -110,6 +112,14 @@ def _decide(
 def _refused(decision: Decision) -> tuple[int, str]:
     assert isinstance(decision, Answered)
     return decision.answer.status, decision.answer.reason
+
+
+def test_operation_that_answers_offline_runs_here_unless_its_node_is_online(directory: Directory) -> None:
+    assert isinstance(_decide(directory, "/nodes/n2/status", ticket="bob@pve"), Forward)
+    assert isinstance(_decide(directory, "/nodes/n3/status", ticket="bob@pve"), PassToRoot)
+    assert isinstance(_decide(directory, "/nodes/n3/both", ticket="bob@pve"), Forward)
+    # The node came back after pveproxy had decided
+    assert isinstance(_decide(directory, "/nodes/n2/status", ticket="bob@pve", privileged=True), Run)
 
 
 def test_world_needs_nothing(directory: Directory) -> None:

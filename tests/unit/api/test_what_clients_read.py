@@ -8,6 +8,7 @@ import pytest
 from quorate.access.directory import directory_of
 from quorate.api.operations import storage
 from quorate.api.operations.cluster import backup_info
+from quorate.api.operations.cluster.resources import guest_entry
 from quorate.api.operations.nodes import guest_status
 from quorate.base.settings import Settings
 from quorate.cfs.state import ClusterState
@@ -190,7 +191,10 @@ def test_guests_of_a_node(guests):
 
 def test_one_guest(guests, world):
     machine = guests("GET", "/nodes/n1/qemu/100/status/current")
-    assert (machine["status"], machine["ha"], machine["agent"]) == ("running", {"managed": 0}, 1)
+    # The last report says 'running', but there is no process
+    assert (machine["status"], machine["uptime"], machine["maxmem"]) == ("stopped", 0, 2048 << 20)
+    assert (machine["ha"], machine["agent"]) == ({"managed": 0}, 1)
+    assert machine.keys().isdisjoint({"pid", "serial", "clipboard"})
     world.files["ha/resources.cfg"] = b"vm: 100\n\tstate stopped\n"
     world.ha += 1
     assert guests("GET", "/nodes/n1/qemu/100/status/current")["ha"] == {"managed": 1, "state": "stopped"}
@@ -200,6 +204,34 @@ def test_one_guest(guests, world):
     subdirs = [entry["subdir"] for entry in guests("GET", "/nodes/n1/qemu/100")]
     assert {"config", "snapshot", "status"} <= set(subdirs)
     assert {"subdir": "current"} in guests("GET", "/nodes/n1/qemu/100/status")
+
+
+def test_status_of_a_vm_on_another_node_is_its_last_report(guests, world):
+    file = guests.settings.mountpoint / "nodes/n3/qemu-server/102.conf"
+    file.parent.mkdir(parents=True)
+    file.write_text("serial1: socket\nvga: std,clipboard=vnc\n")
+    world.usage["pve-vm-9.0/102"] = world.usage["pve-vm-9.0/100"]
+    status = guests("GET", "/nodes/n3/qemu/102/status/current")
+    assert (status["status"], status["serial"], status["clipboard"]) == ("running", 1, "vnc")
+
+
+@pytest.mark.parametrize(("configured", "reported"), [(1, 0), (0, 1)])
+def test_template_flag_follows_the_config_before_the_next_report(guests, world, configured, reported):
+    world.usage["pve-vm-9.0/100"] = world.usage["pve-vm-9.0/100"].replace("running:0", f"stopped:{reported}")
+    world.properties[100] = {"template": "1"} if configured else {}
+    assert guest_entry(ClusterState(world).state(), 100, None)["template"] == configured
+    assert guests("GET", "/nodes/n1/qemu")[0].get("template", 0) == configured
+
+
+def test_snapshot_config_has_its_options_and_notes(guests):
+    expected = {"cores": 1, "description": "first", "snaptime": "1795353692"}
+    assert guests("GET", "/nodes/n1/qemu/100/snapshot/Before/config") == expected
+    assert guests("GET", "/nodes/n1/qemu/100/snapshot/Before") == [{"cmd": "config"}, {"cmd": "rollback"}]
+    assert guests("GET", "/nodes/n2/lxc/101/snapshot/none") == [{"cmd": "config"}]
+    with pytest.raises(ApiError, match="snapshot 'PENDING' does not exist"):
+        guests("GET", "/nodes/n1/qemu/100/snapshot/PENDING/config")
+    with pytest.raises(ApiError, match="snapshot 'none' does not exist"):
+        guests("GET", "/nodes/n2/lxc/101/snapshot/none/config")
 
 
 def test_ignored_ha_resource_is_reported_as_unmanaged(guests, world):

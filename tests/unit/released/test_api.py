@@ -63,7 +63,8 @@ def lost(then, now, place="data"):
     """The fields that are gone, at any depth."""
     if not then or not now:
         return
-    if then.get("type") != now.get("type") and now.get("type") is not None:
+    types = (then.get("type"), now.get("type"))
+    if types[1] not in (types[0], None) and types != ("number", "integer"):
         yield f"{place}: {then.get('type')} became {now.get('type')}"
         return
     for name, field in then.get("properties", {}).items():

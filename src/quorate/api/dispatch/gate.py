@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from quorate.access.directory import AuthenticationError, Directory
 from quorate.access.keys import KeyFileError
@@ -93,6 +93,7 @@ class Gate:
     node: str
     privileged: bool
     check_token: TokenCheck
+    is_online: Callable[[str], bool] = field(default=lambda node: True)
 
     def decide(self, request: Request, address: Address) -> Decision:
         """What to do with a request. Refusals and errors come back as answers."""
@@ -180,9 +181,11 @@ class Gate:
         parameters = self._local_names(match.parameters)
         node = parameters.get("node", self.node)
         if operation.proxyto_node and node != self.node:
-            if self.privileged or LOOP_HEADER in request.headers:
+            is_last_hop = self.privileged or LOOP_HEADER in request.headers
+            if not is_last_hop and (not operation.answers_offline or self.is_online(node)):
+                return Forward(operation, node, user)
+            if not operation.answers_offline:
                 raise ApiError(500, "proxy loop detected")
-            return Forward(operation, node, user)
         if operation.protected and not self.privileged:
             return PassToRoot(operation, user)
         return Run(operation, self._all_parameters(request, match), user, address.format)

@@ -42,8 +42,10 @@ _INDEX_PATHS: Final = {
     "/nodes/{node}/corosync": "name",
     "/nodes/{node}/disks": "name",
     "/nodes/{node}/lxc/{vmid}": "subdir",
+    "/nodes/{node}/lxc/{vmid}/snapshot/{snapname}": "cmd",
     "/nodes/{node}/lxc/{vmid}/status": "subdir",
     "/nodes/{node}/qemu/{vmid}": "subdir",
+    "/nodes/{node}/qemu/{vmid}/snapshot/{snapname}": "cmd",
     "/nodes/{node}/qemu/{vmid}/status": "subdir",
     "/nodes/{node}/replication/{id}": "subdir",
     "/nodes/{node}/scan": "method",
@@ -82,7 +84,10 @@ def _index(path: str, key: str, paths: list[str]) -> Operation:
         name="index",
         description=f"Index of {path}.",
         handler=listing,
-        parameters={name: String(description=f"The {name}.") for name in placeholders},
+        parameters={
+            name: String(description=f"The {name}.", format="pve-vmid" if name == "vmid" else None)
+            for name in placeholders
+        },
         returns=Array(
             items=Object(properties={key: String(description="Name of the part.")}), link=f"{{{key}}}"
         ),

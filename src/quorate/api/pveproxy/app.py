@@ -51,6 +51,7 @@ from quorate.api.pveproxy.tokens import TokenCache
 from quorate.api.pveproxy.webfiles import WebFiles
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
+from quorate.cfs.state import is_online
 from quorate.schema import ApiError, Context, Proof, Secret
 from quorate.schema.permissions import ROOT
 
@@ -90,6 +91,7 @@ class App:
             node=node,
             privileged=False,
             check_token=TokenCache(settings.api_socket).user_of_token,
+            is_online=lambda other: is_online(settings, other),
         )
 
     def end_events(self) -> None:

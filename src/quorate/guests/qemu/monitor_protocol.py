@@ -183,8 +183,8 @@ def _disks(answer: object) -> DiskTraffic | None:
     for device in answer:
         stats = device.get("stats") if isinstance(device, dict) else None
         if isinstance(stats, dict):
-            read += _number(stats.get("rd_bytes")) or 0
-            written += _number(stats.get("wr_bytes")) or 0
+            read += counter(stats.get("rd_bytes")) or 0
+            written += counter(stats.get("wr_bytes")) or 0
     return DiskTraffic(read, written)
 
 
@@ -192,17 +192,17 @@ def _memory(answer: object) -> GuestMemory | None:
     stats = answer.get("stats") if isinstance(answer, dict) else None
     if not isinstance(answer, dict) or not isinstance(stats, dict):
         return None
-    total, free = _number(stats.get("stat-total-memory")), _number(stats.get("stat-free-memory"))
-    updated = _number(answer.get("last-update"))
+    total, free = counter(stats.get("stat-total-memory")), counter(stats.get("stat-free-memory"))
+    updated = counter(answer.get("last-update"))
     if not total or free is None or not updated:
         return None
     return GuestMemory(total, free, updated)
 
 
 def _balloon(answer: object) -> int | None:
-    return _number(answer.get("actual")) if isinstance(answer, dict) else None
+    return counter(answer.get("actual")) if isinstance(answer, dict) else None
 
 
-def _number(value: object) -> int | None:
-    """``True`` is an int to Python, and none here."""
+def counter(value: object) -> int | None:
+    """Return a counter that QEMU sent, or None if it is unknown or no number (``True`` is none here)."""
     return value if type(value) is int and 0 <= value <= MAX_NUMBER else None

@@ -83,6 +83,10 @@ class Monitors:
             if isinstance(answer, MonitorUsage) and answer.balloon is not None
         }
 
+    def converse(self, vmid: int, conversation: Conversation) -> None:
+        """Run one conversation until it ends, fails or times out. It keeps the responses so far."""
+        self._talk({vmid: conversation})
+
     @staticmethod
     def _what(vmid: int) -> str:
         return f"ask the monitor of VM {vmid}"

@@ -22,7 +22,6 @@ from quorate.cfs.client import CfsError
 from quorate.cfs.state import ClusterState, State, cluster_state_of, number
 from quorate.config.ha import resource_id
 from quorate.config.storage import Storage
-from quorate.guests.startup import is_true
 from quorate.rrd.layout import GUEST, NODE, STORAGE
 from quorate.schema import All, ApiError, Array, Context, Integer, Number, Object, Operation, String, Unit
 
@@ -91,8 +90,7 @@ def guest_entry(state: State, vmid: int, pool: str | None) -> Entry:
     entry: Entry = {"id": f"{guest.kind}/{vmid}", "type": guest.kind, "vmid": vmid, "node": guest.node}
     entry["name"] = state.guest_name(vmid)
     entry["status"] = known.get("status") or "unknown"
-    template = known.get("template") or properties.get("template")
-    entry["template"] = int(is_true(template))
+    entry["template"] = int(state.is_template(vmid))
     if entry["status"] == "stopped":
         entry.update(dict.fromkeys(_USED_BY_GUEST, 0))
     entry.update(_numbers(known, _GUEST_USAGE))
@@ -294,10 +292,10 @@ RESOURCE: Final = Object(
             description="Whether the storage is shared by all nodes.", enum=(0, 1), optional=True
         ),
         **USAGE,
-        "netin": _number("Bytes received.", "bytes"),
-        "netout": _number("Bytes sent.", "bytes"),
-        "diskread": _number("Bytes read.", "bytes"),
-        "diskwrite": _number("Bytes written.", "bytes"),
+        "netin": Integer(description="Bytes received.", unit="bytes", optional=True),
+        "netout": Integer(description="Bytes sent.", unit="bytes", optional=True),
+        "diskread": Integer(description="Bytes read.", unit="bytes", optional=True),
+        "diskwrite": Integer(description="Bytes written.", unit="bytes", optional=True),
     },
     columns=("id", "node", "status", "name", "cpu", "mem"),
 )

@@ -1,8 +1,9 @@
 """``/nodes/{node}/qemu`` and ``lxc``: a node's guests as they are configured and as their node tells them
-(guests 7). Read from ``/etc/pve`` on whatever node is asked; nothing is changed here."""
+(guests 7). Read from ``/etc/pve`` on any node, except the status of one VM, which its own node has."""
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import Final
@@ -17,8 +18,9 @@ from quorate.config.ha import is_managed, resource_id
 from quorate.config.lines import decode
 from quorate.guests.config import container, virtual_machine
 from quorate.guests.qemu.command import agent_enabled
+from quorate.guests.qemu.runtime import running_pid
 from quorate.guests.shown_config import shown_config, shown_snapshot, snapshot_entries
-from quorate.guests.startup import is_true
+from quorate.guests.usage import guest_processors
 from quorate.node.files import digest_of
 from quorate.rrd.layout import GUEST
 from quorate.schema import (
@@ -37,6 +39,7 @@ from quorate.schema import (
     String,
     Unit,
 )
+from quorate.schema.properties import properties
 
 STOPPED: Final = "stopped"
 """Also a guest of which its node tells nothing: clients know no third word, and some fail on one."""
@@ -67,17 +70,45 @@ def _current(kind: str, ctx: Context, node: str, vmid: str) -> dict[str, object]
     content = _content(kind, ctx, node, vmid)
     state = _state(ctx, node)
     entry = dict(_status(ctx, state, int(vmid), kind))
-    if kind == "qemu" and agent_enabled(GuestFile(decode(content)).current.values):
-        entry["agent"] = 1
+    if kind == "qemu":
+        entry |= _devices(GuestFile(decode(content)).current.values)
+        if node == ctx.node:
+            entry |= _local_status(ctx, int(vmid), decode(content))
     in_ha = state.ha.get(resource_id(kind, int(vmid)))
     return {**entry, "ha": {"managed": 1, "state": in_ha} if is_managed(in_ha) else {"managed": 0}}
+
+
+def _devices(conf: Mapping[str, str]) -> dict[str, object]:
+    """Return the fields from which a client learns how it can reach the guest."""
+    fields = {
+        "agent": int(agent_enabled(conf)),
+        "serial": int(any(f"serial{port}" in conf for port in range(4))),
+        "clipboard": properties(conf.get("vga", ""), "type").get("clipboard"),
+    }
+    return {name: value for name, value in fields.items() if value}
+
+
+def _local_status(ctx: Context, vmid: int, config_text: str) -> dict[str, object]:
+    """Return the fields of a VM of this node that are newer than its last report."""
+    from quorate.guests.qemu.live_status import live_status
+
+    conf = virtual_machine(vmid, config_text)
+    sizes = {
+        "cpus": guest_processors(conf, os.cpu_count()),
+        "maxmem": conf.maxmem,
+        "maxdisk": conf.maxdisk or 0,
+    }
+    pid = running_pid(ctx.settings, vmid)
+    if pid is None:
+        return {**sizes, **dict.fromkeys(_USAGE, 0), "status": STOPPED, "qmpstatus": STOPPED}
+    return {**sizes, "qmpstatus": "running", **live_status(ctx.settings, vmid, pid, conf.maxmem)}
 
 
 def _status(ctx: Context, state: State, vmid: int, kind: str = "") -> Iterator[tuple[str, object]]:
     """Fields of one guest; what its node does not tell comes from its configuration."""
     guest = state.guests.get(vmid)
     kind = guest.kind if guest is not None else kind
-    known, properties = GUEST.known(state.guest_columns(vmid) or ()), state.properties.get(vmid, {})
+    known, configured = GUEST.known(state.guest_columns(vmid) or ()), state.properties.get(vmid, {})
     told = known.get("status", STOPPED)
     yield "vmid", vmid
     yield "name", state.guest_name(vmid)
@@ -94,11 +125,11 @@ def _status(ctx: Context, state: State, vmid: int, kind: str = "") -> Iterator[t
     for field in ("memhost", *_PRESSURE):
         if (value := number(known.get(field, ""))) is not None:
             yield field, value
-    if is_true(known.get("template")) or is_true(properties.get("template")):
+    if state.is_template(vmid):
         yield "template", 1
     for field in ("lock", "tags"):
-        if properties.get(field):
-            yield field, properties[field]
+        if configured.get(field):
+            yield field, configured[field]
 
 
 def _configured(ctx: Context, node: str, kind: str, vmid: int) -> dict[str, str]:
@@ -118,6 +149,12 @@ def _config(
         return {**shown_snapshot(file, kind, snapshot), "digest": digest_of(content)}
     except KeyError as err:
         raise ApiError(500, f"snapshot '{snapshot}' does not exist") from err
+
+
+def _snapshot_config(kind: str, ctx: Context, node: str, vmid: str, snapname: str) -> dict[str, object]:
+    config = _config(kind, ctx, node, vmid, snapshot=snapname)
+    del config["digest"]
+    return config
 
 
 def _snapshots(kind: str, ctx: Context, node: str, vmid: str) -> list[dict[str, object]]:
@@ -154,6 +191,21 @@ def _state(ctx: Context, node: str) -> State:
 
 _AUDIT: Final = Check("/vms/{vmid}", ("VM.Audit",))
 _NUMBER: Final = Number(description="As in /cluster/resources.", optional=True)
+_COUNTERS: Final = Object(additional=Integer())
+_VM_FIELDS: Final[Mapping[str, Parameter]] = {
+    "serial": Integer(description="Whether it has a serial port.", enum=(1,), optional=True),
+    "clipboard": String(description="Type of the display's clipboard.", optional=True),
+    "pid": Integer(description="Process ID of QEMU.", optional=True),
+    "running-qemu": String(description="Version of the running QEMU.", optional=True),
+    "running-machine": String(description="Machine type of the running QEMU.", optional=True),
+    "balloon": Integer(
+        description="Memory that the balloon leaves to the guest.", unit="bytes", optional=True
+    ),
+    "freemem": Integer(description="Free memory as the guest reports it.", unit="bytes", optional=True),
+    "ballooninfo": Object(description="Statistics of the balloon.", additional=Integer(), optional=True),
+    "blockstat": Object(description="QEMU's counters, by drive.", additional=_COUNTERS, optional=True),
+    "nics": Object(description="Bytes in and out, by tap device.", additional=_COUNTERS, optional=True),
+}
 
 
 def _fields(kind: str) -> dict[str, Parameter]:
@@ -169,8 +221,14 @@ def _fields(kind: str) -> dict[str, Parameter]:
         "cpus": Number(description="Number of processors."),
         "maxmem": Integer(description="Memory in bytes.", unit="bytes"),
         "maxdisk": Integer(description="Size of the boot disk.", unit="bytes"),
-        **dict.fromkeys(("memhost", *_PRESSURE), _NUMBER),
-        **{name: Number(description="As in /cluster/resources.", unit=unit) for name, unit in _USAGE.items()},
+        "memhost": Integer(description="Memory that it takes on the node.", unit="bytes", optional=True),
+        **dict.fromkeys(_PRESSURE, _NUMBER),
+        **{
+            name: (Number if unit == "fraction" else Integer)(
+                description="As in /cluster/resources.", unit=unit
+            )
+            for name, unit in _USAGE.items()
+        },
         "template": Integer(description="Whether it is a template.", enum=(1,), optional=True),
         "lock": String(description="Reason of a lock.", optional=True),
         "tags": String(description="Tags, separated by semicolons.", optional=True),
@@ -202,7 +260,12 @@ def _operations(kind: str) -> Iterator[Operation]:
         method="GET",
         path=f"{path}/{{vmid}}/status/current",
         name="vm_status",
-        description=f"One {words}, with its last reported state.",
+        description=(
+            "The current status of a VM; CPU and memory usage are updated every 10 s. If its node is offline,"
+            " the last reported status."
+            if kind == "qemu"
+            else f"One {words}, with its last reported state."
+        ),
         handler=partial(_current, kind),
         parameters=one,
         returns=Object(
@@ -216,9 +279,13 @@ def _operations(kind: str) -> Iterator[Operation]:
                     description="Whether it is managed by HA.",
                 ),
                 "agent": Integer(description="Whether the guest agent is enabled.", enum=(1,), optional=True),
+                **(_VM_FIELDS if kind == "qemu" else {}),
             }
         ),
         permission=_AUDIT,
+        protected=kind == "qemu",
+        proxyto_node=kind == "qemu",
+        answers_offline=True,
     )
     yield Operation(
         method="GET",
@@ -238,6 +305,19 @@ def _operations(kind: str) -> Iterator[Operation]:
             additional=AnyValue(description="Options from the file. Booleans and integers are numbers."),
         ),
         permission=_AUDIT,
+    )
+    yield Operation(
+        method="GET",
+        path=f"{path}/{{vmid}}/snapshot/{{snapname}}/config",
+        name="get_snapshot_config",
+        description=f"Configuration and notes of a {words}'s snapshot.",
+        handler=partial(_snapshot_config, kind),
+        parameters={
+            **one,
+            "snapname": String(description="Name of the snapshot.", format="pve-configid", max_length=40),
+        },
+        returns=Object(additional=AnyValue(description="Options from the file, as in 'config'.")),
+        permission=Check("/vms/{vmid}", ("VM.Snapshot", "VM.Snapshot.Rollback", "VM.Audit")),
     )
     yield Operation(
         method="GET",

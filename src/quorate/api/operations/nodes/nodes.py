@@ -10,7 +10,7 @@ from quorate.api.operations.root import VERSION_RESULT, version_info
 from quorate.cfs.client import Cfs, CfsError, Members
 from quorate.cfs.state import State, cluster_state_of
 from quorate.node.fingerprints import certificate_digest
-from quorate.schema import ALL, All, ApiError, Array, Context, Object, Operation, String
+from quorate.schema import ALL, All, ApiError, Array, Context, Integer, Object, Operation, String
 
 NODE: Final = String(description="The cluster node name.", format="pve-node")
 
@@ -70,6 +70,7 @@ OPERATIONS: Final = [
                         description="SHA-256 fingerprint of its web server's certificate.", optional=True
                     ),
                     **USAGE,
+                    "maxcpu": Integer(description="Processors.", optional=True),
                 },
                 columns=("node", "status", "cpu", "maxcpu", "mem", "maxmem", "uptime"),
             ),
