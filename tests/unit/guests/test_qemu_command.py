@@ -77,12 +77,9 @@ def test_processor_time_is_shared_by_systemd(conf: dict[str, str], share: list[s
     assert processor_share(conf) == share
 
 
-def test_what_is_not_supported_is_told() -> None:
-    card = "virtio=BC:24:11:12:34:56,bridge=vmbr0,firewall=1,rate=5"
-    conf = {**VM, "hostpci0": "01:00", "hookscript": "local:snippets/a", "numa": "0", "net0": card}
-    assert without_effect(conf) == ["hookscript", "hostpci0", "firewall of net0", "rate of net0"]
-    assert without_effect(VM) == without_effect({**VM, "hotplug": "0"}) == []
-    assert without_effect({**VM, "hotplug": "disk,network"}) == ["hotplug"]
+def test_unknown_keys_and_sub_keys_are_named() -> None:
+    assert without_effect(VM) == without_effect({**VM, "future": "0"}) == []
+    assert without_effect({**VM, "future": "1", "agent": "1,turbo=1"}) == ["future", "turbo of agent"]
 
 
 @pytest.mark.parametrize(
@@ -97,7 +94,7 @@ def test_what_is_not_supported_is_told() -> None:
 def test_kvm_where_it_is_there_and_emulation_else(
     available: bool, wanted: dict[str, str], machine: str, cpu: str
 ) -> None:
-    assert options(VM | wanted, "machine", kvm=available) == [machine]
+    assert options(wanted, "machine", kvm=available) == [machine]
     assert options(VM | wanted, "cpu", kvm=available) == [cpu]
 
 
@@ -107,7 +104,7 @@ def test_kvm_that_was_asked_for_is_not_replaced() -> None:
 
 
 def test_versions_of_the_original_are_known_to_debians_qemu() -> None:
-    assert options(VM | {"machine": "pc-i440fx-7.2+pve0"}, "machine") == ["type=pc-i440fx-7.2,accel=tcg"]
+    assert options({"machine": "pc-i440fx-7.2+pve0"}, "machine") == ["type=pc-i440fx-7.2,accel=tcg"]
 
 
 def test_an_incoming_migration_waits() -> None:

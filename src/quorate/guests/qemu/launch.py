@@ -21,15 +21,16 @@ from quorate.guests.qemu import tpm
 from quorate.guests.qemu.command import (
     CommandLineError,
     Machine,
-    command_line,
+    build,
     memory_of,
     uses_kvm,
-    without_effect,
     without_locking,
 )
 from quorate.guests.qemu.drives import Drive, nics
 from quorate.guests.qemu.firmware import KEY, firmware_of, missing_file_error
+from quorate.guests.qemu.host_resources import prepare_resources
 from quorate.guests.qemu.image_locks import excused_locks
+from quorate.guests.qemu.installed import qemu_version
 from quorate.guests.qemu.kvm import kvm_works
 from quorate.guests.qemu.runtime import DIRECTORY, RuntimeFiles, running_pid
 from quorate.guests.qemu.taps import check_taps, connect_taps
@@ -72,6 +73,8 @@ def machine_of(host: Host, *, machine: str | None = None, cpu: str | None = None
         vhost=host.settings.at("/dev/vhost-net").exists(),
         machine=machine,
         cpu=cpu,
+        name=host.node,
+        qemu=qemu_version(host),
     )
 
 
@@ -98,7 +101,7 @@ def launch(
     activate_volumes(host, vmid, conf)
     with ExitStack() as undo:
         undo.callback(deactivate_volumes, host, vmid, {})
-        offered = machine_of(host, machine=machine, cpu=cpu)
+        offered = prepare_resources(host, vmid, conf, machine_of(host, machine=machine, cpu=cpu))
         pid = _start(host, vmid, conf, offered, incoming, seconds, unlocked if standby else None)
         undo.pop_all()
     return pid
@@ -116,11 +119,11 @@ def _start(
     """``unlocked``: None unless the process is the target of a migration."""
     try:
         offered = replace(offered, supports_io_uring=partial(_is_safe_for_io_uring, host))
-        words = command_line(vmid, conf, offered, incoming=incoming)
+        command = build(vmid, conf, offered, incoming=incoming)
         if not uses_kvm(conf, available=offered.kvm) and conf.get("kvm") is None:
             host.out.line("KVM does not work on this node: the VM runs by software emulation (slow)")
-        if missing := without_effect(conf):
-            host.out.line(f"the VM runs without what this version does not support: {', '.join(missing)}")
+        if command.unused:
+            host.out.line(f"settings without effect: {', '.join(command.unused)}")
         share = processor_share(conf)
         bridges = {number: nic for number, nic in nics(conf) if nic.bridge is not None}
         usual = START_SECONDS + max(0, memory_of(conf) // 1024 - START_SECONDS) + 5 * len(bridges)
@@ -128,7 +131,7 @@ def _start(
         raise GuestError(str(err)) from err
     check_taps(host, vmid, conf)
     _check_firmware(host, conf)
-    words = without_locking(words, excused_locks(host, vmid, conf) if unlocked is None else unlocked)
+    words = without_locking(command.argv, excused_locks(host, vmid, conf) if unlocked is None else unlocked)
     _arm_shutdown(host)
     _end_tpm(host, vmid)  # of a start that was killed
     RuntimeFiles(host.settings, vmid).remove()

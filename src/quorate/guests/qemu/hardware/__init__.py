@@ -1,0 +1,1 @@
+"""The virtual hardware of a VM: pure builders, one module per topic, which `command` composes."""
