@@ -207,6 +207,7 @@ MODULES: Final = {
 """Modules that are gone, and the module that has their names."""
 
 NAMES: Final = {
+    "quorate.cli.qm_terminal:guest_command": "quorate.cli.qm_guest:guest_command",
     **_moved(
         "quorate.cfs",
         "quorate.cfs.client",

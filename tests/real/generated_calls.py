@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from quorate.api.operations.nodes.qemu import agent
 from tests.real.pmxcfs_world import NODE
 
 WRITES: Final = re.compile(
@@ -185,7 +186,7 @@ _FENCING: Final = "needs a fence agent; test_ha_fencing.py has one, and test_ha_
 _REFUSED: Final = "always refused: not supported"
 _MEMBERS: Final = "needs several members; tests with a stand-in for Corosync do it"
 _VM: Final = "needs QEMU; test_vm_operations.py and the lab's tests of VMs do it"
-_AGENT: Final = "needs a VM that runs; test_guest_interfaces.py has a stand-in"
+_AGENT: Final = "needs a VM that runs; test_guest_agent_commands.py has a real agent"
 WITHOUT_SUCCESS: Final = {
     **dict.fromkeys(PROBES, "needs disks or servers; the lab's tests have them"),
     **{
@@ -319,12 +320,6 @@ WITHOUT_SUCCESS: Final = {
             "POST snapshot/{snapname}/rollback",
         )
     },
-    **{
-        f"GET /nodes/{{node}}/qemu/{{vmid}}/agent/{question}": _AGENT
-        for question in (
-            *("get-fsinfo", "get-host-name", "get-osinfo", "get-time", "get-timezone", "get-users"),
-            *("get-vcpus", "info", "network-get-interfaces"),
-        )
-    },
+    **{f"{operation.method} {operation.path}": _AGENT for operation in agent.OPERATIONS},
 }
 """Operations that need not answer 200 here, and why."""

@@ -88,6 +88,7 @@ PURE = [
     "quorate.notify.matchers",
     "quorate.notify.templates",
     "quorate.ha.watchdog.protocol",
+    "quorate.guests.qemu.agent_protocol",
     "quorate.guests.qemu.agent_sync",
     "quorate.guests.qemu.balloon",
     "quorate.guests.qemu.options",

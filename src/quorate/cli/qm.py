@@ -26,6 +26,7 @@ from quorate.cli.operation_commands import Entry, by_name, operation_command
 from quorate.cli.program import run_command_line
 from quorate.cli.qm_command import own_command
 from quorate.cli.qm_disks import disk_commands
+from quorate.cli.qm_guest import guest_commands
 from quorate.cli.qm_main import POWER_COMMANDS
 from quorate.cli.qm_show import show_commands
 from quorate.cli.qm_terminal import console_commands
@@ -67,7 +68,7 @@ GROUPS: Final = (
     ("config", "pending", "set", "cloudinit", "showcmd", "unlock", "disk", "resize", "unlink", *OLDER),
     ("status", "start", "stop", "shutdown", "reboot", "reset", "suspend", "resume", "wait", "migrate"),
     ("snapshot", "listsnapshot", "rollback", "delsnapshot"),
-    ("terminal", "monitor", "vncproxy", "sendkey", "guest"),
+    ("terminal", "monitor", "vncproxy", "sendkey", "guest", "agent"),
 )
 
 _BY_NAME: Final = by_name(
@@ -89,7 +90,7 @@ def entry() -> NoReturn:
 def build_tree(settings: Settings) -> CommandTree:
     """All commands, bound to ``settings``."""
 
-    own = (show_commands, console_commands, disk_commands, _own_commands)
+    own = (show_commands, console_commands, guest_commands, disk_commands, _own_commands)
     return tree_with_help(
         PROGRAM,
         [

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import re
 import select
@@ -48,14 +47,6 @@ def console_commands(settings: Settings) -> Iterator[Command]:
     yield own_command(settings, "monitor", "Type commands of QEMU's monitor.", monitor)
     text = "Connect standard input and output to the display of a VM. For programs."
     yield own_command(settings, "vncproxy", text, vnc_proxy)
-    yield own_command(
-        settings,
-        "guest cmd",
-        "Give a command to the guest agent.",
-        guest_command,
-        positionals=("vmid", "command"),
-        command=String(description="For example ping, fstrim, get-osinfo.", pattern=r"[a-z-]+"),
-    )
 
 
 def terminal(settings: Settings, params: dict[str, Any]) -> int:
@@ -115,20 +106,6 @@ def vnc_proxy(settings: Settings, params: dict[str, Any]) -> int:
         raise CommandFailed(str(err)) from err
     with _connected(RuntimeFiles(settings, vmid).display, vmid, "display") as connection_to_display:
         relay(connection_to_display, b"")
-    return 0
-
-
-def guest_command(settings: Settings, params: dict[str, Any]) -> int:
-    """``qm guest cmd``: a command for the guest's agent."""
-    vmid = int(params["vmid"])
-    _require_running(settings, vmid)
-    try:
-        with Monitor(settings, vmid, agent=True) as agent:
-            answer = agent.execute(f"guest-{params['command']}")
-    except MonitorError as err:
-        raise CommandFailed(f"the guest's agent does not answer: {err}") from err
-    if answer:
-        print(json.dumps(answer, indent=3, sort_keys=True))
     return 0
 
 

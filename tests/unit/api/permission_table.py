@@ -157,6 +157,10 @@ SAMPLES_OF: Final[dict[str, dict[str, str]]] = {
     "GET /nodes/{node}/replication/{id}": {"id": "100-0"},
     "GET /nodes/{node}/replication/{id}/status": {"id": "100-0"},
     "POST /nodes/{node}/qemu/{vmid}/monitor": {"command": "info status"},
+    "POST /nodes/{node}/qemu/{vmid}/agent": {"command": "ping"},
+    "GET /nodes/{node}/qemu/{vmid}/agent/exec-status": {"pid": "7"},
+    "GET /nodes/{node}/qemu/{vmid}/agent/file-read": {"file": "/etc/hostname"},
+    "POST /nodes/{node}/qemu/{vmid}/agent/file-write": {"file": "/etc/hostname"},
     "POST /storage": {"type": "dir"},
     "GET /nodes/{node}/ceph/cmd-safety": {"action": "stop", "service": "osd"},
     "PUT /cluster/ceph/flags/{flag}": {"value": "1"},
@@ -300,15 +304,31 @@ EXPECTED: Final[dict[str, Expected]] = {
     "GET /nodes/{node}/qemu/{vmid}/snapshot/{snapname}": LOGGED_IN,
     "GET /nodes/{node}/qemu/{vmid}/snapshot/{snapname}/config": READ_SNAPSHOT,
     "GET /nodes/{node}/qemu/{vmid}/status/current": needs("/vms/100", "VM.Audit"),
+    "GET /nodes/{node}/qemu/{vmid}/agent": LOGGED_IN,
     **{
-        f"GET /nodes/{{node}}/qemu/{{vmid}}/agent/{question}": needs(
-            "/vms/100", "VM.GuestAgent.Audit", "VM.GuestAgent.Unrestricted"
+        f"{method} /nodes/{{node}}/qemu/{{vmid}}/agent{command}": needs(
+            "/vms/100", *privileges, "VM.GuestAgent.Unrestricted"
         )
-        for question in (
-            *("get-fsinfo", "get-host-name", "get-osinfo", "get-time", "get-timezone", "get-users"),
-            *("get-vcpus", "info", "network-get-interfaces"),
+        for method, commands, privileges in (
+            (
+                "GET",
+                "/get-fsinfo /get-host-name /get-osinfo /get-time /get-timezone",
+                ["VM.GuestAgent.Audit"],
+            ),
+            ("GET", "/get-users /get-vcpus /info /network-get-interfaces", ["VM.GuestAgent.Audit"]),
+            ("GET", "/get-memory-block-info /get-memory-blocks", ["VM.GuestAgent.Audit"]),
+            ("POST", "/ping", ["VM.GuestAgent.Audit"]),
+            ("POST", "/fsfreeze-status", ["VM.GuestAgent.Audit", "VM.GuestAgent.FileSystemMgmt"]),
+            ("POST", "/fsfreeze-freeze /fsfreeze-thaw /fstrim", ["VM.GuestAgent.FileSystemMgmt"]),
+            ("POST", "/shutdown /suspend-disk /suspend-hybrid /suspend-ram", ["VM.PowerMgmt"]),
+            ("GET", "/file-read", ["VM.GuestAgent.FileRead"]),
+            ("POST", "/file-write", ["VM.GuestAgent.FileWrite"]),
+            ("POST", "/exec /set-user-password", []),
+            ("GET", "/exec-status", []),
         )
+        for command in commands.split()
     },
+    "POST /nodes/{node}/qemu/{vmid}/agent": needs("/vms/100", "VM.GuestAgent.Unrestricted"),
     "GET /nodes/{node}/lxc/{vmid}/interfaces": needs("/vms/100", "VM.Audit"),
     "POST /nodes/{node}/qemu": VM_ALLOCATE,  # or on the pool; the handler: options, storages, bridges
     "DELETE /nodes/{node}/qemu/{vmid}": VM_ALLOCATE,

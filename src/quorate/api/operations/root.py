@@ -46,6 +46,7 @@ _INDEX_PATHS: Final = {
     "/nodes/{node}/lxc/{vmid}/status": "subdir",
     "/nodes/{node}/qemu/{vmid}": "subdir",
     "/nodes/{node}/qemu/{vmid}/snapshot/{snapname}": "cmd",
+    "/nodes/{node}/qemu/{vmid}/agent": "name",
     "/nodes/{node}/qemu/{vmid}/status": "subdir",
     "/nodes/{node}/replication/{id}": "subdir",
     "/nodes/{node}/scan": "method",
