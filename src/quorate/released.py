@@ -208,6 +208,7 @@ MODULES: Final = {
 
 NAMES: Final = {
     "quorate.cli.qm_terminal:guest_command": "quorate.cli.qm_guest:guest_command",
+    **_moved("quorate.guests.qemu.changes", "quorate.guests.qemu.validation", "check_values"),
     **_moved(
         "quorate.cfs",
         "quorate.cfs.client",

@@ -13,13 +13,23 @@ from quorate.schema.formats import split_list
 
 _SWITCHES: Final = {
     "qemu": {
-        *("acpi", "allow-ksm", "autostart", "ciupgrade", "freeze", "kvm", "localtime", "numa", "onboot"),
-        *("protection", "reboot", "tablet", "tdf", "template"),
+        *("acpi", "allow-ksm", "autostart", "ciupgrade", "freeze", "keephugepages", "kvm", "localtime"),
+        *("numa", "onboot", "protection", "reboot", "tablet", "tdf", "template"),
     },
     "lxc": {"console", "debug", "onboot", "protection", "template", "unprivileged"},
 }
 _COUNTS: Final = {
-    "qemu": {"balloon", "cores", "cpuunits", "migrate_speed", "shares", "sockets", "vcpus"},
+    "qemu": {
+        "balloon",
+        "cores",
+        "cpuunits",
+        "migrate_speed",
+        "shares",
+        "smp",
+        "snaptime",
+        "sockets",
+        "vcpus",
+    },
     "lxc": {"cores", "cpuunits", "memory", "swap", "tty"},
 }
 _NUMBERS: Final = {"qemu": {"cpulimit", "migrate_downtime"}, "lxc": {"cpulimit"}}
@@ -34,9 +44,9 @@ _SPECIAL: Final = re.compile(r"pending|pve:pending|special:.*")
 
 def shown_config(file: GuestFile, kind: str, *, pending: bool = False) -> dict[str, object]:
     """The current configuration; ``pending``: as it will be after the next start."""
-    found = _section(file.current, kind)
+    found = shown_section(file.current, kind)
     if pending and PENDING[kind] in file:
-        changes = _section(file[PENDING[kind]], kind)
+        changes = shown_section(file[PENDING[kind]], kind)
         for key in split_list(str(changes.pop("delete", ""))):
             found.pop(key.removeprefix("!"), None)
         found |= changes
@@ -48,7 +58,7 @@ def shown_snapshot(file: GuestFile, kind: str, name: str) -> dict[str, object]:
     """The configuration at a snapshot. Raises KeyError."""
     if name not in snapshots(file):
         raise KeyError(name)
-    return _section(file[name], kind)
+    return shown_section(file[name], kind)
 
 
 def snapshots(file: GuestFile) -> list[str]:
@@ -59,7 +69,7 @@ def snapshots(file: GuestFile) -> list[str]:
 def snapshot_entries(file: GuestFile, kind: str, *, running: bool) -> Iterator[dict[str, object]]:
     """The list of snapshots: what each was made from, and last where the guest is now."""
     for name in snapshots(file):
-        values = _section(file[name], kind)
+        values = shown_section(file[name], kind)
         entry: dict[str, object] = {key: values[key] for key in _HISTORY if key in values}
         entry |= {"name": name, "description": values.get("description", "")}
         entry["snaptime"] = int(str(values["snaptime"])) if str(values.get("snaptime")).isdecimal() else 0
@@ -69,7 +79,8 @@ def snapshot_entries(file: GuestFile, kind: str, *, running: bool) -> Iterator[d
     yield entry | ({"parent": parent} if parent else {})
 
 
-def _section(section: KeyValues, kind: str) -> dict[str, object]:
+def shown_section(section: KeyValues, kind: str) -> dict[str, object]:
+    """Return a section's values in the types of their options, with its notes as ``description``."""
     found: dict[str, object] = {}
     for key, text in section.values.items():
         if (value := _value(kind, key, text)) is not None:

@@ -16,6 +16,19 @@ def _in_vm_config(*differences: str) -> list[str]:
 
 # -- options of a VM ------------------------------------------------------------------------------------
 
+_because(
+    "QEMU cannot start with a value outside this range",
+    *_in_vm_config(*(f"{name}: maximum" for name in ("cores", "smp", "sockets", "vcpus"))),
+    *_in_vm_config("cpu.guest-phys-bits: maximum", "cpu.guest-phys-bits: minimum"),
+)
+_because(
+    "the released version accepted any word", *_in_vm_config("efidisk0.ms-cert: unchecked", "lock: unchecked")
+)
+_because(
+    "stored as it is sent, so that clients read back no difference; the file cannot hold NUL",
+    *_in_vm_config("nameserver: list"),
+)
+
 
 # -- VM operations --------------------------------------------------------------------------------------
 

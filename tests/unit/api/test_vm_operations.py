@@ -166,7 +166,7 @@ def test_options_are_changed_listed_and_removed(api: Api) -> None:
     changed = refusal(api, "PUT", f"{ONE}/config", cores="3", digest=digest)
     assert changed == "checksum mismatch (file change by other user?)"
     api("POST", f"{ONE}/config", cores="4")
-    assert {"key": "cores", "value": "4"} in api("GET", f"{ONE}/pending")
+    assert {"key": "cores", "value": 4} in api("GET", f"{ONE}/pending")
     assert refusal(api, "PUT", f"{ONE}/config") == "no options specified"
 
 

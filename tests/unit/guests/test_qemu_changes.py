@@ -113,7 +113,7 @@ def test_pending_changes_are_listed_beside_what_is() -> None:
     put_pending(file, {"cores": "4", "memory": "64"}, delete=["agent"])
     assert pending_entries(file) == [
         {"key": "agent", "value": "1", "delete": 1},
-        {"key": "cores", "value": "2", "pending": "4"},
+        {"key": "cores", "value": 2, "pending": 4},
         {"key": "memory", "pending": "64"},
     ]
 

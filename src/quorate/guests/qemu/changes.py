@@ -11,8 +11,6 @@ from urllib.parse import unquote
 
 from quorate.config.guest import PENDING, GuestFile
 from quorate.config.keyvalue import KeyValues
-from quorate.guests.config import boot_devices
-from quorate.guests.qemu.command import memory_of
 from quorate.guests.qemu.drives import (
     DRIVES,
     UNUSED,
@@ -24,8 +22,7 @@ from quorate.guests.qemu.drives import (
     volumes,
 )
 from quorate.guests.qemu.options import FAST, OPTIONS
-from quorate.guests.shown_config import HIDDEN
-from quorate.guests.startup import parse_startup
+from quorate.guests.shown_config import shown_section
 from quorate.schema import ApiError
 from quorate.schema.formats import split_list
 from quorate.schema.properties import properties
@@ -35,12 +32,14 @@ FORCED = "!"
 """Before a key to delete: remove its volume as well."""
 
 
-def check_keys(given: Collection[str], delete: Iterable[str], revert: Iterable[str]) -> None:
-    """Raises ApiError for keys that nobody knows, or that are to be changed in two ways."""
+def check_keys(
+    given: Collection[str], delete: Iterable[str], revert: Iterable[str], stored: Collection[str] = ()
+) -> None:
+    """Raise ApiError for keys that are changed in two ways, or that are neither options nor ``stored``."""
     removed, undone = [key.removeprefix(FORCED) for key in delete], [*revert]
     for name, keys in (("delete", removed), ("revert", undone)):
         for key in keys:
-            if key not in OPTIONS:
+            if key not in OPTIONS and key not in stored:
                 raise ApiError(400, "Parameter verification failed.", {name: f"unknown option '{key}'"})
             if key in given:
                 text = f"you can't use '-{key}' and -{name} {key}' at the same time"
@@ -51,17 +50,9 @@ def check_keys(given: Collection[str], delete: Iterable[str], revert: Iterable[s
             raise ApiError(400, "Parameter verification failed.", {"revert": text})
 
 
-def check_values(given: Mapping[str, str], conf: Mapping[str, str]) -> None:
-    """Raises ValueError for new values that the next start would refuse, or pass over. ``conf``: the
-    configuration as it will be."""
-    if "memory" in given:
-        memory_of(given)
-    if "startup" in given:
-        parse_startup(given["startup"])
-    if "boot" in given:
-        for device in boot_devices(conf):
-            if device not in conf:
-                raise ValueError(f"'boot': device '{device}' does not exist")
+def stored_keys(file: GuestFile) -> set[str]:
+    """Return the keys that the config has now or from the next start, also unknown ones."""
+    return {*file.current.values, *waiting(file)}
 
 
 def put_pending(
@@ -156,13 +147,10 @@ def coming(file: GuestFile) -> dict[str, str]:
 
 def pending_entries(file: GuestFile) -> list[dict[str, object]]:
     """Every option with its value now, and what will become of it."""
+    current = shown_section(file.current, "qemu")
     pending = file[SECTION] if SECTION in file else KeyValues([])
-    current = dict(file.current.values) | ({"description": file.current.notes} if file.current.notes else {})
-    coming = {key: value for key, value in pending.values.items() if key != "delete"}
+    coming = {key: value for key, value in shown_section(pending, "qemu").items() if key != "delete"}
     removed = _deleted(pending)
-    for values in (current, coming):
-        if "cipassword" in values:
-            values["cipassword"] = HIDDEN
     found: list[dict[str, object]] = []
     for key in sorted({*current, *coming, *removed}):
         entry: dict[str, object] = {"key": key}

@@ -53,12 +53,7 @@ class Copy:
 def make_template(host: Host, vmid: int, disk: str | None = None) -> None:
     """A VM that never runs again, for copies. ``disk``: only prepare this one."""
     with opened(host, vmid, None, skiplock=False) as file:
-        if snapshots(file):
-            raise GuestError("unable to create template, because VM contains snapshots")
-        if running_pid(host.settings, vmid) is not None:
-            raise GuestError(f"unable to create template, because VM {vmid} is running")
-        if is_true(file.current.values.get("template")):
-            raise GuestError("you can't convert a template to a template")
+        check_convertible(host, vmid, file)
         with_pending(host, vmid, file)  # they name the disks as they are called now
         disks = disks_of(file.current.values)
         if disk is not None and disk not in disks:
@@ -78,6 +73,16 @@ def make_template(host: Host, vmid: int, disk: str | None = None) -> None:
         if disk is None:
             file.current.values["template"] = "1"
             write_config(host, vmid, file)
+
+
+def check_convertible(host: Host, vmid: int, file: GuestFile) -> None:
+    """Raise GuestError unless the VM can become a template."""
+    if snapshots(file):
+        raise GuestError("unable to create template, because VM contains snapshots")
+    if running_pid(host.settings, vmid) is not None:
+        raise GuestError(f"unable to create template, because VM {vmid} is running")
+    if is_true(file.current.values.get("template")):
+        raise GuestError("you can't convert a template to a template")
 
 
 def clone(host: Host, vmid: int, new: int, wanted: Copy) -> None:

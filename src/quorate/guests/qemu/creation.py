@@ -16,10 +16,8 @@ from quorate.cfs.client import CfsError
 from quorate.config import datacenter
 from quorate.config.guest import GuestFile, path_of
 from quorate.config.lines import decode
-from quorate.guests.config import boot_devices
 from quorate.guests.power import GuestError
 from quorate.guests.qemu import cloud_drive, tpm
-from quorate.guests.qemu.changes import check_values
 from quorate.guests.qemu.configuration import check_lock, config_lock, read_config, taken, write_config
 from quorate.guests.qemu.drives import (
     DEFAULT_MAC_PREFIX,
@@ -34,6 +32,7 @@ from quorate.guests.qemu.drives import (
     volumes,
 )
 from quorate.guests.qemu.firmware import KEY as EFI_DISK, firmware_of, missing_file_error
+from quorate.guests.qemu.preparation import prepare_new
 from quorate.guests.qemu.runtime import RuntimeFiles, running_pid
 from quorate.guests.qemu.volumes import deactivate_volumes, free_volumes
 from quorate.guests.sizes import size_text
@@ -67,13 +66,10 @@ def create(
         take_number(host, vmid)
         made: list[str] = []
         try:
-            try:
-                check_values(values, values)
-            except ValueError as err:
-                raise GuestError(str(err)) from err
+            values = prepare_new(host, values)
             conf = with_volumes(host, vmid, stack.enter_context(imports(values)), made, storage=storage)
             file = GuestFile("")
-            for key, value in {**identity(host), "boot": _boot(conf), **conf}.items():
+            for key, value in {**identity(host), **conf}.items():
                 if key == "description":
                     file.current.notes = value
                 elif value:
@@ -171,7 +167,7 @@ def _with_tpm_state(host: Host, vmid: int, drive: Drive, made: list[str], storag
     place = (drive.new or (None, 0))[0] or storage
     if place is None:
         raise GuestError(f"'{tpm.KEY}': name the storage of the new disk, for example local:1")
-    made.append(Storages(host).allocate(place, vmid, tpm.SIZE, format="raw"))
+    made.append(Storages(host).allocate(place, vmid, tpm.SIZE, format=drive.options.get("format", "raw")))
     drive = drive.with_options(made[-1], format=None, size=size_text(Storages(host).info(made[-1]).size))
     host.out.line(f"{tpm.KEY}: successfully created disk '{drive.to_text()}'")
     return drive
@@ -256,11 +252,6 @@ def identity(host: Host) -> dict[str, str]:
         "smbios1": f"uuid={uuid.uuid4()}",
         "vmgenid": str(uuid.uuid4()),
     }
-
-
-def _boot(conf: Mapping[str, str]) -> str:
-    order = boot_devices(conf)
-    return f"order={';'.join(order)}" if order else ""
 
 
 def _owned_volumes(host: Host, vmid: int, file: GuestFile, *, unreferenced: bool) -> list[str]:

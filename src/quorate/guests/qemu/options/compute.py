@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.guests.qemu.options.fields import RANGES, amount, count, keyed, switch, text, word
-from quorate.schema import Boolean, Integer, String
+from quorate.guests.qemu.options.fields import RANGES, OptionString, amount, count, keyed, switch, text, word
+from quorate.schema import Integer, String
 from quorate.schema.parameters import Parameters, indexed
 
 _NUMA_NODE: Final = keyed(
@@ -17,21 +17,34 @@ _NUMA_NODE: Final = keyed(
         "policy": word("How the memory is taken from hostnodes.", "preferred", "bind", "interleave"),
     },
 )
+_AMD_SEV: Final = OptionString(
+    description="Memory encryption.",
+    keys={
+        "type": word("Variant of SEV.", "std", "es", "snp"),
+        "allow-smt": switch("Allow simultaneous multithreading."),
+        "kernel-hashes": switch("Include the kernel's hashes in the measurement."),
+        "no-debug": switch("Forbid debugging of the guest."),
+        "no-key-sharing": switch("Forbid sharing the key with other guests."),
+    },
+    default_key="type",
+    unsupported="AMD SEV",
+)
+_INTEL_TDX: Final = OptionString(
+    description="Memory encryption.",
+    keys={
+        "type": word("Variant of TDX.", "tdx"),
+        "attestation": switch("Offer attestation to the guest."),
+        "vsock-cid": count("Context ID of the attestation service.", minimum=0),
+        "vsock-port": count("Port of the attestation service.", minimum=0),
+    },
+    default_key="type",
+    unsupported="Intel TDX",
+)
 
 OPTIONS: Final[Parameters] = {
     "affinity": text("Host CPUs that the VM runs on, e.g. 0-3,8.", r"\d+(-\d+)?(, ?\d+(-\d+)?)*"),
     "allow-ksm": switch("Let the host merge the VM's memory pages with identical ones.", True),
-    "amd-sev": keyed(
-        "Refused: AMD SEV memory encryption is not supported.",
-        {
-            "type": String(description="Variant of SEV.", enum=("std", "es", "snp")),
-            "allow-smt": switch("Allow simultaneous multithreading."),
-            "kernel-hashes": switch("Include the kernel's hashes in the measurement."),
-            "no-debug": switch("Forbid debugging of the guest."),
-            "no-key-sharing": switch("Forbid sharing the key with other guests."),
-        },
-        "type",
-    ),
+    "amd-sev": _AMD_SEV,
     "balloon": count("Minimum memory in MiB; 0: no balloon device.", minimum=0),
     "cores": count("Cores per socket.", default=1, maximum=1024),
     "cpu": keyed(
@@ -54,16 +67,7 @@ OPTIONS: Final[Parameters] = {
     "hugepages": word(
         "Size of the huge pages that back the memory, in MiB. Needs 'numa'.", "any", "2", "1024"
     ),
-    "intel-tdx": keyed(
-        "Refused: Intel TDX memory encryption is not supported.",
-        {
-            "type": String(description="Variant of TDX.", enum=("tdx",)),
-            "attestation": Boolean(description="Offer attestation to the guest."),
-            "vsock-cid": count("Context ID of the attestation service.", minimum=0),
-            "vsock-port": count("Port of the attestation service.", minimum=0),
-        },
-        "type",
-    ),
+    "intel-tdx": _INTEL_TDX,
     "keephugepages": switch("Keep the huge pages allocated after the VM stops.", False),
     "kvm": switch("Use KVM. Without it the CPU is emulated, which is slow.", True),
     "memory": keyed(

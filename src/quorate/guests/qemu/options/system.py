@@ -21,7 +21,12 @@ _SMBIOS_TEXTS: Final = ("family", "manufacturer", "product", "serial", "sku", "v
 
 OPTIONS: Final[Parameters] = {
     "acpi": switch("Show ACPI to the guest.", True),
-    "arch": word("Architecture. aarch64 is refused.", "x86_64", "aarch64"),
+    "arch": String(
+        description="Architecture.",
+        enum=("x86_64",),
+        unsupported_values={"aarch64": "VMs of other architectures"},
+        optional=True,
+    ),
     "bios": word("Firmware; ovmf is UEFI, and needs Debian's package ovmf.", *FIRMWARES, default="seabios"),
     "boot": OptionString(
         description="Devices to boot from, for example order=scsi0;net0.",

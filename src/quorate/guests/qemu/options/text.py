@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import Final
 from urllib.parse import quote
 
-from quorate.guests.qemu.drives import DISKS, NICS, UNUSED, Drive, Nic
+from quorate.guests.qemu.drives import DISKS, DRIVES, EMPTY, NICS, UNUSED, Drive, Nic
 from quorate.guests.qemu.options.catalog import OPTIONS
 from quorate.schema import ApiError, Boolean, PropertyString
 from quorate.schema.formats import split_list
@@ -52,9 +52,14 @@ def to_text(key: str, value: object) -> str:
     if key == "sshkeys":
         return str(value) if re.fullmatch(r"[\w%.~!*'()-]*", str(value)) else quote(str(value), safe="")
     if key == "tags":
-        words = value if isinstance(value, list) else split_list(str(value))
-        return ";".join(sorted({str(word).lower() for word in words}))
+        return ";".join(value if isinstance(value, list) else split_list(str(value)))
     return str(value) if key in ("description", "cipassword") else str(value).strip()
+
+
+def styled_tags(tags: str, style: Mapping[str, object]) -> str:
+    """Return the tags without duplicates, in the case and order of the datacenter's ``tag-style``."""
+    unique = dict.fromkeys(split_list(tags if style.get("case-sensitive") else tags.lower()))
+    return ";".join(unique if style.get("ordering") == "config" else sorted(unique))
 
 
 def _property_text(key: str, declared: PropertyString, text: str) -> str:
@@ -64,8 +69,11 @@ def _property_text(key: str, declared: PropertyString, text: str) -> str:
     if key in DISKS or key in UNUSED or key == "cdrom":
         drive = Drive.parse(text)
         drive = Drive(drive.file, _with_digits(declared, drive.options))
-        return (drive.with_options(media="cdrom") if key == "cdrom" else drive).to_text()
-    return text
+        if key == "cdrom" or (key in DRIVES and drive.file == EMPTY and "media" not in drive.options):
+            drive = drive.with_options(media="cdrom")
+        return drive.to_text()
+    # Without any 'boot' key a VM boots in the default order; an empty one means no device.
+    return "order=" if key == "boot" and not text else text
 
 
 def _with_digits(declared: PropertyString, options: Mapping[str, str]) -> dict[str, str]:

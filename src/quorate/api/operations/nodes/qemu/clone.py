@@ -77,13 +77,18 @@ def _clone(
     return run_task(ctx, "qmclone", vmid, work)
 
 
-def _make_template(ctx: Context, node: str, vmid: str, disk: str | None = None) -> str:
+def require_template(ctx: Context, vmid: str, disk: str | None = None) -> None:
+    """Raise ApiError unless the caller may convert the VM's disks, and HA does not manage it."""
     require_disks(ctx, vmid, DISKS if disk is None else [disk])
     if ha_resource(ctx, vmid) is not None:
         raise ApiError(
             500,
             f"unable to create template, because HA manages the VM: run 'ha-manager remove vm:{vmid}' first",
         )
+
+
+def _make_template(ctx: Context, node: str, vmid: str, disk: str | None = None) -> str:
+    require_template(ctx, vmid, disk)
     return run_task(ctx, "qmtemplate", vmid, partial(clone.make_template, disk=disk), quorum=True)
 
 

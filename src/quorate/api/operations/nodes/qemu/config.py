@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
+from quorate.api.operations.nodes.qemu.clone import require_template
 from quorate.api.operations.nodes.qemu.cloudinit import texts_of
 from quorate.api.operations.nodes.qemu.common import (
     DIGEST,
@@ -14,20 +16,26 @@ from quorate.api.operations.nodes.qemu.common import (
     UPID,
     WORKING_STORAGE,
     host_of,
+    require_privilege,
     run_task,
 )
 from quorate.api.operations.nodes.qemu.rights import require_change, require_disks
+from quorate.api.operations.nodes.qemu.values import refuse_bad_values
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile
 from quorate.config.lines import decode
 from quorate.guests.power import GuestError
-from quorate.guests.qemu.changes import FORCED, check_keys, pending_entries
+from quorate.guests.qemu.changes import FORCED, check_keys, coming, pending_entries, stored_keys
+from quorate.guests.qemu.clone import check_convertible, make_template
 from quorate.guests.qemu.configuration import read_config, read_content
-from quorate.guests.qemu.drives import DRIVES
+from quorate.guests.qemu.drives import DISKS, DRIVES
 from quorate.guests.qemu.importing.attach import change_with_imports
 from quorate.guests.qemu.options import OPTIONS
 from quorate.guests.qemu.reconfigure import Change, resize
+from quorate.guests.startup import is_true
+from quorate.node.host import Host
 from quorate.schema import (
+    AnyValue,
     ApiError,
     Array,
     Boolean,
@@ -38,6 +46,7 @@ from quorate.schema import (
     Operation,
     String,
 )
+from quorate.schema.parameters import VERIFICATION_FAILED
 
 NOTHING: Final = "no options specified"
 
@@ -50,22 +59,52 @@ def _wanted(
     skiplock: bool = False,
     **options: object,
 ) -> Change:
-    values = texts_of(options)
+    given = texts_of(options)
     removed, undone = delete or [], revert or []
-    if not (values or removed or undone):
+    if not (given or removed or undone):
         raise ApiError(400, NOTHING)
-    check_keys(values, removed, undone)
+    values = {key: value for key, value in given.items() if value}
     if force:
         removed = [f"{FORCED}{key.removeprefix(FORCED)}" for key in removed]
+    removed = [*removed, *(key for key in given if key not in values and key not in removed)]
     return Change(values=values, delete=removed, revert=undone, digest=digest, skiplock=skiplock)
+
+
+def _check(ctx: Context, vmid: str, wanted: Change, file: GuestFile) -> None:
+    """Authorize and validate a change of the config ``file``. Raises ApiError, GuestError."""
+    check_keys(wanted.values, wanted.delete, wanted.revert, stored_keys(file))
+    require_change(ctx, vmid, wanted, file)
+    refuse_bad_values(wanted.values, coming(file))
+    template = "0" if {"template", f"{FORCED}template"} & {*wanted.delete} else wanted.values.get("template")
+    if template == "0" and _is_template(file):
+        text = f"a template cannot become a VM again; make a full clone: qm clone {vmid} NEWID --full"
+        raise ApiError(400, VERIFICATION_FAILED, {"template": text})
+    if template == "1" and not _is_template(file):
+        require_privilege(ctx, f"/vms/{vmid}", "VM.Allocate")
+        require_template(ctx, vmid)
+        check_convertible(host_of(ctx), int(vmid), file)
+
+
+def _apply(ctx: Context, wanted: Change, host: Host, vmid: int) -> None:
+    """Make the change. ``template=1`` is not just stored: the disks are converted afterwards."""
+    check = partial(_check, ctx, str(vmid), wanted)
+    if wanted.values.get("template") != "1":
+        change_with_imports(host, vmid, wanted, authorize=check)
+        return
+    others = {key: value for key, value in wanted.values.items() if key != "template"}
+    change_with_imports(host, vmid, replace(wanted, values=others), authorize=check)
+    if not _is_template(read_config(host, vmid)):
+        make_template(host, vmid)
+
+
+def _is_template(file: GuestFile) -> bool:
+    return is_true(file.current.values.get("template"))
 
 
 def _set(ctx: Context, node: str, vmid: str, **given: object) -> None:
     wanted = _wanted(**given)  # type: ignore[arg-type] # checked by the declaration
     try:
-        change_with_imports(
-            host_of(ctx), int(vmid), wanted, authorize=partial(require_change, ctx, vmid, wanted)
-        )
+        _apply(ctx, wanted, host_of(ctx), int(vmid))
     except (GuestError, CfsError) as err:
         raise ApiError(500, str(err)) from err
 
@@ -79,15 +118,12 @@ def _set_in_task(
     **given: object,
 ) -> str:
     wanted = _wanted(**given)  # type: ignore[arg-type] # checked by the declaration
-    authorize = partial(require_change, ctx, vmid, wanted)
     try:
-        # Here for the 403; again in the task, because the config can change until it is locked.
-        authorize(read_config(host_of(ctx), int(vmid)))
+        # Here for the 400 and 403; again in the task, because the config can change until it is locked.
+        _check(ctx, vmid, wanted, read_config(host_of(ctx), int(vmid)))
     except GuestError as err:
         raise ApiError(500, str(err)) from err
-    return run_task(
-        ctx, "qmconfig", vmid, partial(change_with_imports, wanted=wanted, authorize=authorize), quorum=True
-    )
+    return run_task(ctx, "qmconfig", vmid, partial(_apply, ctx, wanted), quorum=True)
 
 
 def _pending(ctx: Context, node: str, vmid: str) -> list[dict[str, object]]:
@@ -106,6 +142,8 @@ def _resize(
     digest: str | None = None,
     skiplock: bool = False,
 ) -> str:
+    if disk not in DRIVES:
+        raise ApiError(400, VERIFICATION_FAILED, {"disk": f"'{disk}' has a fixed size"})
     require_disks(ctx, vmid, [disk], grow=True)
     work = partial(resize, disk=disk, text=size, digest=digest, skiplock=skiplock)
     return run_task(ctx, "resize", vmid, work, quorum=True)
@@ -128,7 +166,7 @@ _DISK: Final = Check("/vms/{vmid}", ("VM.Config.Disk",))
 _CHANGE: Final = {
     **ONE,
     "delete": String(
-        description="Options to remove. The volume of a disk stays as an unused one.",
+        description="Keys to remove, also unknown ones. The volume of a disk stays as an unused one.",
         format="string-list",
         optional=True,
     ),
@@ -181,8 +219,8 @@ OPERATIONS: Final = [
             items=Object(
                 properties={
                     "key": String(description="Name of the option."),
-                    "value": String(description="Present value.", optional=True),
-                    "pending": String(description="Value from the next start.", optional=True),
+                    "value": AnyValue(description="Current value, in the type of its option.", optional=True),
+                    "pending": AnyValue(description="Value from the next start.", optional=True),
                     "delete": Integer(
                         description="It will be removed; 2: with its volume.", enum=(1, 2), optional=True
                     ),
@@ -201,7 +239,7 @@ OPERATIONS: Final = [
         handler=_resize,
         parameters={
             **ONE,
-            "disk": String(description="The disk.", enum=DRIVES),
+            "disk": String(description="The disk.", enum=DISKS),
             "size": String(description="New size, or +SIZE.", pattern=r"\+?\d+(\.\d+)?[KMGT]?"),
             "digest": DIGEST,
             "skiplock": SKIPLOCK,

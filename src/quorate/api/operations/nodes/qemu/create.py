@@ -26,11 +26,13 @@ from quorate.api.operations.nodes.qemu.common import (
     run_task,
 )
 from quorate.api.operations.nodes.qemu.rights import require_options
+from quorate.api.operations.nodes.qemu.values import refuse_bad_values
 from quorate.cfs.client import CfsError
 from quorate.guests import actions, references
 from quorate.guests.managed import add_to_ha
 from quorate.guests.power import GuestError
 from quorate.guests.qemu import creation
+from quorate.guests.qemu.clone import make_template
 from quorate.guests.qemu.configuration import read_config, taken
 from quorate.guests.qemu.importing.disks import imported
 from quorate.guests.qemu.options import OPTIONS
@@ -57,10 +59,12 @@ def _create(
     refused = {
         "archive": "backups cannot be restored" if archive else None,
         "force": "an existing VM is never overwritten: destroy it first" if force else None,
+        "start": "a template cannot be started" if start and options.get("template") else None,
+        "ha-managed": "HA cannot manage a template" if ha_managed and options.get("template") else None,
     }
     if errors := {name: why for name, why in refused.items() if why}:
         raise ApiError(400, "Parameter verification failed.", errors)
-    values = texts_of(options)
+    values = {key: value for key, value in texts_of(options).items() if value}
     if ha_managed:
         require_privilege(ctx, "/", "Sys.Console")
     if pool is not None:
@@ -68,6 +72,9 @@ def _create(
     if start and not (pool is not None and Caller.of(ctx).may(f"/pool/{pool}", "VM.PowerMgmt")):
         require_privilege(ctx, f"/vms/{vmid}", "VM.PowerMgmt")
     require_options(ctx, vmid, values, storage=storage, pool=pool)
+    refuse_bad_values(values, {})
+    if is_template := values.get("template") == "1":
+        del values["template"]  # set when the disks are converted
     host, limit = host_of(ctx), bandwidth_limit(ctx, bwlimit)
     try:
         host.cfs.require_quorate()
@@ -82,6 +89,8 @@ def _create(
         creation.create(host, number, values, storage=storage, imports=imports)
         if pool is not None:
             add_to_pool(ctx, pool, vmid)
+        if is_template:
+            make_template(host, number)
         if ha_managed:
             add_to_ha(host, "qemu", number)
         if start:
@@ -154,6 +163,7 @@ OPERATIONS: Final = [
             "start": Boolean(description="Start the VM.", default=False, optional=True),
             "ha-managed": Boolean(description="Add the VM to HA. Needs Sys.Console on /.", optional=True),
             "archive": String(description="Refused: backups cannot be restored.", optional=True),
+            "live-restore": Boolean(optional=True, unsupported="restoring backups"),
             "force": Boolean(description="Refused: no VM is overwritten.", optional=True),
             "unique": Boolean(
                 description="Without effect: generated MAC addresses are always unique.", optional=True
