@@ -93,7 +93,7 @@ def full_help(
         lines += _parameter_help(f"<{name}>", declared[name])
     shown = set()
     for name, parameter in sorted(declared.items()):
-        if name in positionals:
+        if name in positionals or parameter.unsupported is not None:
             continue
         title = _indexed_title(name, declared)
         if title not in shown:
@@ -106,7 +106,8 @@ def full_help(
 
 
 def option_names(declared: Parameters, positionals: Sequence[str]) -> list[str]:
-    return [f"--{name}" for name in sorted(declared) if name not in positionals]
+    offered = (name for name, parameter in declared.items() if parameter.unsupported is None)
+    return [f"--{name}" for name in sorted(offered) if name not in positionals]
 
 
 def awaited(words: Sequence[str], declared: Parameters, positionals: Sequence[str]) -> str | None:
@@ -182,6 +183,8 @@ def _find(typed: str, options: Mapping[str, Parameter], problems: list[str]) -> 
     exact = [name for name in matching if name.lower() == lowered]
     if exact:
         return exact[0]
+    # Options of missing features must not make an abbreviation ambiguous
+    matching = [name for name in matching if options[name].unsupported is None] or matching
     if len(matching) == 1:
         return matching[0]
     if matching:

@@ -46,10 +46,13 @@ def _show_details(settings: Settings, vmid: int, state: str) -> None:
     operation = by_name(OPERATIONS)["GET /nodes/{node}/qemu/{vmid}/status/current"]
     details: Any = call(settings, operation, {"node": local_node(), "vmid": str(vmid)})
     details |= {"status": "stopped" if state == "stopped" else "running", "qmpstatus": state}
-    for key, value in sorted(details.items()):
+    _print_tree(details)
+
+
+def _print_tree(values: dict[str, Any], indent: str = "") -> None:
+    for key, value in sorted(values.items()):
         if isinstance(value, dict):
-            print(f"{key}:")
-            for inner, each in sorted(value.items()):
-                print(f"\t{inner}: {each}")
+            print(f"{indent}{key}:")
+            _print_tree(value, indent + "\t")
         else:
-            print(f"{key}: {value}")
+            print(f"{indent}{key}: {value}")

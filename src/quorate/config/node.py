@@ -73,7 +73,7 @@ OPTIONS: Final[dict[str, Parameter]] = {
         keys={
             "account": String(description="Name of the account.", format="pve-configid", optional=True),
             "domains": String(
-                description="Domains, separated by ;", pattern=rf"{_NAME}(?:;{_NAME})*", optional=True
+                description="Domains, separated by ;", pattern=rf"{_NAME}(?:[; ]+{_NAME})*", optional=True
             ),
         },
     ),

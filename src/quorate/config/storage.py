@@ -17,7 +17,7 @@ from quorate.config.sections import (
     check_sections,
     skipped,
 )
-from quorate.schema import Boolean, Integer, Parameter, PropertyString, String
+from quorate.schema import Boolean, Integer, Number, Parameter, PropertyString, String
 from quorate.schema.formats import split_list
 
 FILE: Final = "storage.cfg"
@@ -77,17 +77,24 @@ _SWITCH: Final = Boolean(optional=True)
 _PATH: Final = _text(r"/[^;()]*")
 _MUST: Final = _text(mandatory=True)
 _LIMIT: Final = Integer(optional=True, minimum=0)
+_RATE: Final = Number(optional=True, minimum=0)
 _ALL: Final[Mapping[str, Parameter]] = {
     "content": _text(),
     "disable": _SWITCH,
     "nodes": String(format="pve-node-list", optional=True),
     "shared": _SWITCH,
     "bwlimit": PropertyString(
-        keys=dict.fromkeys(("default", "restore", "migration", "clone", "move"), _LIMIT), optional=True
+        keys=dict.fromkeys(("default", "restore", "migration", "clone", "move"), _RATE), optional=True
     ),
 }
 _BACKUPS: Final[Mapping[str, Parameter]] = {
-    "prune-backups": _text(r"(?:keep-[a-z]+=\d+)(?:,keep-[a-z]+=\d+)*"),
+    "prune-backups": PropertyString(
+        keys={
+            "keep-all": _SWITCH,
+            **{f"keep-{kind}": _LIMIT for kind in ("last", "hourly", "daily", "weekly", "monthly", "yearly")},
+        },
+        optional=True,
+    ),
     "max-protected-backups": Integer(minimum=-1, optional=True),
     "maxfiles": _LIMIT,
 }
@@ -225,7 +232,7 @@ def read_storages(text: str) -> tuple[dict[str, Storage], list[str]]:
             warnings.append((section.end, skipped(name, section.end, str(problem))))
     if LOCAL not in found or found[LOCAL].kind != "dir":
         content = "backup,images,iso,rootdir,snippets,vztmpl"
-        found[LOCAL] = Storage("dir", content, options={"prune-backups": "keep-all=1"})
+        found[LOCAL] = Storage("dir", content, options={"prune-backups": {"keep-all": True}})
     local = found[LOCAL]
     found[LOCAL] = replace(local, nodes=None, options={**local.options, "path": LOCAL_PATH})
     return found, [text for _, text in sorted(warnings, key=lambda warning: warning[0])]

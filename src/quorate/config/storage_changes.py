@@ -13,7 +13,7 @@ from typing import Final
 
 from quorate.config.sections import Section, SectionFile
 from quorate.config.storage import KINDS, LOCAL, LOCAL_PATH, declared_keys, parse_storages, read_storages
-from quorate.schema import MISSING_PARAMETER, Parameter, PropertyString
+from quorate.schema import MISSING_PARAMETER, Integer, Parameter, PropertyString
 
 FIXED: Final = frozenset(
     "path server export share vgname thinpool pool snapshot-as-volume-chain base portal target".split()  # noqa: SIM905
@@ -72,6 +72,11 @@ OPTIONS: Final[Mapping[str, Parameter]] = {
     key: replace(parameter, description=_TEXTS[key], optional=True)
     for kind in reversed(KINDS)
     for key, parameter in declared_keys(kind).items()
+} | {
+    # The reader takes any text, so that the driver refuses to wipe with a step size that it does not know
+    "saferemove-stepsize": Integer(
+        description=_TEXTS["saferemove-stepsize"], enum=(1, 2, 4, 8, 16, 32), default=32, optional=True
+    )
 }
 """Of all types."""
 
@@ -94,6 +99,7 @@ def add_storage(text: str, name: str, kind: str, values: Mapping[str, object]) -
             "snapshots as a chain of images are not supported", "snapshot-as-volume-chain"
         )
     _check_known(kind, values)
+    _check_values(values)
     texts = {key: _text(key, value) for key, value in values.items()}
     if kind == "dir" and name == LOCAL:
         texts["path"] = LOCAL_PATH
@@ -126,6 +132,7 @@ def change_storage(text: str, name: str, values: Mapping[str, object], delete: C
             f"storages of type '{section.type}' cannot be changed here: edit storage.cfg"
         )
     _check_known(section.type, values)
+    _check_values(values)
     for key in delete:
         if key not in declared_keys(section.type):
             raise StorageChangeError(f"no such option '{key}'", "delete")
@@ -160,6 +167,15 @@ def _check_known(kind: str, values: Mapping[str, object]) -> None:
     unknown = next((key for key in values if key not in declared_keys(kind)), None)
     if unknown is not None:
         raise StorageChangeError(f"storages of type '{kind}' have no such option", unknown)
+
+
+def _check_values(values: Mapping[str, object]) -> None:
+    """Refuse what the reader lets pass, but would fail when it is used."""
+    keep = values.get("prune-backups")
+    if isinstance(keep, Mapping) and keep.get("keep-all") and sum(map(bool, keep.values())) > 1:
+        raise StorageChangeError("keep-all cannot be set together with other options.", "prune-backups")
+    if re.fullmatch(r"[-+]?[0-9]{1,18}", str(values.get("saferemove_throughput", 0))) is None:
+        raise StorageChangeError("expected bytes per second, such as 104857600", "saferemove_throughput")
 
 
 def _clean_path(path: str) -> str:

@@ -8,7 +8,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import islice
+from itertools import islice, takewhile
 from typing import Any, Final, Self
 
 from quorate.base.commands import CommandError, start
@@ -103,6 +103,24 @@ def entries(
         found = list(islice((entry for line in stream if (entry := parse_entry(line)) is not None), limit))
         stream.enough = len(found) == limit
         return found
+
+
+def entries_before(
+    arguments: Sequence[str], cursor: str, *, last: int, after: str | None = None, since: int | None = None
+) -> list[dict[str, object]]:
+    """The ``last`` entries before ``cursor``, oldest first; only those after ``after`` and from ``since`` on.
+
+    journalctl takes only one starting point, so the other bounds are applied here.
+    """
+
+    def in_range(entry: Mapping[str, Any]) -> bool:
+        return bool(entry["cursor"] != after and entry["time"] >= (since or 0))
+
+    with _Reader([*_COMMAND, *arguments, "--output=json", "--reverse", f"--after-cursor={cursor}"]) as stream:
+        parsed = (entry for line in stream if (entry := parse_entry(line)) is not None)
+        found = list(islice(takewhile(in_range, parsed), min(last, MAX_ENTRIES)))
+        stream.enough = True
+    return found[::-1]
 
 
 def as_lines(found: Iterable[Mapping[str, Any]], node: str) -> list[str]:

@@ -261,7 +261,8 @@ class PropertyString(Parameter):
             value = values[key]
             if value is None:
                 continue
-            text = ("1" if value else "0") if isinstance(value, bool) else str(value)
+            is_whole = isinstance(value, bool) or (isinstance(value, float) and value.is_integer())
+            text = f"{value:.0f}" if is_whole else str(value)
             if "," in text:
                 raise PropertyStringError(f"illegal value with commas for {key}")
             parts.append(text if key == self.default_key and "=" not in text else f"{key}={text}")

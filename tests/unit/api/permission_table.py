@@ -354,7 +354,9 @@ EXPECTED: Final[dict[str, Expected]] = {
     "GET /nodes/{node}/qemu/{vmid}/migrate": needs("/vms/100", "VM.Migrate"),
     "POST /nodes/{node}/qemu/{vmid}/migrate": needs("/vms/100", "VM.Migrate"),
     "POST /nodes/{node}/migrateall": needs("/", "VM.Migrate"),
-    "POST /nodes/{node}/qemu/{vmid}/monitor": needs("/", "Sys.Audit", "Sys.Modify"),  # info, help
+    "POST /nodes/{node}/qemu/{vmid}/monitor": needs(  # info, help
+        "/vms/100", "Sys.Audit", "Sys.Modify", "/:Sys.Audit", "/:Sys.Modify"
+    ),
     "PUT /nodes/{node}/qemu/{vmid}/sendkey": VM_CONSOLE,
     "POST /nodes/{node}/qemu/{vmid}/termproxy": VM_CONSOLE,
     "POST /nodes/{node}/qemu/{vmid}/vncproxy": VM_CONSOLE,
@@ -540,7 +542,7 @@ EXPECTED: Final[dict[str, Expected]] = {
     "GET /nodes/{node}/dns": NODE_AUDIT,
     "GET /nodes/{node}/doctor": NODE_AUDIT,
     "PUT /nodes/{node}/dns": NODE_MODIFY,
-    "GET /nodes/{node}/hosts": NODE_AUDIT,
+    "GET /nodes/{node}/hosts": needs("/nodes/n1", "Sys.Audit", "/:Sys.Audit"),
     "POST /nodes/{node}/hosts": NODE_MODIFY,
     "GET /nodes/{node}/metrics": AUDIT,
     "GET /nodes/{node}/journal": NODE_SYSLOG,

@@ -146,7 +146,8 @@ def _compare_separators(subject, ours) -> Iterator[tuple[str, str]]:
     if element is None:
         yield f"{subject}: list", "accepts none of LIST_ELEMENTS"
         return
-    refused = [name for name, mark in LIST_SEPARATORS.items() if not _accepts(ours, element + mark + element)]
+    names = ("semicolon", "space") if "." in subject else LIST_SEPARATORS  # commas separate sub-keys
+    refused = [name for name in names if not _accepts(ours, element + LIST_SEPARATORS[name] + element)]
     if refused:
         yield f"{subject}: list", f"not separated by {', '.join(refused)}"
 
@@ -222,8 +223,9 @@ def _compare_gates(operation, original) -> Iterator[tuple[str, str]]:
         yield "permission: login", f"{operation.permission.text()}, not {permission}"
         return
     placeholders = re.findall(r"{([\w-]+)}", original["path"] + json.dumps(permission))
-    values = {name: name.upper() for name in [*placeholders, *operation.permission.parameters()]}
-    values.pop("groups", None)
+    required = [name for name, declared in operation.parameters.items() if not declared.optional]
+    values = {name: name.upper() for name in [*placeholders, *required]}
+    values["command"] = "help"  # the monitor's gate also checks the command
     found = {}
     for userid in (CALLER, "other@pve"):
         values["userid"] = userid
@@ -245,9 +247,9 @@ def _grant_sets(grants) -> list[frozenset]:
 
 
 def _admits(permission, caller, values) -> bool:
-    if "check" in permission:
-        return _evaluate(permission["check"], caller, values)
-    return permission.get("user") in ("all", "world")
+    if permission.get("user") in ("all", "world"):
+        return True
+    return "check" in permission and _evaluate(permission["check"], caller, values)
 
 
 def _evaluate(check, caller, values) -> bool:

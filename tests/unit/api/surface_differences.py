@@ -32,8 +32,91 @@ _because(
 
 # -- VM operations --------------------------------------------------------------------------------------
 
+_because(
+    "every wait is bounded, here by one day",
+    *(
+        f"POST /nodes/{{node}}/qemu/{{vmid}}/status/{action}: timeout: maximum"
+        for action in ("start", "stop", "shutdown", "reboot")
+    ),
+)
+_because(
+    "the released version asked for the privileges on /, which still suffices",
+    "POST /nodes/{node}/qemu/{vmid}/monitor: permission: wider",
+)
+
 
 # -- storage content and mappings -----------------------------------------------------------------------
 
 
 # -- access, cluster and nodes --------------------------------------------------------------------------
+
+_because(
+    "the gate includes the further rules that the original checks later",
+    "GET /access/permissions: permission: narrower",
+    "POST /nodes/{node}/migrateall: permission: narrower",
+    "POST /nodes/{node}/startall: permission: narrower",
+    "POST /nodes/{node}/stopall: permission: narrower",
+)
+_because(
+    "an index returns the same fixed names to every user",
+    "GET /cluster/backup-info: permission: wider",
+    "GET /cluster/ha: permission: wider",
+    "GET /nodes/{node}/ceph: permission: wider",
+    "GET /nodes/{node}/ceph/pool/{name}: permission: wider",
+    "GET /nodes/{node}/storage/{storage}: permission: wider",
+)
+_because("an index does not use its path's values", "GET /nodes/{node}/ceph/osd/{osdid}: osdid: type")
+_because("as released: users may read their own account", "GET /access/users/{userid}: permission: wider")
+_because(
+    "as released: it only lists guests that the caller may audit",
+    "GET /cluster/backup-info/not-backed-up: permission: wider",
+)
+_because("as released: Sys.Audit on the node suffices", "GET /nodes/{node}/hosts: permission: wider")
+_because(
+    "Mapping.Modify may list these as it may list the other endpoints, and read each of them",
+    "GET /cluster/notifications/endpoints/gotify: permission: wider",
+    "GET /cluster/notifications/endpoints/webhook: permission: wider",
+)
+_because(
+    "only TCP port numbers can work",
+    "POST /access/vncticket: port: maximum",
+    "POST /cluster/notifications/endpoints/smtp: port: minimum",
+    "POST /cluster/notifications/endpoints/smtp: port: maximum",
+    "PUT /cluster/notifications/endpoints/smtp/{name}: port: minimum",
+    "PUT /cluster/notifications/endpoints/smtp/{name}: port: maximum",
+)
+_because(
+    "as released: LDAP realms are only stored, and this option as text",
+    "POST /access/domains: sync-defaults-options: sub-keys",
+    "PUT /access/domains/{realm}: sync-defaults-options: sub-keys",
+)
+_because(
+    "OpenID Connect is refused, so there is no result",
+    "POST /access/openid/auth-url: result: type",
+    "POST /access/openid/login: result: type",
+)
+_because("the original declares an integer but sends text (pvecm 6.6)", "GET /cluster/nextid: result: type")
+_because(
+    "as released: values from corosync.conf and the interfaces file are returned as text",
+    "GET /cluster/config/join: result.nodelist[].nodeid: type",
+    "GET /cluster/config/join: result.nodelist[].quorum_votes: type",
+    "GET /nodes/{node}/network: result[].mtu: type",
+    "GET /nodes/{node}/network: result[].netmask6: type",
+    "GET /nodes/{node}/network: result[].ovs_tag: type",
+    "GET /nodes/{node}/network: result[].vlan-id: type",
+)
+_because(
+    "as released: a number, as in the result of termproxy",
+    "GET /nodes/{node}/vncwebsocket: result.port: type",
+    "GET /nodes/{node}/qemu/{vmid}/vncwebsocket: result.port: type",
+)
+_because("it is the name of a node, and no boolean", "GET /nodes/{node}/ceph/mon: result[].host: type")
+_because(
+    "percentages, as in the newer HA manager that the specification describes",
+    "PUT /cluster/options: crs.ha-auto-rebalance-margin: maximum",
+    "PUT /cluster/options: crs.ha-auto-rebalance-margin: default",
+    "PUT /cluster/options: crs.ha-auto-rebalance-threshold: maximum",
+    "PUT /cluster/options: crs.ha-auto-rebalance-threshold: default",
+)
+_because("it counts rounds", "PUT /cluster/options: crs.ha-auto-rebalance-hold-duration: type")
+_because("a filter, also for types of other programs' plugins", "GET /storage: type: unchecked")

@@ -415,3 +415,18 @@ def test_sourced_files_are_found_by_every_way_of_naming_them(api: Api, settings:
     for name in ("eno7", "eno8"):
         assert "already exists (in " in _refused(api, "POST", PATH, iface=name, type="eth")["iface"]
     assert os.listdir(base / "bad") == []  # noqa: PTH208
+
+
+def test_open_vswitch_is_refused_by_name_unless_nothing_is_requested(api: Api, settings: Settings) -> None:
+    errors = _refused(api, "POST", "/nodes/n1/network", iface="vmbr7", type="OVSBridge", ovs_ports="eno2")
+    assert errors == dict.fromkeys(("type", "ovs_ports"), "not supported: Open vSwitch")
+    api("POST", "/nodes/n1/network", iface="vmbr7", type="bridge", ovs_ports="")
+    api("PUT", "/nodes/n1/network/vmbr7", type="bridge", delete="ovs_tag")
+    assert "ovs" not in _pending(settings)
+
+
+def test_list_may_be_separated_by_nul_but_not_mixed_with_lines(api: Api, settings: Settings) -> None:
+    bridge = {"iface": "vmbr7", "type": "bridge", "bridge_vlan_aware": "1"}
+    assert "bridge_vids" in _refused(api, "POST", "/nodes/n1/network", **bridge, bridge_vids="2\n3\x004")
+    api("POST", "/nodes/n1/network", **bridge, bridge_vids="2-9\x0020")
+    assert "bridge-vids 2-9 20\n" in _pending(settings)

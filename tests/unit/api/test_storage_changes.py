@@ -231,3 +231,39 @@ def test_the_password_of_a_share(api, settings):
     }
     api("DELETE", "/storage/share")
     assert not file.exists()
+
+
+def test_unknown_node_in_nodes_is_stored_with_a_warning(api, settings, capsys):
+    members = {"nodelist": {name: {"id": id_, "online": 1} for id_, name in enumerate(("n1", "n2"), 1)}}
+    (settings.mountpoint / ".members").write_text(json.dumps(members))
+    api("POST", "/storage", storage="data", type="dir", path="/data", nodes="N1,n22")
+    assert "nodes that are not in the cluster: n22. " in capsys.readouterr().err
+    api("PUT", "/storage/data", nodes="n3")
+    assert "nodes that are not in the cluster: n3. " in capsys.readouterr().err
+    api("PUT", "/storage/data", nodes="n1;n2")
+    assert capsys.readouterr().err == ""
+
+
+@pytest.mark.parametrize(
+    ("key", "value", "problem"),
+    [
+        ("type", "pbs", "not supported: Proxmox Backup Server"),
+        ("datastore", "main", "not supported: Proxmox Backup Server"),
+        ("iscsiprovider", "LIO", "not supported: ZFS over iSCSI"),
+        ("prune-backups", "keep-dayly=3", "keep-dayly: property is not defined"),
+        ("prune-backups", "keep-all=1,keep-last=3", "keep-all cannot be set together"),
+        ("saferemove-stepsize", "3", "enumeration"),
+        ("saferemove_throughput", "100M", "expected bytes per second"),
+    ],
+)
+def test_bad_or_unsupported_option_is_refused_when_set(api, key, value, problem):
+    place = {"type": "lvm", "vgname": "vg"} if "saferemove" in key else {"type": "dir", "path": "/data"}
+    assert problem in refusal(api, "POST", "/storage", storage="data", **{**place, key: value}).errors[key]
+
+
+def test_property_strings_are_read_back_as_they_were_set(api, settings):
+    options = {"bwlimit": "clone=1024,move=0.5", "prune-backups": "keep-all=0,keep-last=3"}
+    api("POST", "/storage", storage="data", type="dir", path="/data", nowritecache="0", **options)
+    api("PUT", "/storage/data", delete="fingerprint")
+    assert options.items() <= api("GET", "/storage/data").items()
+    assert "\tbwlimit clone=1024,move=0.5\n" in (settings.mountpoint / "storage.cfg").read_text()

@@ -444,3 +444,21 @@ def test_a_clone_has_cloud_init_data_of_its_own(api: Api, tmp_path: Path) -> Non
 def test_a_new_disk_with_a_unit_is_refused_with_the_right_way(api: Api, size: str) -> None:
     told = refusal(api, "POST", "/nodes/n1/qemu", vmid="100", scsi0=f"disks:{size}")
     assert told == "'scsi0': the size of a new disk is a number of GiB without a unit, for example disks:32"
+
+
+def test_clone_is_copied_with_its_bandwidth_limit(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+    create(api)
+    speeds = []
+    monkeypatch.setattr(Storages, "copy", lambda *_, speed, **__: speeds.append(speed))
+    api("POST", f"{ONE}/clone", newid="101", bwlimit="2048")
+    assert speeds == [2 << 20]
+
+
+def test_clone_to_an_unusable_node_is_refused_before_the_copy(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    create(api)
+    (api.settings.mountpoint / ".members").write_text('{"nodelist": {"n2": {"id": 2, "online": 1}}}')
+    monkeypatch.setattr(Storages, "copy", lambda *_, **__: pytest.fail("copied"))
+    assert refusal(api, "POST", f"{ONE}/clone", newid="101", target="n9") == "no such cluster node 'n9'"
+    assert "uses local storage 'disks'" in refusal(api, "POST", f"{ONE}/clone", newid="101", target="n2")

@@ -144,7 +144,7 @@ def test_the_migration_of_another_program_is_refused_in_words(
 ) -> None:
     words = ("start", "100", "--skiplock", "--migratedfrom", "n2", "--migration_type", "secure")
     text = said(api, capsys, *words, "--stateuri", "unix", "--machine", "pc-i440fx-9.0+pve0", status=255)
-    assert text.startswith("node 'n1' takes running VMs only from nodes that run quorate as well")
+    assert "migratedfrom: not supported: live migration from Proxmox VE (shut the VM down" in text
 
 
 def test_disks_are_looked_for_also_after_a_vm_with_a_lost_one(

@@ -9,7 +9,7 @@ from quorate.config.storage_changes import change_storage
 IMPLICIT = Storage(
     "dir",
     "backup,images,iso,rootdir,snippets,vztmpl",
-    options={"prune-backups": "keep-all=1", "path": LOCAL_PATH},
+    options={"prune-backups": {"keep-all": True}, "path": LOCAL_PATH},
 )
 BY_HAND = """\
 dir: tabs

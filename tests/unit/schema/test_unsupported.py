@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from quorate.cli.options import collect, full_help, option_names
 from quorate.schema import Boolean, Integer, PropertyString, String, unsupported, verify
 
 DECLARED = {
@@ -36,3 +37,9 @@ def test_enum_values_and_sub_keys_are_refused_by_name() -> None:
 
 def test_description_names_the_missing_feature() -> None:
     assert DECLARED["server"].describe() == "Not supported: LDAP realms."
+
+
+def test_command_line_takes_them_but_does_not_offer_them() -> None:
+    assert collect(["--t", "bridge", "--tag", "5"], DECLARED, ()) == {"type": "bridge", "tag": "5"}
+    assert option_names(DECLARED, ()) == ["--disk", "--type"]
+    assert "--server" not in full_help("add", "", DECLARED, ())

@@ -78,8 +78,12 @@ def _section(name: str, storage: Storage, digest: str) -> dict[str, object]:
 def _text(value: object) -> object:
     """As the file has it."""
     if isinstance(value, Mapping):
-        return ",".join(f"{key}={_text(each)}" for key, each in value.items())
+        return ",".join(f"{key}={_sub_value(each)}" for key, each in value.items())
     return ",".join(map(str, value)) if isinstance(value, list) else value
+
+
+def _sub_value(value: object) -> object:
+    return int(value) if isinstance(value, int | float) and value == int(value) else value
 
 
 def _usages(

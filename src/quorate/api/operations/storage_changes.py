@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import syslog
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import Final
 
 from quorate.access.changes import forget_storage
 from quorate.access.store import change_users
-from quorate.cfs.client import Cfs, file_lock_id
+from quorate.cfs.client import Cfs, CfsError, file_lock_id
 from quorate.cfs.log import record
 from quorate.config.lines import decode, encode
 from quorate.config.storage import FILE, KINDS, parse_storages
@@ -31,6 +32,7 @@ from quorate.schema import (
     Operation,
     Parameter,
     String,
+    unsupported,
 )
 from quorate.storage import setup
 from quorate.storage.drivers.table import load_driver
@@ -60,6 +62,7 @@ def _add(
             held.remaining()
             cfs.write(FILE, encode(text))
     record(ctx.settings, f"added storage '{storage}'", user=ctx.user)
+    _warn_of_unknown_nodes(ctx, storage, options.get("nodes"))
     return {"storage": storage, "type": type}
 
 
@@ -70,20 +73,21 @@ def _change(
     digest: str | None = None,
     **options: object,
 ) -> dict[str, object]:
-    cfs = Cfs(ctx.settings)
+    cfs, delete = Cfs(ctx.settings), [key for key in delete or () if key not in _UNSUPPORTED]
     with _refusing("update storage failed"), cfs.lock(file_lock_id(FILE)) as held:
         before = _text(cfs)
         if digest is not None and digest != digest_of(encode(before)):
             raise StorageError("detected modified configuration - file changed by other user? Try again.")
         current = parse_storages(before).get(storage)
         secrets = _take_secrets(current.kind if current is not None else None, options)
-        text = change_storage(before, storage, _named(options), delete or ())
+        text = change_storage(before, storage, _named(options), delete)
         if secrets:
             host = Host(settings=ctx.settings, node=ctx.node)
             load_driver(storage, parse_storages(text)[storage], host).on_change(secrets)
         held.remaining()
         cfs.write(FILE, encode(text))
     record(ctx.settings, f"changed storage '{storage}'", user=ctx.user)
+    _warn_of_unknown_nodes(ctx, storage, options.get("nodes"))
     return {"storage": storage, "type": parse_storages(text)[storage].kind}
 
 
@@ -105,6 +109,23 @@ def _remove(ctx: Context, storage: str) -> None:
     record(ctx.settings, f"removed storage '{storage}'{text}", user=ctx.user)
     if left:
         warn(f"storage '{storage}' is removed{text}")
+
+
+def _warn_of_unknown_nodes(ctx: Context, storage: str, nodes: object) -> None:
+    """No error: a storage may be prepared for a node that joins later."""
+    if not isinstance(nodes, list):
+        return
+    try:
+        members = {name.lower() for name in (ctx.node, *Cfs(ctx.settings).members().nodes)}
+    except CfsError:
+        return  # the change is saved, and must not be reported as failed
+    if unknown := [name for name in nodes if name.lower() not in members]:
+        text = (
+            f"storage '{storage}' is restricted to nodes that are not in the cluster: {', '.join(unknown)}."
+            f" If that is a mistake, correct it with 'pvesm set {storage} --nodes'"
+        )
+        record(ctx.settings, text, user=ctx.user, priority=syslog.LOG_WARNING)
+        warn(text)
 
 
 def _take_secrets(kind: str | None, options: dict[str, object]) -> dict[str, str]:
@@ -158,6 +179,34 @@ _SECRETS: Final[dict[str, Parameter]] = {
         description="CIFS: password of the user.", pattern=r"[^\r\n]+", max_length=256, optional=True
     ),
 }
+_BACKUP_SERVER: Final = "Proxmox Backup Server"
+_ZFS_OVER_ISCSI: Final = "ZFS over iSCSI"
+_ESXI: Final = "import from ESXi"
+_TYPE: Final = String(
+    description="Its type.",
+    enum=KINDS,
+    unsupported_values={
+        "pbs": _BACKUP_SERVER,
+        "zfs": _ZFS_OVER_ISCSI,
+        "esxi": _ESXI,
+        "iscsidirect": "user-mode iSCSI (use type 'iscsi')",
+    },
+)
+_UNSUPPORTED: Final[dict[str, Parameter]] = {
+    **unsupported(_BACKUP_SERVER, "datastore", "encryption-key", "fingerprint", "master-pubkey"),
+    **unsupported(f"{_BACKUP_SERVER} and {_ESXI} (for NFS and CIFS, put the port into 'options')", "port"),
+    **unsupported(_ESXI, **{"skip-cert-verification": False}),
+    **unsupported(
+        _ZFS_OVER_ISCSI,
+        "comstar_hg",
+        "comstar_tg",
+        "iscsiprovider",
+        "lio_tpg",
+        "zfs-base-path",
+        nowritecache=False,
+    ),
+    **unsupported("choosing Ceph's authentication method", authsupported="cephx"),
+}
 
 OPERATIONS: Final = [
     Operation(
@@ -166,7 +215,7 @@ OPERATIONS: Final = [
         name="create",
         description="Add a storage to the cluster. It is tried on this node first, if this node may use it.",
         handler=_add,
-        parameters={**_ONE, "type": String(description="Its type.", enum=KINDS), **OPTIONS, **_SECRETS},
+        parameters={**_ONE, "type": _TYPE, **OPTIONS, **_SECRETS, **_UNSUPPORTED},
         returns=_CHANGED,
         permission=_ALLOCATE,
         protected=True,
@@ -181,6 +230,7 @@ OPERATIONS: Final = [
             **_ONE,
             **OPTIONS,
             **_SECRETS,
+            **_UNSUPPORTED,
             "delete": String(description="Options to reset.", format="string-list", optional=True),
             "digest": String(
                 description="Only change the file if it has this digest.", max_length=64, optional=True

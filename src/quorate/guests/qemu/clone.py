@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from quorate.config.guest import GuestFile, path_of
-from quorate.guests.bandwidth import copy_speed
+from quorate.guests.bandwidth import Limit, copy_speed
 from quorate.guests.power import GuestError
 from quorate.guests.qemu import cloud_drive, firmware, tpm
 from quorate.guests.qemu.configuration import check_lock, config_lock, read_config, write_config
@@ -48,6 +48,7 @@ class Copy:
     format: str | None = None
     snapshot: str | None = None
     node: str | None = None
+    limit: Limit | None = None
 
 
 def make_template(host: Host, vmid: int, disk: str | None = None) -> None:
@@ -93,6 +94,9 @@ def clone(host: Host, vmid: int, new: int, wanted: Copy) -> None:
             linked = _disks_to_link(host, conf, wanted)
             copied = {key: volume for key, volume in disks_of(conf).items() if key not in linked}
             _check_readable(host, vmid, copied, wanted.snapshot)
+        if wanted.node not in (None, host.node):
+            places = [wanted.storage or volume.partition(":")[0] for volume in copied.values()]
+            _require_shared(host, places, str(wanted.node))  # before the copy, which may take hours
         with config_lock(host, new):
             take_number(host, new, "clone")
             made: list[str] = []
@@ -221,9 +225,9 @@ def _copied(
         values[key] = drive.with_options(copies[key], format=None, size=size_text(size)).to_text()
     live = {key: copies[key] for key in open_disks(host, vmid, copies)} if wanted.snapshot is None else {}
     if live:
-        copy_running(host, vmid, conf, live)
+        copy_running(host, vmid, conf, live, limit=wanted.limit)
     for key in (key for key in copies if key not in live):
-        speed = copy_speed(host, "clone", disks[key], copies[key])
+        speed = copy_speed(host, "clone", disks[key], copies[key], limit=wanted.limit)
         storages.copy(
             disks[key],
             copies[key],
@@ -263,14 +267,16 @@ def _file(host: Host, conf: Mapping[str, str], disks: Mapping[str, str], wanted:
     return file
 
 
+def _require_shared(host: Host, storages: list[str], node: str) -> None:
+    for name in storages:
+        with failing():
+            if not Storages(host).storage(name, node).shared:
+                raise GuestError(f"can't clone VM to node '{node}' (VM uses local storage '{name}')")
+
+
 def _hand_over(host: Host, vmid: int, disks: Mapping[str, str], node: str) -> None:
     """Give the new VM to another node, which sees the same disks."""
-    storages = Storages(host)
-    for key in disks:
-        name = disks[key].partition(":")[0]
-        with failing():
-            if not storages.storage(name, node).shared:
-                raise GuestError(f"can't clone VM to node '{node}' (VM uses local storage '{name}')")
+    _require_shared(host, [volume.partition(":")[0] for volume in disks.values()], node)
     old, new = (host.cfs.root / path_of(each, "qemu", vmid) for each in (host.node, node))
     try:
         old.rename(new)

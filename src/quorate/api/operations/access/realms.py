@@ -4,6 +4,7 @@ stored."""
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Final
 
 from quorate.access.changes import ChangeError
@@ -29,7 +30,9 @@ from quorate.schema import (
     Operation,
     Parameter,
     String,
+    unsupported,
 )
+from quorate.tasks import warn
 
 REALM: Final = String(description="Name of the realm.", format="pve-realm", max_length=32)
 TYPES: Final = ("ad", "ldap", "openid", "pam", "pve")
@@ -47,7 +50,7 @@ def _flag(description: str) -> Boolean:
 
 
 OPTIONS: Final[Mapping[str, Parameter]] = {
-    "comment": COMMENT,
+    "comment": replace(COMMENT, max_length=4096),
     "default": _flag("Select this realm by default in the login form."),
     "tfa": TFA,
     "case-sensitive": _flag("Whether user names are case-sensitive."),
@@ -119,6 +122,7 @@ def _create(ctx: Context, realm: str, type: str, **options: object) -> None:  # 
         realms[realm] = Realm(type)
         _set(realms, realm, options)
     record(ctx.settings, f"created realm '{realm}'", user=ctx.user)
+    warn(f"realm '{realm}' is only stored: logging in to realms of type '{type}' is not supported")
 
 
 def _update(
@@ -131,7 +135,7 @@ def _update(
             raise ChangeError("detected modified configuration - file changed by other user? Try again.")
         for key in delete or []:
             name = key.replace("_", "-") if key not in FOREIGN_OPTIONS else key
-            if name not in OPTIONS and name not in FOREIGN_OPTIONS:
+            if name not in _CHANGEABLE:
                 raise ApiError(400, VERIFICATION_FAILED, {"delete": f"unknown option '{key}'"})
             realms[realm].options.pop(name, None)
         if realm in BUILTIN and (foreign := sorted(_named(options).keys() & FOREIGN_OPTIONS.keys())):
@@ -191,7 +195,15 @@ def _openid(name: str, description: str, parameters: Mapping[str, Parameter]) ->
     )
 
 
-_CHANGEABLE: Final = {**OPTIONS, **FOREIGN_OPTIONS}
+_CHANGEABLE: Final = {
+    **OPTIONS,
+    **FOREIGN_OPTIONS,
+    **unsupported("LDAP and Active Directory", "password", **{"check-connection": False}),
+    **unsupported("OpenID Connect", "client-key", "groups-claim"),
+    **unsupported(
+        "OpenID Connect", **{"groups-autocreate": False, "groups-overwrite": False, "query-userinfo": True}
+    ),
+}
 
 OPERATIONS: Final = [
     Operation(

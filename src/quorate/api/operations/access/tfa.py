@@ -38,6 +38,7 @@ from quorate.schema import (
     Operation,
     Secret,
     String,
+    unsupported,
 )
 
 ENTRY: Final = String(
@@ -281,6 +282,7 @@ OPERATIONS: Final = [
                 description="The current code, to verify the secret.", optional=True, max_length=64
             ),
             "password": PASSWORD,
+            **unsupported("WebAuthn and U2F", "challenge"),
         },
         returns=Object(
             properties={

@@ -60,7 +60,7 @@ def _owns(caller: str, task: Mapping[str, Any]) -> bool:
 def _log(ctx: Context, max: int = DEFAULT_ENTRIES) -> list[dict[str, Any]]:  # noqa: A002 - the parameter's name
     sees_all = Caller.of(ctx).may("/", "Sys.Syslog")
     try:
-        entries = Cfs(ctx.settings).cluster_log(max, "" if sees_all else ctx.user)
+        entries = Cfs(ctx.settings).cluster_log(min(max, MAX_ENTRIES), "" if sees_all else ctx.user)
     except CfsError as err:
         raise ApiError(500, str(err)) from err
     return [{**entry, "id": f"{entry['uid']}:{entry['node']}"} for entry in entries]
@@ -112,9 +112,8 @@ OPERATIONS: Final = [
         handler=_log,
         parameters={
             "max": Integer(
-                description="Maximum number of entries.",
+                description=f"Maximum number of entries; at most {MAX_ENTRIES} are returned.",
                 minimum=1,
-                maximum=MAX_ENTRIES,
                 default=DEFAULT_ENTRIES,
                 optional=True,
             )

@@ -12,10 +12,22 @@ from quorate.node.journal import (
     JournalError,
     as_lines,
     entries,
+    entries_before,
     lines,
     range_arguments,
 )
-from quorate.schema import ApiError, Array, Check, Context, Integer, Object, Operation, Parameter, String
+from quorate.schema import (
+    VERIFICATION_FAILED,
+    ApiError,
+    Array,
+    Check,
+    Context,
+    Integer,
+    Object,
+    Operation,
+    Parameter,
+    String,
+)
 
 DEFAULT_LINES: Final = 50
 DEFAULT_ENTRIES: Final = 500
@@ -39,7 +51,7 @@ def _syslog(
     if start is None and since is not None:
         start = 0
     try:
-        total, found = lines(arguments, start, limit or MAX_ENTRIES)
+        total, found = lines(arguments, start, min(limit or MAX_ENTRIES, MAX_ENTRIES))
     except JournalError as err:
         raise ApiError(500, str(err)) from err
     return Page(found, total)
@@ -52,14 +64,23 @@ def _entries(
     until: int | None = None,
     lastentries: int | None = None,
     startcursor: str | None = None,
+    endcursor: str | None = None,
     service: str | None = None,
     priority: int | None = None,
 ) -> list[dict[str, object]]:
-    arguments = range_arguments(since=since, until=until, service=service, priority=priority)
     if lastentries is None and startcursor is None and since is None:
         lastentries = DEFAULT_ENTRIES
+    last = MAX_ENTRIES if lastentries == 0 else lastentries
+    if endcursor is not None and until is not None:
+        raise ApiError(400, VERIFICATION_FAILED, {"until": "cannot be combined with 'endcursor'"})
     try:
-        return entries(arguments, last=lastentries, after=startcursor)
+        if endcursor is not None:
+            arguments = range_arguments(service=service, priority=priority)
+            return entries_before(
+                arguments, endcursor, last=last or MAX_ENTRIES, after=startcursor, since=since
+            )
+        arguments = range_arguments(since=since, until=until, service=service, priority=priority)
+        return entries(arguments, last=last, after=startcursor)
     except JournalError as err:
         raise ApiError(500, str(err)) from err
 
@@ -81,13 +102,13 @@ _RANGE: Final[dict[str, Parameter]] = {
     "since": Integer(description="Start time (epoch).", minimum=0, optional=True),
     "until": Integer(description="End time (epoch).", minimum=0, optional=True),
     "lastentries": Integer(
-        description="Only show this number of latest entries.",
-        minimum=1,
-        maximum=MAX_ENTRIES,
+        description=f"Only show this number of latest entries; at most {MAX_ENTRIES}, which 0 also means.",
+        minimum=0,
         optional=True,
         default=DEFAULT_ENTRIES,
     ),
     "startcursor": String(description="Only show entries after this cursor.", pattern=_CURSOR, optional=True),
+    "endcursor": String(description="Only show entries before this cursor.", pattern=_CURSOR, optional=True),
     "service": _SERVICE,
     "priority": Integer(
         description="Only show entries with this syslog severity or higher.",
@@ -113,9 +134,8 @@ OPERATIONS: Final = [
             "node": NODE,
             "start": Integer(description="Number of lines to skip.", minimum=0, optional=True),
             "limit": Integer(
-                description=f"Maximum number of lines (0 = {MAX_ENTRIES}).",
+                description=f"Maximum number of lines; at most {MAX_ENTRIES}, which 0 also means.",
                 minimum=0,
-                maximum=MAX_ENTRIES,
                 optional=True,
                 default=DEFAULT_LINES,
             ),

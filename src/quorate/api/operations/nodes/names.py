@@ -20,6 +20,7 @@ from quorate.schema import (
     Integer,
     Object,
     Operation,
+    Or,
     String,
 )
 
@@ -167,7 +168,7 @@ OPERATIONS: Final = [
                 "digest": String(description="SHA-1 of the file, to detect changes."),
             }
         ),
-        permission=AUDIT,
+        permission=Or(Check("/", ("Sys.Audit",)), AUDIT),
         proxyto_node=True,
     ),
     Operation(

@@ -31,6 +31,7 @@ from quorate.schema import (
     Operation,
     Parameter,
     String,
+    unsupported,
 )
 from quorate.schema.formats import split_list
 from quorate.tasks import start_worker
@@ -159,6 +160,8 @@ def _patch(
 ) -> dict[str, str | None]:
     patch: dict[str, str | None] = {}
     for name in delete:
+        if name in FIELDS and FIELDS[name].unsupported is not None:
+            continue  # clients delete every setting that they do not set
         field = _OLD_NAMES.get(name, name)
         if field not in (*_COMMON, *_OWN[kind]):
             raise _wrong(delete=f"not a setting of type '{kind}': '{name}'")
@@ -268,8 +271,12 @@ def _wrong(**texts: str) -> ApiError:
 
 _NAME: Final = r"[a-zA-Z][a-zA-Z0-9_]{1,20}(?:\.\d{1,4})?(?::\d{1,4})?"
 _PART: Final = r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,14}"
-_NAMES: Final = rf"\s*(?:{_PART}(?:[\s,;]+{_PART})*)?\s*"
-_VIDS: Final = r"\s*(?:\d{1,4}(?:-\d{1,4})?(?:[\s,;]+\d{1,4}(?:-\d{1,4})?)*)?\s*"
+_LIST: Final = r"\s*(?:{0}(?:[\s,;]+{0})*)?\s*|{0}(?:\x00{0})+"
+"""As `split_list` reads it: NUL, which joins a repeated parameter, cannot be mixed with other separators."""
+_NAMES: Final = _LIST.format(_PART)
+_VIDS: Final = _LIST.format(r"\d{1,4}(?:-\d{1,4})?")
+_OVS: Final = "Open vSwitch"
+_SDN: Final = "SDN"
 _NOTES: Final = r"[^\x00-\x08\x0b\x0c\x0e-\x1f\x7f]*"
 MAX_NOTES: Final = 8 * 1024
 
@@ -303,6 +310,7 @@ FIELDS: Final[dict[str, Parameter]] = {
             *("balance-rr", "active-backup", "balance-xor", "broadcast", "802.3ad", "balance-tlb"),
             "balance-alb",
         ),
+        unsupported_values=dict.fromkeys(("balance-slb", "lacp-balance-slb", "lacp-balance-tcp"), _OVS),
     ),
     "bond-primary": _text("Primary interface of an active-backup bond.", pattern=_PART),
     "bond_xmit_hash_policy": _text(
@@ -312,6 +320,7 @@ FIELDS: Final[dict[str, Parameter]] = {
         description="VLAN tag, if it is not part of the name.", minimum=1, maximum=4094, optional=True
     ),
     "vlan-raw-device": _text("Parent interface of a VLAN, if it is not part of the name.", pattern=_PART),
+    **unsupported(_OVS, "ovs_bonds", "ovs_bridge", "ovs_options", "ovs_ports", "ovs_tag"),
 }
 _IFACE: Final = String(
     description=(
@@ -322,7 +331,14 @@ _IFACE: Final = String(
     min_length=2,
     max_length=20,
 )
-_TYPE: Final = String(description="Type of the interface, which cannot be changed.", enum=TYPES)
+_TYPE: Final = String(
+    description="Type of the interface, which cannot be changed.",
+    enum=TYPES,
+    unsupported_values={
+        **dict.fromkeys(("OVSBridge", "OVSBond", "OVSPort", "OVSIntPort"), _OVS),
+        **dict.fromkeys(("fabric", "vnet"), _SDN),
+    },
+)
 _DIGEST: Final = _text(
     "Digest as returned with the interface: fail if the configuration has changed since.",
     pattern="[0-9A-Fa-f]{40}",
@@ -360,7 +376,7 @@ OPERATIONS: Final = [
         "reload_network_config",
         "Apply pending network changes with 'ifreload -a'. Requires ifupdown2.",
         _apply,
-        parameters={"node": NODE},
+        parameters={"node": NODE, **unsupported(_SDN, **{"regenerate-frr": False})},
         returns=String(description="Identifier of the task."),
     ),
     _operation(

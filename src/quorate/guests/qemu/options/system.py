@@ -5,17 +5,24 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.guests.qemu.options.fields import UUID, OptionString, keyed, switch, text, word
-from quorate.schema import Number, String
+from quorate.schema import Number
 from quorate.schema.parameters import Parameters
 
 FIRMWARES: Final = ("seabios", "ovmf")
-MACHINE: Final = String(
-    description="Machine type: pc, q35, or a version of them.",
-    pattern=r"(type=)?[\w.+-]+(,[\w-]+=[\w.]+)*",
-    max_length=128,
-    optional=True,
+MACHINE: Final = keyed(
+    "Chipset and its version.",
+    {
+        "type": text("pc, q35, or a version such as pc-i440fx-7.2 or pc-q35-7.2.", r"[\w.+-]+"),
+        "viommu": word("Virtual IOMMU; intel needs q35.", "intel", "virtio"),
+        "aw-bits": Number(
+            description="Address width of the virtual IOMMU.", minimum=32, maximum=64, optional=True
+        ),
+        "enable-s3": switch("Let the guest suspend to RAM."),
+        "enable-s4": switch("Let the guest hibernate."),
+    },
+    "type",
+    128,
 )
-"""The parameter of a single start."""
 
 _SMBIOS_TEXTS: Final = ("family", "manufacturer", "product", "serial", "sku", "version")
 
@@ -39,20 +46,7 @@ OPTIONS: Final[Parameters] = {
     ),
     "bootdisk": text("Disk to boot from. Use 'boot' instead.", r"(ide|sata|scsi|virtio)\d+"),
     "localtime": switch("The guest's clock shows local time. Default: with Windows."),
-    "machine": keyed(
-        "Chipset and its version.",
-        {
-            "type": text("pc, q35, or a version such as pc-i440fx-7.2 or pc-q35-7.2.", r"[\w.+-]+"),
-            "viommu": word("Virtual IOMMU; intel needs q35.", "intel", "virtio"),
-            "aw-bits": Number(
-                description="Address width of the virtual IOMMU.", minimum=32, maximum=64, optional=True
-            ),
-            "enable-s3": switch("Let the guest suspend to RAM."),
-            "enable-s4": switch("Let the guest hibernate."),
-        },
-        "type",
-        128,
-    ),
+    "machine": MACHINE,
     "ostype": word(
         "Operating system. Choosing Windows pins the machine version.",
         *("other", "wxp", "w2k", "w2k3", "w2k8", "wvista", "win7", "win8", "win10", "win11", "l24", "l26"),

@@ -11,6 +11,7 @@ from quorate.api.operations.nodes.qemu.common import (
     UPID,
     VMID,
     add_to_pool,
+    bandwidth_limit,
     ha_resource,
     host_of,
     require_pool,
@@ -21,13 +22,25 @@ from quorate.cfs.client import CfsError
 from quorate.guests.power import GuestError
 from quorate.guests.qemu import clone
 from quorate.guests.qemu.configuration import read_config, taken
-from quorate.guests.qemu.drives import DISKS, DRIVES
+from quorate.guests.qemu.drives import DISKS
 from quorate.guests.qemu.features import FEATURES, has_feature, nodes_with_storages
 from quorate.guests.qemu.options import OPTIONS
 from quorate.guests.qemu.runtime import running_pid
 from quorate.guests.shown_config import snapshots
 from quorate.node.host import Host
-from quorate.schema import And, ApiError, Array, Boolean, Check, Context, Named, Object, Operation, String
+from quorate.schema import (
+    And,
+    ApiError,
+    Array,
+    Boolean,
+    Check,
+    Context,
+    Integer,
+    Named,
+    Object,
+    Operation,
+    String,
+)
 from quorate.schema.permissions import Rights, Values
 
 
@@ -44,6 +57,7 @@ def _clone(
     format: str | None = None,  # noqa: A002
     full: bool | None = None,
     target: str | None = None,
+    bwlimit: int | None = None,
 ) -> str:
     wanted = clone.Copy(
         name=name,
@@ -53,12 +67,15 @@ def _clone(
         format=format,
         snapshot=snapname,
         node=target,
+        limit=bandwidth_limit(ctx, bwlimit),
     )
     if pool is not None:
         require_pool(ctx, pool)
     host = host_of(ctx)
     try:
         host.cfs.require_quorate()
+        if target not in (None, ctx.node) and target not in host.cfs.members().nodes:
+            raise GuestError(f"no such cluster node '{target}'")
         why = taken(host, int(newid))
         if why is not None:
             raise GuestError(f"unable to create VM {newid} - {why}")
@@ -177,6 +194,11 @@ OPERATIONS: Final = [
             "full": Boolean(
                 description="Copy all disks. Default: only if the VM is no template.", optional=True
             ),
+            "bwlimit": Integer(
+                description="Limit for a full clone in KiB/s. Default: that of the storages or the cluster.",
+                minimum=0,
+                optional=True,
+            ),
             "target": String(
                 description="Node for the new VM, if all disks are on shared storages.",
                 format="pve-node",
@@ -205,7 +227,7 @@ OPERATIONS: Final = [
         handler=_make_template,
         parameters={
             **ONE,
-            "disk": String(description="Only prepare this disk.", enum=DRIVES, optional=True),
+            "disk": String(description="Only prepare this disk.", enum=DISKS, optional=True),
         },
         returns=UPID,
         permission=Check("/vms/{vmid}", ("VM.Allocate",)),

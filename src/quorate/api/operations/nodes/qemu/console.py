@@ -19,7 +19,7 @@ from quorate.guests.power import GuestError
 from quorate.guests.qemu.configuration import read_config
 from quorate.guests.qemu.monitor import MonitorError, human_command
 from quorate.node.certificates import CertificateError, certificate_info
-from quorate.schema import And, ApiError, Boolean, Check, Context, Named, Object, Operation, String
+from quorate.schema import And, ApiError, Boolean, Check, Context, Named, Object, Operation, Or, String
 from quorate.schema.permissions import ROOT, Rights, Values
 
 PRIVILEGE: Final = "VM.Console"
@@ -114,7 +114,7 @@ OPERATIONS: Final = [
         parameters={**ONE, "command": String(description="The command.", max_length=4096)},
         returns=String(description="What QEMU answered."),
         permission=And(
-            Check("/", ("Sys.Audit", "Sys.Modify")),
+            Or(*(Check(path, ("Sys.Audit", "Sys.Modify")) for path in ("/", "/vms/{vmid}"))),
             Named(
                 f"only {ROOT} may use commands other than 'info' and 'help'",
                 f"{ROOT} alone for commands other than 'info' and 'help'",

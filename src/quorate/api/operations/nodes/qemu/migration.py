@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from typing import Final
 
 from quorate.api.dispatch.caller import Caller
@@ -29,8 +30,10 @@ from quorate.guests.migration.evacuation import evacuate
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.situation import Situation, check_target
 from quorate.guests.node_actions import LocalMover
+from quorate.guests.sizes import parse_size
 from quorate.ha.moves import MovePlanner, MovePreview
 from quorate.ha.store import HaStore
+from quorate.node.host import Host
 from quorate.schema import (
     AnyValue,
     ApiError,
@@ -45,7 +48,10 @@ from quorate.schema import (
     String,
 )
 from quorate.schema.permissions import Rights, Values
+from quorate.schema.properties import properties
 from quorate.storage.access import Access
+from quorate.storage.names import StorageError
+from quorate.storage.storages import Storages
 from quorate.tasks import start_worker, warn
 
 
@@ -71,6 +77,7 @@ def _preconditions(ctx: Context, node: str, vmid: str, target: str | None = None
             {
                 "volid": disk.file,
                 "cdrom": int(disk.cdrom),
+                "size": _size(host, situation, disk),
                 "is_unused": int(not disk.is_attached),
                 **({"drivename": disk.keys[0]} if disk.keys else {}),
             }
@@ -78,9 +85,22 @@ def _preconditions(ctx: Context, node: str, vmid: str, target: str | None = None
         ],
         "local_resources": situation.resources,
         "mapped-resources": [],
+        "mapped-resource-info": {},
+        "has-dbus-vmstate": 0,
         "obstacles": list(plan.refused),
         **({"dependent-ha-resources": dependent} if dependent else {}),
     }
+
+
+def _size(host: Host, situation: Situation, disk: disks.Disk) -> int:
+    """Return the size in the config, else the one on the storage, else 0."""
+    for key in disk.keys:
+        with contextlib.suppress(KeyError, ValueError):
+            return parse_size(properties(situation.file.current.values[key], "file")["size"])
+    try:
+        return Storages(host).info(disk.file).size
+    except StorageError:
+        return 0
 
 
 def _preview_ha_moves(ctx: Context, vmid: str, nodes: list[str]) -> dict[str, MovePreview]:
@@ -240,6 +260,7 @@ OPERATIONS: Final = [
                     items=Object(
                         properties={
                             "volid": String(description="The volume."),
+                            "size": Integer(description="Its size; 0 if unknown.", unit="bytes"),
                             "cdrom": Integer(description="Whether it is in a CD drive.", enum=(0, 1)),
                             "is_unused": Integer(description="Whether no drive uses it.", enum=(0, 1)),
                             "drivename": String(description="Its drive.", optional=True),
@@ -251,8 +272,12 @@ OPERATIONS: Final = [
                     items=String(), description="Options that use devices of the node and prevent migration."
                 ),
                 "mapped-resources": Array(items=String(), description="Always empty."),
+                "mapped-resource-info": Object(additional=AnyValue(), description="Always empty."),
                 "dependent-ha-resources": Array(
                     items=String(), description="HA resources that move with the VM.", optional=True
+                ),
+                "has-dbus-vmstate": Integer(
+                    description="Always 0: tracked connections are not migrated.", enum=(0,)
                 ),
                 "obstacles": Array(items=String(), description="Disks that cannot be migrated, and why."),
             }

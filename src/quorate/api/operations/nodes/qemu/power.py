@@ -43,14 +43,7 @@ def _start(
     machine: str | None = None,
     force_cpu: str | None = None,
     skiplock: bool = False,
-    **incoming: object,
 ) -> str:
-    if incoming:
-        raise ApiError(
-            500,
-            f"node '{ctx.node}' takes running VMs only from nodes that run quorate as well:"
-            f" shut VM {vmid} down, and migrate it then",
-        )
     host = checked_host(ctx, vmid, quorum=True)
     options = StartOptions(skiplock=skiplock, timeout=timeout, machine=machine, cpu=force_cpu)
     with refusing():
@@ -172,6 +165,7 @@ def _timeout(description: str) -> Integer:
     return Integer(description=description, minimum=0, maximum=MAX_SECONDS, optional=True)
 
 
+_FOREIGN_MIGRATION: Final = "live migration from Proxmox VE (shut the VM down and migrate it offline)"
 _KEEP_ACTIVE: Final = Boolean(
     description="Without effect: directories need no deactivation.", root_only=True, optional=True
 )
@@ -185,12 +179,7 @@ OPERATIONS: Final = [
         machine=replace(MACHINE, description="Machine type for this start only."),
         **{"force-cpu": String(description="QEMU's -cpu argument.", root_only=True, optional=True)},
         skiplock=SKIPLOCK,
-        **{
-            name: String(
-                description="Not supported (migration from Proxmox VE).", root_only=True, optional=True
-            )
-            for name in INCOMING
-        },
+        **{name: String(root_only=True, optional=True, unsupported=_FOREIGN_MIGRATION) for name in INCOMING},
     ),
     _operation(
         "stop",
