@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.guests.qemu.options.fields import UUID, OptionString, keyed, switch, text, word
-from quorate.schema import Number
+from quorate.schema import Number, String
 from quorate.schema.parameters import Parameters
 
 FIRMWARES: Final = ("seabios", "ovmf")
