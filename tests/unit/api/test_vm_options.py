@@ -142,6 +142,9 @@ BAD_VALUES = [
     ("ide2", ISO, "add media=cdrom"),
     ("unused0", "/srv/disk.raw", "is not a volume"),
     ("boot", "order=scsi0;memory", "'memory' is not a drive"),
+    ("machine", "nonsense", "unknown machine type 'nonsense'"),
+    ("machine", "pc,viommu=intel", "needs machine type q35"),
+    ("hostpci0", "pcie=1", "either 'host' or 'mapping'"),
     ("arch", "aarch64", "not supported: VMs of other architectures"),
     ("amd-sev", "std", "not supported: AMD SEV"),
 ]
@@ -217,6 +220,62 @@ def test_boot_order_may_keep_a_stale_device_but_not_gain_one(tenants):
 
 def test_new_vm_may_name_a_boot_disk_that_is_imported_later(tenants):
     assert create(tenants, boot="order=scsi0")["boot"] == "order=scsi0"
+
+
+# -- machine version ------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("options", "machine"),
+    [
+        ({"ostype": "win11"}, "pc-i440fx-7.2"),
+        ({"ostype": "win11", "machine": "q35,viommu=intel"}, "pc-q35-7.2,viommu=intel"),
+        ({"ostype": "win10", "machine": "pc-q35-6.2"}, "pc-q35-6.2"),
+        ({"ostype": "l26", "machine": "q35"}, "q35"),
+    ],
+)
+def test_windows_is_pinned_at_creation_and_when_it_is_chosen(tenants, options, machine):
+    assert create(tenants, **options)["machine"] == machine
+    assert update(tenants, **options)["machine"] == machine
+
+
+@pytest.mark.parametrize("lines", ["ostype: win10", "meta: creation-qemu=7.2,ctime=1"])
+def test_setting_ostype_keeps_the_machine_of_an_installed_windows(tenants, lines):
+    store(tenants, lines)
+    assert "machine" not in update(tenants, ostype="win11")
+
+
+def test_windows_keeps_its_version_when_a_client_sends_the_chipset_again(tenants):
+    store(tenants, "ostype: win11\nmachine: pc-q35-6.2+pve0")
+    assert update(tenants, machine="q35")["machine"] == "pc-q35-6.2+pve0"
+    assert update(tenants, machine="q35,viommu=intel")["machine"] == "pc-q35-6.2,viommu=intel"
+    assert "machine" not in update(tenants, delete="machine")
+
+
+def test_new_vm_records_the_full_qemu_version_and_a_clone_that_of_its_source(tenants):
+    assert re.fullmatch(r"creation-qemu=\d+\.\d+\.\d+,ctime=\d+", create(tenants)["meta"])
+    store(tenants, "meta: creation-qemu=7.2,ctime=1")
+    tenants("POST", f"{VM}/clone", newid="301")
+    assert re.fullmatch(
+        r"creation-qemu=7\.2,ctime=\d{6,}", tenants("GET", "/nodes/n1/qemu/301/config")["meta"]
+    )
+
+
+@pytest.mark.parametrize(
+    ("options", "reason", "remedy"),
+    [
+        ({"machine": "pc-q35-99.0"}, "newer than QEMU", {"machine": "q35"}),
+        ({"vcpus": "4"}, "vcpus", {"cores": "4"}),
+    ],
+)
+def test_option_that_a_later_change_can_make_work_is_stored_with_a_warning(
+    tenants, capsys, options, reason, remedy
+):
+    for call in (create, update):
+        assert options.keys() <= call(tenants, **options).keys()
+        assert re.search(f"will not start until this is fixed: .*{reason}", "".join(capsys.readouterr()))
+    update(tenants, **remedy)
+    assert "will not start" not in "".join(capsys.readouterr())
 
 
 # -- templates ------------------------------------------------------------------------------------------

@@ -256,7 +256,7 @@ def _file(host: Host, conf: Mapping[str, str], disks: Mapping[str, str], wanted:
     values = {key: value for key, value in conf.items() if key not in _NOT_COPIED} | dict(disks)
     for number, nic in nics(conf):
         values[f"net{number}"] = Nic(nic.model, new_mac(host), nic.options).to_text()
-    fresh = identity(host)
+    fresh = identity(host, conf)
     if "smbios1" in conf:  # other fields are the machine's, and stay
         fresh["smbios1"] = re.sub(r"uuid=[^,]*", fresh["smbios1"], conf["smbios1"])
     values |= fresh

@@ -32,21 +32,21 @@ from quorate.guests.qemu.drives import (
     volumes,
 )
 from quorate.guests.qemu.firmware import KEY as EFI_DISK, firmware_of, missing_file_error
-from quorate.guests.qemu.preparation import prepare_new
+from quorate.guests.qemu.installed import qemu_version
+from quorate.guests.qemu.preparation import prepare_new, warn_about_start
 from quorate.guests.qemu.runtime import RuntimeFiles, running_pid
 from quorate.guests.qemu.volumes import deactivate_volumes, free_volumes
 from quorate.guests.sizes import size_text
 from quorate.guests.startup import is_true
 from quorate.guests.volume_use import may_be_in_use
 from quorate.node.host import Host
+from quorate.schema.properties import properties
 from quorate.storage.names import StorageError, VolumeInUseError
 from quorate.storage.storages import Storages
 
 NUMBER_SECONDS: Final = 5.0
 INTERRUPTED: Final = ("create", "clone", "destroyed")
 """Locks of VMs that are not complete: nothing but removing them makes sense."""
-CREATED_BY: Final = "7.2"
-"""Version of QEMU that new VMs are made for."""
 
 
 Imports = Callable[[Mapping[str, str]], AbstractContextManager[Mapping[str, str]]]
@@ -74,6 +74,7 @@ def create(
                     file.current.notes = value
                 elif value:
                     file.current.values[key] = value
+            warn_about_start(host, vmid, file.current.values)
             write_config(host, vmid, file)
         except BaseException:
             free_volumes(host, made)
@@ -245,10 +246,19 @@ def take_number(host: Host, vmid: int, lock: str = "create") -> None:
         raise GuestError(f"unable to create VM {vmid} - {err}") from err
 
 
-def identity(host: Host) -> dict[str, str]:
-    """What distinguishes a new VM from all others."""
+def identity(host: Host, source: Mapping[str, str] | None = None) -> dict[str, str]:
+    """Return the options that distinguish a new VM from all others.
+
+    ``source``: the config of the VM that it is a clone of. The clone keeps its ``creation-qemu``, which
+    decides the hardware that the installed guest sees.
+    """
+    if source is None:
+        version: str | None = ".".join(map(str, qemu_version(host)))
+    else:
+        version = properties(source.get("meta", ""), "").get("creation-qemu")
+    created = f"ctime={int(host.clock.now())}"
     return {
-        "meta": f"creation-qemu={CREATED_BY},ctime={int(host.clock.now())}",
+        "meta": f"creation-qemu={version},{created}" if version else created,
         "smbios1": f"uuid={uuid.uuid4()}",
         "vmgenid": str(uuid.uuid4()),
     }

@@ -6,6 +6,7 @@ Everything raises GuestError.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 
 from quorate.config import datacenter
 from quorate.config.guest import GuestFile
@@ -13,13 +14,23 @@ from quorate.config.lines import decode
 from quorate.guests.power import GuestError
 from quorate.guests.qemu.boot_order import default_boot, updated_boot
 from quorate.guests.qemu.changes import FORCED, coming, put_pending
+from quorate.guests.qemu.command import build
+from quorate.guests.qemu.hardware.context import MAX_COUNT, CommandLineError, NodeFacts
+from quorate.guests.qemu.hardware.machine_type import (
+    QemuVersion,
+    created_by_release,
+    parse_machine,
+    pinned_for_windows,
+    windows_level,
+)
+from quorate.guests.qemu.installed import qemu_version
 from quorate.guests.qemu.options.text import styled_tags
 from quorate.guests.qemu.validation import check_values, missing_boot_devices
 from quorate.node.host import Host
 
 
 def prepare_new(host: Host, values: Mapping[str, str]) -> dict[str, str]:
-    """Return the options of a new VM, without empty ones and with a boot order."""
+    """Return the options of a new VM, without empty ones, with a boot order and a pinned machine."""
     conf = _styled(host, {key: value for key, value in values.items() if value})
     try:
         # Recipes name the boot disk first, and import it in a later command.
@@ -30,13 +41,15 @@ def prepare_new(host: Host, values: Mapping[str, str]) -> dict[str, str]:
         host.out.line(f"note: the boot order names '{device}', which the VM does not have yet")
     if "boot" not in conf and (boot := default_boot(conf)):
         conf["boot"] = boot
+    if windows_level(conf.get("ostype")):
+        conf["machine"] = _pinned(host, conf.get("machine"), qemu_version(host))
     return conf
 
 
 def prepare_change(
     host: Host, file: GuestFile, values: Mapping[str, str], delete: Sequence[str], revert: Sequence[str]
 ) -> dict[str, str]:
-    """Return ``values`` with the boot order that the change leads to. ``file`` is not modified."""
+    """Return ``values`` with the boot order and machine version that the change leads to."""
     prepared = _styled(host, values)
     before, trial = coming(file), GuestFile(file.to_text())
     try:
@@ -48,7 +61,51 @@ def prepare_change(
     named = {*prepared, *revert, *(key.removeprefix(FORCED) for key in delete)}
     if "boot" not in named and (boot := updated_boot(file.current.values, before, after, revert)):
         prepared["boot"] = boot
+    if (machine := _windows_machine(host, before, after)) is not None:
+        prepared["machine"] = machine
     return prepared
+
+
+def warn_about_start(host: Host, vmid: int, conf: Mapping[str, str]) -> None:
+    """Warn if the options do not fit together, or need a newer QEMU. A later change may still fix that."""
+    node = NodeFacts(
+        kvm=True,
+        processors=MAX_COUNT,
+        path_of=lambda volume: f"/{volume}",
+        name=host.node,
+        qemu=qemu_version(host),
+    )
+    try:
+        build(vmid, conf, node)
+    except CommandLineError as err:
+        host.out.warning(f"VM {vmid} will not start until this is fixed: {err}")
+
+
+def _windows_machine(host: Host, before: Mapping[str, str], after: Mapping[str, str]) -> str | None:
+    """Return the pinned ``machine`` that a change of a Windows VM needs; None if it needs none."""
+    if not windows_level(after.get("ostype")):
+        return None
+    try:
+        old, new = (parse_machine(conf.get("machine", "")) for conf in (before, after))
+    except ValueError:
+        return None  # an older version stored it; the warning about the start names it
+    if new.pinned is not None:
+        return None
+    if not windows_level(before.get("ostype")):
+        return None if created_by_release(after) else _pinned(host, after.get("machine"), qemu_version(host))
+    if old.pinned is None or "machine" not in after:
+        return None
+    # Clients send 'q35' again with every update. Unpinned, Windows would get version 5.1 and new devices.
+    if replace(old, pinned=None, revision=None) == new:
+        return before["machine"]
+    return _pinned(host, after["machine"], old.pinned)
+
+
+def _pinned(host: Host, machine: str | None, version: QemuVersion) -> str:
+    pinned = pinned_for_windows(machine, version)
+    if pinned != machine:
+        host.out.line(f"pinning machine type to '{pinned}' for Windows guest OS")
+    return pinned
 
 
 def _styled(host: Host, values: Mapping[str, str]) -> dict[str, str]:

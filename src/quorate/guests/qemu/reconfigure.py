@@ -17,6 +17,7 @@ from quorate.guests.qemu import cloud_drive, hooks
 from quorate.guests.qemu.changes import (
     FORCED,
     apply_pending,
+    coming,
     new_media,
     put_pending,
     release_waiting,
@@ -29,7 +30,8 @@ from quorate.guests.qemu.creation import with_volumes
 from quorate.guests.qemu.drives import DRIVES, EMPTY, Drive
 from quorate.guests.qemu.mirror_target import remove_size_limit
 from quorate.guests.qemu.monitor import Monitor, MonitorError, ask
-from quorate.guests.qemu.preparation import prepare_change
+from quorate.guests.qemu.options import FAST
+from quorate.guests.qemu.preparation import prepare_change, warn_about_start
 from quorate.guests.qemu.run_state import reactivate_disks
 from quorate.guests.qemu.runtime import running_pid
 from quorate.guests.qemu.volumes import activate_volume, deactivate_unused
@@ -85,6 +87,8 @@ def change(
             values = with_volumes(host, vmid, values, made)
             before = waiting(file)
             put_pending(file, values, wanted.delete, wanted.revert)
+            if not FAST.issuperset((*values, *wanted.delete, *wanted.revert)):
+                warn_about_start(host, vmid, coming(file))
             running = running_pid(host.settings, vmid) is not None
             done = _change_media(host, vmid, file) if running else []
             ejected = [Drive.parse(file.current.values[key]).file for key in done]

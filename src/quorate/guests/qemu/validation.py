@@ -13,6 +13,8 @@ from quorate.guests.qemu.boot_order import explicit_order
 from quorate.guests.qemu.command import memory_of
 from quorate.guests.qemu.drive_checks import drive_problems
 from quorate.guests.qemu.drives import DISKS, UNUSED, Drive
+from quorate.guests.qemu.hardware.machine_type import parse_machine
+from quorate.guests.qemu.passthrough.syntax import kind_of, parse_option
 from quorate.guests.startup import parse_startup
 from quorate.schema.formats import split_list
 
@@ -65,6 +67,10 @@ def _check_value(key: str, value: str) -> None:
         for device in explicit_order({key: value}) or ():
             if not _BOOTABLE.fullmatch(device):
                 raise ValueError(f"'{device}' is not a drive, a NIC, hostpciN or usbN")
+    elif key == "machine":
+        parse_machine(value)
+    elif (kind := kind_of(key)) is not None:
+        parse_option(kind, value)
     elif key == "memory":
         memory_of({key: value})
     elif key == "startup":

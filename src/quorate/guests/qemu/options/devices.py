@@ -4,63 +4,30 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.guests.qemu.options.fields import count, formatted, keyed, switch, text, word
+from quorate.guests.qemu.options.fields import count, keyed, switch, text, word
+from quorate.guests.qemu.passthrough.syntax import (
+    HOSTPCI,
+    HOSTPCI_COUNT,
+    USB,
+    USB_COUNT,
+    VIRTIOFS,
+    VIRTIOFS_COUNT,
+)
 from quorate.schema import Integer, String
 from quorate.schema.parameters import Parameters, indexed
 
-_PCI_ADDRESS: Final = r"([0-9a-fA-F]{4,}:)?[0-9a-fA-F]{2}:[0-9a-fA-F]{2}(\.[0-7])?"
-_USB_ID: Final = r"(0x)?[0-9a-fA-F]{4}"
 _KEYBOARDS: Final = (
     "da de de-ch en-gb en-us es fi fr fr-be fr-ca fr-ch hu is it ja lt mk nl no pl pt pt-br sl sv tr"
 )
 
 _PCI: Final = keyed(
-    "A PCI device of the node. Only root may name one by its address.",
-    {
-        "host": text(
-            "Address, e.g. 01:00.0; without the function, all functions. Separate several by semicolons.",
-            rf"{_PCI_ADDRESS}(;{_PCI_ADDRESS})*",
-        ),
-        "mapping": formatted("ID of a PCI mapping, in place of host.", "pve-configid"),
-        "driver": word(
-            "keep: neither bind the device to vfio-pci nor reset it.", "vfio", "keep", default="vfio"
-        ),
-        "legacy-igd": switch("Intel graphics in legacy mode; needs i440fx and vga=none.", False),
-        "mdev": text("Type of the mediated device to create.", r"[^\s/.:][^\s/]*"),
-        "pcie": switch("Attach it by PCI Express; needs q35.", False),
-        "rombar": switch("Show the device's ROM to the guest.", True),
-        "romfile": text("File in /usr/share/kvm that replaces the device's ROM.", r"[^,;]+"),
-        "x-vga": switch("It is the guest's primary graphics card.", False),
-        **{
-            f"{prefix}{kind}-id": text(f"The {label}{kind} ID that the guest sees.", r"0x[0-9a-fA-F]{4}")
-            for prefix, label in (("", ""), ("sub-", "subsystem "))
-            for kind in ("vendor", "device")
-        },
-    },
-    "host",
+    "A PCI device of the node. Only root may name one by its address.", HOSTPCI.keys, HOSTPCI.default_key
 )
 _USB: Final = keyed(
-    "A USB device of the node. Only root may name one by its ID or port.",
-    {
-        "host": text(
-            "VENDOR:PRODUCT, BUS-PORT, or spice.",
-            rf"{_USB_ID}:{_USB_ID}|\d+-\d+(\.\d+)*|[Ss][Pp][Ii][Cc][Ee]",
-        ),
-        "mapping": formatted("ID of a USB mapping, in place of host.", "pve-configid"),
-        "usb3": switch("Use a USB 3 port, where the VM has other ports too.", False),
-    },
-    "host",
+    "A USB device of the node. Only root may name one by its ID or port.", USB.keys, USB.default_key
 )
 _VIRTIOFS: Final = keyed(
-    "A directory of the node that the guest can mount with virtiofs.",
-    {
-        "dirid": String(description="ID of a directory mapping; also the mount tag.", format="pve-configid"),
-        "cache": word("What the guest may cache.", "auto", "always", "metadata", "never", default="auto"),
-        "direct-io": switch("Honour O_DIRECT of the guest.", False),
-        "expose-acl": switch("Support POSIX ACLs; implies expose-xattr.", False),
-        "expose-xattr": switch("Support extended attributes.", False),
-    },
-    "dirid",
+    "A directory of the node that the guest can mount with virtiofs.", VIRTIOFS.keys, VIRTIOFS.default_key
 )
 
 OPTIONS: Final[Parameters] = {
@@ -71,7 +38,7 @@ OPTIONS: Final[Parameters] = {
             "driver": word("Where the sound goes.", "spice", "none", default="spice"),
         },
     ),
-    **indexed("hostpci", 16, _PCI),
+    **indexed("hostpci", HOSTPCI_COUNT, _PCI),
     "ivshmem": keyed(
         "Memory that is shared with the node and other VMs.",
         {
@@ -105,7 +72,7 @@ OPTIONS: Final[Parameters] = {
         },
     ),
     "tablet": switch("Pointer device with absolute positions.", True),
-    **indexed("usb", 14, _USB),
+    **indexed("usb", USB_COUNT, _USB),
     "vga": keyed(
         "Display.",
         {
@@ -132,7 +99,7 @@ OPTIONS: Final[Parameters] = {
         "type",
         128,
     ),
-    **indexed("virtiofs", 10, _VIRTIOFS),
+    **indexed("virtiofs", VIRTIOFS_COUNT, _VIRTIOFS),
     "watchdog": keyed(
         "Watchdog device, which the guest must keep resetting once it has enabled it.",
         {

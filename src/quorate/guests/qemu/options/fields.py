@@ -79,8 +79,8 @@ def word(description: str, *words: str, default: str | None = None) -> String:
 
 
 def text(description: str, pattern: str | None = None, longest: int | None = None) -> String:
-    """Declare free text. It may be empty: an empty option is removed from the config."""
-    pattern = None if pattern is None else f"({pattern})?"
+    """Declare free text. It may be blank: a blank option is removed from the config."""
+    pattern = None if pattern is None else f"({pattern}| *)"
     return String(description=description, pattern=pattern, max_length=longest, optional=True)
 
 
