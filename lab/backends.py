@@ -17,6 +17,8 @@ def check_hardware(hardware: Hardware) -> None:
     """Raise LabError if no backend can provide this hardware."""
     if hardware.kernel not in BACKENDS:
         raise LabError(f"There is no kernel {hardware.kernel!r}. Choose one of: {', '.join(BACKENDS)}.")
+    if hardware.iommu and hardware.kernel != "qemu":
+        raise LabError("Only emulated nodes can have an IOMMU. Use the kernel qemu.")
     BACKENDS[hardware.kernel].check(hardware)
 
 

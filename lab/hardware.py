@@ -18,13 +18,14 @@ FILE = "hardware.json"
 class Hardware:
     """``memory``: MiB per node. ``zfs``: whether the nodes get the ZFS modules and tools.
 
-    ``ceph``: whether they get Ceph's packages.
+    ``ceph``: whether they get Ceph's packages. ``iommu``: whether they get one, and devices to pass through.
     """
 
     kernel: str = SHARED_KERNEL
     memory: int | None = None
     zfs: bool = False
     ceph: bool = False
+    iommu: bool = False
 
     @classmethod
     def load(cls, lab_dir: Path) -> Hardware:

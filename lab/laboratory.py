@@ -70,6 +70,7 @@ class Lab:
         zfs: bool = False,
         plain: bool = False,
         ceph: bool = False,
+        iommu: bool = False,
     ) -> None:
         self.name = name or f"t{os.getpid()}-{next(_numbers)}"
         self._size = (nodes, links)
@@ -81,7 +82,7 @@ class Lab:
         self._plain = plain
         self._roots = dict(roots or {})
         self._seen = dict(seen or {})
-        self._hardware = Hardware(kernel, memory, zfs, ceph)
+        self._hardware = Hardware(kernel, memory, zfs, ceph, iommu)
         self._record: Record | None = None
 
     @classmethod

@@ -62,6 +62,16 @@ COMMAND_LINE = (
     "norandmaps rcupdate.rcu_cpu_stall_suppress=1 "
     "modprobe.blacklist=ata_piix,ata_generic,floppy,psmouse,pcspkr,i2c_piix4,evdev,button,serio_raw,joydev"
 )
+IOMMU_DEVICES = (
+    "intel-iommu,intremap=on,caching-mode=on",
+    "pcie-root-port,id=port1,chassis=1,addr=0x10",
+    "nvme,bus=port1,serial=spare,drive=nvme",
+    "pcie-root-port,id=port2,chassis=2,addr=0x11",
+    "qemu-xhci,bus=port2,id=xhci",
+    "usb-storage,bus=xhci.0,port=1,drive=stick",
+)
+"""Each root port is an IOMMU group: an NVMe disk at 01:00.0, a USB controller with a stick at 02:00.0."""
+IOMMU_DISK_BYTES = 32 << 20
 NINE_P = "mount -t 9p -o trans=virtio,version=9p2000.L,msize=512000"
 
 
@@ -76,6 +86,9 @@ class QemuBackend(MachineBackend):
         ensure_packages(["qemu-system-x86"])
         super().install()
         (self.dir / "clock.so").symlink_to(slow_clock.ensure_library())
+        for disk in ("nvme.img", "stick.img") if self.hardware.iommu else ():
+            with (self.dir / disk).open("wb") as image:
+                image.truncate(IOMMU_DISK_BYTES)
 
     def ensure_kernel(self) -> Path:
         kernel = ensure_debian_kernel()
@@ -89,7 +102,14 @@ class QemuBackend(MachineBackend):
         argv += ["-nodefaults", "-display", "none", "-no-reboot", "-serial", "stdio"]
         argv += ["-rtc", f"base={slow_clock.current_time(started)},clock=vm"]
         argv += ["-qmp", "unix:qmp.socket,server=on,wait=off"]
-        argv += ["-kernel", "kernel/vmlinuz", "-initrd", "kernel/initrd", "-append", COMMAND_LINE]
+        command_line = COMMAND_LINE
+        if self.hardware.iommu:
+            command_line += " intel_iommu=on iommu=pt"
+            argv += ["-machine", "q35,kernel-irqchip=split"]
+            for disk in ("nvme", "stick"):
+                argv += ["-drive", f"file={disk}.img,format=raw,if=none,id={disk}"]
+            argv += [word for device in IOMMU_DEVICES for word in ("-device", device)]
+        argv += ["-kernel", "kernel/vmlinuz", "-initrd", "kernel/initrd", "-append", command_line]
         for disk in ("root.img", "spare.img"):
             # unsafe only towards the machine's own crash: a power cut still loses the node's page cache
             argv += ["-drive", f"file={disk},format=raw,if=virtio,cache=unsafe,discard=unmap"]
