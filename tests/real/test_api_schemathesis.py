@@ -96,7 +96,7 @@ class Run:
         """A call that has to succeed."""
         method, _, template = name.partition(" ")
         found = {**self.places_of(template), **places}
-        path = re.sub(r"{(\w+)}", lambda match: quote(found[match[1]], safe=""), template)
+        path = re.sub(r"{([\w-]+)}", lambda match: quote(found[match[1]], safe=""), template)
         query = ""
         form: dict[str, str] | None = parameters
         if method in ("GET", "DELETE") and parameters:

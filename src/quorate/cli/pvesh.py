@@ -169,8 +169,12 @@ class Shell:
             raise CommandFailed(f"No '{command}' handler defined for '{path}'", UNKNOWN_PATH)
         given, output = self._split(command, path, operation, words)
         in_path = self._local_names(place.parameters)
-        node = in_path.get("node", self._node)
-        is_remote = operation.proxyto_node and node != self._node
+        try:
+            named = operation.target_node({**given, **in_path} if operation.proxyto_parameter else in_path)
+        except ApiError as error:
+            raise CommandFailed(_refusal(error, _operation_usage(command, path, operation))) from error
+        node = named or self._node
+        is_remote = node != self._node
         if is_remote and operation.answers_offline:
             from quorate.cfs.state import is_online
 

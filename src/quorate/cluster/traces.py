@@ -1,6 +1,7 @@
 """What in /etc/pve still refers to a node, and the files without it. Pure: texts in, texts out.
 
-Only what loses nothing is taken out by itself: its keys, and its name in lists that have others.
+Only what loses nothing is taken out by itself: its keys, its entries in resource mappings, and its name in
+lists that have others.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from typing import Final
 
 from quorate.access.user_file import move_rule, rule_below
 from quorate.cluster.ssh import is_host_line_of
-from quorate.config import notifications
+from quorate.config import mappings, notifications
 from quorate.config.lines import split_lines, split_mark
 from quorate.schema.formats import split_list
 
@@ -28,9 +29,7 @@ FILES: Final = (
     "datacenter.cfg",
     "ha/groups.cfg",
     "ha/rules.cfg",
-    "mapping/dir.cfg",
-    "mapping/pci.cfg",
-    "mapping/usb.cfg",
+    *(kind.file for kind in mappings.Kind),
     "sdn/zones.cfg",
     "sdn/controllers.cfg",
     "ceph.conf",
@@ -95,7 +94,7 @@ def rename(path: str, text: str, old: str, new: str) -> str:
         if path == "user.cfg":
             return move_rule(line, f"/nodes/{old}", f"/nodes/{new}")
         if path.startswith("mapping/"):
-            return re.sub(rf"\bnode={re.escape(old)}(?=[,\s]|$)", f"node={new}", line)
+            return mappings.with_node_renamed(line, old, new)
         match = _NAMES.fullmatch(line)
         return line if match is None else match[1] + word.sub(new, match[2])
 
@@ -128,6 +127,8 @@ def _without(path: str, line: str, node: str, addresses: tuple[str, ...]) -> str
         return None
     if path == "user.cfg":
         return line if rule_below(line, f"/nodes/{node}") is None else None
+    if path.startswith("mapping/"):
+        return mappings.without_node(line, node)
     match = _NODE_LIST.fullmatch(line)
     if match is None:
         return line

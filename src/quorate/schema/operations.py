@@ -79,7 +79,7 @@ class Operation:
     file: the parameter that is a file of any size in a form (multipart/form-data), for the handler its name,
     while the content is `Context.file`; returns_stream: the answer is a content of any size without an
     envelope. Operations with one of these two are protected. answers_offline: with proxyto_node, it runs here
-    if that node is offline.
+    if that node is offline. proxyto_parameter: an optional parameter that names the node on which it runs.
     """
 
     method: Method
@@ -93,6 +93,7 @@ class Operation:
     protected: bool = False
     proxyto_node: bool = False
     answers_offline: bool = False
+    proxyto_parameter: str | None = None
     allow_token: bool = True
     is_image: bool = False
     may_be_text: bool = False
@@ -112,6 +113,13 @@ class Operation:
     def root_only(self) -> frozenset[str]:
         """Names of the parameters that are for root@pam."""
         return frozenset(name for name, declared in self.parameters.items() if declared.root_only)
+
+    def target_node(self, params: Mapping[str, object]) -> str | None:
+        """Return the node on which a call must run; None if any will do. Raises ApiError 400."""
+        name = self.proxyto_parameter
+        if name is not None and params.get(name) is not None:
+            return str(verified({name: params[name]}, {name: self.parameters[name]})[name])
+        return str(params["node"]) if self.proxyto_node and "node" in params else None
 
     def call(self, ctx: Context, params: Mapping[str, object], *, words: bool = False) -> object:
         """Check the parameters (ApiError 400) and run the handler."""

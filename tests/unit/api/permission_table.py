@@ -69,6 +69,7 @@ NOTIFY_ENDPOINT = needs(
     "Mapping.Modify & /:Sys.Audit & /:Sys.Modify",
 )
 READ_SNAPSHOT = needs("/vms/100", "VM.Audit", "VM.Snapshot", "VM.Snapshot.Rollback")
+_MAPPINGS = ("pci", "usb", "dir")
 HA_CHANGE = needs("/", "Sys.Console")
 NODE_AUDIT = needs("/nodes/n1", "Sys.Audit")
 NODE_CONSOLE = needs("/nodes/n1", "Sys.Console")
@@ -121,6 +122,7 @@ SAMPLES: Final[dict[str, str]] = {
     "path": "/vms/100",
     "port": "5900",
     "priority": "5",
+    "pci-id-or-mapping": "gpu",
     "poolid": "web",
     "privs": "VM.Audit",
     "realm": "corp",
@@ -152,6 +154,7 @@ SAMPLES: Final[dict[str, str]] = {
 
 SAMPLES_OF: Final[dict[str, dict[str, str]]] = {
     "POST /access/domains": {"type": "ldap"},
+    **{f"POST /cluster/mapping/{kind}": {"map": "node=n1"} for kind in _MAPPINGS},
     "POST /nodes/{node}/network": {"type": "bridge"},
     "PUT /nodes/{node}/network/{iface}": {"type": "bridge"},
     "GET /nodes/{node}/replication/{id}": {"id": "100-0"},
@@ -570,6 +573,25 @@ EXPECTED: Final[dict[str, Expected]] = {
     ),
     "POST /nodes/{node}/startall": needs("/", "VM.PowerMgmt"),  # or on each guest that is named
     "POST /nodes/{node}/stopall": needs("/", "VM.PowerMgmt"),
+    "GET /cluster/mapping": LOGGED_IN,
+    **{
+        name: expected
+        for kind in _MAPPINGS
+        for name, expected in {
+            f"GET /cluster/mapping/{kind}": LOGGED_IN,
+            f"POST /cluster/mapping/{kind}": needs(f"/mapping/{kind}", "Mapping.Modify"),
+            f"GET /cluster/mapping/{kind}/{{id}}": needs(
+                f"/mapping/{kind}/{{id}}", "Mapping.Audit", "Mapping.Modify", "Mapping.Use"
+            ),
+            f"PUT /cluster/mapping/{kind}/{{id}}": needs(f"/mapping/{kind}/{{id}}", "Mapping.Modify"),
+            f"DELETE /cluster/mapping/{kind}/{{id}}": needs(f"/mapping/{kind}", "Mapping.Modify"),
+        }.items()
+    },
+    "GET /nodes/{node}/hardware": LOGGED_IN,
+    "GET /nodes/{node}/hardware/pci": needs("/", "Sys.Audit", "Sys.Modify"),
+    "GET /nodes/{node}/hardware/pci/{pci-id-or-mapping}": LOGGED_IN,
+    "GET /nodes/{node}/hardware/pci/{pci-id-or-mapping}/mdev": needs("/", "Sys.Audit", "Sys.Modify"),
+    "GET /nodes/{node}/hardware/usb": needs("/", "Sys.Modify"),
     "GET /cluster/notifications": LOGGED_IN,
     "GET /cluster/notifications/endpoints": LOGGED_IN,
     **{

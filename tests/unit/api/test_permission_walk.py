@@ -79,7 +79,7 @@ def _ask(gate: Gate, operation: Operation, caller: str | None, **special: str) -
             sample = SAMPLES_OF.get(name, {}).get(key) or SAMPLES.get(key)
             assert sample is not None, f"{name}: no sample for '{key}' in permission_table.py"
             values[key] = sample
-    path = re.sub(r"{(\w+)}", lambda match: quote(values.pop(match[1]), safe="@!:"), operation.path)
+    path = re.sub(r"{([\w-]+)}", lambda match: quote(values.pop(match[1]), safe="@!:"), operation.path)
     headers = {}
     if caller is not None:
         token = "!" in caller

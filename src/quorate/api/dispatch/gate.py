@@ -179,8 +179,9 @@ class Gate:
     def _place(self, request: Request, address: Address, match: Match, user: str) -> Decision:
         operation = match.operation
         parameters = self._local_names(match.parameters)
-        node = parameters.get("node", self.node)
-        if operation.proxyto_node and node != self.node:
+        given = self._all_parameters(request, match) if operation.proxyto_parameter else parameters
+        node = operation.target_node(given)
+        if node is not None and node != self.node:
             is_last_hop = self.privileged or LOOP_HEADER in request.headers
             if not is_last_hop and (not operation.answers_offline or self.is_online(node)):
                 return Forward(operation, node, user)

@@ -40,7 +40,7 @@ def _part(operation: Operation) -> str:
 def _entry(operation: Operation) -> str:
     remarks = [
         *(["root"] if operation.protected else []),
-        *(["forwarded"] if operation.proxyto_node else []),
+        *(["forwarded"] if operation.proxyto_node or operation.proxyto_parameter else []),
         *([] if operation.allow_token else ["not with API tokens"]),
     ]
     lines = [
