@@ -236,6 +236,7 @@ def test_clones_of_a_template_share_its_disk_and_nothing_else(api: Api, tmp_path
 
 
 def test_what_cannot_be_cloned_leaves_nothing(api: Api, tmp_path: Path) -> None:
+    (api.settings.mountpoint / ".members").write_text('{"nodelist": {"n2": {"id": 2, "online": 1}}}')
     create(api)
     for given, why in (
         ({"full": "0"}, "linked clones can only be made of templates"),
