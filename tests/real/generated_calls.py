@@ -19,9 +19,10 @@ PROBES: Final = tuple(
     for path in (
         *("disks/list", "disks/smart", "disks/lvm", "disks/lvmthin", "disks/zfs", "disks/zfs/{name}"),
         *("scan/cifs", "scan/iscsi", "scan/lvm", "scan/lvmthin", "scan/nfs", "scan/zfs"),
+        *("apt/changelog", "apt/update", "apt/versions"),
     )
 )
-"""These would query this machine's disks, or servers with generated names: never called with privileges."""
+"""These would query this machine, or servers with generated names: never called with privileges."""
 RELAYS: Final = frozenset(
     {"GET /nodes/{node}/vncwebsocket", "GET /nodes/{node}/qemu/{vmid}/vncwebsocket", *PROBES}
 )
@@ -188,7 +189,7 @@ _MEMBERS: Final = "needs several members; tests with a stand-in for Corosync do 
 _VM: Final = "needs QEMU; test_vm_operations.py and the lab's tests of VMs do it"
 _AGENT: Final = "needs a VM that runs; test_guest_agent_commands.py has a real agent"
 WITHOUT_SUCCESS: Final = {
-    **dict.fromkeys(PROBES, "needs disks or servers; the lab's tests have them"),
+    **dict.fromkeys(PROBES, "needs disks, packages or servers; other tests have them"),
     **{
         call.replace(" ", " /nodes/{node}/disks/"): _MACHINE
         for kind in ("directory", "lvm", "lvmthin", "zfs")
@@ -225,6 +226,7 @@ WITHOUT_SUCCESS: Final = {
     "POST /nodes/{node}/storage/{storage}/download-url": "needs a server; test_storage_download.py has one",
     "POST /nodes/{node}/qemu/{vmid}/move_disk": "needs a disk; test_vm_disks.py has one",
     "POST /nodes/{node}/certificates/custom": "needs a key of its own; test_own_certificates.py does it",
+    "POST /nodes/{node}/apt/update": "would change this machine; test_apt.py has a repository",
     "POST /nodes/{node}/status": _MACHINE,
     "POST /nodes/{node}/startall": _MACHINE,
     "POST /nodes/{node}/stopall": _MACHINE,

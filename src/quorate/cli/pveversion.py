@@ -11,19 +11,9 @@ import quorate
 from quorate.api.operations.root import version_info
 from quorate.base.commands import NOT_FOUND, Runner, run_command
 from quorate.cli.program import run_command_line
+from quorate.node.apt.packages import CLUSTER_PACKAGES
 
-PACKAGES: Final = (
-    "quorate",
-    "corosync",
-    "corosync-qdevice",
-    "libknet1",
-    "fuse3",
-    "qemu-system-x86",
-    "lxc",
-    "openssh-server",
-    "python3",
-)
-"""What matters for a cluster, in the order of the output."""
+PACKAGES: Final = CLUSTER_PACKAGES
 USAGE: Final = "USAGE: pveversion [--verbose]"
 
 

@@ -42,6 +42,7 @@ _MODULES: Final = {
     "cluster.ha_preview": "cluster/ha",
     "cluster.join_tokens": "cluster/config",
     "nodes.nodes": "nodes nodes/*/version",
+    "nodes.apt": "nodes/*/apt",
     "nodes.ceph": "nodes/*/ceph",
     "nodes.ceph_osds": "nodes/*/ceph",
     "nodes.ceph_pools": "nodes/*/ceph",

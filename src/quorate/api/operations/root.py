@@ -35,6 +35,7 @@ _INDEX_PATHS: Final = {
     "/cluster/notifications": "name",
     "/cluster/notifications/endpoints": "name",
     "/nodes/{node}": "name",
+    "/nodes/{node}/apt": "id",
     "/nodes/{node}/ceph": "name",
     "/nodes/{node}/ceph/cfg": "name",
     "/nodes/{node}/ceph/osd/{osdid}": "name",

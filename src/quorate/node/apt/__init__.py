@@ -1,0 +1,1 @@
+"""The node's Debian packages: available updates, installed versions and configured repositories."""

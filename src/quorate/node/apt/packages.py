@@ -1,0 +1,136 @@
+"""Queries and refreshes APT's package lists. Nothing here installs a package.
+
+Everything raises CommandError.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from quorate.base.commands import CommandError, Runner
+from quorate.node.apt.parsers import Stanza, Upgrade, parse_origins, parse_simulation, parse_stanzas
+
+CLUSTER_PACKAGES: Final = (
+    "quorate",
+    "corosync",
+    "corosync-qdevice",
+    "libknet1",
+    "fuse3",
+    "qemu-system-x86",
+    "lxc",
+    "openssh-server",
+    "python3",
+)
+"""What matters for a cluster, in the order of the output."""
+QUERY_TIMEOUT: Final = 25.0
+"""Seconds for one command. APT may have to rebuild its cache; a few of them must fit into one API call."""
+REFRESH_TIMEOUT: Final = 1800.0
+"""Seconds; APT gives up on a silent server by itself, so this only ends a download that crawls."""
+
+_LITERAL_NAMES: Final = ("-o", "APT::Cmd::Pattern-Only=true")
+"""Otherwise APT takes an unknown name with '.' or '+' for a regular expression."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Package:
+    """The version of a package that APT would install. ``installed``: the present one, if any."""
+
+    name: str
+    version: str
+    installed: str | None
+    architecture: str
+    origin: str
+    section: str
+    priority: str
+    title: str
+    description: str
+
+
+def refresh(run: Runner, *, quiet: bool = False) -> None:
+    """Download the package lists, with APT's output on ours. Fails if any repository does."""
+    argv = ["apt-get", "update", "--error-on=any", "-qq" if quiet else "-q"]
+    run(argv, timeout=REFRESH_TIMEOUT, interactive=True)
+
+
+def available_updates(run: Runner) -> list[Package]:
+    """Return what ``apt-get dist-upgrade`` would upgrade or add, according to the last refresh."""
+    simulation = run(["apt-get", "--simulate", "dist-upgrade"], timeout=QUERY_TIMEOUT)
+    return _describe(run, parse_simulation(simulation.stdout))
+
+
+def installed_packages(run: Runner, names: Sequence[str]) -> list[tuple[Package, str]]:
+    """Return those of ``names`` that are at least unpacked, each with dpkg's state, in the given order."""
+    argv = ["dpkg-query", "--show", "--showformat", "${binary:Package} ${Version} ${db:Status-Status}\n"]
+    result = run([*argv, *names], check=False)
+    if result.status not in (0, 1):  # 1: some are unknown
+        raise CommandError(argv[:2], f"exit code {result.status}", result.stderr)
+    rows = (line.split(" ") for line in result.stdout.splitlines())
+    present = {
+        name.partition(":")[0]: (version, state)
+        for name, version, state in rows
+        if state not in ("not-installed", "config-files")
+    }
+    ordered = [name for name in names if name in present]
+    if not ordered:
+        return []
+    candidates = {
+        stanza.get("Package"): stanza.get("Version") for stanza in _show(run, ordered, "--no-all-versions")
+    }
+    wanted = [Upgrade(name, present[name][0], candidates.get(name, present[name][0])) for name in ordered]
+    return [(package, present[package.name][1]) for package in _describe(run, wanted)]
+
+
+def changelog(run: Runner, name: str, version: str | None = None) -> str:
+    """Return the changelog of a version, by default the newest. APT downloads it unless it is installed."""
+    package = name if version is None else f"{name}={version}"
+    argv = ["apt-get", *_LITERAL_NAMES, "-qq", "changelog", "--", package]
+    text = run(argv, timeout=QUERY_TIMEOUT).stdout
+    if not text:
+        raise CommandError(argv, "APT found no changelog")
+    return text
+
+
+def _describe(run: Runner, upgrades: Sequence[Upgrade]) -> list[Package]:
+    if not upgrades:
+        return []
+    stanzas: dict[tuple[str, str], Stanza] = {}
+    for stanza in _show(run, [f"{upgrade.package}={upgrade.new}" for upgrade in upgrades]):
+        name, version = stanza.get("Package"), stanza.get("Version")
+        stanzas.setdefault((name, version), stanza)
+        stanzas[f"{name}:{stanza.get('Architecture')}", version] = stanza
+    origins = parse_origins(
+        _apt_cache(run, "policy"), _apt_cache(run, "policy", *(upgrade.package for upgrade in upgrades))
+    )
+    return [
+        _package(upgrade, stanzas.get(key, Stanza()), origins.get(key, ""))
+        for upgrade in upgrades
+        for key in [(upgrade.package, upgrade.new)]
+    ]
+
+
+def _package(upgrade: Upgrade, stanza: Stanza, origin: str) -> Package:
+    title, *lines = (stanza.get("Description") or stanza.get("Description-en")).split("\n")
+    return Package(
+        name=upgrade.package,
+        version=upgrade.new,
+        installed=upgrade.old,
+        architecture=stanza.get("Architecture"),
+        origin=origin,
+        section=stanza.get("Section"),
+        priority=stanza.get("Priority"),
+        title=title,
+        description="\n".join("" if line == "." else line for line in lines),
+    )
+
+
+def _show(run: Runner, packages: Sequence[str], *options: str) -> list[Stanza]:
+    try:
+        return parse_stanzas(_apt_cache(run, "show", *options, *packages))
+    except ValueError as err:
+        raise CommandError(["apt-cache", "show"], f"unexpected output in {err}") from err
+
+
+def _apt_cache(run: Runner, *arguments: str) -> str:
+    return run(["apt-cache", *_LITERAL_NAMES, *arguments], timeout=QUERY_TIMEOUT).stdout

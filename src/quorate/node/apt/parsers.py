@@ -1,0 +1,74 @@
+"""Parses Debian's control format and the output of apt-get and apt-cache. Pure."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+_FIELD: Final = re.compile(r"([!-9;-~]+)\s*:(.*)")
+_INSTALL: Final = re.compile(r"^Inst (\S+) (?:\[(\S+)\] )?\((\S+) ", re.MULTILINE)
+_INDEX: Final = re.compile(r"^ *-?\d+ (.+)\n +release (?:.*,)?o=([^,\n]*)", re.MULTILINE)
+
+
+class Upgrade(NamedTuple):
+    """``package`` has a suffix such as ``:i386`` for a foreign architecture; ``old`` is None if it is new."""
+
+    package: str
+    old: str | None
+    new: str
+
+
+@dataclass
+class Stanza:
+    """One paragraph of a control file. ``line`` is the number of its first field."""
+
+    line: int = 0
+    fields: dict[str, str] = field(default_factory=dict)
+    comments: list[str] = field(default_factory=list)
+
+    def get(self, name: str) -> str:
+        """Return a field, whose name is not case-sensitive; empty if it is missing."""
+        return next((value for key, value in self.fields.items() if key.lower() == name.lower()), "")
+
+
+def parse_stanzas(text: str) -> list[Stanza]:
+    """Parse the control format (deb822); continuation lines are joined by newlines. Raises ValueError."""
+    stanzas, name = [Stanza()], None
+    for number, line in enumerate(text.split("\n"), 1):
+        stanza = stanzas[-1]
+        if not line.strip():
+            stanzas.append(Stanza())
+            name = None
+        elif line.startswith("#"):
+            stanza.comments.append(line[1:].strip())
+        elif line[0] in " \t" and name is not None:
+            stanza.fields[name] += "\n" + line[1:].rstrip()
+        elif match := _FIELD.fullmatch(line):
+            name = match[1]
+            stanza.fields[name] = match[2].strip()
+            stanza.line = stanza.line or number
+        else:
+            raise ValueError(f"line {number}: expected 'Field: value'")
+    return [stanza for stanza in stanzas if stanza.fields]
+
+
+def parse_simulation(text: str) -> list[Upgrade]:
+    """Return what ``apt-get --simulate`` would install, sorted by name."""
+    upgrades = {name: Upgrade(name, old or None, new) for name, old, new in _INSTALL.findall(text)}
+    return [upgrades[name] for name in sorted(upgrades)]
+
+
+def parse_origins(indexes: str, packages: str) -> dict[tuple[str, str], str]:
+    """Return the origin of each (package, version), from ``apt-cache policy`` without and with names."""
+    origin_of_index = dict(_INDEX.findall(indexes))
+    origins: dict[tuple[str, str], str] = {}
+    package = version = ""
+    for line in packages.splitlines():
+        if match := re.fullmatch(r"(\S+):", line):
+            package = match[1]
+        elif match := re.fullmatch(r" (?:\*\*\*|   ) (\S+) -?\d+.*", line):
+            version = match[1]
+        elif (match := re.fullmatch(r" +-?\d+ (.+)", line)) and match[1] in origin_of_index:
+            origins.setdefault((package, version), origin_of_index[match[1]])
+    return origins

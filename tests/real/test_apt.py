@@ -1,0 +1,222 @@
+"""``/nodes/{node}/apt`` with the real APT, confined to a temporary root with a repository in a directory."""
+
+from __future__ import annotations
+
+import codecs
+import hashlib
+import subprocess
+
+import pytest
+
+from quorate.api.operations.nodes import apt
+from quorate.base.settings import Settings
+from quorate.schema import ApiError
+from tests.unit.api.cluster_world import Api
+
+pytestmark = pytest.mark.real
+
+APT = "/nodes/n1/apt"
+
+
+def stanza(name, version, **more):
+    fields = {"Package": name, "Version": version, "Architecture": "all", "Maintainer": "nobody", **more}
+    fields |= {
+        "Section": "admin",
+        "Priority": "optional",
+        "Description": f"the {name}\n First.\n .\n Second.",
+    }
+    return "".join(f"{key}: {value}\n" for key, value in fields.items()) + "\n"
+
+
+def publish(settings, *packages):
+    """Write the repository's indexes; ``packages``: name, version, dependencies."""
+    directory = settings.at("/repo")
+    index = "".join(
+        stanza(name, version, Filename=f"./{name}.deb", Size=1, **({"Depends": needs} if needs else {}))
+        for name, version, needs in packages
+    ).encode()
+    (directory / "Packages").write_bytes(index)
+    (directory / "Release").write_text(
+        f"Origin: Example\nLabel: Updates\nDate: Sat, 01 Jan 2022 00:00:00 UTC\n"
+        f"Changelogs: copy:{directory}/changelogs/@CHANGEPATH@\n"
+        f"SHA256:\n {hashlib.sha256(index).hexdigest()} {len(index)} Packages\n"
+    )
+    for cached in settings.at("/var/lib/apt/lists").glob("*_*"):
+        cached.unlink()  # APT compares times in seconds
+
+
+@pytest.fixture
+def api(tmp_path, monkeypatch):
+    settings = Settings(root=tmp_path)
+    directories = "etc/apt/sources.list.d etc/apt/preferences.d etc/apt/apt.conf.d var/lib/apt/lists/partial"
+    for name in f"{directories} var/cache/apt/archives/partial var/lib/dpkg repo".split():
+        (tmp_path / name).mkdir(parents=True)
+    (tmp_path / "apt.conf").write_text(f'Dir "{tmp_path}/";\nAPT::Sandbox::User "root";\n')
+    monkeypatch.setenv("APT_CONFIG", str(tmp_path / "apt.conf"))
+    monkeypatch.setenv("DPKG_ADMINDIR", str(tmp_path / "var/lib/dpkg"))
+    settings.at("/etc/apt/sources.list").write_text(f"deb [trusted=yes] copy:{tmp_path}/repo ./\n")
+    settings.at("/var/lib/dpkg/status").write_text(
+        stanza("quorate", "1.0", Status="install ok installed")
+        + stanza("corosync", "3.1", Status="hold ok installed")
+        + stanza("fuse3", "3.14", Status="install ok unpacked")
+        + stanza("lxc", "5.0", Status="deinstall ok config-files")
+    )
+    publish(settings, ("quorate", "1:2.0~rc1", "libnew++"), ("libnew++", "1", ""), ("corosync", "3.2", ""))
+    monkeypatch.setattr(apt, "start_worker", lambda _type, _id, _user, work, _settings: work("") or "UPID")
+    return Api(settings)
+
+
+def test_refresh_finds_upgrades_and_new_dependencies_but_no_held_packages(api):
+    assert api("GET", APT) == [{"id": name} for name in ("changelog", "repositories", "update", "versions")]
+    assert api("GET", f"{APT}/update") == []
+    api("POST", f"{APT}/update")
+    added, upgraded = api("GET", f"{APT}/update")
+    assert (added["Package"], added["Version"], "OldVersion" in added) == ("libnew++", "1", False)
+    assert upgraded == {
+        "Package": "quorate",
+        "OldVersion": "1.0",
+        "Version": "1:2.0~rc1",
+        "Arch": "all",
+        "Origin": "Example",
+        "Section": "admin",
+        "Priority": "optional",
+        "Title": "the quorate",
+        "Description": "First.\n\nSecond.",
+    }
+
+
+def test_versions_lists_installed_packages_with_their_candidates(api):
+    api("POST", f"{APT}/update", quiet="1")
+    rows = api("GET", f"{APT}/versions")
+    assert [(row["Package"], row["OldVersion"], row["Version"], row["CurrentState"]) for row in rows] == [
+        ("quorate", "1.0", "1:2.0~rc1", "Installed"),
+        ("corosync", "3.1", "3.2", "Installed"),
+        ("fuse3", "3.14", "3.14", "UnPacked"),
+    ]
+    assert ["RunningKernel" in row for row in rows] == [True, False, False]
+
+
+def test_refresh_fails_if_one_repository_does(api, capfd):
+    api.settings.at("/etc/apt/sources.list.d/gone.list").write_text(f"deb copy:{api.settings.root}/gone ./\n")
+    with pytest.raises(ApiError, match=r"apt-get update .* exit code 100"):
+        api("POST", f"{APT}/update", quiet="1")
+    assert "/gone" in capfd.readouterr().err
+
+
+def test_each_update_is_notified_once(api, monkeypatch):
+    events = []
+    monkeypatch.setattr(apt, "send_detached", lambda _, event: events.append(event))
+    api("POST", f"{APT}/update")
+    assert events == []
+    for _ in range(2):
+        api("POST", f"{APT}/update", notify="1")
+    (event,) = events
+    assert event.fields == {"type": "package-updates", "hostname": "n1"}
+    assert "quorate: 1.0 -> 1:2.0~rc1\n" in event.text
+    assert [row["NotifyStatus"] for row in api("GET", f"{APT}/update")] == ["1", "1:2.0~rc1"]
+    publish(api.settings, ("quorate", "1:2.0", ""))
+    api("POST", f"{APT}/update", notify="1")
+    assert len(events) == 2
+
+
+def test_changelog_is_fetched_for_exactly_the_named_package(api):
+    file = api.settings.at("/repo/changelogs/c/corosync/corosync_3.2")
+    file.parent.mkdir(parents=True)
+    file.write_text("corosync (3.2) stable; urgency=low\n")
+    api("POST", f"{APT}/update")
+    assert api("GET", f"{APT}/changelog", name="corosync", version="3.2") == file.read_text()
+    assert api("GET", f"{APT}/changelog", name="corosync") == file.read_text()
+    for wrong, problem in (
+        ({"name": "coro.ync"}, "Unable to locate package"),
+        ({"name": "corosync", "version": "9"}, "'9' for 'corosync' was not found"),
+        ({"name": "quorate"}, "Changelog unavailable"),
+        ({"name": "-ofoo"}, "verification failed"),
+    ):
+        with pytest.raises(ApiError, match=problem):
+            api("GET", f"{APT}/changelog", **wrong)
+
+
+LIST = """\
+# Updates
+deb [ arch=amd64,arm64 signed-by=/key.gpg ] https://al:pw@example.invalid/ stable main contrib # ours
+  #deb-src http://example.invalid/debian stable main
+# deb cdrom:[Debian 12 DVD]/ bookworm main
+# deb packages come from: the mirror
+"""
+SOURCES = """\
+# Büro
+Types: deb deb-src
+uris: http://example.invalid/a
+ http://example.invalid/b
+Suites: stable
+Components: main
+Signed-By: /key.gpg
+
+Enabled: no
+Types: deb
+URIs: http://example.invalid/flat
+Suites: ./
+"""
+
+
+def test_repositories_of_both_formats_are_listed_without_credentials(api):
+    api.settings.at("/etc/apt/sources.list").write_text(LIST)
+    api.settings.at("/etc/apt/sources.list.d/more.sources").write_text(SOURCES)
+    api.settings.at("/etc/apt/sources.list.d/old.list.bak").write_text("nonsense")
+    result = api("GET", f"{APT}/repositories")
+    assert result["errors"] == []
+    lines, stanzas = (file["repositories"] for file in result["files"])
+    assert lines[0] == {
+        "Types": ["deb"],
+        "URIs": ["https://***@example.invalid/"],
+        "Suites": ["stable"],
+        "Components": ["main", "contrib"],
+        "Options": [
+            {"Key": "arch", "Values": ["amd64", "arm64"]},
+            {"Key": "signed-by", "Values": ["/key.gpg"]},
+        ],
+        "Comment": "ours",
+        "FileType": "list",
+        "Enabled": 1,
+    }
+    assert [(line["URIs"], line["Enabled"]) for line in lines[1:]] == [
+        (["http://example.invalid/debian"], 0),
+        (["cdrom:[Debian 12 DVD]/"], 0),
+    ]
+    assert [(len(each["URIs"]), each["Enabled"], each.get("Comment")) for each in stanzas] == [
+        (2, 1, "Büro"),
+        (1, 0, None),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("name", "content"),
+    [
+        *(
+            (name, save(text))
+            for name, text in (("a.list", LIST), ("a.sources", SOURCES))
+            for save in (
+                lambda text: text.replace("\n", "\r\n").encode(),
+                lambda text: text.rstrip().encode("latin-1"),
+                lambda text: codecs.BOM_UTF8 + text.encode(),
+                lambda text: b"",
+            )
+        ),
+        ("a.list", LIST.encode("utf-16")),
+        ("a.list", b"deb http://example.invalid/debian stable\n"),
+        ("a.list", b"deb http://example.invalid/debian ./ main\n"),
+        ("a.list", b"<html>404</html>\n"),
+        ("a.list", SOURCES.encode()),
+        ("a.sources", b"deb http://example.invalid/debian stable main\n"),
+        ("a.sources", b"Types: deb\nSuites: stable\n"),
+        ("a.sources", SOURCES.replace("deb-src", "rpm").encode()),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
+def test_file_is_reported_as_an_error_if_apt_refuses_it(api, name, content):
+    api.settings.at(f"/etc/apt/sources.list.d/{name}").write_bytes(content)
+    listed = subprocess.run(["apt-get", "update", "--print-uris"], capture_output=True, check=False)
+    errors = api("GET", f"{APT}/repositories")["errors"]
+    assert [error["path"] for error in errors] == [f"/etc/apt/sources.list.d/{name}"] * bool(
+        listed.returncode
+    )
