@@ -6,6 +6,7 @@ import shlex
 import sys
 import time
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Any, Final
 
 from quorate.api.operations.nodes.guest_status import OPERATIONS as STATUS
@@ -16,10 +17,11 @@ from quorate.cli.operation_commands import by_name, call
 from quorate.cli.qm_command import own_command
 from quorate.cli.qm_status import status_command
 from quorate.config.keyvalue import escape
-from quorate.guests.qemu.command import command_line, pretty
+from quorate.guests.qemu.command import build, pretty
 from quorate.guests.qemu.configuration import read_config
 from quorate.guests.qemu.launch import machine_of
 from quorate.guests.qemu.runtime import running_pid
+from quorate.guests.qemu.saved_state import SavedState
 from quorate.guests.shown_config import CURRENT, snapshots
 from quorate.node.host import Host
 from quorate.schema import Boolean, String
@@ -124,8 +126,15 @@ def _show_command(settings: Settings, params: dict[str, Any]) -> int:
     if snapshot is not None and snapshot not in snapshots(file):
         raise CommandFailed(f"snapshot '{snapshot}' does not exist")
     conf = file[snapshot] if snapshot is not None else file.current
-    words = command_line(vmid, conf.values, machine_of(host))
-    print(pretty(words) if params.get("pretty") else shlex.join(words))
+    # A saved state is loaded into the hardware that it was taken from
+    state = SavedState.of(conf.values)
+    node = (
+        machine_of(host, machine=state.machine or None, cpu=state.cpu or None) if state else machine_of(host)
+    )
+    command = build(vmid, conf.values, replace(node, resumes=state is not None))
+    print(pretty(command.argv) if params.get("pretty") else shlex.join(command.argv))
+    for note in command.notes:
+        print(note, file=sys.stderr)
     return 0
 
 

@@ -7,12 +7,13 @@ from types import SimpleNamespace
 
 import pytest
 
-from quorate.guests.migration import hardware, source
+from quorate.guests.migration import source
 from quorate.guests.migration.hardware import Hardware, check_hardware, running_hardware
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.records import Outgoing
 from quorate.guests.migration.source import Journey, There, Way
 from quorate.guests.migration.target import EXTENSIONS
+from quorate.guests.qemu import running
 from quorate.node.host import Host
 from tests.unit.api.test_vm_operations import api as api
 
@@ -39,7 +40,7 @@ def test_hardware_is_read_from_our_own_options(api, monkeypatch):
     argv = ["qemu", "-cpu", "kvm64,enforce", "-machine", "type=pc,accel=kvm", "-cpu", "from-args"]
     api.settings.at("/proc/7").mkdir(parents=True)
     api.settings.at("/proc/7/cmdline").write_text("\0".join(argv))
-    monkeypatch.setattr(hardware, "running_pid", lambda *_: 7)
+    monkeypatch.setattr(running, "running_pid", lambda *_: 7)
     found = running_hardware(Host(settings=api.settings, node="n1"), 100, "pc-i440fx-7.2")
     assert found == Hardware(machine="pc-i440fx-7.2", cpu="kvm64,enforce", kvm=True)
 

@@ -117,7 +117,7 @@ def test_an_incoming_migration_waits() -> None:
         ({"cores": "8"}, "MAX 4 vcpus allowed per VM on this node"),
         ({"cores": "many"}, "'cores': 'many' is no number"),
         ({"memory": "8"}, "'memory': '8' is no number of MiB from 16 up"),
-        ({"scsi0": "images/a.raw"}, "'scsi0': 'images/a.raw' is neither a volume nor an absolute path"),
+        ({"scsi0": "images/a.raw"}, "'scsi0': 'images/a.raw' is neither a volume"),
         ({"net0": "hub=BC:24:11:12:34:56"}, "unable to parse value of 'net0'"),
         ({"vga": "qxl"}, "display 'qxl' is not supported"),
     ],

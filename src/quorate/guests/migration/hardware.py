@@ -8,10 +8,13 @@ from dataclasses import dataclass
 from typing import Any
 
 from quorate.base.commands import CommandError
+from quorate.guests.migration.edges import failing
 from quorate.guests.migration.processors import QEMU
 from quorate.guests.migration.protocol import MigrationError
+from quorate.guests.qemu.hardware.context import Layout
+from quorate.guests.qemu.hardware.layout import is_legacy_machine
 from quorate.guests.qemu.launch import machine_of
-from quorate.guests.qemu.runtime import running_pid
+from quorate.guests.qemu.running import running_argv
 from quorate.node.host import Host
 from quorate.schema.properties import properties
 
@@ -21,24 +24,25 @@ class Hardware:
     """What the source node chose at the guest's start. Left to itself, the target might choose otherwise."""
 
     machine: str
-    """With its version, such as ``pc-i440fx-7.2``."""
+    """With its version, and its revision unless it has the legacy layout: ``pc-i440fx-7.2+pve0``."""
     cpu: str
     """The value of QEMU's ``-cpu``."""
     kvm: bool
+    mtus: str = ""
+    """The MTUs that the guest was told, as the value of `RUNNING_MTUS`."""
 
 
-def running_hardware(host: Host, vmid: int, machine: str) -> Hardware:
+def running_hardware(host: Host, vmid: int, machine: str, mtus: str = "") -> Hardware:
     """Read CPU and accelerator from QEMU's command line. Raises MigrationError.
 
     The first of each option is ours. Later ones come from ``args``, which the target appends too.
     """
-    try:
-        path = host.settings.at(f"/proc/{running_pid(host.settings, vmid)}/cmdline")
-        argv = path.read_text("utf-8", "replace").split("\0")
-        cpu, options = (argv[argv.index(option) + 1] for option in ("-cpu", "-machine"))
-    except (OSError, ValueError) as err:
-        raise MigrationError(f"unable to read the command line of VM {vmid}: has it just stopped?") from err
-    return Hardware(machine=machine, cpu=cpu, kvm=properties(options, "type").get("accel") == "kvm")
+    with failing():
+        argv = running_argv(host, vmid)
+    cpu, options = (argv[argv.index(option) + 1] for option in ("-cpu", "-machine"))
+    return Hardware(
+        machine=machine, cpu=cpu, kvm=properties(options, "type").get("accel") == "kvm", mtus=mtus
+    )
 
 
 def offered_hardware(host: Host) -> dict[str, object]:
@@ -48,7 +52,16 @@ def offered_hardware(host: Host) -> dict[str, object]:
     except CommandError as err:
         raise MigrationError(f"node '{host.node}' cannot run VMs (install qemu-system-x86): {err}") from err
     machines = [line.split()[0] for line in listing.splitlines()[1:] if line.strip()]
-    return {"machines": machines, "kvm": machine_of(host).kvm}
+    return {"machines": machines, "kvm": machine_of(host).kvm, "layouts": [Layout.STANDARD.value]}
+
+
+def check_layout(vmid: int, hardware: Hardware, node: str, offer: Mapping[str, Any]) -> None:
+    """Raise MigrationError if ``node`` knows only the legacy layout, and the guest has another."""
+    if not is_legacy_machine(hardware.machine) and Layout.STANDARD.value not in offer.get("layouts", ()):
+        raise MigrationError(
+            f"VM {vmid} runs with virtual hardware that the older version on node '{node}' cannot provide:"
+            " upgrade that node first"
+        )
 
 
 def check_hardware(vmid: int, hardware: Hardware, node: str, offer: Mapping[str, Any]) -> None:
@@ -58,15 +71,16 @@ def check_hardware(vmid: int, hardware: Hardware, node: str, offer: Mapping[str,
             f"VM {vmid} runs under KVM, which is not available on node '{node}': enable virtualization in"
             " that node's firmware, or shut the VM down and migrate it offline"
         )
-    if hardware.machine in offer["machines"]:
+    machine = hardware.machine.partition("+")[0]
+    if machine in offer["machines"]:
         return
-    family = hardware.machine.rpartition("-")[0]
+    family = machine.rpartition("-")[0]
     versions = [name for name in offer["machines"] if re.fullmatch(rf"{re.escape(family)}-\d+\.\d+", name)]
     advice = "shut the VM down and migrate it offline"
     if versions:
         newest = max(versions, key=lambda name: [int(part) for part in name.rpartition("-")[2].split(".")])
         advice += f", or run 'qm set {vmid} --machine {newest}' and stop and start the VM"
     raise MigrationError(
-        f"VM {vmid} runs as machine type '{hardware.machine}', which QEMU on node '{node}' does not have:"
+        f"VM {vmid} runs as machine type '{machine}', which QEMU on node '{node}' does not have:"
         f" upgrade that node, {advice}"
     )

@@ -14,7 +14,7 @@ from quorate.guests import recovery_notes
 from quorate.guests.migration.copy import copy_disk
 from quorate.guests.migration.disks import Plan, entries_of, rename_volumes, restore_entries, target_of
 from quorate.guests.migration.edges import KeptMonitor, failing, nbd_socket, release_volumes, remove_sockets
-from quorate.guests.migration.hardware import Hardware, check_hardware
+from quorate.guests.migration.hardware import Hardware, check_hardware, check_layout
 from quorate.guests.migration.memory import Limits
 from quorate.guests.migration.preflight import VolumePlan
 from quorate.guests.migration.processors import own_flags, refusal
@@ -34,6 +34,7 @@ from quorate.guests.migration.transfer import cancel, mirror, proceed, send_memo
 from quorate.guests.migration.tunnel import ANSWER_SECONDS, Tunnel
 from quorate.guests.qemu.configuration import check_lock, config_lock, owner_of, read_config, write_config
 from quorate.guests.qemu.control import end_process
+from quorate.guests.qemu.hardware.nics import RUNNING_MTUS
 from quorate.guests.qemu.image_locks import inherited_locks
 from quorate.guests.qemu.monitor import Monitor
 from quorate.guests.qemu.run_state import reactivate_disks
@@ -379,9 +380,11 @@ class There:
         except MigrationError as err:
             if not str(err).startswith("unknown order"):
                 raise
-            return  # version 0.1.0
-        journey.features = offer["features"]
+            offer = {}  # version 0.1.0
         if hardware is not None:
+            check_layout(journey.record.vmid, hardware, journey.record.target, offer)
+        journey.features = offer.get("features", journey.features)
+        if hardware is not None and offer:
             check_hardware(journey.record.vmid, hardware, journey.record.target, offer)
 
     def _check_processor(self, model: str) -> None:
@@ -436,6 +439,8 @@ class There:
             journey.say(f"keeping locking=off for {', '.join(unlocked)}: the image is still locked")
         if way.hardware is not None and not way.hardware.kvm:
             conf["kvm"] = "0"  # also where the target has KVM: the guest would see another CPU
+        if way.hardware is not None and way.hardware.mtus:
+            conf[RUNNING_MTUS] = way.hardware.mtus
         wanted = Start(
             type=way.type,
             address=journey.record.address,

@@ -30,6 +30,7 @@ from quorate.guests.migration.situation import Situation
 from quorate.guests.migration.source import DECISION_SECONDS, Here, Journey, There, Way
 from quorate.guests.qemu.monitor import Monitor
 from quorate.guests.qemu.run_state import require_sendable
+from quorate.guests.qemu.running import running_machine, running_mtus
 from quorate.guests.watcher import watched
 from quorate.node.host import Host
 
@@ -112,7 +113,7 @@ def _prepare(host: Host, vmid: int, wishes: Wishes, say: Callable[[str], None]) 
     say(f"starting migration of VM {vmid} to node '{wishes.target}' ({address})")
     for disk in plan.local:
         say(f"found local disk '{disk.file}' ({disk.why})")
-    was_paused, machine, kvm = _state(host, vmid) if running else (False, None, False)
+    was_paused, machine, kvm, mtus = _state(host, vmid) if running else (False, None, False, "")
     record = Outgoing(
         vmid=vmid,
         target=wishes.target,
@@ -131,7 +132,7 @@ def _prepare(host: Host, vmid: int, wishes: Wishes, say: Callable[[str], None]) 
         * allowed_speed(wishes.bwlimit, _speeds(plan, situation, wishes), usual.speeds, free=wishes.free),
         machine=machine,
         processor=model_of(conf) if kvm else None,
-        hardware=running_hardware(host, vmid, machine) if machine is not None else None,
+        hardware=running_hardware(host, vmid, machine, mtus) if machine is not None else None,
     )
     return Journey(host, record, way, say)
 
@@ -144,14 +145,14 @@ def _speeds(plan: disks.Plan, situation: Situation, wishes: Wishes) -> list[dict
     return [each if isinstance(each, dict) else {} for each in found]
 
 
-def _state(host: Host, vmid: int) -> tuple[bool, str, bool]:
-    """Whether the guest is paused, the machine type that it runs with, and whether on KVM."""
+def _state(host: Host, vmid: int) -> tuple[bool, str, bool, str]:
+    """Return whether the guest is paused, its machine type, whether it runs on KVM, and its MTUs."""
     with failing(), Monitor(host.settings, vmid) as monitor:
         state = monitor.execute("query-status")["status"]
         require_sendable(vmid, state)
-        machine = monitor.execute("qom-get", {"path": "/machine", "property": "type"})
+        machine = running_machine(host, vmid, monitor)
         kvm = monitor.execute("query-kvm")["enabled"]
-    return state != "running", str(machine).removesuffix("-machine"), bool(kvm)
+        return state != "running", machine, bool(kvm), running_mtus(machine, monitor)
 
 
 def _go(journey: Journey, begin: Begin) -> None:

@@ -9,18 +9,21 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
-from quorate.guests.qemu.devices import boot_order, drive_options, nic_options
-from quorate.guests.qemu.drives import drives
-from quorate.guests.qemu.firmware import firmware_options
+from quorate.guests.qemu.firmware import firmware
+from quorate.guests.qemu.hardware import legacy
+from quorate.guests.qemu.hardware.backends import check_formats
+from quorate.guests.qemu.hardware.boot import boot_indexes
 from quorate.guests.qemu.hardware.chipset import chipset, virtio_iommu
 from quorate.guests.qemu.hardware.clock import clock
 from quorate.guests.qemu.hardware.context import CommandLineError as CommandLineError, Layout, NodeFacts, Vm
 from quorate.guests.qemu.hardware.cpu import CPU_MODELS as CPU_MODELS, cpu
+from quorate.guests.qemu.hardware.disks import disks
 from quorate.guests.qemu.hardware.display import DISPLAYS as DISPLAYS, display
-from quorate.guests.qemu.hardware.items import Chardev, Device, Item, MachineProperty, Option, rendered
+from quorate.guests.qemu.hardware.items import Chardev, Device, Item, MachineProperty, Option, arguments
+from quorate.guests.qemu.hardware.layout import choose_layout, marker
 from quorate.guests.qemu.hardware.machine_type import (
     check_installed,
     effective_type,
@@ -29,11 +32,12 @@ from quorate.guests.qemu.hardware.machine_type import (
     windows_level,
 )
 from quorate.guests.qemu.hardware.memory import MIN_MEMORY as MIN_MEMORY, memory, memory_of as memory_of
+from quorate.guests.qemu.hardware.nics import nics
 from quorate.guests.qemu.hardware.peripherals import agent_enabled as agent_enabled, peripherals
 from quorate.guests.qemu.hardware.smbios import smbios
-from quorate.guests.qemu.hardware.usage import Tracked, Usage
-from quorate.guests.qemu.tpm import tpm_options
-from quorate.guests.qemu.volume_access import default_cache, escaped, fallback_aio
+from quorate.guests.qemu.hardware.usage import Usage
+from quorate.guests.qemu.tpm import tpm_device
+from quorate.guests.qemu.volume_access import escaped
 from quorate.guests.startup import is_true
 from quorate.schema.properties import properties
 
@@ -46,31 +50,44 @@ Machine = NodeFacts
 
 _BUILDERS: Final[tuple[Callable[[Vm], Iterable[Item]], ...]] = (
     smbios,
+    firmware,
     cpu,
     memory,
     clock,
     display,
     peripherals,
+    tpm_device,
+    disks,
+    nics,
 )
+
+
+_UNSUPPORTED: Final = {"amd-sev": "AMD SEV", "intel-tdx": "Intel TDX"}
+"""Without them the guest would run with unencrypted memory."""
 
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """``unused`` names the keys and sub-keys of the config that have no effect."""
+    """``notes``: lines for the start's log and ``qm showcmd``, about what in ``unused`` has no effect."""
 
     argv: list[str]
+    layout: Layout
     unused: list[str]
+    notes: list[str]
 
 
 def describe(vmid: int, conf: Mapping[str, str], node: NodeFacts) -> Vm:
-    """Return the VM as the builders see it. Raises CommandLineError."""
-    usage = Usage(conf)
+    """Return the VM as the builders see it. Raises ValueError."""
+    usage, layout = Usage(conf), choose_layout(conf, node)
     options = usage.track("machine", properties(usage.conf.get("machine", ""), "type"))
+    if layout is Layout.LEGACY:
+        options = {"type": options.get("type", "")}  # the release ignored the other sub-keys
     try:
         machine = machine_type(options)
         if node.machine:
             machine = machine_type({**options, **properties(node.machine, "type")})
-        machine = effective_type(machine, conf, node.qemu)
+        if layout is Layout.STANDARD:
+            machine = effective_type(machine, conf, node.qemu)
         check_installed(machine, node.qemu, node.name)
     except ValueError as err:
         raise CommandLineError(f"'machine': {err}") from err
@@ -80,25 +97,41 @@ def describe(vmid: int, conf: Mapping[str, str], node: NodeFacts) -> Vm:
         machine=machine,
         version=version_of(machine, node.qemu),
         windows=windows_level(conf.get("ostype")),
-        layout=Layout.STANDARD,
+        layout=layout,
         kvm=uses_kvm(usage.conf, available=node.kvm),
         usage=usage,
     )
 
 
+def items(vm: Vm) -> list[Item]:
+    """Return the VM's hardware in the order in which QEMU must create it. Raises ValueError."""
+    check_formats(vm.usage.conf.untracked)
+    if vm.layout is Layout.LEGACY:
+        return list(legacy.machine(vm, boot_indexes(vm)))
+    devices = [item for builder in _BUILDERS for item in builder(vm)]
+    if missing := vm.usage.missing_devices():
+        raise CommandLineError(f"this version cannot provide {', '.join(missing)}: remove it from the config")
+    buses = {str(item.properties.get("bus")) for item in devices if isinstance(item, Device)}
+    return [*_behaviour(vm), *chipset(vm, buses), *devices, *virtio_iommu(vm)]
+
+
 def build(vmid: int, conf: Mapping[str, str], node: NodeFacts, *, incoming: str | None = None) -> Command:
     """Build the command for a config. Raises CommandLineError.
 
-    ``incoming``: where a migration comes in, ``defer`` or ``unix:PATH``; the guest then waits.
+    ``incoming``: where a migration or saved state comes in, ``defer`` or ``unix:PATH``; the guest then waits.
     """
     try:
-        vm = describe(vmid, conf, node)
-        argv = [PROGRAM, *_argv(vm), *shlex.split(vm.conf.get("args", ""))]
+        vm = describe(vmid, conf, replace(node, resumes=True) if incoming else node)
+        if not (vm.node.resumes and vm.layout is Layout.LEGACY):
+            _check_platform(vm)
+        argv = [PROGRAM, *arguments([*_process(vm), *items(vm)]), *shlex.split(vm.conf.get("args", ""))]
     except CommandLineError:
         raise
     except ValueError as err:
         raise CommandLineError(str(err)) from err
-    return Command([*argv, *(["-incoming", incoming, "-S"] if incoming else [])], vm.usage.unused())
+    unused = vm.usage.unused()
+    argv += ["-incoming", incoming, "-S"] if incoming else []
+    return Command(argv, vm.layout, unused, list(_notes(vm, unused)))
 
 
 def command_line(
@@ -139,27 +172,30 @@ def without_effect(conf: Mapping[str, str]) -> list[str]:
     return build(0, conf, NodeFacts(kvm=True, processors=1 << 20, path_of=lambda volume: f"/{volume}")).unused
 
 
-def _argv(vm: Vm) -> Iterator[str]:
-    devices = [item for builder in _BUILDERS for item in builder(vm)]
-    buses = {str(item.properties.get("bus")) for item in devices if isinstance(item, Device)}
-    machine = {"type": vm.machine.name, "accel": "kvm" if vm.kvm else "tcg"}
-    extra = {}
-    for item in (*_process(vm), *chipset(vm, buses), *devices, *virtio_iommu(vm)):
-        if isinstance(item, MachineProperty):
-            extra[item.name] = item.value
-        else:
-            yield from item.argv()
-    host, order = vm.node, boot_order(vm.conf)
-    yield from firmware_options(vm.conf, host.path_of, host.access_of, host.is_padded)
-    yield from tpm_options(vm.vmid, vm.conf)
-    vm.conf.get("tpmstate0")
-    disks = _with_safe_aio(vm.conf, host)
-    yield from drive_options(disks, host.path_of, order, aio=host.aio, access_of=host.access_of)
-    yield from nic_options(vm.vmid, vm.conf, order, vhost=host.vhost)
-    yield from ("-machine", ",".join(rendered({**machine, **extra})))
+def _check_platform(vm: Vm) -> None:
+    if (arch := vm.conf.get("arch", "x86_64")) != "x86_64":
+        raise CommandLineError(f"'arch': {arch} is not supported, only x86_64")
+    for key, feature in _UNSUPPORTED.items():
+        if key in vm.conf:
+            raise CommandLineError(
+                f"'{key}': {feature} is not supported; delete the option to run with unencrypted memory"
+            )
+
+
+def _notes(vm: Vm, unused: list[str]) -> Iterator[str]:
+    if not unused:
+        return
+    yield f"settings without effect: {', '.join(unused)}"
+    if vm.layout is Layout.LEGACY:
+        yield (
+            f"VM {vm.vmid} has the legacy layout of version 0.1.0, which lacks newer settings; see"
+            f" 'qm set {vm.vmid} --layout standard' in the guide to VM hardware"
+        )
 
 
 def _process(vm: Vm) -> Iterator[Item]:
+    yield MachineProperty("type", vm.machine.name)
+    yield MachineProperty("accel", "kvm" if vm.kvm else "tcg")
     yield Option("-name", f"{escaped(vm.conf.get('name', f'vm{vm.vmid}'))},debug-threads=on")
     yield Option("-no-shutdown")
     yield Chardev("socket", {"id": "qmp", "path": vm.runtime_file("qmp"), "server": True, "wait": False})
@@ -168,20 +204,13 @@ def _process(vm: Vm) -> Iterator[Item]:
     yield Option("-mon", "chardev=qmp-event,mode=control")
     yield Option("-pidfile", vm.runtime_file("pid"))
     yield Option("-daemonize")
+
+
+def _behaviour(vm: Vm) -> Iterator[Item]:
+    yield marker(vm)
     yield Option("-nodefaults")
     yield Option("-boot", "menu=on,strict=on,reboot-timeout=1000")
     if vm.flag("freeze"):
         yield Option("-S")
     if not vm.flag("reboot", default=True):
         yield Option("-no-reboot")
-
-
-def _with_safe_aio(conf: Mapping[str, str], host: Machine) -> Mapping[str, str]:
-    """Default to another AIO mode on volumes for which io_uring is not safe."""
-    changed = dict(conf.untracked if isinstance(conf, Tracked) else conf)
-    for key, drive in drives(conf):
-        if drive.volume and "aio" not in drive.options and not host.supports_io_uring(drive.volume):
-            access = host.access_of(drive.volume)
-            cache = None if drive.is_cdrom else drive.options.get("cache", default_cache(access, None))
-            changed[key] = drive.with_options(aio=fallback_aio(access, cache)).to_text()
-    return changed

@@ -6,12 +6,12 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from quorate.guests.qemu.drives import Drive
+from quorate.guests.qemu.hardware.context import NodeFacts, Vm
+from quorate.guests.qemu.hardware.items import Item, Option, arguments
 from quorate.guests.qemu.volume_access import (
-    AccessOf,
     Protocol,
     VolumeAccess,
     escaped,
-    plain_file,
     protocol_options,
 )
 from quorate.guests.startup import is_true
@@ -37,22 +37,35 @@ _FILES: Final = {
     "4m": Firmware(f"{DIRECTORY}/OVMF_CODE_4M.fd", f"{DIRECTORY}/OVMF_VARS_4M.fd"),
 }
 
-_SECURE: Final = Firmware(f"{DIRECTORY}/OVMF_CODE_4M.secboot.fd", f"{DIRECTORY}/OVMF_VARS_4M.ms.fd", True)
+_SECURE_CODE: Final = f"{DIRECTORY}/OVMF_CODE_4M.secboot.fd"
+_ENROLLED_VARIABLES: Final = f"{DIRECTORY}/OVMF_VARS_4M.ms.fd"
+
+
+def firmware(vm: Vm) -> Iterator[Item]:
+    """Yield the flash drives of a VM with OVMF."""
+    if vm.ovmf:
+        drive = vm.drive(KEY) if KEY in vm.conf else None
+        yield from flash_drives(files_for(drive, secure_boot=vm.q35), drive, vm.node, limit_paths=True)
 
 
 def firmware_of(conf: Mapping[str, str]) -> Firmware | None:
-    """None: the VM has a BIOS. Raises ValueError."""
+    """Return OVMF's files for a config; None if the VM has a BIOS. Raises ValueError."""
     if conf.get("bios") != "ovmf":
         return None
-    if KEY not in conf:
-        return _FILES["4m"]
-    # The disk says which size it was made for
-    options = Drive.parse(conf[KEY]).options
-    size = options.get("efitype", "2m")
-    is_secure = (
-        is_true(options.get("pre-enrolled-keys")) and size == "4m" and "q35" in conf.get("machine", "")
-    )
-    return _SECURE if is_secure else _FILES[size]
+    drive = Drive.parse(conf[KEY]) if KEY in conf else None
+    return files_for(drive, secure_boot="q35" in conf.get("machine", ""))
+
+
+def files_for(drive: Drive | None, *, secure_boot: bool) -> Firmware:
+    """Return the files that fit an EFI disk. ``secure_boot``: the chipset can protect the variables."""
+    if drive is None:
+        return _FILES["4m"]  # nothing is stored, and Debian 13 has no other size
+    if drive.options.get("efitype") != "4m":
+        return _FILES["2m"]
+    files = _FILES["4m"]
+    if is_true(drive.options.get("pre-enrolled-keys")):
+        files = files._replace(variables=_ENROLLED_VARIABLES)
+    return files._replace(code=_SECURE_CODE, secure=True) if secure_boot else files
 
 
 def variable_store_size(drive: Drive) -> int:
@@ -72,35 +85,35 @@ def missing_file_error(path: str, node: str) -> str:
     )
 
 
-def firmware_options(
-    conf: Mapping[str, str],
-    path_of: Callable[[str], str],
-    access_of: AccessOf = plain_file,
-    is_padded: Callable[[str], bool] = lambda _volid: False,
-) -> Iterator[str]:
+def flash_drives(
+    files: Firmware, drive: Drive | None, node: NodeFacts, *, limit_paths: bool = False
+) -> Iterator[Item]:
     """Yield the two flash drives. Without an EFI disk, the guest's changes are lost when the VM stops.
 
-    ``is_padded``: whether a storage has rounded up the size of the volume with this ID.
+    ``limit_paths``: treat a disk that is not a volume, whose size is unknown, as padded.
     """
-    firmware = firmware_of(conf)
-    if firmware is None:
+    if files.secure:
+        yield Option("-global", "driver=cfi.pflash01,property=secure,value=on")
+    yield Option("-drive", f"if=pflash,unit=0,format=raw,readonly=on,file={files.code}")
+    if drive is None:
+        yield Option("-drive", f"if=pflash,unit=1,format=raw,snapshot=on,file={files.variables}")
         return
-    if firmware.secure:
-        yield from ("-global", "driver=cfi.pflash01,property=secure,value=on")
-    yield from ("-drive", f"if=pflash,unit=0,format=raw,readonly=on,file={firmware.code}")
-    if KEY not in conf:
-        yield from ("-drive", f"if=pflash,unit=1,format=raw,snapshot=on,file={firmware.variables}")
-        return
-    drive = Drive.parse(conf[KEY])
-    path = path_of(drive.file) if drive.volume else drive.file
-    access = access_of(drive.file) if drive.volume else VolumeAccess()
+    path = node.path_of(drive.file) if drive.volume else drive.file
+    access = node.access_of(drive.file) if drive.volume else VolumeAccess()
     if access.protocol is Protocol.RBD:  # OVMF writes byte by byte, which takes minutes with other policies
         path += ":rbd_cache_policy=writeback"
     options = [f"format={drive.format}", f"file={escaped(path)}", *protocol_options(access)]
-    if drive.volume and is_padded(drive.file):
+    if node.is_padded(drive.file) if drive.volume else limit_paths:
         # The flash is mapped downwards from the firmware's code: a longer one would misplace the variables
         if drive.format != "raw":
             options = ["format=raw", f"file.driver={drive.format}", f"file.file.filename={escaped(path)}"]
             options += protocol_options(access, "file.file")
-        options.append(f"size={firmware.size}")
-    yield from ("-drive", ",".join([f"if=pflash,unit=1,id=drive-{KEY}", *options]))
+        options.append(f"size={files.size}")
+    yield Option("-drive", ",".join([f"if=pflash,unit=1,id=drive-{KEY}", *options]))
+
+
+def firmware_options(conf: Mapping[str, str], path_of: Callable[[str], str]) -> Iterator[str]:
+    """Yield the flash drives as arguments, for EFI disks that are files of the exact size."""
+    if (files := firmware_of(conf)) is not None:
+        drive = Drive.parse(conf[KEY]) if KEY in conf else None
+        yield from arguments(flash_drives(files, drive, NodeFacts(kvm=False, processors=1, path_of=path_of)))

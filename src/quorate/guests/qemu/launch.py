@@ -26,8 +26,9 @@ from quorate.guests.qemu.command import (
     uses_kvm,
     without_locking,
 )
-from quorate.guests.qemu.drives import Drive, nics
+from quorate.guests.qemu.drives import DISKS, Drive, drive_of, nics
 from quorate.guests.qemu.firmware import KEY, firmware_of, missing_file_error
+from quorate.guests.qemu.hardware.context import Layout
 from quorate.guests.qemu.host_resources import prepare_resources
 from quorate.guests.qemu.image_locks import excused_locks
 from quorate.guests.qemu.installed import qemu_version
@@ -38,6 +39,7 @@ from quorate.guests.qemu.termination import kill_process
 from quorate.guests.qemu.volume_access import Protocol, VolumeAccess
 from quorate.guests.qemu.volumes import activate_volumes, deactivate_volumes
 from quorate.guests.qemu.whereabouts import tell
+from quorate.node.bridge_ports import BridgeError, bridge_mtu
 from quorate.node.host import Host
 from quorate.storage.driver import Feature
 from quorate.storage.location import BlockDevice, File, RbdImage
@@ -75,6 +77,7 @@ def machine_of(host: Host, *, machine: str | None = None, cpu: str | None = None
         cpu=cpu,
         name=host.node,
         qemu=qemu_version(host),
+        bridge_mtu=partial(_bridge_mtu, host),
     )
 
 
@@ -122,8 +125,10 @@ def _start(
         command = build(vmid, conf, offered, incoming=incoming)
         if not uses_kvm(conf, available=offered.kvm) and conf.get("kvm") is None:
             host.out.line("KVM does not work on this node: the VM runs by software emulation (slow)")
-        if command.unused:
-            host.out.line(f"settings without effect: {', '.join(command.unused)}")
+        for note in command.notes:
+            host.out.line(note)
+        if incoming is None and command.layout is Layout.STANDARD:
+            _check_content(host, conf)
         share = processor_share(conf)
         bridges = {number: nic for number, nic in nics(conf) if nic.bridge is not None}
         usual = START_SECONDS + max(0, memory_of(conf) // 1024 - START_SECONDS) + 5 * len(bridges)
@@ -157,6 +162,24 @@ def _start(
         raise
     tell(host)
     return pid
+
+
+def _check_content(host: Host, conf: Mapping[str, str]) -> None:
+    storages = Storages(host)
+    for key, drive in ((key, drive_of(key, conf[key])) for key in DISKS if key in conf):
+        storage = drive.file.partition(":")[0]
+        if drive.content == "images" and "images" not in storages.storage(storage).contents:
+            raise GuestError(
+                f"'{key}': storage '{storage}' does not support content-type 'images': add it to the"
+                " storage's content, or move the disk"
+            )
+
+
+def _bridge_mtu(host: Host, bridge: str) -> int | None:
+    try:
+        return bridge_mtu(host, bridge)
+    except BridgeError:
+        return None  # check_taps refuses the start; 'qm showcmd' works without the bridge
 
 
 def _access(storages: Storages, volid: str) -> VolumeAccess:

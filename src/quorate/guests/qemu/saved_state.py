@@ -18,9 +18,11 @@ from quorate.guests.power import GuestError
 from quorate.guests.qemu.command import CommandLineError, memory_of
 from quorate.guests.qemu.configuration import read_config
 from quorate.guests.qemu.drives import Drive, volumes
+from quorate.guests.qemu.hardware.nics import RUNNING_MTUS
 from quorate.guests.qemu.launch import launch
 from quorate.guests.qemu.monitor import Monitor, MonitorError
 from quorate.guests.qemu.run_state import reactivate_disks, require_sendable
+from quorate.guests.qemu.running import running_cpu, running_machine, running_mtus
 from quorate.guests.qemu.runtime import running_pid
 from quorate.guests.qemu.state_streams import StateStream
 from quorate.guests.qemu.state_writers import (
@@ -56,29 +58,31 @@ _ENDED: Final = ("completed", "failed", "cancelled")
 _LOADING: Final = "inmigrate"
 _FINISHING: Final = "finish-migrate"
 
-KEYS: Final = ("vmstate", "runningmachine", "runningcpu")
+KEYS: Final = ("vmstate", "runningmachine", "runningcpu", RUNNING_MTUS)
 """What a configuration says of a state that belongs to it."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class SavedState:
-    """``machine``, ``cpu``: with which the VM ran; another one could not read it."""
+    """``machine``, ``cpu``, ``mtus``: with which the VM ran; another one could not read it."""
 
     volume: str
     machine: str
     cpu: str
+    mtus: str = ""
 
     @classmethod
     def of(cls, conf: Mapping[str, str]) -> SavedState | None:
         """The one that a configuration names."""
         if "vmstate" not in conf:
             return None
-        volume, machine, cpu = (conf.get(key, "") for key in KEYS)
-        return cls(volume=volume, machine=machine, cpu=cpu)
+        volume, machine, cpu, mtus = (conf.get(key, "") for key in KEYS)
+        return cls(volume=volume, machine=machine, cpu=cpu, mtus=mtus)
 
     def values(self) -> dict[str, str]:
         """For the configuration."""
-        return dict(zip(KEYS, (self.volume, self.machine, self.cpu), strict=True))
+        values = zip(KEYS, (self.volume, self.machine, self.cpu, self.mtus), strict=True)
+        return {key: value for key, value in values if value or key != RUNNING_MTUS}
 
 
 def save(
@@ -101,9 +105,10 @@ def save(
         with Monitor(host.settings, vmid) as monitor:
             before = monitor.execute("query-status")["status"]
             require_sendable(vmid, before)
-            machine = str(monitor.execute("qom-get", {"path": "/machine", "property": "type"}))
+            machine = running_machine(host, vmid, monitor)
+            mtus = running_mtus(machine, monitor)
             has_kvm = monitor.execute("query-kvm")["enabled"]
-        cpu, was_running = _cpu(host, vmid), before == "running"
+        cpu, was_running = running_cpu(host, vmid), before == "running"
         storage = storage or storage_for(host, conf)
         grows = Feature.GROWS_ON_WRITE in Storages(host).features(_volume_id(host, vmid, storage, name))
         # Software emulation would write an inconsistent memory, and a hibernating guest need not run
@@ -123,7 +128,7 @@ def save(
             undo.pop_all()
     except (MonitorError, StorageError, OSError, CommandLineError) as err:
         raise GuestError(f"unable to save the memory of VM {vmid}: {err}") from err
-    return SavedState(volume=volume, machine=machine.removesuffix("-machine"), cpu=cpu)
+    return SavedState(volume=volume, machine=machine, cpu=cpu, mtus=mtus)
 
 
 def restore_run_state(host: Host, vmid: int, *, was_running: bool) -> None:
@@ -149,6 +154,7 @@ def load(
     """
     try:
         location, size = Storages(host).location(state.volume), Storages(host).info(state.volume).size
+        conf = {**conf, RUNNING_MTUS: state.mtus}
         pid = launch(host, vmid, conf, incoming="defer", machine=state.machine or None, cpu=state.cpu or None)
     except StorageError as err:
         raise GuestError(str(err)) from err
@@ -251,16 +257,6 @@ def _restore(host: Host, vmid: int, monitor: Monitor, *, was_running: bool) -> N
         monitor.execute("cont")
     else:
         reactivate_disks(monitor, host.settings, vmid)
-
-
-def _cpu(host: Host, vmid: int) -> str:
-    """Its processor as QEMU was told."""
-    pid = running_pid(host.settings, vmid)
-    try:
-        words = host.settings.at(f"/proc/{pid}/cmdline").read_text("utf-8", "replace").split("\0")
-        return words[words.index("-cpu") + 1]
-    except (OSError, ValueError) as err:
-        raise GuestError(f"VM {vmid} has ended") from err
 
 
 def storage_for(host: Host, conf: Mapping[str, str]) -> str:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from quorate.guests.power import GuestError
-from quorate.guests.qemu.devices import tap_name
 from quorate.guests.qemu.drives import Nic, nics
+from quorate.guests.qemu.hardware.nics import tap_name
 from quorate.node.bridge_ports import BridgeError, Port, attach, check_port, set_rate
 from quorate.node.host import Host
 

@@ -8,6 +8,8 @@ from pathlib import Path
 from typing import Final
 
 from quorate.guests.qemu.drives import Drive
+from quorate.guests.qemu.hardware.context import Vm
+from quorate.guests.qemu.hardware.items import Chardev, Device, Item, Option, arguments
 from quorate.guests.qemu.runtime import DIRECTORY
 
 KEY: Final = "tpmstate0"
@@ -20,12 +22,16 @@ SHUTDOWN: Final = (3).to_bytes(4)
 VERSIONS: Final = ("v1.2", NEWER)
 
 
+def tpm_device(vm: Vm) -> Iterator[Item]:
+    """Yield the TPM, if the VM has one."""
+    if KEY in vm.conf:
+        vm.drive(KEY)  # swtpm uses it
+        yield from _items(vm.vmid)
+
+
 def tpm_options(vmid: int, conf: Mapping[str, str]) -> Iterator[str]:
-    """QEMU's words."""
-    if KEY in conf:
-        yield from ("-chardev", f"socket,id=tpmchar,path={DIRECTORY}/{vmid}.swtpm")
-        yield from ("-tpmdev", "emulator,id=tpmdev,chardev=tpmchar")
-        yield from ("-device", "tpm-tis,tpmdev=tpmdev")
+    """Yield `tpm_device` as arguments."""
+    return arguments(_items(vmid) if KEY in conf else ())
 
 
 def setup_command(conf: Mapping[str, str], state: Path) -> list[str]:
@@ -40,6 +46,12 @@ def command(vmid: int, conf: Mapping[str, str], state: Path) -> list[str]:
     words = [PROGRAM, "socket", "--tpmstate", f"backend-uri=file://{state},mode=0600"]
     words += ["--ctrl", f"type=unixio,path={DIRECTORY}/{vmid}.swtpm,mode=0600"]
     return [*words, "--terminate", "--daemon", *_version(conf)]
+
+
+def _items(vmid: int) -> Iterator[Item]:
+    yield Chardev("socket", {"id": "tpmchar", "path": f"{DIRECTORY}/{vmid}.swtpm"})
+    yield Option("-tpmdev", "emulator,id=tpmdev,chardev=tpmchar")
+    yield Device("tpm-tis", {"tpmdev": "tpmdev"})
 
 
 def _version(conf: Mapping[str, str]) -> list[str]:

@@ -40,7 +40,8 @@ class NodeFacts:
 
     ``path_of``: the path of a volume ID; ``machine``, ``cpu``: as the source of a migration runs it;
     ``supports_io_uring``: whether io_uring is a safe default for a volume ID; ``is_padded``: whether a
-    storage has rounded up the size of an EFI disk; ``bridge_mtu``: the MTU of a bridge, if it exists.
+    storage has rounded up the size of an EFI disk; ``bridge_mtu``: the MTU of a bridge, if it exists;
+    ``resumes``: the guest is already running, here or elsewhere, or is loaded from a saved state.
     """
 
     kvm: bool
@@ -53,6 +54,7 @@ class NodeFacts:
     supports_io_uring: Callable[[str], bool] = lambda _volume: True
     access_of: AccessOf = plain_file
     is_padded: Callable[[str], bool] = lambda _volume: False
+    resumes: bool = False
     name: str = "localhost"
     qemu: QemuVersion = (7, 2, 0)
     bridge_mtu: Callable[[str], int | None] = lambda _bridge: None

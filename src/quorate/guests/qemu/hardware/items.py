@@ -5,7 +5,7 @@ Property values are unescaped; rendering doubles their commas. A value of None l
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from quorate.guests.qemu.volume_access import escaped
@@ -99,6 +99,18 @@ class BlockBackend:
 
 
 Item = Option | MachineProperty | Device | Object | Netdev | Chardev | BlockBackend
+
+
+def arguments(items: Iterable[Item]) -> Iterator[str]:
+    """Yield the items' arguments. Machine properties are merged into one option at the end."""
+    machine: dict[str, Value] = {}
+    for item in items:
+        if isinstance(item, MachineProperty):
+            machine[item.name] = item.value
+        else:
+            yield from item.argv()
+    if machine:
+        yield from ("-machine", ",".join(rendered(machine)))
 
 
 def rendered(properties: Properties) -> list[str]:

@@ -39,6 +39,8 @@ class MachineType:
 
     q35: bool = False
     pinned: tuple[int, int] | None = None
+    micro: str = ""
+    """Only ``pc-q35-4.0.1`` has one."""
     revision: int | None = None
     pxe: bool = False
     viommu: str | None = None
@@ -51,7 +53,7 @@ class MachineType:
         """The type as QEMU knows it, without suffixes."""
         if self.pinned is None:
             return "q35" if self.q35 else "pc"
-        return f"pc-{'q35' if self.q35 else 'i440fx'}-{self.pinned[0]}.{self.pinned[1]}"
+        return f"pc-{'q35' if self.q35 else 'i440fx'}-{self.pinned[0]}.{self.pinned[1]}{self.micro}"
 
 
 def parse_machine(text: str) -> MachineType:
@@ -74,6 +76,7 @@ def machine_type(options: Mapping[str, str]) -> MachineType:
     return MachineType(
         q35=q35,
         pinned=None if match["alias"] else (int(match["major"]), int(match["minor"])),
+        micro=".1" if name.startswith("pc-q35-4.0.1") else "",
         revision=None if match["revision"] is None else int(match["revision"]),
         pxe=match["pxe"] is not None,
         viommu=viommu,

@@ -21,6 +21,7 @@ _USED_ELSEWHERE: Final = re.compile(
     r"|agent\.(fstrim_cloned_disks|freeze-fs|freeze-fs-on-backup)"
 )
 """Keys, and ``KEY.SUBKEY``, whose effect is not on QEMU's command line."""
+_ON_BY_DEFAULT: Final = ("allow-ksm", "reboot", "tdf")
 _DEVICE: Final = re.compile(
     rf"{_DRIVE}|(net|hostpci|usb|virtiofs|serial|parallel|audio|rng|tpmstate)\d+|watchdog|ivshmem"
 )
@@ -76,7 +77,8 @@ class Usage:
         names = [
             key
             for key in self.conf.unread()
-            if not _USED_ELSEWHERE.fullmatch(key) and self.conf.untracked[key] != "0"
+            if not _USED_ELSEWHERE.fullmatch(key)
+            and (self.conf.untracked[key] != "0" or key in _ON_BY_DEFAULT)
         ]
         for key, options in sorted(self._options.items()):
             names += [

@@ -20,7 +20,7 @@ _OPTIONS_BY_PRIVILEGE: Final = {
     "VM.Config.Memory": ("allow-ksm", "balloon", "memory", "shares"),
     "VM.Config.HWType": (
         *("acpi", "audio0", "hotplug", "kvm", "machine", "rng0", "scsihw", "smbios1", "tablet", "vga"),
-        *("vmgenid", "watchdog"),
+        *("layout", "vmgenid", "watchdog"),
     ),
     "VM.Config.Options": (
         *("agent", "autostart", "bios", "description", "keyboard", "localtime", "migrate_downtime"),
