@@ -61,7 +61,7 @@ TYPES: Final = frozenset(
         *("nfs", "pbs", "rbd", "zfs", "zfspool"),
         *("ad", "ldap", "openid", "pam", "pve"),
         *("gotify", "matcher", "sendmail", "smtp", "webhook"),
-        *("ct", "local", "node-affinity", "realm-sync", "resource-affinity", "vm", "vzdump"),
+        *("cpu-model", "ct", "local", "node-affinity", "realm-sync", "resource-affinity", "vm", "vzdump"),
     )
 )
 """What begins a section also where the one before has not ended, or behind blanks: with other words

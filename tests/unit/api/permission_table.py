@@ -537,6 +537,11 @@ EXPECTED: Final[dict[str, Expected]] = {
             ("DELETE {}/{{name}}", "Sys.Modify"),
         )
     },
+    **{
+        f"GET /nodes/{{node}}/capabilities{path}": LOGGED_IN
+        for path in ("", "/qemu", "/qemu/cpu", "/qemu/cpu-flags", "/qemu/machines")
+    },
+    "GET /nodes/{node}/capabilities/qemu/migration": NODE_AUDIT,
     "GET /nodes/{node}/scan": LOGGED_IN,
     **{
         f"GET /nodes/{{node}}/scan/{kind}": needs("/storage", "Datastore.Allocate")

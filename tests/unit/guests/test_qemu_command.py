@@ -85,7 +85,7 @@ def test_unknown_keys_and_sub_keys_are_named() -> None:
 @pytest.mark.parametrize(
     ("available", "wanted", "machine", "cpu"),
     [
-        (True, {}, "type=pc,accel=kvm", "kvm64,enforce,+kvm_pv_eoi,+kvm_pv_unhalt"),
+        (True, {}, "type=pc,accel=kvm", "kvm64,+lahf_lm,+sep,+kvm_pv_eoi,+kvm_pv_unhalt,enforce"),
         (False, {}, "type=pc,accel=tcg", "qemu64"),
         (True, {"kvm": "0"}, "type=pc,accel=tcg", "qemu64"),
         (False, {"cpu": "host"}, "type=pc,accel=tcg", "max"),
@@ -119,7 +119,7 @@ def test_an_incoming_migration_waits() -> None:
         ({"memory": "8"}, "'memory': '8' is no number of MiB from 16 up"),
         ({"scsi0": "images/a.raw"}, "'scsi0': 'images/a.raw' is neither a volume"),
         ({"net0": "hub=BC:24:11:12:34:56"}, "unable to parse value of 'net0'"),
-        ({"vga": "qxl"}, "display 'qxl' is not supported"),
+        ({"vga": "ega"}, "display 'ega' is not supported"),
     ],
 )
 def test_what_cannot_run_is_refused_by_the_name_of_its_option(wrong: dict[str, str], text: str) -> None:

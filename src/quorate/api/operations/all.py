@@ -43,6 +43,7 @@ _MODULES: Final = {
     "cluster.join_tokens": "cluster/config",
     "nodes.nodes": "nodes nodes/*/version",
     "nodes.apt": "nodes/*/apt",
+    "nodes.capabilities": "nodes/*/capabilities",
     "nodes.ceph": "nodes/*/ceph",
     "nodes.ceph_osds": "nodes/*/ceph",
     "nodes.ceph_pools": "nodes/*/ceph",

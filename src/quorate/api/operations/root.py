@@ -36,6 +36,8 @@ _INDEX_PATHS: Final = {
     "/cluster/notifications/endpoints": "name",
     "/nodes/{node}": "name",
     "/nodes/{node}/apt": "id",
+    "/nodes/{node}/capabilities": "name",
+    "/nodes/{node}/capabilities/qemu": "name",
     "/nodes/{node}/ceph": "name",
     "/nodes/{node}/ceph/cfg": "name",
     "/nodes/{node}/ceph/osd/{osdid}": "name",

@@ -22,6 +22,7 @@ from quorate.guests.qemu.command import (
     CommandLineError,
     Machine,
     build,
+    describe,
     memory_of,
     uses_kvm,
     without_locking,
@@ -29,7 +30,8 @@ from quorate.guests.qemu.command import (
 from quorate.guests.qemu.drives import DISKS, Drive, drive_of, nics
 from quorate.guests.qemu.firmware import KEY, firmware_of, missing_file_error
 from quorate.guests.qemu.hardware.context import Layout
-from quorate.guests.qemu.host_resources import prepare_resources
+from quorate.guests.qemu.host_cpu import affinity_prefix, with_cpu_facts
+from quorate.guests.qemu.host_resources import prepare_resources, provided_memory
 from quorate.guests.qemu.image_locks import excused_locks
 from quorate.guests.qemu.installed import qemu_version
 from quorate.guests.qemu.kvm import kvm_works
@@ -65,7 +67,7 @@ MAX_WEIGHT: Final = 10_000
 def machine_of(host: Host, *, machine: str | None = None, cpu: str | None = None) -> Machine:
     """What this node offers. ``machine``, ``cpu``: as the source of a migration runs it."""
     storages = Storages(host)
-    return Machine(
+    facts = Machine(
         kvm=kvm_works(host.settings.at("/dev/kvm")),
         processors=os.cpu_count() or 1,
         path_of=storages.path,
@@ -79,6 +81,7 @@ def machine_of(host: Host, *, machine: str | None = None, cpu: str | None = None
         qemu=qemu_version(host),
         bridge_mtu=partial(_bridge_mtu, host),
     )
+    return with_cpu_facts(host, facts)
 
 
 def launch(
@@ -145,7 +148,8 @@ def _start(
         RuntimeFiles(host.settings, vmid).standby.touch()
     try:
         _start_tpm(host, vmid, conf, is_new=incoming is None)
-        result = _run(host, str(vmid), words, seconds or usual, share)
+        with provided_memory(host, describe(vmid, conf, offered)):
+            result = _run(host, str(vmid), [*affinity_prefix(host, conf), *words], seconds or usual, share)
         if result.stderr.strip():
             host.out.error(result.stderr.strip())
         pid = running_pid(host.settings, vmid)

@@ -23,7 +23,9 @@ from quorate.guests.qemu.hardware.machine_type import (
     pinned_for_windows,
     windows_level,
 )
+from quorate.guests.qemu.host_cpu import with_cpu_facts
 from quorate.guests.qemu.installed import qemu_version
+from quorate.guests.qemu.node_checks import check_on_node
 from quorate.guests.qemu.options.text import styled_tags
 from quorate.guests.qemu.validation import check_values, missing_boot_devices
 from quorate.node.host import Host
@@ -37,6 +39,7 @@ def prepare_new(host: Host, values: Mapping[str, str]) -> dict[str, str]:
         check_values(conf, conf, {"boot": conf.get("boot", "")})
     except ValueError as err:
         raise GuestError(str(err)) from err
+    _check_on_node(host, conf, {})
     for device in missing_boot_devices(conf):
         host.out.line(f"note: the boot order names '{device}', which the VM does not have yet")
     if "boot" not in conf and (boot := default_boot(conf)):
@@ -58,6 +61,7 @@ def prepare_change(
         check_values(prepared, after, before)
     except ValueError as err:
         raise GuestError(str(err)) from err
+    _check_on_node(host, prepared, before)
     named = {*prepared, *revert, *(key.removeprefix(FORCED) for key in delete)}
     if "boot" not in named and (boot := updated_boot(file.current.values, before, after, revert)):
         prepared["boot"] = boot
@@ -76,9 +80,15 @@ def warn_about_start(host: Host, vmid: int, conf: Mapping[str, str]) -> None:
         qemu=qemu_version(host),
     )
     try:
-        build(vmid, conf, node)
+        build(vmid, conf, with_cpu_facts(host, node))
     except CommandLineError as err:
         host.out.warning(f"VM {vmid} will not start until this is fixed: {err}")
+
+
+def _check_on_node(host: Host, values: Mapping[str, str], before: Mapping[str, str]) -> None:
+    for key, value in values.items():
+        if value and value != before.get(key):
+            check_on_node(host, key, value)
 
 
 def _windows_machine(host: Host, before: Mapping[str, str], after: Mapping[str, str]) -> str | None:

@@ -9,11 +9,11 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.base.settings import Settings
-from quorate.guests.qemu import hooks, volumes
+from quorate.guests.qemu import hooks, hugepages, shared_memory, volumes
 from quorate.guests.qemu.runtime import DIRECTORY, running_pid
 from quorate.node.host import Host
 
-RECORDS: Final = (volumes.RECORD, hooks.RECORD)
+RECORDS: Final = (volumes.RECORD, hooks.RECORD, hugepages.RECORD, shared_memory.RECORD)
 """Suffixes of the runtime files that call for a cleanup."""
 
 
@@ -22,6 +22,8 @@ def release_node(host: Host, vmid: int) -> None:
     if running_pid(host.settings, vmid) is not None:
         return
     volumes.deactivate_volumes(host, vmid, {})
+    hugepages.release(host, vmid)
+    shared_memory.release(host, vmid)
     hooks.post_stop(host, vmid)
 
 

@@ -13,6 +13,7 @@ from quorate.guests.qemu.boot_order import explicit_order
 from quorate.guests.qemu.command import memory_of
 from quorate.guests.qemu.drive_checks import drive_problems
 from quorate.guests.qemu.drives import DISKS, UNUSED, Drive
+from quorate.guests.qemu.hardware.checks import check_hardware_value
 from quorate.guests.qemu.hardware.machine_type import parse_machine
 from quorate.guests.qemu.passthrough.syntax import kind_of, parse_option
 from quorate.guests.startup import parse_startup
@@ -75,6 +76,8 @@ def _check_value(key: str, value: str) -> None:
         memory_of({key: value})
     elif key == "startup":
         parse_startup(value)
+    else:
+        check_hardware_value(key, value)
 
 
 def _check_tags(tags: str, old: str) -> None:

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from enum import Enum
 from typing import Final
 
+from quorate.config.cpu_models import CustomModel
 from quorate.guests.qemu.drives import Drive, Nic, drive_of
 from quorate.guests.qemu.hardware.machine_type import MachineType, QemuVersion, Version
 from quorate.guests.qemu.hardware.usage import Usage
@@ -58,6 +59,11 @@ class NodeFacts:
     name: str = "localhost"
     qemu: QemuVersion = (7, 2, 0)
     bridge_mtu: Callable[[str], int | None] = lambda _bridge: None
+    custom_cpu_models: Callable[[], Mapping[str, CustomModel]] = dict
+    cpu_flags: Callable[[], frozenset[str]] = frozenset
+    address_bits: Callable[[], int] = lambda: 40
+    has_numa_node: Callable[[int], bool] = lambda _number: True
+    has_huge_pages: Callable[[int], bool] = lambda _mib: True
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

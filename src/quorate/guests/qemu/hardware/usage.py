@@ -13,6 +13,7 @@ _DRIVE: Final = r"(ide|sata|scsi|virtio)\d+"
 _USED_ELSEWHERE: Final = re.compile(
     r"description|lock|meta|migrate_downtime|migrate_speed|name|onboot|protection|startup|tags|template"
     r"|cpulimit|cpuunits|shares|ostype|bootdisk|scsihw|hotplug|layout|unused\d+"
+    r"|affinity|hookscript|keephugepages"
     r"|parent|snaptime|snapstate|vmstate|vmstatestorage|runningmachine|runningcpu|running-nets-host-mtu"
     r"|cicustom|cipassword|citype|ciupgrade|ciuser|ipconfig\d+|nameserver|searchdomain|sshkeys"
     rf"|({_DRIVE}|efidisk0|tpmstate0)\.(file|size|format|backup|replicate|shared)"

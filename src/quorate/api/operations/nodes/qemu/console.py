@@ -15,6 +15,7 @@ from quorate.api.operations.nodes.qemu.common import ONE, PATH, SKIPLOCK, host_o
 from quorate.console.command import member_terminal
 from quorate.console.display import open_display
 from quorate.console.session import open_console
+from quorate.guests.config import default_value
 from quorate.guests.power import GuestError
 from quorate.guests.qemu.configuration import read_config
 from quorate.guests.qemu.monitor import MonitorError, human_command
@@ -29,7 +30,8 @@ PROGRAM: Final = "qm"
 
 def _terminal(ctx: Context, node: str, vmid: str, serial: str | None = None) -> dict[str, object]:
     conf = _config(ctx, node, vmid)
-    port = serial or (display if (display := conf.get("vga", "")).startswith("serial") else None)
+    display = default_value(conf.get("vga", ""), "type")
+    port = serial or (display if display.startswith("serial") else None)
     argv = [PROGRAM, "terminal", vmid, "--escape", "0", *(["--iface", port] if port else [])]
     if node != ctx.node:
         argv = member_terminal(ssh_to(ctx, node), argv)
@@ -42,7 +44,7 @@ def _terminal(ctx: Context, node: str, vmid: str, serial: str | None = None) -> 
 def _display(
     ctx: Context, node: str, vmid: str, websocket: bool = False, generate_password: bool = False
 ) -> dict[str, object]:
-    display = _config(ctx, node, vmid).get("vga", "std")
+    display = default_value(_config(ctx, node, vmid).get("vga", ""), "type")
     if display == "none" or display.startswith("serial"):
         raise ApiError(500, f"VM {vmid} has no display (vga: {display}): open its terminal, 'termproxy'")
     argv = [PROGRAM, "vncproxy", vmid]

@@ -13,10 +13,12 @@ from quorate.api.operations.cluster.options import require_tags
 from quorate.api.operations.nodes.qemu.common import host_of, require_privilege
 from quorate.api.operations.nodes.storage_access import authorize
 from quorate.config.guest import GuestFile
+from quorate.guests.config import default_value
 from quorate.guests.power import GuestError
 from quorate.guests.qemu.changes import FORCED, coming
 from quorate.guests.qemu.configuration import read_config
 from quorate.guests.qemu.drives import DISKS, DRIVES, NICS, UNUSED, Drive, Nic, drive_of, is_own_disk
+from quorate.guests.qemu.hardware.cpu_models import custom_name
 from quorate.guests.qemu.options import privilege_for
 from quorate.guests.qemu.reconfigure import Change
 from quorate.guests.qemu.resources import resources_of
@@ -162,6 +164,10 @@ def _require_policy(ctx: Context, key: str, old: str | None, new: str | None) ->
         require_privilege(ctx, "/", "Sys.Modify")
     elif key == "tags":
         require_tags(ctx, _tags(old) ^ _tags(new))
+    elif key == "cpu" and custom_name(new or "") not in (None, custom_name(old or "")):
+        require_privilege(ctx, "/nodes", "Sys.Audit")
+    elif key == "rng0" and default_value(new or "", "source") == "/dev/hwrng":
+        require_privilege(ctx, "/mapping/hwrng", "Mapping.Use")
 
 
 def _require_bridge(ctx: Context, key: str, value: str) -> None:
