@@ -10,14 +10,12 @@ from typing import Final, NamedTuple
 
 from quorate.configdb import files
 from quorate.configdb.dump import DumpError, Summary, open_reader, read_summary, write_dump
-from quorate.configdb.parts import wait_stored
+from quorate.configdb.journal import read_journal
 from quorate.configdb.usage_check import UnsafeReadError, require_safe_read
 
 PREFIX: Final = "config-"
 SUFFIX: Final = ".sql.gz"
 KEEP: Final = files.KEEP
-STORED_SECONDS: Final = 1.0
-"""A daemon stores what it answered within 0.2 s. One that was killed leaves it beside the database."""
 
 
 class BackupError(Exception):
@@ -52,13 +50,13 @@ def create(
     try:
         if not stopped:
             require_safe_read(database)
-            wait_stored(database, STORED_SECONDS)
+        journal = read_journal(database)
         with (
             closing(open_reader(database)) as connection,
             files.new_private(directory, prefix, now, SUFFIX) as new,
         ):
             started(new.path)
-            written = write_dump(connection, new.file)
+            written = write_dump(connection, new.file, journal)
             new.file.flush()
             if read_summary(new.part) != written:
                 raise BackupError(f"'{new.path}' does not hold what was read from '{database}'")

@@ -7,14 +7,18 @@ from __future__ import annotations
 
 import gzip
 import hashlib
+import heapq
 import math
 import re
 import sqlite3
 import zlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import closing
 from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
+
+from quorate.configdb.journal import Record, left_after
+from quorate.configdb.rows import Row
 
 TABLE: Final = "tree"
 MAX_STATEMENT: Final = 64 << 20
@@ -72,10 +76,13 @@ def summarise(connection: sqlite3.Connection) -> Summary:
     return summary.result()
 
 
-def write_dump(connection: sqlite3.Connection, out: BinaryIO) -> Summary:
+def write_dump(
+    connection: sqlite3.Connection, out: BinaryIO, journal: Sequence[Sequence[Record]] = ()
+) -> Summary:
     """Write one consistent state of the table to ``out``, gzipped. Raises OSError or sqlite3.Error.
 
     It is one read transaction: a daemon that writes meanwhile is neither hindered nor half seen.
+    The records of ``journal`` that follow the table's state are included.
     """
     summary = _Summariser()
     connection.execute("BEGIN")
@@ -86,7 +93,7 @@ def write_dump(connection: sqlite3.Connection, out: BinaryIO) -> Summary:
             raise DumpError(f"there is no table '{TABLE}': this is no database of the cluster file system")
         with gzip.GzipFile(fileobj=out, mode="wb", filename="", compresslevel=COMPRESSION) as packed:
             packed.write(b"PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n" + found[0] + b";\n")
-            for row in rows_of(connection):
+            for row in _with_journal(connection, journal):
                 statement = _statement(row)
                 summary.add(statement)
                 packed.write(statement)
@@ -128,6 +135,20 @@ def read_summary(path: Path) -> Summary:
     """Of a dump on disk. Raises DumpError."""
     with closing(load_dump(path)) as connection:
         return summarise(connection)
+
+
+def _with_journal(
+    connection: sqlite3.Connection, journal: Sequence[Sequence[Record]]
+) -> Iterator[tuple[Value, ...]]:
+    """Merge both by inode. A table with other columns is returned as it is."""
+    columns = connection.execute(f"PRAGMA table_info({TABLE})").fetchall() if any(journal) else []
+    if [column[1] for column in columns] != [name.encode() for name in Row._fields]:
+        return rows_of(connection)
+    root = connection.execute(f"SELECT * FROM {TABLE} WHERE inode = 0").fetchone()
+    changes = left_after(root, journal).changes
+    added = sorted(row._replace(name=Text(row.name)) for row in changes.values() if row is not None)
+    kept = (row for row in rows_of(connection) if row[0] not in changes)
+    return heapq.merge(kept, added, key=lambda row: row[0] if isinstance(row[0], int) else 0)
 
 
 class _Summariser:

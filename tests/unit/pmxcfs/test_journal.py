@@ -281,7 +281,7 @@ def test_a_repair_keeps_what_was_answered(tmp_path: Path, capsys: pytest.Capture
     store.close()
 
 
-def test_a_backup_waits_for_what_was_answered(tmp_path: Path) -> None:
+def test_wait_stored_returns_when_the_journal_was_emptied(tmp_path: Path) -> None:
     changes = tmp_path / "config.db-changes"
     assert wait_stored(tmp_path / "config.db", 0)
     changes.write_bytes(b"answered")

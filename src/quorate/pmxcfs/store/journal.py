@@ -1,8 +1,8 @@
 """Answered changes that no transaction holds yet: appended to a file before anybody is told.
 
 A transaction for each change costs ten times what an append costs. So the database gets them some moments
-later, many at once, and what a killed daemon left in between is read back here. Nothing is synced to the
-disk: as with SQLite's own log of a cluster member, a power failure can cost the last moments.
+later, many at once, and `quorate.configdb.journal` reads back what a killed daemon left. Nothing is synced
+to the disk: as with SQLite's own log of a cluster member, a power failure can cost the last moments.
 
 There are two files: while a transaction with the changes of one is under way, the next go to the other.
 """
@@ -12,57 +12,43 @@ from __future__ import annotations
 import contextlib
 import logging
 import os
-import struct
 import zlib
-from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import Final, NamedTuple
 
+from quorate.configdb.journal import (
+    DELETED,
+    GONE,
+    HEAD,
+    ROW,
+    STATE,
+    WITH_DATA,
+    WITHOUT_DATA,
+    Left as Left,
+    Record as Record,
+    State as State,
+    following as following,
+    left_beside as left_beside,
+    read_journal,
+    unpack as unpack,
+)
 from quorate.configdb.parts import CHANGES
-from quorate.pmxcfs.tree.rows import Row, RowBatch
+from quorate.configdb.rows import RowBatch
 
 log = logging.getLogger(__name__)
 
 MAX_BYTES = 64 << 20
 """Of one file. Beyond that a change is answered when the database has it, which slows the writers down."""
 
-_HEAD: Final = struct.Struct("<II")
-"""Length of what follows, CRC-32 of it."""
-_STATE: Final = struct.Struct("<qII")
-_ROW: Final = struct.Struct("<BqqqIIBII")
-_DELETED: Final = struct.Struct("<Bq")
-_WITHOUT_DATA, _WITH_DATA, _GONE = 0, 1, 2
-
-
-class State(NamedTuple):
-    """What the root row says: one change leads from one of these to the next."""
-
-    version: int
-    writer: int
-    mtime: int
-
-    @classmethod
-    def of(cls, root: Row) -> State:
-        return cls(root.version, root.writer & 0xFFFFFFFF, root.mtime & 0xFFFFFFFF)
-
-
-class Record(NamedTuple):
-    """Changes that were appended together, and the state that they follow."""
-
-    before: State
-    batch: RowBatch
-    after: State
-
 
 def pack(before: State, batch: RowBatch) -> bytes:
     """One record. ``batch`` has the root row."""
-    parts = [_STATE.pack(*before)]
-    parts += [_DELETED.pack(_GONE, inode) for inode in batch.deletes]
+    parts = [STATE.pack(*before)]
+    parts += [DELETED.pack(GONE, inode) for inode in batch.deletes]
     for inode, parent, version, writer, mtime, type_, name, data in batch.rows:
-        kind = _WITHOUT_DATA if data is None else _WITH_DATA
+        kind = WITHOUT_DATA if data is None else WITH_DATA
         size = 0 if data is None else len(data)
         parts.append(
-            _ROW.pack(
+            ROW.pack(
                 kind, inode, parent, version, writer & 0xFFFFFFFF, mtime & 0xFFFFFFFF, type_, len(name), size
             )
         )
@@ -70,97 +56,7 @@ def pack(before: State, batch: RowBatch) -> bytes:
         if data:
             parts.append(data)
     body = b"".join(parts)
-    return b"".join((_HEAD.pack(len(body), zlib.crc32(body)), body))
-
-
-def unpack(content: bytes) -> Iterator[Record]:
-    """All whole records from the beginning; whatever follows the first that is not is left out."""
-    place = 0
-    while place + _HEAD.size <= len(content):
-        size, checksum = _HEAD.unpack_from(content, place)
-        body = content[place + _HEAD.size : place + _HEAD.size + size]
-        if len(body) != size or zlib.crc32(body) != checksum:
-            return
-        try:
-            record = _record(body)
-        except struct.error:
-            return
-        if record is None:
-            return
-        yield record
-        place += _HEAD.size + size
-
-
-def _record(body: bytes) -> Record | None:
-    before = State(*_STATE.unpack_from(body))
-    place = _STATE.size
-    deletes: list[int] = []
-    rows: list[Row] = []
-    after: State | None = None
-    while place < len(body):
-        if body[place] == _GONE:
-            deletes.append(_DELETED.unpack_from(body, place)[1])
-            place += _DELETED.size
-            continue
-        kind, inode, parent, version, writer, mtime, type_, name_size, size = _ROW.unpack_from(body, place)
-        place += _ROW.size
-        name = body[place : place + name_size]
-        place += name_size
-        data = body[place : place + size] if kind == _WITH_DATA else None
-        place += size
-        row = Row(inode, parent, version, writer, mtime, type_, name, data)
-        rows.append(row)
-        if inode == 0:
-            after = State.of(row)
-    return None if after is None else Record(before, RowBatch(tuple(deletes), tuple(rows)), after)
-
-
-def following(state: State, files: Iterable[Iterable[Record]]) -> tuple[dict[int, Row | None], int, bool]:
-    """What has to be done to a database in ``state``: rows by inode, None for those to delete.
-
-    Also of how many records, and whether there are later ones that do not follow: of another database, or
-    behind a state that was taken over and never stored, so that nobody was told of them.
-    """
-    chains = [records for records in map(list, files) if records]
-    chains.sort(key=lambda records: records[0].before.version)
-    wanted: dict[int, Row | None] = {}
-    used = 0
-    for record in (record for records in chains for record in records):
-        if record.after.version <= state.version:
-            continue
-        if record.before != state:
-            return wanted, used, True
-        wanted.update(dict.fromkeys(record.batch.deletes))
-        wanted.update((row.inode, row) for row in record.batch.rows)
-        state = record.after
-        used += 1
-    return wanted, used, False
-
-
-class Left(NamedTuple):
-    """What a killed daemon had answered and not yet stored."""
-
-    changes: dict[int, Row | None]
-    """By inode; None: to be deleted."""
-    records: int
-    gap: bool
-    """There are others, which do not follow the database's state."""
-
-    def added_to(self, rows: list[Row]) -> list[Row]:
-        if not self.changes:
-            return rows
-        whole = {row.inode: row for row in rows if row.inode not in self.changes}
-        whole.update((inode, row) for inode, row in self.changes.items() if row is not None)
-        return [whole[inode] for inode in sorted(whole)]
-
-
-def left_beside(database: Path, rows: list[Row]) -> Left:
-    """What belongs to these ``rows`` of ``database``, whose values may be of any type. Raises OSError."""
-    root = next((row for row in rows if row.inode == 0), None)
-    if root is not None and not all(type(number) is int for number in root[:6]):
-        return Left({}, 0, False)  # whoever loads them says what is wrong
-    state = State(0, 0, 0) if root is None else State.of(root)
-    return Left(*following(state, Journal(database).read()))
+    return b"".join((HEAD.pack(len(body), zlib.crc32(body)), body))
 
 
 def remove_journal(database: Path) -> None:
@@ -173,6 +69,7 @@ class Journal:
     """The two files beside ``database``. ``stored`` may be called from another thread, the rest from one."""
 
     def __init__(self, database: Path) -> None:
+        self._database = database
         self._paths = [Path(f"{database}{suffix}") for suffix in CHANGES]
         self._files: list[int] = []
         self._sizes = [0, 0]
@@ -182,13 +79,7 @@ class Journal:
 
     def read(self) -> list[list[Record]]:
         """What a killed daemon left. Raises OSError."""
-        found = []
-        for path in self._paths:
-            try:
-                found.append(list(unpack(path.read_bytes())))
-            except FileNotFoundError:
-                continue
-        return found
+        return read_journal(self._database)
 
     def open(self) -> None:
         """Begin anew, with nothing in the files: the database has it all. Raises OSError."""

@@ -17,6 +17,7 @@ from quorate.configdb.backups import BackupError
 from quorate.configdb.dump import Text, open_reader, rows_of
 from quorate.configdb.schema import COLUMNS, SCHEMA, Shape, shape_of
 from quorate.pmxcfs.store.check import Code, Fault, Findings, SetAside, check
+from quorate.pmxcfs.store.dropped_changes import save_dropped
 from quorate.pmxcfs.store.journal import Left, left_beside, remove_journal
 from quorate.pmxcfs.store.lost_entries import save_lost
 from quorate.pmxcfs.tree.load import DatabaseError
@@ -97,6 +98,8 @@ def repair(database: Path, examination: Examination, backup_dir: Path, now: int)
     """Do what ``examination`` says. The caller holds the daemon's lock. Raises RepairError."""
     try:
         saved = backups.create(database, backup_dir, now, stopped=True, prefix=BACKUP_PREFIX)
+        with closing(open_reader(database)) as connection:
+            save_dropped(database, examination.left.added_to(_rows(connection)), backup_dir, now)
         archive = None
         if examination.findings.aside:
             lost = [_lost(aside) for aside in examination.findings.aside]

@@ -10,11 +10,13 @@ import logging
 import os
 import sqlite3
 import threading
+import time
 from collections.abc import Callable
 from pathlib import Path
 
 from quorate.configdb.schema import CREATE
 from quorate.pmxcfs.base.logs import Reminder
+from quorate.pmxcfs.store.dropped_changes import save_dropped
 from quorate.pmxcfs.store.journal import left_beside, remove_journal
 from quorate.pmxcfs.tree.load import DatabaseError
 from quorate.pmxcfs.tree.rows import Row, RowBatch
@@ -30,6 +32,10 @@ CHECKPOINT_BYTES = 4 << 20
 """Written bytes after which the write-ahead log is copied into the database when the worker is idle."""
 CHECKPOINT_FORCED_BYTES = 64 << 20
 """The same under continuous load, so that the log cannot grow for ever."""
+CHECKPOINT_SECONDS = 5.0
+"""After a change, the log is also emptied this soon: people recover a dead host from ``config.db`` alone."""
+BACKUPS = "backup"
+"""The directory beside the database."""
 CLOSE_TIMEOUT = 30.0
 """Seconds for the last transaction; longer than BUSY_TIMEOUT, shorter than a stop may take."""
 
@@ -63,6 +69,7 @@ class Store:
         self._connection: sqlite3.Connection | None = None
         self._worker: threading.Thread | None = None
         self._failing = Reminder()
+        self._checkpoint_failing = Reminder()
         self._condition = threading.Condition()
         # Guarded by the condition:
         self._pending: dict[int, Row | None] = {}
@@ -107,7 +114,7 @@ class Store:
             rows = self._recover(rows)
         except OSError as error:
             connection.close()
-            raise self._unusable("read what was changed last in", error) from error
+            raise self._unusable("recover the journal of", error) from error
         self._connection = connection
         self._worker = threading.Thread(target=self._run, args=(connection,), name="store", daemon=True)
         self._worker.start()
@@ -116,11 +123,13 @@ class Store:
     def _recover(self, rows: list[Row]) -> list[Row]:
         """Add what a killed daemon had answered and not yet stored. The next transaction has it too."""
         left = left_beside(self._path, rows)
-        if left.gap:
+        saved = save_dropped(self._path, left.added_to(rows), self._path.with_name(BACKUPS), int(time.time()))
+        if left.gap or saved is not None:
             log.warning(
                 "[database] ignoring the changes in the journal of %s: they do not follow its state, because"
-                " it was replaced or they were never acknowledged",
+                " it was replaced or changed by another program, or they were never acknowledged%s",
                 self._path,
+                "" if saved is None else f"; their files are saved in {saved}",
             )
         if left.changes:
             log.info(
@@ -187,11 +196,13 @@ class Store:
 
     def _run(self, connection: sqlite3.Connection) -> None:
         since_checkpoint = 0
+        due: float | None = time.monotonic() + CHECKPOINT_SECONDS  # a crash may have left a log
         while True:
             with self._condition:
                 if not self._waiting and not self._closing and since_checkpoint < CHECKPOINT_BYTES:
                     self._idle = True
-                    self._condition.wait_for(lambda: self._waiting or self._closing)
+                    timeout = None if due is None else due - time.monotonic()
+                    self._condition.wait_for(lambda: self._waiting or self._closing, timeout)
                     self._idle = False
                 waiting, self._waiting = self._waiting, []
                 first: list[First] = []
@@ -218,6 +229,11 @@ class Store:
                 since_checkpoint = 0
             if closing and not waiting:
                 return
+            if due is not None and time.monotonic() >= due:
+                since_checkpoint = 0
+                due = None if self._empty_log(connection) else time.monotonic() + CHECKPOINT_SECONDS
+            elif due is None and pending:
+                due = time.monotonic() + CHECKPOINT_SECONDS
 
     def _write(
         self, connection: sqlite3.Connection, pending: dict[int, Row | None], durable: bool
@@ -254,6 +270,21 @@ class Store:
         except sqlite3.Error as error:
             # Nothing is lost: the log keeps the rows, and the next checkpoint tries again.
             log.warning("[database] cannot checkpoint %s: %s", self._path, error)
+
+    def _empty_log(self, connection: sqlite3.Connection) -> bool:
+        """Checkpoint and truncate the log; False if a reader or an error prevents it. Never waits."""
+        try:
+            connection.execute("PRAGMA busy_timeout=0")
+            try:
+                ((is_busy, *_),) = connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
+            finally:
+                connection.execute(f"PRAGMA busy_timeout={round(BUSY_TIMEOUT * 1000)}")
+        except sqlite3.Error as error:
+            if self._checkpoint_failing.is_due():
+                log.warning("[database] cannot checkpoint %s: %s", self._path, error)
+            return False
+        self._checkpoint_failing.over()
+        return not is_busy
 
     def _unusable(self, verb: str, error: Exception) -> DatabaseError:
         return DatabaseError([f"cannot {verb} {self._path}: {error}"])

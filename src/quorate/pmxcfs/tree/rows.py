@@ -6,34 +6,11 @@ Pure: the store executes what is made here.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import NamedTuple
 
+from quorate.configdb.rows import Row as Row, RowBatch as RowBatch
 from quorate.pmxcfs.tree.entry import DIRECTORY, REGULAR, Change, ChangeOp, Entry
 
 ROOT_NAME = b"__version__"
-
-
-class Row(NamedTuple):
-    """One row of table ``tree``, columns in the table's order."""
-
-    inode: int
-    parent: int
-    version: int
-    writer: int
-    mtime: int
-    type: int
-    name: bytes
-    data: bytes | None
-
-
-class RowBatch(NamedTuple):
-    """What one transaction does: delete these inodes, insert or replace these rows. No inode is in both."""
-
-    deletes: tuple[int, ...] = ()
-    rows: tuple[Row, ...] = ()
-
-    def __bool__(self) -> bool:
-        return bool(self.deletes or self.rows)
 
 
 def root_row(root: Entry, *, type_: int = REGULAR) -> Row:
