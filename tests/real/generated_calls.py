@@ -306,6 +306,7 @@ WITHOUT_SUCCESS: Final = {
         call.replace(" ", " /nodes/{node}/qemu/{vmid}/"): _VM
         for call in (
             *(
+                "GET cloudinit",
                 "PUT cloudinit",
                 "GET cloudinit/dump",
                 "POST config",

@@ -91,6 +91,8 @@ PURE = [
     "quorate.guests.qemu.agent_protocol",
     "quorate.guests.qemu.agent_sync",
     "quorate.guests.qemu.balloon",
+    "quorate.guests.qemu.cloud_options",
+    "quorate.guests.qemu.cloud_record",
     "quorate.guests.qemu.boot_order",
     "quorate.guests.qemu.drive_checks",
     "quorate.guests.qemu.options",

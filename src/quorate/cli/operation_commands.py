@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 import sys
+from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Iterable, Mapping, Set
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -200,7 +201,10 @@ def _offered(operation: Operation, fixed: Set[str]) -> dict[str, Parameter]:
 
 def _content(name: str) -> str:
     try:
-        return Path(name).read_text("utf-8")
+        data = Path(name).read_bytes()
+        # PowerShell's '>' writes UTF-16.
+        text = data.decode("utf-16" if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8-sig")
+        return re.sub(r"\r\n?", "\n", text)
     except (OSError, ValueError) as err:
         raise CommandFailed(f"unable to read '{name}': {getattr(err, 'strerror', None) or err}") from err
 

@@ -285,14 +285,18 @@ def _export(settings: Settings, params: dict[str, Any]) -> int:
 
 
 def _import(settings: Settings, params: dict[str, Any]) -> int:
+    from quorate.guests.qemu.drives import Drive
+
     storages = _storages(settings)
+    # Older nodes allow it for every volume, but only its name makes a volume a cloud-init drive.
+    allow_rename = bool(params.get("allow-rename")) and not Drive(params["volume"]).is_cloud_init
     with _source(params["filename"]) as source:
         volid = storages.receive(
             params["volume"],
             params["format"],
             source,
             with_snapshots=bool(params.get("with-snapshots")),
-            allow_rename=bool(params.get("allow-rename")),
+            allow_rename=allow_rename,
             snapshot=params.get("snapshot"),
             base=params.get("base"),
         )

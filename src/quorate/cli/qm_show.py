@@ -7,9 +7,11 @@ import sys
 import time
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 
 from quorate.api.operations.nodes.guest_status import OPERATIONS as STATUS
+from quorate.api.operations.nodes.qemu.cloudinit import OPERATIONS as CLOUD_INIT
 from quorate.api.operations.nodes.qemu.config import OPERATIONS as CONFIG
 from quorate.base.settings import Settings
 from quorate.cli.commandtree import Command, CommandFailed
@@ -31,7 +33,7 @@ LIST_FORM: Final = "{:>10} {:<20} {:<10} {:<10} {:>12} {:<10}"
 """As scripts read it; blanks at the end belong to it."""
 
 _VM: Final = "/nodes/{node}/qemu/{vmid}"
-_BY_NAME: Final = by_name([*STATUS, *CONFIG])
+_BY_NAME: Final = by_name([*STATUS, *CONFIG, *CLOUD_INIT])
 _SNAPSHOT: Final = String(description="Configuration of this snapshot.", format="pve-configid", optional=True)
 
 
@@ -56,6 +58,8 @@ def show_commands(settings: Settings) -> Iterator[Command]:
     yield own_command(settings, "listsnapshot", "Show the snapshots of a VM.", _snapshots)
     text = "Show the configuration with the changes that apply from the next start."
     yield own_command(settings, "pending", text, _pending)
+    text = "Show the cloud-init options on the drive, and the changes that have not reached it."
+    yield own_command(settings, "cloudinit pending", text, partial(_pending, resource="cloudinit"))
     yield own_command(
         settings,
         "showcmd",
@@ -107,8 +111,8 @@ def _config(settings: Settings, params: dict[str, Any]) -> int:
     return 0
 
 
-def _pending(settings: Settings, params: dict[str, Any]) -> int:
-    rows: Any = call(settings, _BY_NAME[f"GET {_VM}/pending"], {"node": local_node(), **params})
+def _pending(settings: Settings, params: dict[str, Any], resource: str = "pending") -> int:
+    rows: Any = call(settings, _BY_NAME[f"GET {_VM}/{resource}"], {"node": local_node(), **params})
     for row in rows:
         key = row["key"]
         if "value" in row and "delete" not in row:

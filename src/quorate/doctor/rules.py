@@ -386,8 +386,9 @@ def _leaves_us_out(facts: Facts, other: Other) -> bool:
 
 
 def _vm_volumes(facts: Facts) -> Iterator[Trouble]:
-    for vmid in sorted({finding.vmid for finding in facts.vm_findings}):
-        findings = [finding for finding in facts.vm_findings if finding.vmid == vmid]
+    volumes = [finding for finding in facts.vm_findings if finding.key != "sshkeys"]
+    for vmid in sorted({finding.vmid for finding in volumes}):
+        findings = [finding for finding in volumes if finding.vmid == vmid]
         evidence = []
         for finding in findings:
             section = f" in [{finding.section}]" if finding.section else ""
@@ -398,6 +399,16 @@ def _vm_volumes(facts: Facts) -> Iterator[Trouble]:
         ]
         show = f"cat /etc/pve/qemu-server/{vmid}.conf"
         yield Trouble(Kind.VM_VOLUME_REVIEW, "\n".join(evidence), (show, *dict.fromkeys(accept)))
+
+
+def _vm_private_keys(facts: Facts) -> Iterator[Trouble]:
+    for finding in facts.vm_findings:
+        if finding.key == "sshkeys":
+            section = f" in [{finding.section}]" if finding.section else ""
+            command = f"qm set {finding.vmid} --sshkeys FILE.pub"
+            if finding.section not in (None, "pending"):
+                command = f"qm delsnapshot {finding.vmid} {shlex.quote(str(finding.section))}"
+            yield Trouble(Kind.VM_PRIVATE_KEY, f"VM {finding.vmid}, sshkeys{section}", (command,))
 
 
 def _vm_io_errors(facts: Facts) -> Iterator[Trouble]:
@@ -437,6 +448,7 @@ RULES: Final[tuple[Rule, ...]] = (
     _versions,
     _certificates,
     _vm_volumes,
+    _vm_private_keys,
     _vm_io_errors,
     storage_troubles,
 )

@@ -165,6 +165,11 @@ class Kind(Enum):
             " attach it. If no administrator did, treat its content as disclosed and possibly changed."
         ),
     )
+    VM_PRIVATE_KEY = (
+        _WARNING,
+        "a VM's cloud-init keys contain a private key",
+        "The guest and every user with VM.Audit can read it. Set the public key, and replace that key pair.",
+    )
     VM_IO_ERROR = (
         _ERROR,
         "a VM is paused after a disk error",

@@ -11,7 +11,7 @@ import subprocess
 import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from tempfile import TemporaryFile
+from tempfile import NamedTemporaryFile, TemporaryFile
 from typing import IO, Final
 
 from quorate.base.commands import COMMAND_PATH, CommandError, Result, start
@@ -95,6 +95,14 @@ def explaining(what: str) -> Iterator[None]:
         raise StorageError(f"{what}: {err}{hint}") from err
     except OSError as err:
         raise StorageError(f"{what}: {err.strerror}") from err
+
+
+def read_start(source: str, form: str, size: int) -> bytes:
+    """Return up to ``size`` bytes from the start of an image, also one in use. Raises what `modify` does."""
+    with NamedTemporaryFile(prefix="quorate-") as file:
+        operands = [f"bs={size}", "count=1", f"if={_with_ceph_timeouts(source)}", f"of={file.name}"]
+        query(["dd", "-U", "-f", form, "-O", "raw", *operands])
+        return file.read()
 
 
 def _check_closed(arguments: Sequence[str], result: Result) -> None:

@@ -337,6 +337,7 @@ EXPECTED: Final[dict[str, Expected]] = {
     "DELETE /nodes/{node}/qemu/{vmid}": VM_ALLOCATE,
     "PUT /nodes/{node}/qemu/{vmid}/config": VM_CONFIG,  # the handler: each option
     "POST /nodes/{node}/qemu/{vmid}/config": VM_CONFIG,
+    "GET /nodes/{node}/qemu/{vmid}/cloudinit": needs("/vms/100", "VM.Audit"),
     "GET /nodes/{node}/qemu/{vmid}/cloudinit/dump": needs("/vms/100", "VM.Audit"),
     "PUT /nodes/{node}/qemu/{vmid}/cloudinit": needs("/vms/100", "VM.Config.Cloudinit"),
     "GET /nodes/{node}/qemu/{vmid}/feature": needs("/vms/100", "VM.Audit"),

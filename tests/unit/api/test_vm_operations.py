@@ -25,6 +25,7 @@ from quorate.storage.storages import Storages
 from tests.unit.api.cluster_world import Api
 
 ONE = "/nodes/n1/qemu/100"
+PUBLIC_KEY = f"ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAI{'A' * 43}"
 
 
 @pytest.fixture
@@ -403,10 +404,10 @@ def test_what_a_vm_cannot_have_is_refused_with_the_reason(api: Api) -> None:
 
 
 def test_a_drive_for_cloud_init_comes_and_goes_with_its_volume(api: Api, tmp_path: Path) -> None:
-    create(api, ide2="disks:cloudinit", ciuser="bob", cipassword="secret", sshkeys="ssh-rsa AAAA bob\n")
+    create(api, ide2="disks:cloudinit", ciuser="bob", cipassword="secret", sshkeys=f"{PUBLIC_KEY} bob\n")
     text = text_of(api)
     assert "ide2: disks:100/vm-100-cloudinit.qcow2,media=cdrom\n" in text
-    assert "sshkeys: ssh-rsa%20AAAA%20bob%0A\n" in text
+    assert f"sshkeys: {PUBLIC_KEY.replace(' ', '%20')}%20bob%0A\n" in text
     assert re.search(r"^cipassword: \$5\$", text, re.MULTILINE)
     assert api("GET", f"{ONE}/config")["cipassword"] == "**********"
     shown = {entry["key"]: entry for entry in api("GET", f"{ONE}/pending")}

@@ -62,7 +62,8 @@ PLAIN_PARAMETERS = {
     *("ds", "snapshot", "content", "notes", "checksum"),
     *("delete", "revert", "idlist"),  # names of options; the old values are tested in test_vm_privileges.py
     "archive",  # always refused
-    "command",  # root only, except for 'info' and 'help'
+    "command",  # the monitor: root only, except for 'info' and 'help'; the agent: runs in the guest
+    *("file", "input-data", "password", "username"),  # the agent passes them to the guest
     "filename",  # a name within the authorized storage
     "import-working-storage",  # accepted and never used
     "url",  # HTTP only

@@ -87,6 +87,14 @@ TABLE = {
         "VM 201, efidisk0 in [old]: path",
         "cat /etc/pve/qemu-server/201.conf",
     ),
+    "a private key in sshkeys": (
+        changed(
+            vm_findings=[VmFinding(vmid=201, section=None, key="sshkeys", name="key", problem="private")]
+        ),
+        Kind.VM_PRIVATE_KEY,
+        "VM 201, sshkeys",
+        "qm set 201 --sshkeys FILE.pub",
+    ),
     "a full storage": (
         changed(io_errors=[201]),
         Kind.VM_IO_ERROR,

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import struct
+from dataclasses import replace
+from pathlib import Path
 
 import pytest
+import yaml
 
-from quorate.guests.qemu.cloud_init import Surroundings, disc, documents
+from quorate.guests.qemu.cloud_init import Surroundings, disc, documents, instance_id
 from quorate.guests.qemu.disc_image import disc_image
 
 SECTOR = 2048
@@ -26,6 +30,9 @@ CONF = {
     "nameserver": "10.0.0.2 10.0.0.3",
 }
 AROUND = Surroundings(vmid=100, search="lab.example", servers=["10.9.9.9"])
+
+RELEASED = json.loads((Path(__file__).parents[2] / "vectors/released/824094b/cloud-init.json").read_text())
+"""Instance IDs that the code of that release computed with `AROUND`."""
 
 USER = """#cloud-config
 hostname: web
@@ -81,17 +88,21 @@ def test_the_texts_for_linux() -> None:
 
 def test_a_guest_that_says_nothing_gets_a_name_and_the_nodes_name_servers() -> None:
     found = documents({"ciuser": "root", "ciupgrade": "0", "searchdomain": "a.org b.org"}, AROUND)
-    assert "hostname: VM100\nmanage_etc_hosts: true\nfqdn: VM100.a.org\n" in found["user"]
+    assert "hostname: VM100\nmanage_etc_hosts: true\nfqdn: VM100.a.org b.org\n" in found["user"]
     assert "disable_root: False\n" in found["user"]
     assert "users:" not in found["user"]
     assert "package_upgrade" not in found["user"]
     assert "- '10.9.9.9'\n" in found["network"]
 
 
-@pytest.mark.parametrize("word", ["true", "1234", "- x", "a: b", "a #b", "*", "ü", " a", "'", "on"])
-def test_words_that_mean_something_in_yaml_stay_words(word: str) -> None:
-    line = next(each for each in documents({"ciuser": word}, AROUND)["user"].splitlines() if "user:" in each)
-    assert json.loads(line.removeprefix("user: ")) == word
+@pytest.mark.parametrize(
+    "word",
+    ["true", "1234", "- x", "a: b", "a:", "a #b", "*", "ü", " a", "'", "on", ".5", "a\nb: c", "\U0001f511"],
+)
+@pytest.mark.parametrize("legacy_id", [False, True])
+def test_words_that_mean_something_in_yaml_stay_words(word: str, legacy_id: bool) -> None:
+    data = documents({"ciuser": word}, replace(AROUND, legacy_id=legacy_id))
+    assert yaml.safe_load(data["user"])["user"] == word
 
 
 def test_the_disc_of_windows() -> None:
@@ -103,6 +114,73 @@ def test_the_disc_of_windows() -> None:
     assert b"iface eth0 inet static\n        address 10.0.0.5\n" in files["openstack/content/0000"]
     meta = json.loads(files["openstack/latest/meta_data.json"])
     assert meta["network_config"] == {"content_path": "/content/0000"}
+
+
+def checksum(*texts: str) -> str:
+    return f"instance-id: {hashlib.sha1(''.join(texts).encode()).hexdigest()}\n"
+
+
+def test_name_without_a_domain_is_also_the_fqdn() -> None:
+    data = documents({"name": "web"}, AROUND)
+    assert data["user"].splitlines()[3] == "fqdn: web"
+    assert data["meta"] == checksum(data["user"], data["network"])
+
+
+def test_instance_id_is_that_of_the_unquoted_text() -> None:
+    assert documents(CONF, AROUND)["meta"] == checksum(USER.replace('"', ""), NETWORK)
+
+
+def test_nics_are_sorted_as_text_and_lists_take_any_separator() -> None:
+    conf = {**CONF, "net10": CONF["net1"], "ipconfig10": "ip=dhcp", "nameserver": "10.0.0.2,10.0.0.3"}
+    network = yaml.safe_load(documents(conf, AROUND)["network"])["config"]
+    assert [entry.get("name") for entry in network] == ["eth0", "eth10", "eth2", None]
+    assert network[-1]["address"] == ["10.0.0.2", "10.0.0.3"]
+
+
+ETH0 = """auto eth0
+iface eth0 inet static
+        address 10.0.0.5
+        netmask 255.255.255.0
+        gateway 10.0.0.1
+{dns}iface eth0 inet6 auto
+auto eth2
+iface eth2 inet dhcp
+iface eth2 inet6 static
+        address fd00::5
+        netmask 64
+        gateway fd00::1
+{dns}"""
+
+
+def test_config_drive_for_linux_has_dns_settings_after_the_loopback() -> None:
+    data = documents({**CONF, "citype": "configdrive2"}, AROUND)
+    dns = "        dns_nameservers 10.0.0.2 10.0.0.3\n        dns_search lab.example\n"
+    assert data["network"] == f"auto lo\niface lo inet loopback\n\n{dns}{ETH0.format(dns='')}"
+    assert json.loads(data["meta"]).keys() == {"uuid", "network_config"}
+
+
+def test_windows_gets_password_and_keys_in_the_meta_data() -> None:
+    data = documents({**CONF, "ostype": "win11", "cipassword": "Pa$$ word"}, AROUND)
+    assert data["network"] == ETH0.format(dns="        dns-nameservers 10.0.0.2 10.0.0.3\n")
+    meta = json.loads(data["meta"])
+    assert meta["admin_pass"] == "Pa$$ word"
+    assert meta["public_keys"] == {"key-0": "ssh-ed25519 AAAA bob@home", "key-1": "ssh-rsa BBBB bob: work"}
+
+
+def test_windows_does_not_get_a_hash_as_its_password() -> None:
+    assert "admin_pass" not in documents({**CONF, "ostype": "win11"}, AROUND)["meta"]
+
+
+def test_vendor_file_is_there_without_a_snippet() -> None:
+    assert disc(CONF, AROUND)[1]["vendor-data"] == b""
+
+
+@pytest.mark.parametrize("case", RELEASED, ids=lambda case: case["name"])
+def test_legacy_id_is_the_one_that_the_released_version_wrote(case) -> None:
+    custom = {
+        part: bytes.fromhex(data).decode("utf-8", "surrogateescape") for part, data in case["custom"].items()
+    }
+    assert instance_id(case["conf"], replace(AROUND, custom=custom, legacy_id=True)) == case["id"]
 
 
 def test_an_unknown_form_is_refused() -> None:

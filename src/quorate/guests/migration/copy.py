@@ -74,6 +74,7 @@ def copy_disk(
             say(f"node '{node}' cannot import sparse streams: sending '{volume}' in full")
         if speed:
             say(f"using a bandwidth limit of {speed} bytes per second for transferring '{volume}'")
+        is_cloud_init = Drive(volume).is_cloud_init
         options = [form, "-", "-with-snapshots", str(int(route.with_snapshots))]
         send = [_PVESM, "export", volume, *options]
         receive = [
@@ -83,11 +84,20 @@ def copy_disk(
             shlex.quote(route.volume),
             *options,
             "-allow-rename",
-            str(int(not Drive(volume).is_cloud_init)),  # only its name makes it a cloud-init drive
+            str(int(not is_cloud_init)),  # only its name makes it a cloud-init drive
         ]
         meter = _Meter(volume, say)
         finish_timeout = None if form.endswith("+sparse") else LEGACY_FINISH_TIMEOUT
-        imported = _IMPORTED.search(_pipe(send, receive, speed, meter, finish_timeout))
+        try:
+            output = _pipe(send, receive, speed, meter, finish_timeout)
+        except MigrationError as err:
+            if not (is_cloud_init and "already exists" in str(err)):
+                raise
+            # It holds only generated data. pvesm refuses a volume that a guest on that node has or uses.
+            say(f"replacing the leftover cloud-init volume '{route.volume}' on node '{node}'")
+            host.run([*ssh, _PVESM, "free", shlex.quote(route.volume)], timeout=QUERY_TIMEOUT)
+            output = _pipe(send, receive, speed, meter, finish_timeout)
+        imported = _IMPORTED.search(output)
         if imported is None:
             raise MigrationError("unable to get ID of the migrated volume")
     except (CommandError, MigrationError, StalledError) as err:

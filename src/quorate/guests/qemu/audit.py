@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from quorate.config.guest import GuestFile
+from quorate.guests.qemu.cloud_options import PRIVATE_KEY_STORED, has_private_key
 from quorate.guests.qemu.drives import DRIVES, EMPTY, VOLUMES, Drive, format_problem, is_own_disk
 from quorate.schema.properties import properties
 from quorate.storage.names import guest_of
@@ -25,8 +26,17 @@ class Finding(NamedTuple):
 
 
 def audit_config(vmid: int, file: GuestFile) -> list[Finding]:
-    """List host paths, other guests' volumes, misused content types and wrong formats, in all sections."""
-    return [
+    """List host paths, other guests' volumes, misused content types and wrong formats, in all sections.
+
+    A private key in ``sshkeys`` is listed too: the guest gets it.
+    """
+    sections = ((None, file.current), *((name, file[name]) for name in file))
+    private_keys = [
+        Finding(name, "sshkeys", "private key", PRIVATE_KEY_STORED)
+        for name, section in sections
+        if has_private_key(section.values)
+    ]
+    return private_keys + [
         Finding(section, key, drive.file, problem)
         for section, key, drive in stored_drives(file)
         for problem in (_volume_problem(vmid, key, drive), format_problem(key, drive))

@@ -9,6 +9,7 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
+from quorate.guests.qemu import cloud_options
 from quorate.guests.qemu.boot_order import explicit_order
 from quorate.guests.qemu.command import memory_of
 from quorate.guests.qemu.drive_checks import drive_problems
@@ -74,6 +75,8 @@ def _check_value(key: str, value: str) -> None:
         parse_option(kind, value)
     elif key == "memory":
         memory_of({key: value})
+    elif key in cloud_options.CHECKED_KEYS:
+        cloud_options.check_value(key, value)
     elif key == "startup":
         parse_startup(value)
     else:

@@ -32,7 +32,7 @@ OPTIONS: Final[Parameters] = {
         longest=512,
     ),
     "citype": word(
-        "Format of the cloud-init data. Default: nocloud; configdrive2 for Windows.",
+        "Format of the cloud-init data. Default: nocloud; configdrive2 for Windows. opennebula is refused.",
         *("nocloud", "configdrive2", "opennebula"),
     ),
     "ciupgrade": switch("Let cloud-init upgrade all packages at the first start.", True),

@@ -1,57 +1,92 @@
-"""Cloud-init: what a guest learns at its first start, and new data for one that runs (guests 7.3)."""
+"""Cloud-init: the guest's data, changes that have not reached its drive, and how its password is stored."""
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from typing import Final
 
-from quorate.access.crypt import CryptError, hash_password
+from quorate.access.crypt import CryptError, check_password, hash_password
 from quorate.api.dispatch.caller import Caller
-from quorate.api.operations.nodes.qemu.common import ONE, PATH, host_of
+from quorate.api.operations.nodes.qemu.common import ONE, PATH, host_of, refusing
 from quorate.api.operations.nodes.storage_access import authorize
 from quorate.cfs.client import CfsError
 from quorate.guests.power import GuestError
-from quorate.guests.qemu.cloud_drive import dump
-from quorate.guests.qemu.configuration import read_config
+from quorate.guests.qemu.changes import coming
+from quorate.guests.qemu.cloud_drive import differences, dump
+from quorate.guests.qemu.cloud_init import PASSWORD_HASH, is_windows
+from quorate.guests.qemu.cloud_options import check_plain_password
+from quorate.guests.qemu.configuration import config_lock, read_config
 from quorate.guests.qemu.options import config_values
 from quorate.guests.qemu.reconfigure import update_cloud_init
 from quorate.guests.shown_config import HIDDEN
-from quorate.schema import ApiError, Check, Context, Operation, String
+from quorate.schema import (
+    VERIFICATION_FAILED,
+    ApiError,
+    Array,
+    Check,
+    Context,
+    Integer,
+    Object,
+    Operation,
+    String,
+)
 from quorate.schema.properties import properties
 from quorate.storage.access import Access
 
-_HASH: Final = re.compile(r"\$(?:[156]|2[ay])\$.+\$.+")
-"""What a caller has hashed already."""
 
+def texts_of(options: Mapping[str, object], old: Mapping[str, str] | None = None) -> dict[str, str]:
+    """Return options as the config stores them, with the password hashed unless the guest is Windows.
 
-def texts_of(options: Mapping[str, object]) -> dict[str, str]:
-    """Options as the configuration keeps them: of a password the hash."""
-    found = config_values(options)
-    if (password := found.get("cipassword")) and not _HASH.fullmatch(password):
+    ``old``: the config that they change. Raises ApiError.
+    """
+    values, old = config_values(options), old or {}
+    if password := values.get("cipassword"):
         try:
-            found["cipassword"] = hash_password(password)
-        except CryptError as err:
-            raise ApiError(500, str(err)) from err
-    return found
+            if is_windows({**old, **values}):
+                check_plain_password(password)
+            else:
+                values["cipassword"] = _hashed(password, old.get("cipassword", ""))
+        except (CryptError, ValueError) as err:
+            raise ApiError(400, VERIFICATION_FAILED, {"cipassword": str(err)}) from err
+    return values
+
+
+def _hashed(password: str, stored: str) -> str:
+    """Keep the hash of an unchanged password: a new salt would change the guest's instance ID."""
+    if PASSWORD_HASH.fullmatch(password):
+        return password
+    # Only our own kind of hash: a caller could store one whose rounds take hours.
+    is_ours = stored.startswith("$5$") and stored.count("$") == 3
+    return stored if is_ours and check_password(password, stored) else hash_password(password)
 
 
 def _dump(ctx: Context, node: str, vmid: str, type: str) -> str:  # noqa: A002
     host, number = host_of(ctx), int(vmid)
-    try:
-        conf = dict(read_config(host, number).current.values)
+    mask = None if Caller.of(ctx).may(f"/vms/{vmid}", "VM.Config.Cloudinit") else HIDDEN
+    with refusing(), config_lock(host, number):
+        conf = read_config(host, number).current.values
         if snippet := properties(conf.get("cicustom", ""), "").get(type):
             authorize(ctx, snippet, Access.READ)
-        # Not for 'meta': it holds only a checksum of the user data, which must match the guest's.
-        if (
-            type == "user"
-            and "cipassword" in conf
-            and not Caller.of(ctx).may(f"/vms/{vmid}", "VM.Config.Cloudinit")
-        ):
-            conf["cipassword"] = HIDDEN
-        return dump(host, number, conf, type)
-    except GuestError as err:
-        raise ApiError(500, str(err)) from err
+        return dump(host, number, conf, type, password=mask)
+
+
+def _pending(ctx: Context, node: str, vmid: str) -> list[dict[str, object]]:
+    host, number = host_of(ctx), int(vmid)
+    with refusing(), config_lock(host, number):
+        file = read_config(host, number)
+        options = differences(host, number, file.current.values, coming(file))
+    entries = []
+    for option in options:
+        entry: dict[str, object] = {"key": option.key}
+        is_secret = option.key == "cipassword"
+        if option.written is not None:
+            entry["value"] = HIDDEN if is_secret else option.written
+        if option.configured is None:
+            entry["delete"] = 1
+        elif option.configured != option.written:
+            entry["pending"] = HIDDEN if is_secret else option.configured
+        entries.append(entry)
+    return entries
 
 
 def _update(ctx: Context, node: str, vmid: str) -> None:
@@ -64,6 +99,27 @@ def _update(ctx: Context, node: str, vmid: str) -> None:
 OPERATIONS: Final = [
     Operation(
         method="GET",
+        path=f"{PATH}/cloudinit",
+        name="cloudinit_pending",
+        description="List the cloud-init options on the drive, and the changes that have not reached it.",
+        handler=_pending,
+        parameters=ONE,
+        returns=Array(
+            items=Object(
+                properties={
+                    "key": String(description="The option."),
+                    "value": String(description="The value on the drive.", optional=True),
+                    "pending": String(description="The new value.", optional=True),
+                    "delete": Integer(description="1 if the option was deleted.", optional=True),
+                }
+            )
+        ),
+        permission=Check("/vms/{vmid}", ("VM.Audit",)),
+        protected=True,
+        proxyto_node=True,
+    ),
+    Operation(
+        method="GET",
         path=f"{PATH}/cloudinit/dump",
         name="cloudinit_generated_config_dump",
         description="Show the cloud-init data that the guest gets. The password is masked without"
@@ -71,7 +127,7 @@ OPERATIONS: Final = [
         handler=_dump,
         parameters={
             **ONE,
-            "type": String(description="Which part of them.", enum=("meta", "network", "user")),
+            "type": String(description="The part to show.", enum=("meta", "network", "user")),
         },
         returns=String(description="The text."),
         permission=Check("/vms/{vmid}", ("VM.Audit",)),

@@ -16,6 +16,7 @@ from quorate.api.operations.nodes.qemu.common import (
     UPID,
     WORKING_STORAGE,
     host_of,
+    refusing,
     require_privilege,
     run_task,
 )
@@ -52,6 +53,8 @@ NOTHING: Final = "no options specified"
 
 
 def _wanted(
+    ctx: Context,
+    vmid: str,
     delete: list[str] | None = None,
     revert: list[str] | None = None,
     force: bool = False,
@@ -59,7 +62,9 @@ def _wanted(
     skiplock: bool = False,
     **options: object,
 ) -> Change:
-    given = texts_of(options)
+    with refusing():  # how a password is stored depends on the OS type
+        old = coming(read_config(host_of(ctx), int(vmid))) if "cipassword" in options else {}
+    given = texts_of(options, old)
     removed, undone = delete or [], revert or []
     if not (given or removed or undone):
         raise ApiError(400, NOTHING)
@@ -102,7 +107,7 @@ def _is_template(file: GuestFile) -> bool:
 
 
 def _set(ctx: Context, node: str, vmid: str, **given: object) -> None:
-    wanted = _wanted(**given)  # type: ignore[arg-type] # checked by the declaration
+    wanted = _wanted(ctx, vmid, **given)  # type: ignore[arg-type] # checked by the declaration
     try:
         _apply(ctx, wanted, host_of(ctx), int(vmid))
     except (GuestError, CfsError) as err:
@@ -117,7 +122,7 @@ def _set_in_task(
     import_working_storage: str | None = None,
     **given: object,
 ) -> str:
-    wanted = _wanted(**given)  # type: ignore[arg-type] # checked by the declaration
+    wanted = _wanted(ctx, vmid, **given)  # type: ignore[arg-type] # checked by the declaration
     try:
         # Here for the 400 and 403; again in the task, because the config can change until it is locked.
         _check(ctx, vmid, wanted, read_config(host_of(ctx), int(vmid)))
