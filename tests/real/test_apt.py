@@ -122,7 +122,7 @@ def test_each_update_is_notified_once(api, monkeypatch):
 def test_changelog_is_fetched_for_exactly_the_named_package(api):
     file = api.settings.at("/repo/changelogs/c/corosync/corosync_3.2")
     file.parent.mkdir(parents=True)
-    file.write_text("corosync (3.2) stable; urgency=low\n")
+    file.write_text("  * Fix a crash.\n")
     api("POST", f"{APT}/update")
     assert api("GET", f"{APT}/changelog", name="corosync", version="3.2") == file.read_text()
     assert api("GET", f"{APT}/changelog", name="corosync") == file.read_text()

@@ -84,6 +84,7 @@ PURE = [
     "quorate.ha.engine.trust",
     "quorate.ha.engine.what_if",
     "quorate.config.notifications",
+    "quorate.node.apt.parsers",
     "quorate.notify.event",
     "quorate.notify.matchers",
     "quorate.notify.templates",

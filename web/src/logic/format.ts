@@ -58,6 +58,7 @@ const PRESENT: Readonly<Record<string, string>> = {
   clusternetwork: "Change the cluster's network or names",
   clustercleanup: "Clean up after node",
   qdevice: "Change the quorum device",
+  aptupdate: "Refresh package lists",
   download: "Download file",
   imgcopy: "Upload file",
   imgdel: "Remove volume",
