@@ -95,6 +95,7 @@ def test_older_names_are_stored_under_the_current_ones(tenants):
     assert (config["ide2"], config["sockets"]) == (f"{CD},size=4K", 2)
     assert not {"cdrom", "smp"} & config.keys()
     assert "another name of 'ide2'" in errors(tenants, cdrom=ISO, ide2=CD)["cdrom"]
+    assert "ide2" not in update(tenants, delete="cdrom")
 
 
 def test_vmgenid_1_generates_a_new_id(tenants):
@@ -117,6 +118,11 @@ def test_empty_value_removes_the_option(tenants, key, value):
     assert key in update(tenants, **{key: value})
     assert key not in update(tenants, **{key: ""})
     assert key not in create(tenants, **{key: ""})
+
+
+def test_blank_value_counts_as_empty(tenants):
+    store(tenants, "ciuser: bob")
+    assert "ciuser" not in update(tenants, ciuser=" ", ipconfig0=" ", searchdomain=" ", delete="")
 
 
 def test_empty_value_needs_the_privilege_to_delete(tenants):
@@ -145,6 +151,10 @@ BAD_VALUES = [
     ("machine", "nonsense", "unknown machine type 'nonsense'"),
     ("machine", "pc,viommu=intel", "needs machine type q35"),
     ("hostpci0", "pcie=1", "either 'host' or 'mapping'"),
+    ("cpu", "nonsense", "nonsense"),
+    ("hotplug", "disk,netwrok", "unknown feature 'netwrok'"),
+    ("net0", "virtio,bridge=vmbr0,mtu=100", "at least 576"),
+    ("net0", "virtio,bridge=vmbr0,trunks=10;5000", "'5000' is not a VLAN ID"),
     ("arch", "aarch64", "not supported: VMs of other architectures"),
     ("amd-sev", "std", "not supported: AMD SEV"),
 ]
@@ -157,9 +167,9 @@ def test_bad_value_is_refused_before_any_task(tenants, key, value, reason):
     assert reason in errors(tenants, "POST", "/nodes/n1/qemu", vmid="300", **{key: value})[key]
 
 
-def test_tag_that_an_older_version_stored_can_be_sent_back(tenants):
-    store(tenants, "tags: env:prod")
-    assert update(tenants, tags="env:prod;web")["tags"] == "env:prod;web"
+def test_value_that_an_older_version_stored_can_be_sent_back(tenants):
+    store(tenants, "tags: env:prod\nhotplug: all")
+    assert update(tenants, tags="env:prod;web", hotplug="all")["tags"] == "env:prod;web"
 
 
 def test_pending_has_the_types_of_the_config(tenants):
@@ -265,6 +275,7 @@ def test_new_vm_records_the_full_qemu_version_and_a_clone_that_of_its_source(ten
     ("options", "reason", "remedy"),
     [
         ({"machine": "pc-q35-99.0"}, "newer than QEMU", {"machine": "q35"}),
+        ({"hugepages": "2"}, "numa", {"numa": "1"}),
         ({"vcpus": "4"}, "vcpus", {"cores": "4"}),
     ],
 )

@@ -1,4 +1,4 @@
-"""Refuses values of VM options when they are set, instead of at the next start. Pure.
+"""Refuses values of VM options when they are set, instead of at the next start. No I/O.
 
 The declarations in `options` have checked the syntax. Here the parsers that a start uses get the value.
 """
@@ -11,13 +11,15 @@ from typing import Final
 
 from quorate.guests.qemu import cloud_options
 from quorate.guests.qemu.boot_order import explicit_order
-from quorate.guests.qemu.command import memory_of
 from quorate.guests.qemu.drive_checks import drive_problems
-from quorate.guests.qemu.drives import DISKS, UNUSED, Drive
+from quorate.guests.qemu.drives import DISKS, NICS, UNUSED, Drive, Nic
 from quorate.guests.qemu.hardware.checks import check_hardware_value
 from quorate.guests.qemu.hardware.machine_type import parse_machine
+from quorate.guests.qemu.hardware.nics import MIN_MTU
+from quorate.guests.qemu.options.general import HOTPLUG_FEATURES
 from quorate.guests.qemu.passthrough.syntax import kind_of, parse_option
 from quorate.guests.startup import parse_startup
+from quorate.node.bridge_ports import BridgeError, Port
 from quorate.schema.formats import split_list
 
 _TAG: Final = re.compile(r"\w[\w+.-]*")
@@ -25,13 +27,16 @@ _BOOTABLE: Final = re.compile(r"(ide|sata|scsi|virtio|net|hostpci|usb)\d+")
 
 
 def value_problems(values: Mapping[str, str], old: Mapping[str, str]) -> dict[str, str]:
-    """Return, by key, why a value cannot work in any VM. ``old``: the config that the values change."""
+    """Return, by key, why a value cannot work in any VM.
+
+    ``old``: the config that the values change. What it has is not refused, because clients send it back.
+    """
     problems = {}
     for key, value in values.items():
         try:
             if key == "tags":
                 _check_tags(value, old.get(key, ""))
-            elif value:
+            elif value and value != old.get(key):
                 _check_value(key, value)
         except ValueError as err:
             problems[key] = str(err).removeprefix(f"'{key}': ")
@@ -69,18 +74,36 @@ def _check_value(key: str, value: str) -> None:
         for device in explicit_order({key: value}) or ():
             if not _BOOTABLE.fullmatch(device):
                 raise ValueError(f"'{device}' is not a drive, a NIC, hostpciN or usbN")
+    elif key in NICS:
+        _check_nic(key, Nic.parse(value))
+    elif key == "hotplug":
+        if value not in ("0", "1") and (
+            unknown := [w for w in split_list(value) if w not in HOTPLUG_FEATURES]
+        ):
+            raise ValueError(
+                f"unknown feature '{unknown[0]}': use 0, 1, or some of {', '.join(HOTPLUG_FEATURES)}"
+            )
     elif key == "machine":
         parse_machine(value)
     elif (kind := kind_of(key)) is not None:
         parse_option(kind, value)
-    elif key == "memory":
-        memory_of({key: value})
     elif key in cloud_options.CHECKED_KEYS:
         cloud_options.check_value(key, value)
     elif key == "startup":
         parse_startup(value)
     else:
         check_hardware_value(key, value)
+
+
+def _check_nic(key: str, nic: Nic) -> None:
+    if nic.bridge is None:
+        return
+    if nic.model == "virtio" and 1 < int(nic.options.get("mtu", "1")) < MIN_MTU:
+        raise ValueError(f"mtu must be at least {MIN_MTU}, or 1 for the bridge's")
+    try:
+        Port.of(key, nic.options)
+    except BridgeError as err:
+        raise ValueError(str(err)) from err
 
 
 def _check_tags(tags: str, old: str) -> None:

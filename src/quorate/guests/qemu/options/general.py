@@ -7,6 +7,8 @@ from typing import Final
 from quorate.guests.qemu.options.fields import amount, count, formatted, keyed, switch, text, word
 from quorate.schema.parameters import Parameters
 
+HOTPLUG_FEATURES: Final = ("network", "disk", "usb", "cpu", "memory", "cloudinit")
+
 _LABEL: Final = r"[a-zA-Z0-9]([a-zA-Z0-9-]*[a-zA-Z0-9])?"
 
 OPTIONS: Final[Parameters] = {

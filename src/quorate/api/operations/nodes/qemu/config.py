@@ -32,6 +32,7 @@ from quorate.guests.qemu.configuration import read_config, read_content
 from quorate.guests.qemu.drives import DISKS, DRIVES
 from quorate.guests.qemu.importing.attach import change_with_imports
 from quorate.guests.qemu.options import OPTIONS
+from quorate.guests.qemu.options.text import OLDER_NAMES
 from quorate.guests.qemu.reconfigure import Change, resize
 from quorate.guests.startup import is_true
 from quorate.node.host import Host
@@ -65,7 +66,7 @@ def _wanted(
     with refusing():  # how a password is stored depends on the OS type
         old = coming(read_config(host_of(ctx), int(vmid))) if "cipassword" in options else {}
     given = texts_of(options, old)
-    removed, undone = delete or [], revert or []
+    removed, undone = ([OLDER_NAMES.get(key, key) for key in keys or ()] for keys in (delete, revert))
     if not (given or removed or undone):
         raise ApiError(400, NOTHING)
     values = {key: value for key, value in given.items() if value}
