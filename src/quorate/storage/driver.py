@@ -95,7 +95,7 @@ class Driver(ABC):
     # The storage
 
     def check_options(self) -> None:  # noqa: B027 - optional
-        """Refuse a new storage whose options cannot work on any node. No I/O."""
+        """Refuse a new or changed storage whose options cannot work on any node. No I/O."""
 
     def on_add(self, secrets: Mapping[str, str]) -> Mapping[str, str]:
         """Prepare a new storage before it is activated; return further keys for its section.

@@ -1,4 +1,4 @@
-"""What happens on this node when a storage is added to storage.cfg or removed from it."""
+"""What happens on this node when a storage is added to storage.cfg, changed or removed."""
 
 from __future__ import annotations
 
@@ -48,6 +48,17 @@ def adding(
             )
         yield further
         undo.pop_all()
+
+
+def check_change(host: Host, name: str, before: Storage | None, after: Storage) -> None:
+    """Raise StorageError if a change breaks the options. A broken storage can still be changed."""
+    if before is None or before.kind not in DRIVERS:
+        return
+    try:
+        load_driver(name, before, host).check_options()
+    except StorageError:
+        return
+    load_driver(name, after, host).check_options()
 
 
 def forget(host: Host, name: str, storage: Storage | None) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 import socket
 from pathlib import Path
 from typing import Final
@@ -10,6 +11,7 @@ from typing import Final
 from quorate.base.commands import CommandError
 from quorate.config.storage import Storage
 from quorate.node.host import Host
+from quorate.schema.formats import is_ip
 from quorate.storage.names import StorageError
 
 PORTS: Final = {"nfs": 2049, "cifs": 445}
@@ -55,6 +57,14 @@ def has_shared_locks(storage: Storage) -> bool:
         elif option in ("brl", "lock"):
             shared = True
     return shared
+
+
+def check_server(server: str) -> None:
+    """Raise StorageError unless it is a host name or an IP address."""
+    if not is_ip(server.partition("%")[0]) and re.fullmatch(r"\w[\w.-]*", server) is None:
+        raise StorageError(
+            f"invalid server '{server}': expected a host name or IP address, without port, path or brackets"
+        )
 
 
 def connect(server: str, port: int) -> None:

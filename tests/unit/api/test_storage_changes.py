@@ -267,3 +267,25 @@ def test_property_strings_are_read_back_as_they_were_set(api, settings):
     api("PUT", "/storage/data", delete="fingerprint")
     assert options.items() <= api("GET", "/storage/data").items()
     assert "\tbwlimit clone=1024,move=0.5\n" in (settings.mountpoint / "storage.cfg").read_text()
+
+
+@pytest.mark.parametrize(
+    ("options", "problem"),
+    [
+        ({"type": "rbd", "monhost": "10.0.0.1:port"}, "invalid Ceph monitor"),
+        ({"type": "cephfs", "monhost": "10.0.0.1:port"}, "invalid Ceph monitor"),
+        ({"type": "iscsi", "portal": "san one", "target": "iqn.2003-01.com.example:a"}, "portal"),
+        ({"type": "nfs", "server": "nas:/export", "export": "/export"}, "invalid server"),
+        ({"type": "cifs", "server": "\\\\nas", "share": "vms"}, "invalid server"),
+    ],
+)
+def test_bad_address_is_refused_also_if_only_other_nodes_use_the_storage(api, options, problem):
+    assert problem in refusal(api, "POST", "/storage", storage="data", nodes="n2", **options).message
+
+
+def test_change_may_not_break_a_storage_but_a_broken_one_can_be_disabled(api, settings):
+    file = settings.mountpoint / "storage.cfg"
+    file.write_text("rbd: good\n\tmonhost 10.0.0.1\n\nrbd: bad\n\tmonhost 10.0.0.1:port\n")
+    assert "invalid Ceph monitor" in refusal(api, "PUT", "/storage/good", monhost="10.0.0.2:port").message
+    api("PUT", "/storage/bad", disable="1")
+    assert parse_storages(file.read_text())["good"].options["monhost"] == "10.0.0.1"

@@ -81,14 +81,15 @@ def _change(
         current = parse_storages(before).get(storage)
         secrets = _take_secrets(current.kind if current is not None else None, options)
         text = change_storage(before, storage, _named(options), delete)
+        host, changed = Host(settings=ctx.settings, node=ctx.node), parse_storages(text)[storage]
+        setup.check_change(host, storage, current, changed)
         if secrets:
-            host = Host(settings=ctx.settings, node=ctx.node)
-            load_driver(storage, parse_storages(text)[storage], host).on_change(secrets)
+            load_driver(storage, changed, host).on_change(secrets)
         held.remaining()
         cfs.write(FILE, encode(text))
     record(ctx.settings, f"changed storage '{storage}'", user=ctx.user)
     _warn_of_unknown_nodes(ctx, storage, options.get("nodes"))
-    return {"storage": storage, "type": parse_storages(text)[storage].kind}
+    return {"storage": storage, "type": changed.kind}
 
 
 def _remove(ctx: Context, storage: str) -> None:

@@ -13,7 +13,7 @@ from typing import Final
 from quorate.base.durable import write_file
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.config.storage import Storage
-from quorate.storage.ceph_client import CONNECT_TIMEOUT, V2_PORT, CephClient, storage_client
+from quorate.storage.ceph_client import CONNECT_TIMEOUT, V2_PORT, CephClient, parse_monitors, storage_client
 from quorate.storage.ceph_keys import CephKeys
 from quorate.storage.drivers.directory import DirectoryDriver
 from quorate.storage.names import StorageError
@@ -84,6 +84,9 @@ class CephfsDriver(DirectoryDriver):
     def on_add(self, secrets: Mapping[str, str]) -> Mapping[str, str]:
         self._keys.add(secrets)
         return {}
+
+    def check_options(self) -> None:
+        parse_monitors(str(self.storage.options.get("monhost", "")))
 
     def on_change(self, secrets: Mapping[str, str]) -> None:
         self._keys.change(secrets)

@@ -26,6 +26,10 @@ class DirectoryDriver(Driver):
         super().__init__(name, storage, host)
         self.files = DirectoryStorage(name, storage, host)
 
+    def check_options(self) -> None:
+        if self.storage.kind in shares.PORTS:
+            shares.check_server(str(self.storage.options["server"]))
+
     def on_change(self, secrets: Mapping[str, str]) -> None:
         if "password" in secrets:
             self.host.cfs.make_directory("priv/storage", mode=0o700)

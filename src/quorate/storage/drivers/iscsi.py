@@ -23,6 +23,9 @@ class IscsiDriver(BlockDriver):
     def target(self) -> Target:
         return Target(str(self.storage.options["target"]), str(self.storage.options["portal"]))
 
+    def check_options(self) -> None:
+        _ = self.target  # parses the name and the portal
+
     def activate(self) -> None:
         target = self.target
         iscsi_guests.hide_from_host(self.host)  # before a login makes udev examine the LUNs

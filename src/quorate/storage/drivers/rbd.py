@@ -12,7 +12,7 @@ from typing import Final
 
 from quorate.base.commands import COMMAND_PATH
 from quorate.storage import raw_streams
-from quorate.storage.ceph_client import DEFAULT_POOL, storage_client
+from quorate.storage.ceph_client import DEFAULT_POOL, parse_monitors, storage_client
 from quorate.storage.ceph_keys import CephKeys
 from quorate.storage.driver import Feature, Volume, VolumeInfo
 from quorate.storage.drivers import rbd_diff, rbd_users
@@ -47,6 +47,9 @@ class RbdDriver(BlockDriver):
             self.activate()
             self._pool.names()
         return {}
+
+    def check_options(self) -> None:
+        parse_monitors(str(self.storage.options.get("monhost", "")))
 
     def on_change(self, secrets: Mapping[str, str]) -> None:
         self._keys.change(secrets)
