@@ -187,6 +187,55 @@ def names(s):
 
 
 @case("disks")
+def rename_to_another_guest(s):
+    content, neighbour = pattern(21), pattern(22)
+    volid, taken = s.disk(content), s.storages.allocate(s.name, OTHER, SIZE, format="raw", thin=True)
+    s.write(taken, neighbour)
+    with refused(VolumeExistsError):
+        s.storages.rename(volid, taken)
+    new = s.storages.reassigned_id(volid, OTHER)
+    assert new == s.named(f"vm-{OTHER}-disk-1", OTHER)
+    s.storages.rename(volid, new)
+    assert {name: entry["vmid"] for name, entry in s.listed().items()} == {taken: OTHER, new: OTHER}
+    with refused(VolumeMissingError):
+        s.storages.rename(volid, s.storages.reassigned_id(volid, OTHER))
+    # A stale device link of the old name must not lead the next disk of that name to the renamed one
+    assert s.disk() == volid
+    s.check(volid, bytes(SIZE))
+    s.write(volid, pattern(23))
+    s.check(new, content)
+    s.check(taken, neighbour)
+
+
+@case("snapshot")
+def rename_never_separates_a_disk_from_its_snapshots(s):
+    volid = s.disk(pattern(24), form=s.snapshot_format)
+    s.storages.snapshot(volid, "create", "before")
+    new = s.storages.reassigned_id(volid, OTHER)
+    if s.driver.storage.kind in ("btrfs", "lvmthin"):
+        with refused(text="it has snapshots"):
+            s.storages.rename(volid, new)
+        new = volid
+    else:
+        s.storages.rename(volid, new)
+    assert set(s.listed()) == {new}
+    assert s.storages.snapshots(new) == ["before"]
+
+
+@case("template")
+def rename_keeps_a_linked_clone_on_its_base(s):
+    content = pattern(25)
+    base = s.storages.make_base(s.disk(content))
+    with refused():
+        s.storages.rename(base, s.storages.reassigned_id(base, OTHER))
+    clone = s.storages.clone(base, GUEST)
+    new = s.storages.reassigned_id(clone, OTHER)
+    s.storages.rename(clone, new)
+    assert set(s.listed()) == {base, new}
+    s.check(new, content)
+
+
+@case("disks")
 def concurrent_allocations(s):
     with ThreadPoolExecutor(3) as pool:
         volids = set(pool.map(lambda _: s.disk(), range(3)))

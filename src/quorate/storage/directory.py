@@ -261,6 +261,20 @@ class DirectoryStorage:
         self.host.run(["chattr", "+i", "--", str(new)], check=False)  # not all file systems know it
         return base
 
+    def rename(self, volume: VolumeName, new: VolumeName) -> None:
+        """Move an image to another name and owner, and flush that. Hold the storage's lock."""
+        old, path = self.path(volume), self.path(new)
+        with self._failing(f"unable to rename '{old}'"):
+            if os.path.lexists(path):
+                raise VolumeExistsError(f"disk image '{path}' already exists")
+            path.parent.mkdir(mode=0o750, exist_ok=True)
+            flush_directory(path.parent.parent)
+            old.rename(path)
+            flush_directory(path.parent)
+            flush_directory(old.parent)
+            with contextlib.suppress(OSError):  # the former owner has other volumes
+                old.parent.rmdir()
+
     def clone(self, base: VolumeName, clone: VolumeName) -> VolumeName:
         """Fill ``clone``, which was taken, with what it shares with ``base``."""
         arguments = ["create", "-q", "-f", "qcow2", "-F", base.format, "-b", f"../{base.file}", "--"]

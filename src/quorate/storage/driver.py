@@ -227,6 +227,18 @@ class Driver(ABC):
         """Grow a disk to at least ``size``; the new part reads as zeros. Never shrinks it."""
         raise self.unsupported(volume, "resized")
 
+    def next_free_name(self, vmid: int, form: str) -> VolumeName:
+        """Return the name that `allocate` would choose now. It is not reserved."""
+        raise StorageError(f"storages of type '{self.storage.kind}' cannot give a volume to another guest")
+
+    def rename(self, volume: VolumeName, new: VolumeName) -> None:
+        """Rename a disk that is not a base. After a crash it has exactly one of the two names.
+
+        Raises VolumeExistsError if ``new`` is taken, VolumeInUseError if the disk is open. Its snapshots
+        follow; a driver that cannot rename them in the same step refuses.
+        """
+        raise self.unsupported(volume, "renamed")
+
     # Snapshots
 
     def list_snapshots(self, volume: VolumeName) -> list[str]:

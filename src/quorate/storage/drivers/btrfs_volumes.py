@@ -91,6 +91,23 @@ class BtrfsVolumes(DirectoryDriver):
                 path.parent.rmdir()
         return existed
 
+    def next_free_name(self, vmid: int, form: str) -> VolumeName:
+        return self._next_name(vmid, form)
+
+    def rename(self, volume: VolumeName, new: VolumeName) -> None:
+        if not in_subvolume(volume):
+            super().rename(volume, new)
+            return
+        what = f"unable to rename volume '{self.volid(volume)}'"
+        with _failing(what), self.lock():
+            if self._snapshot_paths(volume):
+                raise StorageError(f"{what}: it has snapshots, delete them first")
+            old = self._existing(volume)
+            self._publish(old, new)
+            flush_directory(old.parent)
+            with suppress(OSError):  # the former owner has other volumes
+                old.parent.rmdir()
+
     def list_snapshots(self, volume: VolumeName) -> list[str]:
         if not in_subvolume(volume):
             return super().list_snapshots(volume)

@@ -116,6 +116,13 @@ class DirectoryDriver(Driver):
     def resize(self, volume: VolumeName, size: int) -> None:
         self.files.resize(volume, size)
 
+    def next_free_name(self, vmid: int, form: str) -> VolumeName:
+        return self.files.next_disk(vmid, form)
+
+    def rename(self, volume: VolumeName, new: VolumeName) -> None:
+        with self.lock():
+            self.files.rename(volume, new)
+
     def list_snapshots(self, volume: VolumeName) -> list[str]:
         return self.files.snapshots(volume)
 

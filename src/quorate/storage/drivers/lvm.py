@@ -186,6 +186,26 @@ class LvmDriver(LogicalVolumeDriver):
                 argv = ["lvextend", "--alloc", "normal", *stripes, "--extents", f"+{extents}"]
                 self.group.change([*argv, self.group.full_name(volume.file), *ranges], what)
 
+    def next_free_name(self, vmid: int, form: str) -> VolumeName:
+        volumes = self.group.volumes()
+        return self.next_name([*volumes, *reserved_names(volumes)], vmid, form)
+
+    def rename(self, volume: VolumeName, new: VolumeName) -> None:
+        what = f"unable to rename volume '{self.volid(volume)}'"
+        with self.lock():
+            volumes = self.group.volumes()
+            found = self.find(volumes, volume)
+            if len(self._chain(volumes, volume)) > 1:
+                raise StorageError(f"{what}: it has snapshots; copy it with 'import-from' instead")
+            if new.file in volumes or new.file in reserved_names(volumes):
+                raise VolumeExistsError(f"volume '{self.volid(new)}' already exists")
+            # The new name may still be mapped here for a volume that another node has deleted
+            self.deactivate_devices(volume, [volume.file, new.file])
+            self.group.rename(volume.file, new.file, what)
+            tag = f"pve-vm-{new.owner}"
+            stale = [f"--deltag={old}" for old in found.tags if _GUEST_TAG.fullmatch(old) and old != tag]
+            self.group.change(["lvchange", *stale, "--addtag", tag, self.group.full_name(new.file)], what)
+
     def _create(
         self,
         purpose: str,

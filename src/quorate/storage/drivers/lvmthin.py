@@ -136,6 +136,21 @@ class LvmThinDriver(LogicalVolumeDriver):
                 name = self.group.full_name(volume.file)
                 self.group.change(["lvextend", "--size", f"{-(-size // 1024)}k", name], what)
 
+    def next_free_name(self, vmid: int, form: str) -> VolumeName:
+        return self._new_name(self._volumes(), vmid, None)
+
+    def rename(self, volume: VolumeName, new: VolumeName) -> None:
+        what = f"unable to rename volume '{self.volid(volume)}'"
+        with self.lock():
+            volumes = self._settled_volumes(volume)
+            self.find(volumes, volume)
+            if self._snapshots(volumes, volume):
+                raise StorageError(f"{what}: it has snapshots, delete them first")
+            self._new_name(self._volumes(), 0, new)
+            if self._has(volumes, ROLLBACK_PREFIX + volume.file):  # would stand in for the old name
+                self.group.remove([ROLLBACK_PREFIX + volume.file], what)
+            self.group.rename(volume.file, new.file, what)
+
     def size_at(self, volume: VolumeName, snapshot: str | None) -> int:
         return self.find(self._volumes(), volume, snapshot).size
 

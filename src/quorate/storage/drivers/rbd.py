@@ -186,6 +186,17 @@ class RbdDriver(BlockDriver):
             spec = self._pool.spec(volume.file)
             self._pool.change("resize", volume.file, "resize", "--size", _megabytes(size), spec)
 
+    def next_free_name(self, vmid: int, form: str) -> VolumeName:
+        return self.next_name(self._pool.names(), vmid, form)
+
+    def rename(self, volume: VolumeName, new: VolumeName) -> None:
+        pool = self._pool
+        self._release(volume)
+        with self.lock():
+            if new.file in pool.names():
+                raise VolumeExistsError(f"volume '{self.volid(new)}' already exists")
+            pool.change("rename", volume.file, "rename", pool.spec(volume.file), pool.spec(new.file))
+
     # Snapshots
 
     def list_snapshots(self, volume: VolumeName) -> list[str]:

@@ -186,6 +186,18 @@ class ZfsVolumes(BlockDriver):
         if size != current:
             zfs.change(["set", f"{key}={size}", dataset], what)
 
+    def next_free_name(self, vmid: int, form: str) -> VolumeName:
+        return self.next_name(self._names(), vmid, form)
+
+    def rename(self, volume: VolumeName, new: VolumeName) -> None:
+        what = f"unable to rename volume '{self.volid(volume)}'"
+        with self.lock():
+            if new.file in self._names():
+                raise VolumeExistsError(f"volume '{self.volid(new)}' already exists")
+            zfs.change_when_idle(self.host, ["rename", self._dataset(volume), self._dataset(new)], what)
+        # Until udev has caught up, the old link leads to this disk, and the new one perhaps to another
+        self.activate_volume(new)
+
     def list_snapshots(self, volume: VolumeName) -> list[str]:
         names = zfs.list_snapshots(self._dataset(volume), self._reading(volume))
         return [name for name in names if name != BASE_SNAPSHOT and not zfs.is_temporary(name)]
