@@ -68,6 +68,8 @@ TESTS = (
     "rrdtool",
     "rrdcached",
     "logrotate",
+    # compressed downloads
+    "zstd",
     # VMs on this machine itself, with UEFI and a TPM; assembling test guests; tracing system calls
     "qemu-system-x86",
     "ovmf",

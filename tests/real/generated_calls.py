@@ -20,6 +20,7 @@ PROBES: Final = tuple(
         *("disks/list", "disks/smart", "disks/lvm", "disks/lvmthin", "disks/zfs", "disks/zfs/{name}"),
         *("scan/cifs", "scan/iscsi", "scan/lvm", "scan/lvmthin", "scan/nfs", "scan/zfs"),
         *("apt/changelog", "apt/update", "apt/versions"),
+        "query-url-metadata",
     )
 )
 """These would query this machine, or servers with generated names: never called with privileges."""
@@ -224,6 +225,8 @@ WITHOUT_SUCCESS: Final = {
     "PUT /access/tfa/{userid}/{id}": "recovery keys cannot be described; test_api_access.py changes others",
     "POST /nodes/{node}/storage/{storage}/upload": "needs a file; test_api_proxmoxer.py sends one",
     "POST /nodes/{node}/storage/{storage}/download-url": "needs a server; test_storage_download.py has one",
+    "GET /nodes/{node}/storage/{storage}/import-metadata": "needs an OVA; test_vm_import_ovf.py has one",
+    f"POST {_CONTENT}/{{volume}}": "needs a disk; test_storage_copy.py has one",
     "POST /nodes/{node}/qemu/{vmid}/move_disk": "needs a disk; test_vm_disks.py has one",
     "POST /nodes/{node}/certificates/custom": "needs a key of its own; test_own_certificates.py does it",
     "POST /nodes/{node}/apt/update": "would change this machine; test_apt.py has a repository",

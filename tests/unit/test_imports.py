@@ -96,6 +96,7 @@ PURE = [
     "quorate.guests.qemu.cloud_record",
     "quorate.guests.qemu.boot_order",
     "quorate.guests.qemu.drive_checks",
+    "quorate.guests.qemu.importing.ovf",
     "quorate.guests.qemu.options",
     "quorate.guests.qemu.volume_access",
 ]

@@ -63,8 +63,10 @@ COMMANDS: Final[Mapping[str, Entry]] = {
 }
 OLDER: Final = ("importdisk", "move-disk", "move_disk", "rescan")
 """Commands that stand below ``disk`` as well."""
+NEWER: Final = ("importovf", "move_disk")
+"""Commands that must not make the abbreviations of released ones ambiguous."""
 GROUPS: Final = (
-    ("list", "create", "destroy", "clone", "template"),
+    ("list", "create", "importovf", "destroy", "clone", "template"),
     ("config", "pending", "set", "cloudinit", "showcmd", "unlock", "disk", "resize", "unlink", *OLDER),
     ("status", "start", "stop", "shutdown", "reboot", "reset", "suspend", "resume", "wait", "migrate"),
     ("snapshot", "listsnapshot", "rollback", "delsnapshot"),
@@ -91,19 +93,18 @@ def build_tree(settings: Settings) -> CommandTree:
     """All commands, bound to ``settings``."""
 
     own = (show_commands, console_commands, guest_commands, disk_commands, _own_commands)
-    return tree_with_help(
-        PROGRAM,
-        [
-            replace(command, group=_group(command.name))
-            for command in (
-                *(
-                    operation_command(settings, name, each, _BY_NAME[each.operation])
-                    for name, each in COMMANDS.items()
-                ),
-                *(command for commands in own for command in commands(settings)),
-            )
-        ],
-    )
+    commands = [
+        replace(command, group=_group(command.name))
+        for command in (
+            *(
+                operation_command(settings, name, each, _BY_NAME[each.operation])
+                for name, each in COMMANDS.items()
+            ),
+            *(command for commands in own for command in commands(settings)),
+        )
+    ]
+    older = [command.name for command in commands if command.name not in NEWER]
+    return tree_with_help(PROGRAM, commands, older=[*older, "help"])
 
 
 def _own_commands(settings: Settings) -> Iterator[Command]:

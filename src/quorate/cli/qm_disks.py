@@ -1,7 +1,8 @@
-"""The commands of ``qm`` that bring disks to VMs: ``disk import``, ``disk rescan``."""
+"""The commands of ``qm`` that bring disks to VMs: ``disk import``, ``disk rescan``, ``importovf``."""
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from typing import Any
 
@@ -9,7 +10,7 @@ from quorate.base.settings import Settings
 from quorate.cli.commandtree import FAILED, Command
 from quorate.cli.qm_command import own_command
 from quorate.guests.power import GuestError
-from quorate.guests.qemu.disk_import import import_disk, rescan
+from quorate.guests.qemu.disk_import import import_disk, rescan, resolve_source
 from quorate.guests.qemu.drives import DISKS, UNUSED
 from quorate.node.host import Host
 from quorate.schema import Boolean, String
@@ -34,6 +35,17 @@ def disk_commands(settings: Settings) -> Iterator[Command]:
             format=String(description="Format of the disk.", enum=("raw", "qcow2", "vmdk"), optional=True),
             **{"target-disk": target},
         )
+    yield own_command(
+        settings,
+        "importovf",
+        "Create a VM from an OVF descriptor or an OVA archive.",
+        _import_appliance,
+        positionals=("vmid", "manifest", "storage"),
+        manifest=String(description="File name of the .ovf or .ova, or a volume ID.", min_length=1),
+        storage=String(description="Storage for the disks.", format="pve-storage-id"),
+        format=String(description="Format of the disks.", enum=("raw", "qcow2", "vmdk"), optional=True),
+        dryrun=Boolean(description="Only print what would be imported.", optional=True),
+    )
     for name in ("disk rescan", "rescan"):
         yield own_command(
             settings,
@@ -57,6 +69,26 @@ def _import(settings: Settings, params: dict[str, Any]) -> int:
         params.get("format"),
         target=params.get("target-disk"),
     )
+    return 0
+
+
+def _import_appliance(settings: Settings, params: dict[str, Any]) -> int:
+    from quorate.guests.qemu.importing.appliance import disk_source, import_appliance, locate, read_appliance
+
+    host, source = Host(settings=settings), resolve_source(params["manifest"])
+    if not params.get("dryrun"):
+        import_appliance(host, int(params["vmid"]), source, params["storage"], params.get("format"))
+        return 0
+    appliance = read_appliance(locate(host, source), source)
+    disks = [
+        {
+            "disk_address": key,
+            "backing_file": disk.file and disk_source(source, disk.file),
+            "virtual_size": disk.size,
+        }
+        for key, disk in appliance.disks.items()
+    ]
+    print(json.dumps({"qm": appliance.options, "disks": disks, "net": appliance.nics}, indent=3))
     return 0
 
 

@@ -73,12 +73,14 @@ def guests_on_storage(cfs: Cfs, storage: str) -> list[int]:
     ]
 
 
-def user_of_disk(cfs: Cfs, volid: str, node: str | None) -> tuple[int, Guest, str] | None:
+def user_of_disk(
+    cfs: Cfs, volid: str, node: str | None, *, ignore: int | None = None
+) -> tuple[int, Guest, str] | None:
     """The guest that has a volume as a disk now, or from its next start on, and the disk's key. CDs do not
-    count: they can be had again. ``node``: only its guests. Raises CfsError."""
+    count: they can be had again. ``node``: only its guests, except ``ignore``. Raises CfsError."""
     wanted = _image(volid)
     for vmid, guest in sorted(cfs.guests().items()):
-        if guest.kind not in DIRECTORIES or (node is not None and guest.node != node):
+        if vmid == ignore or guest.kind not in DIRECTORIES or (node is not None and guest.node != node):
             continue
         file = GuestFile(_text(cfs, guest.node, guest.kind, vmid), vmid)
         waiting = PENDING[guest.kind]

@@ -7,8 +7,10 @@ import re
 import ssl
 import time
 import urllib.error
+import urllib.parse
 import urllib.request
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import IO, Final, cast
 
@@ -19,6 +21,20 @@ ANSWER_SECONDS: Final = 60.0
 REPORT_SECONDS: Final = 5.0
 MAX_SHOWN: Final = 40
 """Characters of what a server tells."""
+QUERY_SECONDS: Final = 15.0
+"""Longest silence of the server while an API call waits."""
+MAX_NAME: Final = 255
+_HEAD_REFUSED: Final = (403, 405, 501)
+"""Signed URLs of object stores, and some other servers, only allow GET."""
+_NETWORK_ERRORS: Final = (
+    urllib.error.URLError,
+    http.client.HTTPException,
+    ssl.SSLError,
+    TimeoutError,
+    ConnectionError,
+    ValueError,
+)
+"""ValueError: a malformed URL."""
 _LENGTH: Final = re.compile(r"\s*[0-9]{1,18}\s*")
 
 Say = Callable[[str], None]
@@ -42,36 +58,75 @@ class _Told:
         return data
 
 
+def reporting(source: IO[bytes], length: int, say: Say) -> IO[bytes]:
+    """Wrap a file so that reading it logs the progress. ``length``: 0 if unknown."""
+    return cast(IO[bytes], _Told(source, length, say))
+
+
 def download(
-    url: str, directory: Path, say: Say, *, algorithm: str | None = None, verify: bool = True
+    url: str, directory: Path, say: Say, *, algorithm: str | None = None, verify: bool = True, proxy: str = ""
 ) -> Received:
     """``verify``: the server's certificate. Raises UploadError, OSError; then nothing is left."""
+    with _explaining(url), _opener(verify, proxy).open(url, timeout=ANSWER_SECONDS) as answer:
+        length = _length(answer.headers.get("Content-Length") or "0")
+        received = receive(reporting(answer, length, say), directory, length, algorithm)
+    if length and received.size != length:
+        received.discard()
+        raise UploadError(f"'{url}' ended early: {received.size} of {length} bytes")
+    return received
+
+
+def query_metadata(url: str, *, verify: bool = True, proxy: str = "") -> dict[str, object]:
+    """Return ``filename``, ``size`` and ``mimetype``, if the server reports them. Raises UploadError."""
+    opener = _opener(verify, proxy)
+    with _explaining(url):
+        try:
+            response = opener.open(urllib.request.Request(url, method="HEAD"), timeout=QUERY_SECONDS)
+        except urllib.error.HTTPError as err:
+            if err.code not in _HEAD_REFUSED:
+                raise
+            err.close()
+            response = opener.open(url, timeout=QUERY_SECONDS)
+        with response:
+            headers = response.headers
+    name = headers.get_filename() or urllib.parse.unquote(urllib.parse.urlsplit(url).path)
+    length = headers.get("Content-Length", "")
+    metadata = {
+        "filename": re.split(r"[/\\]", name)[-1][:MAX_NAME],
+        "size": int(length) if _LENGTH.fullmatch(length) else None,
+        "mimetype": headers.get("Content-Type", "").partition(";")[0].strip()[:MAX_NAME],
+    }
+    return {key: value for key, value in metadata.items() if value not in (None, "")}
+
+
+def _opener(verify: bool, proxy: str) -> urllib.request.OpenerDirector:
+    """Return a client for HTTP and HTTPS only, also after a redirect."""
     context = ssl.create_default_context()
     if not verify:
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    opener = urllib.request.OpenerDirector()  # no other schemes, also after a redirection
+    opener = urllib.request.OpenerDirector()
     for handler in (
-        urllib.request.ProxyHandler(),
+        urllib.request.ProxyHandler({"http": proxy, "https": proxy} if proxy else None),
         urllib.request.HTTPHandler(),
         urllib.request.HTTPSHandler(context=context),
         urllib.request.HTTPRedirectHandler(),
         urllib.request.HTTPErrorProcessor(),
         urllib.request.HTTPDefaultErrorHandler(),
+        urllib.request.UnknownHandler(),
     ):
         opener.add_handler(handler)
+    return opener
+
+
+@contextmanager
+def _explaining(url: str) -> Iterator[None]:
     try:
-        with opener.open(url, timeout=ANSWER_SECONDS) as answer:
-            length = _length(answer.headers.get("Content-Length") or "0")
-            received = receive(cast(IO[bytes], _Told(answer, length, say)), directory, length, algorithm)
+        yield
     except urllib.error.HTTPError as err:
         err.close()
         raise UploadError(f"the server refused '{url}': {err.code} {err.reason}") from err
-    except (urllib.error.URLError, http.client.HTTPException, TimeoutError, ConnectionError) as err:
+    except _NETWORK_ERRORS as err:
         raise UploadError(f"unable to download '{url}': {getattr(err, 'reason', None) or err}") from err
-    if length and received.size != length:
-        received.discard()
-        raise UploadError(f"'{url}' ended early: {received.size} of {length} bytes")
-    return received
 
 
 def _length(told: str) -> int:

@@ -17,6 +17,7 @@ MAX_MEMBERS: Final = 256
 """An appliance has a descriptor, a manifest, a certificate and a file for each disk."""
 MAX_HEADER_BYTES: Final = 1 << 20
 """For all headers together. `tarfile` reads long names and pax records into memory, whatever their size."""
+_MAGIC: Final = {b"QFI\xfb": "qcow2", b"KDMV": "vmdk", b"conectix": "vpc", b"vhdxfile": "vhdx"}
 _COMPRESSED: Final = (b"\x1f\x8b", b"\xfd7zXZ", b"\x28\xb5\x2f\xfd", b"BZh", b"PK\x03\x04")
 
 
@@ -49,6 +50,19 @@ def find_member(path: Path, member: str, name: str) -> Member:
     if member not in members:
         raise StorageError(f"'{name}' contains no file '{member}': the archive may be truncated")
     return members[member]
+
+
+def member_format(path: Path, member: Member, name: str) -> str:
+    """Return the image format of a member: by its name, or else by its first bytes. Raises StorageError."""
+    if (suffix := name.rpartition(".")[2]) in ("qcow2", "raw", "vmdk"):
+        return suffix
+    try:
+        with path.open("rb") as file:
+            file.seek(member.offset)
+            head = file.read(min(member.size, 8))
+    except OSError as err:
+        raise StorageError(f"unable to read '{name}': {err.strerror}") from err
+    return next((form for magic, form in _MAGIC.items() if head.startswith(magic)), "raw")
 
 
 class _HeaderReader(io.RawIOBase):

@@ -11,6 +11,7 @@ import json
 import os
 from collections.abc import Generator, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from dataclasses import replace
 from pathlib import Path
 
 from quorate.cfs.client import CfsError
@@ -28,12 +29,13 @@ from quorate.storage.names import (
     PLACES,
     StorageError,
     VolumeId,
+    VolumeInUseError,
     VolumeName,
     parse_name,
     parse_volume_id,
     stem_of,
 )
-from quorate.storage.ova import find_member
+from quorate.storage.ova import find_member, member_format
 from quorate.storage.raw_streams import Pieces
 from quorate.storage.streams import check_import, enlarge_pipe, naming_errors
 from quorate.storage.usage import Directory, local_storages
@@ -254,6 +256,25 @@ class Storages:
         if Feature.RESIZE not in driver.features(volume):
             raise driver.unsupported(volume, "resized")
         driver.resize(volume, size)
+
+    def reassigned_id(self, volid: str, vmid: int) -> str:
+        """Return a volume ID that is free now, and that makes guest ``vmid`` the owner after `rename`."""
+        driver, volume = self._ready(volid)
+        return driver.volid(replace(driver.next_free_name(vmid, volume.format), base=volume.base))
+
+    def rename(self, volid: str, new: str) -> None:
+        """Atomically rename a disk that is not in use, within its storage and format."""
+        driver, volume = self._ready(volid)
+        storage, name = parse_volume_id(new)
+        target = driver.parse_name(name)
+        if volume.content != "images" or volume.format == "subvol" or volume.is_base or target.is_base:
+            raise StorageError(f"volume '{volid}' cannot be renamed: only disks of VMs, and no base images")
+        if (storage, target.content, target.format) != (driver.name, "images", volume.format):
+            raise StorageError(f"volume '{volid}' cannot be renamed to '{new}': storage and format must stay")
+        driver.info(volume)
+        if driver.is_open(volume):
+            raise VolumeInUseError(f"unable to rename volume '{volid}': it is in use")
+        driver.rename(volume, target)
 
     def volumes(self, name: str, *, content: str | None = None, vmid: int | None = None) -> list[Volume]:
         """List the content of a storage, as the API returns it."""
@@ -502,12 +523,12 @@ class Storages:
                 return
             path = Path(filename(driver.location(volume)))
         in_archive = path.parent.suffix.lower() == ".ova" and not path.parent.is_dir()
-        if in_archive:
-            form = path.suffix[1:] if path.suffix in (".qcow2", ".vmdk") else "raw"
-        elif path.suffix.lower() in (".ova", ".ovf"):
+        if not in_archive and path.suffix.lower() in (".ova", ".ovf"):
             raise StorageError(f"'{source}' is an appliance, not a disk: import it with 'qm importovf'")
         with pinned(path.parent if in_archive else path) as stable:
             member = find_member(stable, path.name, source.rpartition("/")[0]) if in_archive else None
+            if member is not None:
+                form = member_format(stable, member, path.name)
             info = check_self_contained(stable, form, source, member)
             if verify:
                 check_complete(stable, info.format, source, member)

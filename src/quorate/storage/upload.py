@@ -18,12 +18,13 @@ from typing import IO, Final
 from quorate.base.durable import sync_directory
 from quorate.storage.images import HEAD_SIZE, reference_in_header
 from quorate.storage.names import StorageError
+from quorate.storage.ova import list_members
 
 ALGORITHMS: Final = ("md5", "sha1", "sha224", "sha256", "sha384", "sha512")
 ENDINGS: Final = {
     "iso": re.compile(r".+\.(?:iso|img)", re.IGNORECASE),
     "vztmpl": re.compile(r".+\.tar\.(?:gz|xz|zst|bz2)", re.IGNORECASE),
-    "import": re.compile(r".+\.(?:qcow2|raw)"),
+    "import": re.compile(r".+\.(?:ova|qcow2|raw|vmdk)"),
 }
 """By content: how the names of its files end."""
 PIECE: Final = 1 << 20
@@ -52,6 +53,10 @@ def qcow2_problem(head: bytes) -> str | None:
     return _reference_problem(head)
 
 
+def _vmdk_problem(head: bytes) -> str | None:
+    return _reference_problem(head) or (None if head.startswith(b"KDMV") else "is not a sparse vmdk image")
+
+
 def _reference_problem(head: bytes) -> str | None:
     """Checked under every file name: a tool that probes the format would follow the reference."""
     if reference := reference_in_header(head, None):
@@ -67,24 +72,35 @@ class Received:
     size: int
     digest: str | None
 
-    def put(self, target: Path, checksum: str | None) -> None:
-        """Give it its place, where it replaces what is there.
+    def put(self, target: Path, checksum: str | None, *, replace: bool = True) -> None:
+        """Give the file its name. ``replace``: otherwise an existing file is an error.
 
         Raises `UploadError`, OSError; then it is gone.
         """
         try:
-            if checksum is not None and self.digest != checksum.lower():
-                raise UploadError(f"checksum mismatch: got '{self.digest}', expected '{checksum}'")
+            self.verify(checksum)
+            if target.suffix == ".ova":
+                list_members(self.path, target.name)
             with self.path.open("rb") as file:
-                check = qcow2_problem if target.suffix == ".qcow2" else _reference_problem
+                check = {".qcow2": qcow2_problem, ".vmdk": _vmdk_problem}.get(
+                    target.suffix, _reference_problem
+                )
                 if problem := check(file.read(HEAD_SIZE)):
                     raise UploadError(f"'{target.name}' {problem}")
                 os.fsync(file.fileno())
+            if not replace and target.exists():
+                raise UploadError(f"'{target}' already exists: remove it first, or choose another name")
             self.path.replace(target)
         except BaseException:
             self.discard()
             raise
         sync_directory(target.parent)
+
+    def verify(self, checksum: str | None) -> None:
+        """Delete the file and raise `UploadError` if it has another checksum."""
+        if checksum is not None and self.digest != checksum.lower():
+            self.discard()
+            raise UploadError(f"checksum mismatch: got '{self.digest}', expected '{checksum}'")
 
     def discard(self) -> None:
         with contextlib.suppress(OSError):

@@ -183,6 +183,7 @@ SAMPLES_OF: Final[dict[str, dict[str, str]]] = {
     "GET /cluster/ha/status/what-if": {"nodes": "n1"},
     "POST /cluster/ha/status/disarm-ha": {"resource-mode": "freeze"},
     "POST /cluster/ha/status/node-maintenance": {"enable": "1"},
+    "GET /nodes/{node}/storage/{storage}/import-metadata": {"volume": "import/a.ova"},
     "PUT /nodes/{node}/storage/{storage}/content/{volume}": {
         "volume": "backup/vzdump-qemu-100-2026_12_01-02_00_05.vma"
     },
@@ -342,9 +343,7 @@ EXPECTED: Final[dict[str, Expected]] = {
     "PUT /nodes/{node}/qemu/{vmid}/cloudinit": needs("/vms/100", "VM.Config.Cloudinit"),
     "GET /nodes/{node}/qemu/{vmid}/feature": needs("/vms/100", "VM.Audit"),
     "GET /nodes/{node}/qemu/{vmid}/pending": needs("/vms/100", "VM.Audit"),
-    "POST /nodes/{node}/qemu/{vmid}/move_disk": needs(
-        "", "/vms/100:VM.Config.Disk & /storage/local:Datastore.AllocateSpace"
-    ),
+    "POST /nodes/{node}/qemu/{vmid}/move_disk": needs("/vms/100", "VM.Config.Disk"),
     "PUT /nodes/{node}/qemu/{vmid}/resize": needs("/vms/100", "VM.Config.Disk"),
     "PUT /nodes/{node}/qemu/{vmid}/unlink": needs("/vms/100", "VM.Config.Disk"),
     "POST /nodes/{node}/qemu/{vmid}/snapshot": needs("/vms/100", "VM.Snapshot"),
@@ -392,6 +391,13 @@ EXPECTED: Final[dict[str, Expected]] = {
         "", "/storage/local:Datastore.AllocateSpace & /vms/100:VM.Backup"
     ),
     "DELETE /nodes/{node}/storage/{storage}/content/{volume}": needs("/storage/local", "Datastore.Allocate"),
+    "POST /nodes/{node}/storage/{storage}/content/{volume}": ROOT,
+    "GET /nodes/{node}/storage/{storage}/import-metadata": needs(
+        "/storage/local", "Datastore.Allocate", "Datastore.AllocateSpace", "Datastore.Audit"
+    ),
+    "GET /nodes/{node}/query-url-metadata": needs(
+        "", "/:Sys.Audit & /:Sys.Modify", "/nodes/n1:Sys.AccessNetwork"
+    ),
     "POST /nodes/{node}/storage/{storage}/upload": needs("/storage/local", "Datastore.AllocateTemplate"),
     "POST /nodes/{node}/storage/{storage}/download-url": needs(
         "",

@@ -48,6 +48,16 @@ _because(
 # -- storage content and mappings -----------------------------------------------------------------------
 
 
+_because(
+    "The gate makes the check per volume that the original makes in its handler.",
+    *(
+        f"{method} /nodes/{{node}}/storage/{{storage}}/content/{{volume}}: permission: narrower"
+        for method in ("GET", "PUT", "DELETE")
+    ),
+    "GET /nodes/{node}/storage/{storage}/import-metadata: permission: narrower",
+)
+
+
 # -- access, cluster and nodes --------------------------------------------------------------------------
 
 _because(

@@ -1,6 +1,11 @@
 """Files come from a web server of the test's own: whole, or not at all."""
 
+import bz2
+import contextlib
+import gzip
 import hashlib
+import lzma
+import subprocess
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
@@ -15,14 +20,41 @@ from tests.unit.api.cluster_world import Api
 DATA = bytes(range(256)) * 5000
 
 
+def packed(compression):
+    if compression == "zst":
+        return subprocess.run(["zstd"], input=DATA, capture_output=True, check=True).stdout
+    return {"gz": lambda data: gzip.compress(data, mtime=0), "bz2": bz2.compress, "xz": lzma.compress}[
+        compression
+    ](DATA)
+
+
 class Server(BaseHTTPRequestHandler):
+    def do_HEAD(self):
+        self.send_response(200 if self.path == "/named" else 405)
+        self.send_header("Content-Disposition", 'attachment; filename="../debian 12.qcow2"')
+        self.send_header("Content-Type", "application/x-qemu-disk; charset=binary")
+        self.send_header("Content-Length", "123")
+        self.end_headers()
+
     def do_GET(self):
+        if self.path.startswith("http://"):  # asked as a proxy
+            self.path = "/a.iso"
+        if self.path.startswith("/packed/"):
+            _, _, compression, missing = self.path.split("/")
+            body = packed(compression)
+            self.send_response(200)
+            self.end_headers()
+            self.wfile.write(body[: len(body) - int(missing)])
+            return
         if self.path == "/moved":
             self.send_response(302)
             self.send_header("Location", "/a.iso")
         elif self.path == "/away":
             self.send_response(302)
             self.send_header("Location", "file:///etc/passwd")
+        elif self.path == "/ftp":
+            self.send_response(302)
+            self.send_header("Location", f"ftp://127.0.0.1:{self.server.server_port}/a.iso")
         elif self.path in ("/a.iso", "/cut"):
             self.send_response(200)
             self.send_header("Content-Length", str(len(DATA)))
@@ -33,7 +65,8 @@ class Server(BaseHTTPRequestHandler):
             self.send_response(404)
         self.end_headers()
         if self.path in ("/a.iso", "/cut"):
-            self.wfile.write(DATA if self.path == "/a.iso" else DATA[:1000])
+            with contextlib.suppress(ConnectionError):  # a query reads only the headers
+                self.wfile.write(DATA if self.path == "/a.iso" else DATA[:1000])
 
     def log_message(self, *words):
         pass
@@ -42,7 +75,7 @@ class Server(BaseHTTPRequestHandler):
 @pytest.fixture
 def server():
     with HTTPServer(("127.0.0.1", 0), Server) as found:
-        threading.Thread(target=found.serve_forever, daemon=True).start()
+        threading.Thread(target=found.serve_forever, args=(0.01,), daemon=True).start()
         yield f"http://127.0.0.1:{found.server_port}"
         found.shutdown()
 
@@ -92,6 +125,7 @@ def test_a_file_arrives(fetch, path):
         ("/abc", "the file has 'abc' bytes, which makes no sense"),
         ("/-5", "the file has '-5' bytes, which makes no sense"),
         ("/away", "is not allowed"),
+        ("/ftp", "unknown url type"),
     ],
 )
 def test_nothing_is_left_of_a_failure(fetch, path, why):
@@ -108,3 +142,28 @@ def test_refused_values(fetch):
         with pytest.raises(ApiError) as refused:
             fetch("/a.iso", **given)
         assert list(refused.value.errors) == list(given)
+
+
+@pytest.mark.parametrize("compression", ["gz", "bz2", "xz", "zst"])
+def test_download_is_decompressed_unless_it_is_truncated(fetch, compression):
+    message, files = fetch(f"/packed/{compression}/9", compression=compression)
+    assert (f"unable to decompress the file as '{compression}'" in message, files) == (True, {})
+    checksum = {"checksum": hashlib.sha256(packed(compression)).hexdigest(), "checksum-algorithm": "sha256"}
+    assert fetch(f"/packed/{compression}/0", compression=compression, **checksum) == ("", {"a.iso": DATA})
+
+
+def test_download_uses_the_datacenters_proxy(fetch, server, tmp_path, monkeypatch):
+    monkeypatch.setenv("no_proxy", "unused.invalid")
+    (Settings(root=tmp_path).mountpoint / "datacenter.cfg").write_text(f"http_proxy: {server}\n")
+    assert fetch("/none") == ("", {"a.iso": DATA})
+
+
+def test_url_metadata_come_from_head_or_else_from_get(fetch, server, tmp_path):
+    def query(path):
+        return Api(Settings(root=tmp_path))("GET", "/nodes/n1/query-url-metadata", url=server + path)
+
+    named = {"filename": "debian 12.qcow2", "size": 123, "mimetype": "application/x-qemu-disk"}
+    assert query("/named") == named
+    assert query("/a.iso") == {"filename": "a.iso", "size": len(DATA)}
+    with pytest.raises(ApiError, match="404 Not Found"):
+        query("/none")

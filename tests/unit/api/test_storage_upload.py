@@ -164,7 +164,7 @@ def test_a_file_that_breaks_off_leaves_nothing(host: Host, cut: int) -> None:
         ({"name": "a.exe"}, "wrong file extension"),
         ({"name": ".iso"}, "wrong file extension"),
         ({"name": "a.iso", "content": "vztmpl"}, "wrong file extension"),
-        ({"name": "a.vmdk", "content": "import"}, "wrong file extension"),
+        ({"name": "a.vdi", "content": "import"}, "wrong file extension"),
         ({"content": "images"}, "value 'images' does not have a value in the enumeration"),
         ({"checksum": SHA}, "checksum-algorithm"),
         ({"storage": "disks"}, "storage 'disks' does not support content type 'iso'"),

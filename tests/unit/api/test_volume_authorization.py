@@ -14,7 +14,7 @@ from quorate.api.operations.nodes import storage_access
 from quorate.api.operations.nodes.qemu import config, rights
 from quorate.guests.qemu import options
 from quorate.guests.qemu.drives import MODELS
-from quorate.schema import Boolean, Integer, Number, PropertyString, String
+from quorate.schema import ROOT_ONLY, Boolean, Integer, Number, PropertyString, String
 from tests.unit.api import tenant_world, test_vm_operations
 from tests.unit.api.tenant_world import MARKER, OTHER_DISK, VM, config_text, status_of
 
@@ -66,6 +66,9 @@ PLAIN_PARAMETERS = {
     *("file", "input-data", "password", "username"),  # the agent passes them to the guest
     "filename",  # a name within the authorized storage
     "import-working-storage",  # accepted and never used
+    *("compression", "target-digest"),
+    "target-vmid",  # test_vm_disk_reassign.py
+    "tmpfilename",  # a host path, root only: test_storage_copy.py
     "url",  # HTTP only
 }
 
@@ -178,6 +181,8 @@ def test_every_operation_parameter_is_classified():
     for operation in OPERATIONS:
         for name, declared in operation.parameters.items():
             is_option = "scsi0" in operation.parameters and declared is options.OPTIONS.get(name)
+            if operation.permission is ROOT_ONLY:
+                continue
             if is_option or declared.root_only or not is_free_text(declared) or name in PLAIN_PARAMETERS:
                 continue
             if (operation.method, operation.path, name) in STORAGE_PARAMETERS:

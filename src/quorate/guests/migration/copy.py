@@ -55,6 +55,7 @@ def copy_disk(
     speed: int,
     say: Callable[[str], None],
     route: Route | None = None,
+    allow_rename: bool = True,
 ) -> str:
     """Copy a volume to a storage of another node; return its volume ID there, where it is flushed.
 
@@ -84,7 +85,7 @@ def copy_disk(
             shlex.quote(route.volume),
             *options,
             "-allow-rename",
-            str(int(not is_cloud_init)),  # only its name makes it a cloud-init drive
+            str(int(allow_rename and not is_cloud_init)),  # only its name makes it a cloud-init drive
         ]
         meter = _Meter(volume, say)
         finish_timeout = None if form.endswith("+sparse") else LEGACY_FINISH_TIMEOUT

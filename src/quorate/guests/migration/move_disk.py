@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile
-from quorate.guests.bandwidth import copy_speed
+from quorate.guests.bandwidth import Limit, copy_speed
 from quorate.guests.config import MIB
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.routes import stored_snapshots, warn_of_lost_snapshots
@@ -83,6 +83,7 @@ def move_disk(
     delete: bool = False,
     digest: str | None = None,
     skiplock: bool = False,
+    limit: Limit | None = None,
 ) -> None:
     """``form``: of the new disk, else as before. ``delete``: the old one goes, else it stays as an unused
     one. Raises GuestError; then the VM has its old disk, unless the message says otherwise."""
@@ -99,7 +100,7 @@ def move_disk(
         except (StorageError, MonitorError, ValueError) as err:
             raise GuestError(str(err)) from err
         host.out.line(f"create full clone of drive {disk} ({drive.file})")
-        move = _Move(host, vmid, disk, drive, new, size, file.to_text(), was_executing)
+        move = _Move(host, vmid, disk, drive, new, size, file.to_text(), was_executing, limit)
         try:
             with watched(move.recover, handled=(InDoubtError, *_FAILURES), log=host.out.line):
                 move.run()
@@ -179,6 +180,7 @@ class _Move:
     size: int
     before: str
     was_executing: bool
+    limit: Limit | None = None
     node: str = field(default_factory=new_node_name)
     """QEMU's name for the copy."""
     server: ExitStack = field(default_factory=ExitStack)
@@ -366,7 +368,7 @@ class _Move:
             pass  # QEMU has exited, and its job with it
 
     def _speed(self) -> int:
-        return copy_speed(self.host, "move", self.drive.file, self.new)
+        return copy_speed(self.host, "move", self.drive.file, self.new, limit=self.limit)
 
     def _jobs(self, monitor: KeptMonitor) -> BlockJobs:
         return BlockJobs(monitor, self.host.clock, self.host.out.line, [device_of(self.key)])

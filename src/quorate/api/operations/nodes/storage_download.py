@@ -1,14 +1,30 @@
-"""``/nodes/{node}/storage/{storage}/download-url``: images and container templates from a web server."""
+"""``download-url`` and ``query-url-metadata``: images and container templates from a web server."""
 
 from __future__ import annotations
 
 from dataclasses import replace
 from typing import Final
 
+from quorate.api.operations.files import read_text
 from quorate.api.operations.nodes.storage_upload import OPERATIONS as UPLOAD
+from quorate.config import datacenter
 from quorate.node.host import Host
-from quorate.schema import VERIFICATION_FAILED, And, ApiError, Boolean, Check, Context, Operation, Or, String
-from quorate.storage.download import download
+from quorate.schema import (
+    VERIFICATION_FAILED,
+    And,
+    ApiError,
+    Boolean,
+    Check,
+    Context,
+    Integer,
+    Object,
+    Operation,
+    Or,
+    Parameter,
+    String,
+)
+from quorate.storage.decompress import COMPRESSIONS, decompress
+from quorate.storage.download import download, query_metadata
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 from quorate.storage.upload import ENDINGS, clean_name
@@ -25,7 +41,10 @@ def _download(
     checksum: str | None = None,
     checksum_algorithm: str | None = None,
     verify_certificates: bool = True,
+    compression: str | None = None,
 ) -> str:
+    if compression and compression not in COMPRESSIONS:
+        raise ApiError(400, VERIFICATION_FAILED, {"compression": f"must be one of {', '.join(COMPRESSIONS)}"})
     name = clean_name(filename)
     if ENDINGS[content].fullmatch(name) is None:
         raise ApiError(400, VERIFICATION_FAILED, {"filename": "wrong file extension"})
@@ -42,14 +61,41 @@ def _download(
         if target.exists():
             raise StorageError(f"'{target}' already exists: remove it first, or choose another name")
         say(f"downloading {url} to {target}")
-        received = download(url, directory, say, algorithm=checksum_algorithm, verify=verify_certificates)
-        received.put(target, checksum)
+        received = download(
+            url, directory, say, algorithm=checksum_algorithm, verify=verify_certificates, proxy=_proxy(ctx)
+        )
+        received.verify(checksum)
+        if compression:
+            say(f"decompressing ({compression})")
+            received = decompress(received, compression, say)
+        received.put(target, None, replace=False)
         say(f"download of '{url}' to '{target}' finished")
 
     return str(start_worker("download", name, ctx.user, work, ctx.settings))
 
 
-_UPLOAD: Final = UPLOAD[0].parameters
+def _query(ctx: Context, node: str, url: str, verify_certificates: bool = True) -> dict[str, object]:
+    try:
+        return query_metadata(url, verify=verify_certificates, proxy=_proxy(ctx))
+    except StorageError as err:
+        raise ApiError(500, str(err)) from err
+
+
+def _proxy(ctx: Context) -> str:
+    return str(datacenter.parse(read_text(ctx, datacenter.FILE))[0].get("http_proxy", ""))
+
+
+_UPLOAD: Final = {name: declared for name, declared in UPLOAD[0].parameters.items() if name != "tmpfilename"}
+_SOURCE: Final[dict[str, Parameter]] = {
+    "url": String(description="Address of the file.", pattern=r"https?://\S+", max_length=2048),
+    "verify-certificates": Boolean(
+        description="Check the server's certificate.", default=True, optional=True
+    ),
+}
+_NETWORK_ACCESS: Final = Or(
+    Check("/", ("Sys.Audit", "Sys.Modify"), every=True), Check("/nodes/{node}", ("Sys.AccessNetwork",))
+)
+"""The node may reach servers that the caller cannot."""
 
 OPERATIONS: Final = [
     Operation(
@@ -60,22 +106,36 @@ OPERATIONS: Final = [
         handler=_download,
         parameters={
             **_UPLOAD,
-            "url": String(description="Address of the file.", pattern=r"https?://\S+", max_length=2048),
+            **_SOURCE,
             "filename": replace(_UPLOAD["filename"], description="Name that the file gets."),
-            "verify-certificates": Boolean(
-                description="Check the server's certificate.", default=True, optional=True
+            "compression": String(
+                description=f"Decompress the download: {', '.join(COMPRESSIONS)}. The checksum is that of the"
+                " compressed file.",
+                max_length=16,
+                optional=True,
             ),
         },
         returns=String(description="Task ID."),
-        # The node may reach servers that the caller cannot
-        permission=And(
-            Check("/storage/{storage}", ("Datastore.AllocateTemplate",)),
-            Or(
-                Check("/", ("Sys.Audit", "Sys.Modify"), every=True),
-                Check("/nodes/{node}", ("Sys.AccessNetwork",)),
-            ),
-        ),
+        permission=And(Check("/storage/{storage}", ("Datastore.AllocateTemplate",)), _NETWORK_ACCESS),
         protected=True,
         proxyto_node=True,
-    )
+    ),
+    Operation(
+        method="GET",
+        path="/nodes/{node}/query-url-metadata",
+        name="query_url_metadata",
+        description="Query the name, size and type of a file on a web server.",
+        handler=_query,
+        parameters={"node": _UPLOAD["node"], **_SOURCE},
+        returns=Object(
+            properties={
+                "filename": String(description="Name that the server or the URL suggests.", optional=True),
+                "size": Integer(description="Size.", unit="bytes", optional=True),
+                "mimetype": String(description="Media type.", optional=True),
+            }
+        ),
+        permission=_NETWORK_ACCESS,
+        protected=True,
+        proxyto_node=True,
+    ),
 ]

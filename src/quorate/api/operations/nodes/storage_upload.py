@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import os
+import stat
 from collections.abc import Callable
+from pathlib import Path
 from typing import Final
 
 from quorate.api.operations.nodes.nodes import NODE
+from quorate.api.operations.nodes.storage_access import authorize
 from quorate.node.host import Host
 from quorate.schema import VERIFICATION_FAILED, ApiError, Check, Context, Operation, String
+from quorate.storage.access import Access
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 from quorate.storage.upload import (
@@ -28,16 +33,22 @@ def _upload(
     filename: str,
     checksum: str | None = None,
     checksum_algorithm: str | None = None,
+    tmpfilename: str | None = None,
 ) -> str:
-    if ctx.file is None:
+    if ctx.file is None and tmpfilename is None:
         text = "send the file itself, in a form of type multipart/form-data"
         raise ApiError(400, VERIFICATION_FAILED, {"filename": text})
+    if ctx.file is None:
+        authorize(ctx, str(tmpfilename), Access.HOST)
     name = clean_name(filename)
     if ENDINGS[content].fullmatch(name) is None:
         raise ApiError(400, VERIFICATION_FAILED, {"filename": "wrong file extension"})
     try:
         directory = Storages(Host(settings=ctx.settings, node=ctx.node)).directory(storage, content)
-        received = receive(ctx.file, directory, ctx.file_length, checksum_algorithm)
+        if ctx.file is not None:
+            received = receive(ctx.file, directory, ctx.file_length, checksum_algorithm)
+        else:
+            received = _receive_local(ctx.settings.at(str(tmpfilename)), directory, checksum_algorithm)
     except StorageError as err:
         raise ApiError(500, str(err)) from err
     target = directory / name
@@ -49,9 +60,23 @@ def _upload(
         if checksum is not None:
             print(f"checking the {checksum_algorithm} checksum", flush=True)
         received.put(target, checksum)
+        if ctx.file is None:
+            ctx.settings.at(str(tmpfilename)).unlink(missing_ok=True)
         print("finished file import successfully")
 
     return _start(ctx, received, work)
+
+
+def _receive_local(path: Path, directory: Path, algorithm: str | None) -> Received:
+    """Take over a file in /var/tmp, where any user could have put a link or a FIFO under its name."""
+    try:
+        with os.fdopen(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as file:
+            status = os.fstat(file.fileno())
+            if not stat.S_ISREG(status.st_mode) or status.st_nlink != 1:
+                raise StorageError(f"'{path}' is not a plain file")
+            return receive(file, directory, status.st_size, algorithm)
+    except OSError as err:
+        raise StorageError(f"unable to copy '{path}': {err.strerror}") from err
 
 
 def _start(ctx: Context, received: Received, work: Callable[[object], None]) -> str:
@@ -75,7 +100,7 @@ OPERATIONS: Final = [
             "node": NODE,
             "storage": String(description="Name of the storage.", format="pve-storage-id", max_length=100),
             "content": String(
-                description="Content type. For import, raw and qcow2 images are accepted.",
+                description="Content type. For import: ova, qcow2, raw and vmdk files.",
                 enum=tuple(ENDINGS),
             ),
             "filename": String(
@@ -88,6 +113,12 @@ OPERATIONS: Final = [
             ),
             "checksum-algorithm": String(
                 description="Algorithm of the checksum.", enum=ALGORITHMS, requires="checksum", optional=True
+            ),
+            "tmpfilename": String(
+                description="A file on the node to take instead of one in the request."
+                " It is deleted. Only for root@pam.",
+                pattern=r"/var/tmp/pveupload-[0-9a-f]+",
+                optional=True,
             ),
         },
         returns=String(description="Task ID."),

@@ -64,7 +64,7 @@ def _allocate(
 
 
 def _describe(ctx: Context, node: str, storage: str, volume: str) -> dict[str, object]:
-    storages, volid = _storages(ctx), _volid(storage, volume)
+    storages, volid = _storages(ctx), volume_id(storage, volume)
     found = storages.info(volid)
     entry: dict[str, object] = {"path": storages.path(volid), "format": found.format}
     return {**entry, "size": found.size, "used": found.used, **storages.attributes(volid)}
@@ -78,11 +78,11 @@ def _annotate(
     notes: str | None = None,
     protected: bool | None = None,
 ) -> None:
-    _storages(ctx).annotate(_volid(storage, volume), notes=notes, protected=protected)
+    _storages(ctx).annotate(volume_id(storage, volume), notes=notes, protected=protected)
 
 
 def _remove(ctx: Context, node: str, storage: str, volume: str, delay: int | None = None) -> str | None:
-    storages, volid = _storages(ctx), _volid(storage, volume)
+    storages, volid = _storages(ctx), volume_id(storage, volume)
     if storages.is_open(volid):
         raise ApiError(500, f"volume '{volid}' is in use: stop the guest first")
     _check_detached(ctx, volid, shared=storages.storage(storage).shared)
@@ -115,7 +115,7 @@ def _check_detached(ctx: Context, volid: str, *, shared: bool) -> None:
     raise ApiError(500, f"{text} ('qm set {vmid} --delete {key}')" if guest.kind == "qemu" else text)
 
 
-def _volid(storage: str, volume: str) -> str:
+def volume_id(storage: str, volume: str) -> str:
     """Clients name a volume by its whole ID or by what is behind the storage."""
     before, mark, name = volume.partition(":")
     if not mark:
@@ -138,7 +138,7 @@ _CHANGE: Final = VolumeRule(
     Access.DELETE,  # also for the attributes: removing a backup's protection lets it be deleted
     "Datastore.Allocate on /storage/ID; for backups Datastore.AllocateSpace there and VM.Backup on the guest",
 )
-_ONE: Final[dict[str, Parameter]] = {
+VOLUME_PARAMETERS: Final[dict[str, Parameter]] = {
     "node": NODE,
     "storage": STORAGE,
     "volume": String(description="Volume ID, or the volume name without the storage.", max_length=1024),
@@ -177,7 +177,7 @@ OPERATIONS: Final = [
         name="info",
         description="Path, format and size of a volume.",
         handler=_describe,
-        parameters=_ONE,
+        parameters=VOLUME_PARAMETERS,
         returns=Object(
             properties={
                 "path": String(description="Its path on the node."),
@@ -201,7 +201,7 @@ OPERATIONS: Final = [
         description="Change the notes or the protection of a backup.",
         handler=_annotate,
         parameters={
-            **_ONE,
+            **VOLUME_PARAMETERS,
             "notes": String(description="New notes. Empty: none.", max_length=4096, optional=True),
             "protected": Boolean(description="Protect it from removal.", optional=True),
         },
@@ -216,7 +216,7 @@ OPERATIONS: Final = [
         description="Remove a volume and its data.",
         handler=_remove,
         parameters={
-            **_ONE,
+            **VOLUME_PARAMETERS,
             "delay": Integer(
                 description="Wait up to this number of seconds for the task.",
                 minimum=1,

@@ -12,6 +12,7 @@ from dataclasses import replace
 from quorate.config.guest import GuestFile
 from quorate.guests.power import GuestError
 from quorate.guests.qemu.importing.disks import import_requests, imported
+from quorate.guests.qemu.preparation import prepare_change
 from quorate.guests.qemu.reconfigure import Change, change, opened
 from quorate.node.host import Host
 
@@ -25,6 +26,7 @@ def change_with_imports(
         return
     with opened(host, vmid, wanted.digest, skiplock=wanted.skiplock) as before:
         authorize(before)
+        prepare_change(host, before, wanted.values, wanted.delete, wanted.revert)
 
     def check(file: GuestFile) -> None:
         require_same_vm(vmid, before, file)

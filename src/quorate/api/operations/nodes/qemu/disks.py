@@ -1,7 +1,8 @@
-"""``move_disk``: a disk moves to another storage of the node, also while the VM runs."""
+"""``move_disk``: moves a disk to another storage of the node, or gives it to another VM."""
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
@@ -11,13 +12,17 @@ from quorate.api.operations.nodes.qemu.common import (
     PATH,
     SKIPLOCK,
     UPID,
+    bandwidth_limit,
+    checked_host,
+    require_privilege,
     run_task,
 )
 from quorate.api.operations.nodes.qemu.rights import require_disks
 from quorate.api.operations.nodes.storage_access import authorize
 from quorate.guests.migration.move_disk import move_disk
 from quorate.guests.qemu.drives import DISKS, UNUSED
-from quorate.schema import And, Boolean, Check, Context, Operation, String
+from quorate.guests.qemu.importing.reassign import Slot, reassign_disk
+from quorate.schema import VERIFICATION_FAILED, ApiError, Boolean, Check, Context, Integer, Operation, String
 from quorate.storage.access import Access
 
 
@@ -26,12 +31,25 @@ def _move(
     node: str,
     vmid: str,
     disk: str,
-    storage: str,
+    storage: str | None = None,
     format: str | None = None,  # noqa: A002
     delete: bool = False,
     digest: str | None = None,
     skiplock: bool = False,
+    bwlimit: int | None = None,
+    target_vmid: str | None = None,
+    target_disk: str | None = None,
+    target_digest: str | None = None,
 ) -> str:
+    if target_vmid is not None and storage is None:
+        if format is not None:
+            raise ApiError(400, VERIFICATION_FAILED, {"format": "a reassigned disk keeps its format"})
+        source = Slot(vmid=int(vmid), key=disk, digest=digest)
+        target = Slot(vmid=int(target_vmid), key=target_disk or disk, digest=target_digest)
+        return _reassign(ctx, source, target, skiplock=skiplock)
+    if storage is None or target_vmid is not None:
+        text = "either set 'storage' or 'target-vmid', but not both"
+        raise ApiError(400, VERIFICATION_FAILED, dict.fromkeys(("storage", "target-vmid"), text))
     authorize(ctx, storage, Access.ALLOCATE)
     require_disks(ctx, vmid, [disk])
     work = partial(
@@ -42,25 +60,45 @@ def _move(
         delete=delete,
         digest=digest,
         skiplock=skiplock,
+        limit=bandwidth_limit(ctx, bwlimit),
     )
     return run_task(ctx, "qmmove", vmid, work, quorum=True)
 
+
+def _reassign(ctx: Context, source: Slot, target: Slot, *, skiplock: bool) -> str:
+    if source.vmid == target.vmid:
+        raise ApiError(400, VERIFICATION_FAILED, {"target-vmid": "must differ from the source VM"})
+    require_privilege(ctx, f"/vms/{target.vmid}", "VM.Config.Disk")
+    require_disks(ctx, str(source.vmid), [source.key])
+    checked_host(ctx, str(target.vmid))
+    return run_task(
+        ctx,
+        "qmmove",
+        str(source.vmid),
+        lambda host, _vmid: reassign_disk(host, source, target, skiplock=skiplock),
+        quorum=True,
+    )
+
+
+_DISK: Final = String(
+    description="The disk: a drive, efidisk0, tpmstate0 or an unused disk.",
+    enum=(*DISKS, *UNUSED),
+    typetext="<ideN | sataN | scsiN | virtioN | efidisk0 | tpmstate0 | unusedN>",
+)
 
 OPERATIONS: Final = [
     Operation(
         method="POST",
         path=f"{PATH}/move_disk",
         name="move_vm_disk",
-        description="Move a disk to another storage, or change its format. The VM may run.",
+        description="Move a disk to another storage or format, also while the VM runs; that needs"
+        " Datastore.AllocateSpace there. Or give it to another VM of the node; that needs"
+        " VM.Config.Disk on both.",
         handler=_move,
         parameters={
             **ONE,
-            "disk": String(
-                description="The disk: a drive, efidisk0, tpmstate0 or an unused disk.",
-                enum=(*DISKS, *UNUSED),
-                typetext="<ideN | sataN | scsiN | virtioN | efidisk0 | tpmstate0 | unusedN>",
-            ),
-            "storage": String(description="Its new storage.", format="pve-storage-id"),
+            "disk": _DISK,
+            "storage": String(description="Its new storage.", format="pve-storage-id", optional=True),
             "format": String(
                 description="Its new format. Default: as before.",
                 enum=("raw", "qcow2", "vmdk"),
@@ -69,14 +107,19 @@ OPERATIONS: Final = [
             "delete": Boolean(
                 description="Remove the old disk. Default: it stays as an unused one.", optional=True
             ),
+            "bwlimit": Integer(description="Limit of the copy, in KiB/s.", minimum=0, optional=True),
+            "target-vmid": String(description="Give the disk to this VM.", format="pve-vmid", optional=True),
+            "target-disk": replace(
+                _DISK, description="Its key in that VM. Default: the same.", optional=True
+            ),
+            "target-digest": replace(
+                DIGEST, description="Refuse if that VM's configuration has another digest."
+            ),
             "digest": DIGEST,
             "skiplock": SKIPLOCK,
         },
         returns=UPID,
-        permission=And(
-            Check("/vms/{vmid}", ("VM.Config.Disk",)),
-            Check("/storage/{storage}", ("Datastore.AllocateSpace",)),
-        ),
+        permission=Check("/vms/{vmid}", ("VM.Config.Disk",)),
         protected=True,
         proxyto_node=True,
     )

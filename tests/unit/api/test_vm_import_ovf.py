@@ -1,0 +1,143 @@
+"""Appliances as OVF and OVA files become VMs, with the real qemu-img."""
+
+import gzip
+import io
+import json
+import random
+import tarfile
+
+import pytest
+
+from quorate.cli import qm_disks
+from quorate.guests.power import GuestError
+from quorate.guests.qemu.importing.appliance import import_appliance
+from quorate.storage.names import StorageError
+from quorate.storage.ova import list_members
+from tests.unit.api import test_vm_import_from
+from tests.unit.api.test_vm_import_from import DATA, NEW, content, disks, host_of, make_image
+from tests.unit.api.test_vm_operations import refusal, text_of
+from tests.unit.guests.test_ovf import VIRTUALBOX, VMWARE
+
+node_api, api = test_vm_import_from.node_api, test_vm_import_from.api  # fixtures
+METADATA = "/nodes/n1/storage/files/import-metadata"
+DISK = "shop-disk1.vmdk"
+
+
+@pytest.fixture(scope="module")
+def vmdk(tmp_path_factory):
+    path = tmp_path_factory.mktemp("image") / DISK
+    return make_image(path, "vmdk", "-o", "subformat=streamOptimized").read_bytes()
+
+
+def archive(*members, form=tarfile.USTAR_FORMAT):
+    """``members``: names with their content, or with the attributes of a special member."""
+    buffer = io.BytesIO()
+    with tarfile.open(fileobj=buffer, mode="w", format=form) as tar:
+        for name, data in members:
+            entry = tarfile.TarInfo(name)
+            for key, value in ({"size": len(data)} if isinstance(data, bytes) else data).items():
+                setattr(entry, key, value)
+            tar.addfile(entry, io.BytesIO(data) if isinstance(data, bytes) else None)
+    return buffer.getvalue()
+
+
+def store(api, name, data):
+    api.settings.at(f"/files/import/{name}").write_bytes(data)
+    return f"files:import/{name}"
+
+
+def test_metadata_of_an_ova_create_its_vm_without_extracting_anything(api, vmdk):
+    volume = store(api, "shop.ova", archive(("shop.ovf", VMWARE.encode()), (DISK, vmdk)))
+    metadata = api("GET", METADATA, volume=volume)
+    assert metadata["disks"] == {"scsi0": {"volid": f"{volume}/{DISK}", "size": 1 << 20}}
+    assert metadata["net"] == {"net0": {"model": "vmxnet3"}}
+    assert metadata["warnings"] == [{"type": "empty-disk", "key": "scsi1", "value": str(3 << 20)}]
+    options = {**metadata["create-args"], "import-working-storage": "disks"}
+    api("POST", NEW, vmid="101", scsi0=f"disks:0,import-from={volume}/{DISK}", **options)
+    assert (disks(api), content(api, 101)) == (["vm-101-disk-0.raw"], DATA)
+    assert "cores: 4\n" in text_of(api, 101)
+    assert "is an appliance" in refusal(api, "POST", NEW, vmid="102", scsi0=f"disks:0,import-from={volume}")
+
+
+@pytest.mark.parametrize("form", [tarfile.GNU_FORMAT, tarfile.PAX_FORMAT])
+def test_importovf_takes_a_virtualbox_ova(api, vmdk, tmp_path, form):
+    files = [(f"Büro PC-disk00{number}.vmdk", vmdk) for number in (1, 2)]
+    (tmp_path / "a,b.ova").write_bytes(archive(("Büro PC.ovf", VIRTUALBOX.encode()), *files, form=form))
+    import_appliance(host_of(api), 101, str(tmp_path / "a,b.ova"), "disks")
+    assert content(api, 101, 0) == content(api, 101, 1) == DATA
+    assert {"bios: ovmf", "boot: order=sata0;ide3", "memory: 1536"} <= set(text_of(api, 101).splitlines())
+
+
+@pytest.mark.parametrize(("name", "form"), [("a.qcow2", "qcow2"), ("a.img", "qcow2"), ("a.raw", "raw")])
+def test_ova_may_hold_other_image_formats(api, tmp_path, name, form):
+    image = make_image(tmp_path / name, form).read_bytes()
+    volume = store(api, "a.ova", archive(("a.ovf", VMWARE.replace(DISK, name).encode()), (name, image)))
+    import_appliance(
+        host_of(api), 101, str(api.settings.at("/files/import/a.ova")) if name == "a.img" else volume, "disks"
+    )
+    assert content(api, 101) == DATA
+
+
+def test_importovf_takes_a_relative_descriptor_and_creates_empty_disks(
+    api, vmdk, tmp_path, monkeypatch, capsys
+):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(qm_disks, "Host", lambda settings: host_of(api))
+    (tmp_path / "shop.ovf").write_text(VMWARE)
+    (tmp_path / DISK).write_bytes(vmdk)
+    command = next(each for each in qm_disks.disk_commands(api.settings) if each.name == "importovf")
+    params = {"vmid": "101", "manifest": "shop.ovf", "storage": "disks"}
+    capsys.readouterr()
+    command.run({**params, "dryrun": True})
+    assert (json.loads(capsys.readouterr().out)["qm"]["memory"], disks(api)) == ("2048", [])
+    command.run(params)
+    assert (content(api, 101, 0), content(api, 101, 1)) == (DATA, bytes(3 << 20))
+
+
+def test_disk_next_to_a_descriptor_may_not_be_a_link(api, vmdk, tmp_path):
+    (tmp_path / "elsewhere.vmdk").write_bytes(vmdk)
+    api.settings.at(f"/files/import/{DISK}").symlink_to(tmp_path / "elsewhere.vmdk")
+    assert "symbolic link" in refusal(api, "GET", METADATA, volume=store(api, "a.ovf", VMWARE.encode()))
+
+
+def test_damaged_or_unsafe_ova_is_refused_and_leaves_nothing(api, vmdk, tmp_path):
+    ovf, good = ("a.ovf", VMWARE.encode()), (DISK, vmdk)
+    base = make_image(tmp_path / "base.vmdk", "vmdk")
+    child = make_image(tmp_path / "child.vmdk", "vmdk", "-B", str(base), "-F", "vmdk").read_bytes()
+    flat = make_image(tmp_path / "flat.vmdk", "vmdk", "-o", "subformat=monolithicFlat").read_bytes()
+    for data, message in (
+        (archive(ovf, good)[:20_000], "is truncated"),
+        (archive(ovf), "is missing"),
+        (archive(good), "0 OVF descriptors"),
+        (b"", "not a valid OVA"),
+        (gzip.compress(archive(ovf, good)), "is compressed"),
+        (archive(ovf, good, good), "twice"),
+        (archive(ovf, good, ("../x", b"")), "outside the archive"),
+        (archive(ovf, (DISK, {"type": tarfile.SYMTYPE, "linkname": str(base)})), "is a link"),
+        (archive(ovf, *((f"{number}", b"") for number in range(256))), "more than 256 members"),
+        (archive(("x" * (2 << 20), b""), form=tarfile.GNU_FORMAT), "headers exceed"),
+        (archive(ovf, (DISK, child)), "refers to another file"),
+        (archive(ovf, (DISK, flat)), "refers to another file"),
+        (archive(ovf, (DISK, base.read_bytes()[: 1 << 19]), ("next", DATA)), "truncated or damaged"),
+    ):
+        with pytest.raises(GuestError, match=message):
+            import_appliance(host_of(api), 101, store(api, "a.ova", data), "disks")
+        assert disks(api) == []
+        assert not (api.settings.mountpoint / "nodes/n1/qemu-server/101.conf").exists()
+
+
+def test_mutated_archives_are_refused_or_list_ranges_within_the_file(tmp_path):
+    generator, path = random.Random(25), tmp_path / "a.ova"
+    original = archive(("ü" * 60 + ".ovf", b"x" * 600), (DISK, b"y" * 100), form=tarfile.PAX_FORMAT)
+    for _ in range(300):
+        data, block = bytearray(original), generator.choice((0, 512, 1024, 2560))
+        data[block + generator.choice((0, 1, 124, 125, 133, 156))] = generator.choice(b"\0\x80\xff-9/SKLxg")
+        if block != 512:  # a header: without a valid checksum it would only end the archive
+            data[block + 148 : block + 156] = b" " * 8
+            data[block + 148 : block + 155] = b"%06o\0" % sum(data[block : block + 512])
+        path.write_bytes(data)
+        try:
+            members = list_members(path, "a.ova")
+        except StorageError:
+            continue
+        assert all(0 <= offset <= offset + size <= len(data) for offset, size in members.values())
