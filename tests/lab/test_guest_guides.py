@@ -11,6 +11,7 @@ from lab import Lab
 from lab.shared import share
 from tests.lab.conftest import Laboratories
 from tests.lab.guide import GUESTS, Guide, perform_and_count, read_guides
+from tests.unit.guests.test_ovf import VMWARE
 
 GUIDES = [guide for guide in read_guides() if GUESTS in guide.setting]
 COMMAND_SECONDS = 120.0
@@ -32,6 +33,7 @@ def cluster(laboratories: Laboratories, tmp_path_factory: pytest.TempPathFactory
         for node in lab.nodes:
             node.run(["sh", "-ec", "ip link add vmbr0 type bridge; ip link set vmbr0 up"])
         lab.node("n1").run(["sh", "-ec", EXAMPLE_FILES])
+        lab.node("n1").run(["sh", "-c", 'printf %s "$0" > /root/shop.ovf', VMWARE])
         yield lab
 
 
