@@ -16,6 +16,7 @@ from quorate.cfs.state import State, number
 from quorate.config.guest import GuestFile, path_of
 from quorate.config.ha import resource_id
 from quorate.config.lines import decode
+from quorate.config.mappings import Kind, MappingFile, Mappings
 from quorate.config.storage import FILE as STORAGE_FILE, Storage, parse_storages
 from quorate.guests.config import container, virtual_machine
 from quorate.guests.migration.blockers import node_blockers
@@ -45,6 +46,7 @@ class GuestFacts:
         self._properties: dict[int, dict[str, str]] = {}
         self._cluster_version: object = None
         self._storages: Mapping[str, Storage] = {}
+        self._mappings: Mappings = {}
         self._nodes: list[str] = []
         self._blockers: dict[tuple[str, bool], tuple[Guest, Mapping[str, str]]] = {}
 
@@ -111,10 +113,15 @@ class GuestFacts:
         self._guests_version = version
 
     def _refresh_cluster(self, changes: Changes) -> None:
-        version = (changes.starttime, changes.clinfo, changes.paths.get(STORAGE_FILE))
+        files = (STORAGE_FILE, *(kind.file for kind in Kind))
+        version = (changes.starttime, changes.clinfo, *map(changes.paths.get, files))
         if version == self._cluster_version:
             return
         self._storages = parse_storages(decode(self._cfs.read_fresh(STORAGE_FILE) or b""))
+        self._mappings = {
+            kind: MappingFile(kind, decode(self._cfs.read_fresh(kind.file) or b"")).mappings()
+            for kind in Kind
+        }
         self._nodes = sorted(self._cfs.members().nodes)
         self._blockers.clear()
         self._cluster_version = version
@@ -126,7 +133,9 @@ class GuestFacts:
             return dict.fromkeys(others, f"its config is no longer on node '{guest.node}'")
         file = GuestFile(decode(content), vmid)
         if guest.kind == "qemu":
-            return node_blockers(file, self._storages, others, owner=guest.node, recovery=recovery)
+            return node_blockers(
+                file, self._storages, others, owner=guest.node, recovery=recovery, mappings=self._mappings
+            )
         reasons = {
             node: _container_blocker(file.current.values, self._storages, node, recovery) for node in others
         }

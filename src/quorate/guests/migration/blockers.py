@@ -1,18 +1,26 @@
-"""Why a VM cannot run on another node, judged from its config and storage.cfg alone. No I/O."""
+"""Why a VM cannot run on another node, judged from its config, storage.cfg and the mappings. No I/O."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
 from quorate.config.guest import GuestFile
+from quorate.config.mappings import Mappings
 from quorate.config.storage import Storage
 from quorate.guests.migration.disks import Disk, disks_of, local_resources, plan, unavailable
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.qemu.drives import DISKS, Drive
+from quorate.guests.qemu.passthrough.mobility import mapping_blockers
 
 
 def node_blockers(
-    file: GuestFile, storages: Mapping[str, Storage], nodes: Iterable[str], *, owner: str, recovery: bool
+    file: GuestFile,
+    storages: Mapping[str, Storage],
+    nodes: Iterable[str],
+    *,
+    owner: str,
+    recovery: bool,
+    mappings: Mappings | None = None,
 ) -> dict[str, str]:
     """Return the reason for each of ``nodes`` that cannot take the VM from its ``owner``.
 
@@ -36,6 +44,7 @@ def node_blockers(
     reasons = {
         node: [
             *common,
+            *mapping_blockers(file.current.values, mappings or {}, node, live=not recovery),
             *(f"storage '{name}' is not available" for name in unavailable(disks, storages, node)),
         ]
         for node in others

@@ -14,11 +14,12 @@ from quorate.config.lines import decode
 from quorate.config.storage import FILE, Storage, parse_storages
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.qemu.drives import DRIVES, EMPTY, HOST_DRIVE, UNUSED, VOLUMES, Drive, drive_of
+from quorate.guests.qemu.passthrough.mobility import mapped_resource
+from quorate.guests.qemu.passthrough.syntax import kind_of, names_host_resource
 from quorate.guests.sizes import parse_size, size_text
 from quorate.guests.startup import is_true
 from quorate.node.host import Host
 from quorate.schema.formats import split_list
-from quorate.schema.properties import properties
 from quorate.storage.driver import Transfer
 from quorate.storage.drivers.table import DRIVERS, load_driver
 from quorate.storage.names import StorageError, parse_any_name, parse_volume_id
@@ -234,13 +235,14 @@ def missing(
 
 
 def local_resources(conf: Mapping[str, str]) -> list[str]:
-    """Keys that bind the guest to its node's hardware."""
+    """List the keys that bind the guest to its node's hardware. Mapped devices do not."""
     found = []
     for key, value in sorted(conf.items()):
-        if re.fullmatch(r"(?:usb|hostpci|parallel|virtiofs)\d+|ivshmem", key):
-            if not (key.startswith("usb") and properties(value, "host").get("host") == "spice"):
-                found.append(key)
-        elif re.fullmatch(r"serial\d+", key) and value != "socket":
+        if (kind := kind_of(key)) is not None:
+            is_local = mapped_resource(key, value) is None and names_host_resource(kind, value)
+        else:
+            is_local = bool(re.fullmatch(r"(?:parallel|serial)\d+|ivshmem", key)) and value != "socket"
+        if is_local:
             found.append(key)
     return found
 

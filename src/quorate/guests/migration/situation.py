@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from quorate.config.guest import GuestFile
+from quorate.config.mappings import Mappings
 from quorate.config.storage import Storage
 from quorate.guests.managed import find_managed
 from quorate.guests.migration.disks import (
@@ -21,8 +22,10 @@ from quorate.guests.migration.edges import failing
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.records import Outgoing
 from quorate.guests.qemu.configuration import check_lock, read_config
+from quorate.guests.qemu.passthrough.mobility import mapped_resources, mapping_blockers
 from quorate.guests.qemu.runtime import running_pid
 from quorate.node.host import Host
+from quorate.node.mappings import read_mappings
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -34,6 +37,7 @@ class Situation:
     running: bool
     storages: dict[str, Storage]
     disks: list[Disk]
+    mappings: Mappings = field(default_factory=dict)
 
     @classmethod
     def of(cls, host: Host, vmid: int) -> Situation:
@@ -44,12 +48,14 @@ class Situation:
             if Outgoing.load(host.settings, vmid) is None:  # else its lock is what is left of a migration
                 check_lock(file)
             storages = storages_of(host)
+            mappings = read_mappings(host.cfs) if mapped_resources(file.current.values) else {}
         return cls(
             vmid=vmid,
             file=file,
             running=running_pid(host.settings, vmid) is not None,
             storages=storages,
             disks=disks_of(file, storages),
+            mappings=mappings,
         )
 
     def plan(self, *, with_local_disks: bool) -> Plan:
@@ -59,6 +65,10 @@ class Situation:
     def resources(self) -> list[str]:
         """Options that bind it to this node."""
         return local_resources(self.file.current.values)
+
+    def mapping_blockers(self, target: str) -> list[str]:
+        """Return why its mapped devices keep the VM from migrating to a node now."""
+        return mapping_blockers(self.file.current.values, self.mappings, target, live=self.running)
 
     def lacking(self, node: str, *, shared_only: bool = False) -> list[str]:
         """Storages of it that a node does not have."""
@@ -74,6 +84,7 @@ class Situation:
         yield from plan.refused
         if self.resources:
             yield f"Has local resources: {_names(self.resources)}"
+        yield from self.mapping_blockers(target)
         if lacking := self.lacking(target):
             yield f"Has unavailable storages: {_names(lacking)}"
 

@@ -101,6 +101,10 @@ def _prepare(host: Host, vmid: int, wishes: Wishes, say: Callable[[str], None]) 
         if running or not wishes.force:
             raise MigrationError(f"can't migrate VM which uses local devices: {', '.join(resources)}")
         say("migrating VM which uses local devices")
+    if blockers := situation.mapping_blockers(wishes.target):
+        if running or not wishes.force:
+            raise MigrationError(f"can't migrate VM: {'; '.join(blockers)}")
+        say(f"the VM will not start on the target: {'; '.join(blockers)}")
     plan = situation.plan(with_local_disks=wishes.with_local_disks)
     disks.check(plan.refused)
     lacking = disks.missing(situation.disks, situation.storages, host.node, wishes.target, wishes.mapping)

@@ -21,6 +21,7 @@ from quorate.guests.qemu.drives import Drive, volumes
 from quorate.guests.qemu.hardware.nics import RUNNING_MTUS
 from quorate.guests.qemu.launch import launch
 from quorate.guests.qemu.monitor import Monitor, MonitorError
+from quorate.guests.qemu.passthrough.mobility import unsavable_devices
 from quorate.guests.qemu.run_state import reactivate_disks, require_sendable
 from quorate.guests.qemu.running import running_cpu, running_machine, running_mtus
 from quorate.guests.qemu.runtime import running_pid
@@ -101,6 +102,11 @@ def save(
     paused as before. ``paused`` is called after the guest's last change, while QEMU can still write to the
     disks. After an error the VM is as before, and the volume is gone.
     """
+    if keys := unsavable_devices(conf):
+        raise GuestError(
+            f"cannot save the memory of VM {vmid}: the state of {', '.join(keys)} cannot be saved with it."
+            " Take a snapshot without RAM, or shut the VM down"
+        )
     try:
         with Monitor(host.settings, vmid) as monitor:
             before = monitor.execute("query-status")["status"]

@@ -11,7 +11,10 @@ from typing import Final, NamedTuple
 from quorate.cfs.client import CfsError
 from quorate.config.guest import DIRECTORIES, GuestFile, path_of
 from quorate.config.lines import decode
+from quorate.config.mappings import Kind, NoSuchMappingError
 from quorate.node.host import Host
+from quorate.node.mappings import read_mapping
+from quorate.schema.properties import properties
 from quorate.storage.disks.devices import Device, device_number
 from quorate.storage.names import StorageError
 
@@ -60,7 +63,7 @@ def read_claims(host: Host, devices: Mapping[str, Device]) -> Claims:
     for vmid, is_local, key, value in _config_values(host):
         numbers = [device_number(path) for path in device_paths(value, is_local=is_local)]
         if is_local and key.startswith("hostpci"):
-            numbers += _behind_controllers(host, value, devices)
+            numbers += _behind_controllers(host, _mapped_addresses(host, value) or value, devices)
         for number in filter(None, numbers):
             guests.setdefault(number, []).append(GuestClaim(vmid, key))
     osds: dict[str, list[OsdClaim]] = {}
@@ -94,6 +97,18 @@ def _config_values(host: Host) -> Iterator[tuple[int, bool, str, str]]:
                     if key not in _FREE_TEXT:
                         yield vmid, guest.node == host.node, key, value
     except (CfsError, OSError) as err:
+        raise StorageError(f"unable to check which disks guests use: {err}") from err
+
+
+def _mapped_addresses(host: Host, value: str) -> str:
+    """Return this node's addresses of the mapping that a ``hostpciN`` names, separated by semicolons."""
+    if (name := properties(value, "host").get("mapping")) is None:
+        return ""
+    try:
+        return ";".join(str(entry.path) for entry in read_mapping(host.cfs, Kind.PCI, name).on(host.node))
+    except NoSuchMappingError:
+        return ""
+    except CfsError as err:
         raise StorageError(f"unable to check which disks guests use: {err}") from err
 
 

@@ -20,6 +20,10 @@ MAX_FUNCTIONS: Final = 8
 """Of one PCI slot."""
 MAX_TAG: Final = 36
 """Bytes of a virtiofs tag, by the virtio specification."""
+ROM_DIRECTORY: Final = "/usr/share/kvm"
+MDEV_DIRECTORY: Final = "/sys/bus/mdev/devices"
+RECORD: Final = "devices"
+"""Suffix of the runtime file of a VM that holds PCI devices or virtiofs daemons."""
 SPICE: Final = "spice"
 ID_OVERRIDES: Final = ("vendor-id", "device-id", "sub-vendor-id", "sub-device-id")
 
@@ -198,6 +202,17 @@ def parse_option(kind: Kind, value: str) -> HostPci | Usb | Virtiofs:
     if kind is Kind.PCI:
         return parse_hostpci(value)
     return parse_usb(value) if kind is Kind.USB else parse_virtiofs(value)
+
+
+def names_host_resource(kind: Kind, value: str) -> bool:
+    """Return whether the value names a device or file itself, not through a mapping. An invalid one may."""
+    try:
+        option = parse_option(kind, value)
+    except ValueError:
+        return True
+    if isinstance(option, HostPci):
+        return bool(option.addresses or option.romfile)
+    return isinstance(option, Usb) and bool(option.id or option.port)
 
 
 def device_options(conf: Mapping[str, str], kind: Kind) -> Iterator[tuple[int, str, str]]:

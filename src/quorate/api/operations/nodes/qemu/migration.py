@@ -30,6 +30,11 @@ from quorate.guests.migration.evacuation import evacuate
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.situation import Situation, check_target
 from quorate.guests.node_actions import LocalMover
+from quorate.guests.qemu.passthrough.mobility import (
+    mapped_resources,
+    offline_only_resources,
+    unavailable_resources,
+)
 from quorate.guests.sizes import parse_size
 from quorate.ha.moves import MovePlanner, MovePreview
 from quorate.ha.store import HaStore
@@ -69,6 +74,8 @@ def _preconditions(ctx: Context, node: str, vmid: str, target: str | None = None
     }
     dependent = sorted({sid for preview in previews.values() for sid in preview.comigrated})
     plan = situation.plan(with_local_disks=True)
+    conf = situation.file.current.values
+    mapped, offline_only = mapped_resources(conf), offline_only_resources(conf, situation.mappings)
     return {
         "running": int(situation.running),
         "allowed_nodes": [other for other, reasons in lacking.items() if not reasons],
@@ -84,8 +91,11 @@ def _preconditions(ctx: Context, node: str, vmid: str, target: str | None = None
             for disk in plan.local
         ],
         "local_resources": situation.resources,
-        "mapped-resources": [],
-        "mapped-resource-info": {},
+        "mapped-resources": list(mapped),
+        "mapped-resource-info": {
+            key: {"name": name, "live-migration": int(key not in offline_only)}
+            for key, (_, name) in mapped.items()
+        },
         "has-dbus-vmstate": 0,
         "obstacles": list(plan.refused),
         **({"dependent-ha-resources": dependent} if dependent else {}),
@@ -120,6 +130,8 @@ def _lack(
     found: dict[str, object] = {} if is_online else {"offline": 1}
     if storages := situation.lacking(node, shared_only=True):
         found["unavailable_storages"] = storages
+    if keys := unavailable_resources(situation.file.current.values, situation.mappings, node):
+        found["unavailable-resources"] = keys
     if preview is not None:
         blocking = [{"sid": sid, "cause": "resource-affinity"} for sid in preview.blocking]
         if preview.forbidden_by is not None:
@@ -271,8 +283,11 @@ OPERATIONS: Final = [
                 "local_resources": Array(
                     items=String(), description="Options that use devices of the node and prevent migration."
                 ),
-                "mapped-resources": Array(items=String(), description="Always empty."),
-                "mapped-resource-info": Object(additional=AnyValue(), description="Always empty."),
+                "mapped-resources": Array(items=String(), description="Options that use a resource mapping."),
+                "mapped-resource-info": Object(
+                    description="By option: the mapping's 'name', and whether it allows 'live-migration'.",
+                    additional=AnyValue(),
+                ),
                 "dependent-ha-resources": Array(
                     items=String(), description="HA resources that move with the VM.", optional=True
                 ),
