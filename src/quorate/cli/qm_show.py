@@ -22,6 +22,7 @@ from quorate.config.keyvalue import escape
 from quorate.guests.qemu.command import build, pretty
 from quorate.guests.qemu.configuration import read_config
 from quorate.guests.qemu.launch import machine_of
+from quorate.guests.qemu.passthrough.review import preview_devices
 from quorate.guests.qemu.runtime import running_pid
 from quorate.guests.qemu.saved_state import SavedState
 from quorate.guests.shown_config import CURRENT, snapshots
@@ -135,9 +136,10 @@ def _show_command(settings: Settings, params: dict[str, Any]) -> int:
     node = (
         machine_of(host, machine=state.machine or None, cpu=state.cpu or None) if state else machine_of(host)
     )
-    command = build(vmid, conf.values, replace(node, resumes=state is not None))
+    devices, problems = preview_devices(host, vmid, conf.values)
+    command = build(vmid, conf.values, replace(node, resumes=state is not None, devices=devices))
     print(pretty(command.argv) if params.get("pretty") else shlex.join(command.argv))
-    for note in command.notes:
+    for note in (*command.notes, *problems.values()):
         print(note, file=sys.stderr)
     return 0
 

@@ -325,6 +325,24 @@ class Kind(Enum):
         "an interrupted operation left a logical volume",
         "No guest uses it, but it takes space and may contain the data of a deleted disk.",
     )
+    MAPPING_INVALID = (
+        _WARNING,
+        "a resource mapping has an invalid line",
+        "The line is ignored. A VM that needs it does not start, and HA does not recover the VM to its node.",
+    )
+    MAPPING_MISMATCH = (
+        _WARNING,
+        "a resource mapping does not fit this node's hardware",
+        (
+            "No VM gets this device or directory, although migration and HA count on it. PCI addresses and"
+            " IOMMU groups can change when cards are added or the firmware is updated."
+        ),
+    )
+    PASSTHROUGH_UNAVAILABLE = (
+        _WARNING,
+        "a VM's passed-through device is missing or cannot be used",
+        "The VM's next start fails: it never starts without a device that it was given.",
+    )
 
     def __init__(self, severity: Severity, title: str, meaning: str) -> None:
         self.severity = severity

@@ -16,6 +16,10 @@ class DeviceError(Exception):
     """A device is missing or in use, or the kernel refused to change it."""
 
 
+class DriverHangsError(DeviceError):
+    """A write has not returned, and may still take effect."""
+
+
 def read_attribute(path: Path) -> str:
     """Return an attribute's text; empty if the device lacks it or has just been unplugged."""
     try:
@@ -47,6 +51,6 @@ def write_attribute(path: Path, text: str) -> None:
         _, stderr = writer.communicate(text.encode(), timeout=WRITE_TIMEOUT)
     except subprocess.TimeoutExpired as err:
         writer.kill()
-        raise DeviceError(f"{what}: the driver hangs for {WRITE_TIMEOUT:g} s, see 'dmesg'") from err
+        raise DriverHangsError(f"{what}: no response for {WRITE_TIMEOUT:g} s, see 'dmesg'") from err
     if writer.returncode != 0:
         raise DeviceError(f"{what}: {stderr.decode(errors='replace').strip().rpartition(': ')[2]}")

@@ -36,6 +36,7 @@ from quorate.guests.qemu.hardware.nics import nics
 from quorate.guests.qemu.hardware.peripherals import agent_enabled as agent_enabled, peripherals
 from quorate.guests.qemu.hardware.smbios import smbios
 from quorate.guests.qemu.hardware.usage import Usage
+from quorate.guests.qemu.passthrough.devices import host_devices, shared_directories
 from quorate.guests.qemu.tpm import tpm_device
 from quorate.guests.qemu.volume_access import escaped
 from quorate.guests.startup import is_true
@@ -57,8 +58,10 @@ _BUILDERS: Final[tuple[Callable[[Vm], Iterable[Item]], ...]] = (
     display,
     peripherals,
     tpm_device,
+    host_devices,
     disks,
     nics,
+    shared_directories,
 )
 
 

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from typing import Final
+from dataclasses import replace
 
 from quorate.guests.qemu import hugepages, shared_memory
 from quorate.guests.qemu.hardware.context import Layout, NodeFacts, Vm
+from quorate.guests.qemu.hardware.layout import is_legacy_machine
 from quorate.guests.qemu.hardware.memory import backends
 from quorate.guests.qemu.hardware.peripherals import shared_file
+from quorate.guests.qemu.passthrough.lifecycle import reserve_devices
 from quorate.node.host import Host
-
-_PREPARE: Final[tuple[Callable[[Host, int, Mapping[str, str], NodeFacts], NodeFacts], ...]] = ()
 
 
 def prepare_resources(host: Host, vmid: int, conf: Mapping[str, str], facts: NodeFacts) -> NodeFacts:
@@ -20,9 +20,9 @@ def prepare_resources(host: Host, vmid: int, conf: Mapping[str, str], facts: Nod
 
     Hold the VM's lock. Raises GuestError; the caller then runs `release.release_node`.
     """
-    for prepare in _PREPARE:
-        facts = prepare(host, vmid, conf, facts)
-    return facts
+    if facts.resumes and facts.machine and is_legacy_machine(facts.machine):
+        return facts  # that version ran the guest without the node's devices, so its state has none
+    return replace(facts, devices=reserve_devices(host, vmid, conf))
 
 
 @contextmanager

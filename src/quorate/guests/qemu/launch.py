@@ -35,6 +35,7 @@ from quorate.guests.qemu.host_resources import prepare_resources, provided_memor
 from quorate.guests.qemu.image_locks import excused_locks
 from quorate.guests.qemu.installed import qemu_version
 from quorate.guests.qemu.kvm import kvm_works
+from quorate.guests.qemu.passthrough.lifecycle import attach_devices, release_devices
 from quorate.guests.qemu.runtime import DIRECTORY, RuntimeFiles, running_pid
 from quorate.guests.qemu.taps import check_taps, connect_taps
 from quorate.guests.qemu.termination import kill_process
@@ -50,6 +51,8 @@ from quorate.storage.storages import Storages
 
 START_SECONDS: Final = 30.0
 """More for much memory, and for each network card."""
+PINNING_FACTOR: Final = 4
+"""With a PCI device of the node, all memory is allocated and pinned before QEMU reports its start."""
 SCOPE_SECONDS: Final = 10.0
 """How long systemd may take to notice that the VM's last process has ended."""
 STOP_UNIT: Final = "pve-guests-stop.service"
@@ -107,7 +110,9 @@ def launch(
     activate_volumes(host, vmid, conf)
     with ExitStack() as undo:
         undo.callback(deactivate_volumes, host, vmid, {})
-        offered = prepare_resources(host, vmid, conf, machine_of(host, machine=machine, cpu=cpu))
+        undo.callback(release_devices, host, vmid)
+        offered = replace(machine_of(host, machine=machine, cpu=cpu), resumes=incoming is not None)
+        offered = prepare_resources(host, vmid, conf, offered)
         pid = _start(host, vmid, conf, offered, incoming, seconds, unlocked if standby else None)
         undo.pop_all()
     return pid
@@ -135,6 +140,7 @@ def _start(
         share = processor_share(conf)
         bridges = {number: nic for number, nic in nics(conf) if nic.bridge is not None}
         usual = START_SECONDS + max(0, memory_of(conf) // 1024 - START_SECONDS) + 5 * len(bridges)
+        usual *= PINNING_FACTOR if offered.devices.pci else 1
     except (CommandLineError, StorageError, ValueError) as err:
         raise GuestError(str(err)) from err
     check_taps(host, vmid, conf)
@@ -148,6 +154,7 @@ def _start(
         RuntimeFiles(host.settings, vmid).standby.touch()
     try:
         _start_tpm(host, vmid, conf, is_new=incoming is None)
+        attach_devices(host, vmid, conf, offered.devices)
         with provided_memory(host, describe(vmid, conf, offered)):
             result = _run(host, str(vmid), [*affinity_prefix(host, conf), *words], seconds or usual, share)
         if result.stderr.strip():

@@ -10,10 +10,12 @@ from typing import Final
 
 from quorate.base.settings import Settings
 from quorate.guests.qemu import hooks, hugepages, shared_memory, volumes
+from quorate.guests.qemu.passthrough.lifecycle import release_devices
+from quorate.guests.qemu.passthrough.syntax import RECORD as DEVICES_RECORD
 from quorate.guests.qemu.runtime import DIRECTORY, running_pid
 from quorate.node.host import Host
 
-RECORDS: Final = (volumes.RECORD, hooks.RECORD, hugepages.RECORD, shared_memory.RECORD)
+RECORDS: Final = (volumes.RECORD, hooks.RECORD, hugepages.RECORD, shared_memory.RECORD, DEVICES_RECORD)
 """Suffixes of the runtime files that call for a cleanup."""
 
 
@@ -22,6 +24,7 @@ def release_node(host: Host, vmid: int) -> None:
     if running_pid(host.settings, vmid) is not None:
         return
     volumes.deactivate_volumes(host, vmid, {})
+    release_devices(host, vmid)
     hugepages.release(host, vmid)
     shared_memory.release(host, vmid)
     hooks.post_stop(host, vmid)

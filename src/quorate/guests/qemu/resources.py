@@ -11,11 +11,12 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from quorate.guests.qemu.drives import DISKS, DRIVES, EMPTY, VOLUMES, Drive, drive_of
+from quorate.guests.qemu.passthrough.syntax import kind_of, names_host_resource
 from quorate.schema.properties import property_parts
 from quorate.storage.access import Access
 
-_HOST_OPTIONS: Final = re.compile(r"args|hookscript|ivshmem|(hostpci|parallel|serial|usb|virtiofs)\d+")
-_WITHOUT_HOST_DEVICE: Final = ("socket", "spice")
+_HOST_OPTIONS: Final = re.compile(r"args|hookscript|ivshmem|(parallel|serial)\d+")
+_WITHOUT_HOST_DEVICE: Final = ("socket",)
 
 
 class Resource(NamedTuple):
@@ -36,6 +37,9 @@ def resources_of(key: str, value: str, default_storage: str | None = None) -> It
         yield from (Resource(volume, Access.READ) for _, volume in property_parts(value))
     elif key == "vmstatestorage":
         yield Resource(value, Access.ALLOCATE)
+    elif (kind := kind_of(key)) is not None:
+        if names_host_resource(kind, value):
+            yield Resource(value, Access.HOST)
     elif _HOST_OPTIONS.fullmatch(key) and value not in _WITHOUT_HOST_DEVICE:
         yield Resource(value, Access.HOST)
 

@@ -24,7 +24,7 @@ _BACKING_FILE_OFFSET: Final = slice(8, 16)
 
 def review_configs(host: Host) -> list[VmFinding]:
     """List the findings in the configs that no administrator has accepted. Raises OSError."""
-    found = [(vmid, finding) for vmid, file in _configs(host) for finding in audit_config(vmid, file)]
+    found = [(vmid, finding) for vmid, file in local_configs(host) for finding in audit_config(vmid, file)]
     return _not_accepted(host, found)
 
 
@@ -34,7 +34,7 @@ def review_images(host: Host) -> list[VmFinding]:
     A guest whose qcow2 or vmdk disk was attached with ``format=raw`` could write such a header itself.
     """
     storages, found = Storages(host), []
-    for vmid, file in _configs(host):
+    for vmid, file in local_configs(host):
         images = {
             drive.file: (section, key, drive.format)
             for section, key, drive in reversed(list(stored_drives(file)))
@@ -60,7 +60,8 @@ def _reference(path: Path, volid: str, image_format: str) -> str | None:
     return reference_in_header(bytes(head), image_format)
 
 
-def _configs(host: Host) -> Iterator[tuple[int, GuestFile]]:
+def local_configs(host: Host) -> Iterator[tuple[int, GuestFile]]:
+    """Yield VMID and config of this node's VMs. Raises OSError."""
     directory = host.settings.mountpoint / "nodes" / host.node / DIRECTORIES["qemu"]
     for path in sorted(directory.glob("*.conf")):
         if path.stem.isdecimal():

@@ -21,6 +21,7 @@ def _doctor(ctx: Context, node: str) -> dict[str, object]:
     from quorate.doctor.look import Look
     from quorate.doctor.lvm import check_lvm
     from quorate.doctor.rules import by_urgency, troubles
+    from quorate.guests.qemu.passthrough.review import check_passthrough
     from quorate.guests.qemu.review import review_configs, review_images
     from quorate.guests.qemu.run_state import paused_by_io_error
     from quorate.ha.checkup import CHECKUP_SECONDS, Checkup, check_ha
@@ -34,6 +35,7 @@ def _doctor(ctx: Context, node: str) -> dict[str, object]:
     ha_look, ha_deadline = Look(partial(check_ha, host)), time.monotonic() + CHECKUP_SECONDS + LOCAL_SECONDS
     ceph, ceph_deadline = Look(partial(diagnose, host)), time.monotonic() + CEPH_SECONDS
     lvm = Look(partial(check_lvm, host))
+    devices = Look(partial(check_passthrough, host))
     states = Look(partial(paused_by_io_error, host.settings))
     facts, checkup = replace(gather(host), io_errors=states.result(deadline) or ()), Checkup()
     if states.failure:
@@ -51,7 +53,10 @@ def _doctor(ctx: Context, node: str) -> dict[str, object]:
     lvm_troubles = lvm.result(deadline) or ()
     if lvm.failure and facts.mounted:
         facts = replace(facts, unchecked=[*facts.unchecked, f"LVM: {lvm.failure}"])
-    found = by_urgency([*troubles(facts), *ceph_troubles, *lvm_troubles, *checkup.troubles])
+    device_troubles = (devices.result(deadline) if facts.mounted else None) or []
+    if facts.mounted and devices.failure:
+        facts = replace(facts, unchecked=[*facts.unchecked, f"passed-through devices: {devices.failure}"])
+    found = by_urgency([*troubles(facts), *ceph_troubles, *lvm_troubles, *device_troubles, *checkup.troubles])
     severities = {trouble.kind.severity for trouble in found}
     return {
         "status": "error" if Severity.ERROR in severities else "warning" if severities else "ok",

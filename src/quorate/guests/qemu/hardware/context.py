@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import Final
 
@@ -11,6 +11,7 @@ from quorate.config.cpu_models import CustomModel
 from quorate.guests.qemu.drives import Drive, Nic, drive_of
 from quorate.guests.qemu.hardware.machine_type import MachineType, QemuVersion, Version
 from quorate.guests.qemu.hardware.usage import Usage
+from quorate.guests.qemu.passthrough.assignment import Assignment
 from quorate.guests.qemu.runtime import DIRECTORY
 from quorate.guests.qemu.volume_access import AccessOf, plain_file
 from quorate.guests.startup import is_true
@@ -64,6 +65,7 @@ class NodeFacts:
     address_bits: Callable[[], int] = lambda: 40
     has_numa_node: Callable[[int], bool] = lambda _number: True
     has_huge_pages: Callable[[int], bool] = lambda _mib: True
+    devices: Assignment = field(default_factory=Assignment)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

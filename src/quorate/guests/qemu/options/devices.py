@@ -20,14 +20,10 @@ _KEYBOARDS: Final = (
     "da de de-ch en-gb en-us es fi fr fr-be fr-ca fr-ch hu is it ja lt mk nl no pl pt pt-br sl sv tr"
 )
 
-_PCI: Final = keyed(
-    "A PCI device of the node. Only root may name one by its address.", HOSTPCI.keys, HOSTPCI.default_key
-)
-_USB: Final = keyed(
-    "A USB device of the node. Only root may name one by its ID or port.", USB.keys, USB.default_key
-)
+_PCI: Final = keyed("A PCI device of the node.", HOSTPCI.keys, HOSTPCI.default_key)
+_USB: Final = keyed("A USB device of the node.", USB.keys, USB.default_key)
 _VIRTIOFS: Final = keyed(
-    "A directory of the node that the guest can mount with virtiofs.", VIRTIOFS.keys, VIRTIOFS.default_key
+    "A directory of the node for the guest to mount.", VIRTIOFS.keys, VIRTIOFS.default_key
 )
 
 OPTIONS: Final[Parameters] = {

@@ -9,8 +9,10 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
+from quorate.config.mappings import Kind
 from quorate.guests.qemu.drives import DISKS, DRIVES, NICS, UNUSED, Drive
 from quorate.guests.qemu.options import cloud_init
+from quorate.guests.qemu.passthrough.syntax import kind_of
 
 _OPTIONS_BY_PRIVILEGE: Final = {
     "VM.Config.CPU": (
@@ -45,4 +47,6 @@ def privilege_for(key: str, value: str | None) -> str | None:
         return "VM.Config.CDROM"
     if re.fullmatch(r"serial[0-3]", key):
         return "VM.Config.HWType" if value in (None, "socket") else None
+    if (kind := kind_of(key)) is not None:
+        return "VM.Config.Disk" if kind is Kind.DIRECTORY else "VM.Config.HWType"
     return PRIVILEGES.get(key)

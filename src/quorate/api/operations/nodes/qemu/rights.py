@@ -20,6 +20,8 @@ from quorate.guests.qemu.configuration import read_config
 from quorate.guests.qemu.drives import DISKS, DRIVES, NICS, UNUSED, Drive, Nic, drive_of, is_own_disk
 from quorate.guests.qemu.hardware.cpu_models import custom_name
 from quorate.guests.qemu.options import privilege_for
+from quorate.guests.qemu.passthrough.mobility import mapped_resource
+from quorate.guests.qemu.passthrough.syntax import kind_of
 from quorate.guests.qemu.reconfigure import Change
 from quorate.guests.qemu.resources import resources_of
 from quorate.guests.qemu.saved_state import storage_for
@@ -97,6 +99,7 @@ def require_clone(ctx: Context, vmid: str, conf: Mapping[str, str], storage: str
     with _config_errors(500):
         for key, value in conf.items():
             _require_bridge(ctx, key, value)
+            _require_device(ctx, key, value)
             if key.startswith("serial"):
                 _require_foreign(ctx, vmid, key, value)
             if key not in DISKS:
@@ -168,6 +171,18 @@ def _require_policy(ctx: Context, key: str, old: str | None, new: str | None) ->
         require_privilege(ctx, "/nodes", "Sys.Audit")
     elif key == "rng0" and default_value(new or "", "source") == "/dev/hwrng":
         require_privilege(ctx, "/mapping/hwrng", "Mapping.Use")
+    for value in (old, new):
+        _require_device(ctx, key, value)
+
+
+def _require_device(ctx: Context, key: str, value: str | None) -> None:
+    """Require Mapping.Use for a mapped device of the node, and root for any other."""
+    if value is None or kind_of(key) is None:
+        return
+    for resource in resources_of(key, value):
+        authorize(ctx, *resource)
+    if (mapped := mapped_resource(key, value)) is not None:
+        require_privilege(ctx, f"/mapping/{mapped.kind}/{mapped.name}", "Mapping.Use")
 
 
 def _require_bridge(ctx: Context, key: str, value: str) -> None:

@@ -1,0 +1,95 @@
+"""Runs one virtiofsd for each directory that a VM shares. It exits when QEMU closes its socket.
+
+Debian 12 has QEMU's daemon in C, Debian 13 its successor in Rust, which takes other options.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import subprocess
+from contextlib import suppress
+from typing import Final
+
+from quorate.base.commands import command_environment
+from quorate.guests.qemu.passthrough.syntax import VIRTIOFS_COUNT, Virtiofs
+from quorate.guests.qemu.runtime import RuntimeFiles
+from quorate.node.host import Host
+from quorate.node.sysfs import DeviceError
+
+RUST_DAEMON: Final = "/usr/libexec/virtiofsd"
+C_DAEMON: Final = "/usr/lib/qemu/virtiofsd"
+START_TIMEOUT: Final = 30.0
+_C_CACHE: Final = {"never": "none", "metadata": "none,timeout=86400"}
+"""It has no mode 'metadata', which is no page cache with the timeout of 'always'."""
+
+
+def find_daemon(host: Host) -> str:
+    """Return the installed daemon; the package of the Rust one also puts a link at the other's path."""
+    for program in (RUST_DAEMON, C_DAEMON):
+        if host.settings.at(program).is_file():
+            return program
+    raise DeviceError("virtiofsd is not installed: run 'apt install virtiofsd'")
+
+
+def daemon_command(program: str, share: Virtiofs, directory: str, listener: int) -> list[str]:
+    """``listener``: the descriptor of the socket to which QEMU connects."""
+    switches = {
+        "announce-submounts": True,
+        "allow-direct-io": share.direct_io,
+        "xattr": share.xattr,
+        "posix-acl": share.acl,
+    }
+    names = [name for name, is_on in switches.items() if is_on]
+    argv = [program, f"--fd={listener}", "--syslog"]
+    if program == RUST_DAEMON:
+        return [
+            *argv,
+            f"--shared-dir={directory}",
+            f"--cache={share.cache}",
+            *(f"--{name}" for name in names),
+        ]
+    source = directory.replace("\\", "\\\\").replace(",", "\\,")
+    options = [f"source={source}", f"cache={_C_CACHE.get(share.cache, share.cache)}"]
+    return [*argv, "-o", ",".join([*options, *(name.replace("-", "_") for name in names)])]
+
+
+def start_daemon(host: Host, vmid: int, key: str, share: Virtiofs, directory: str) -> None:
+    """Start the daemon on a socket that already listens, so QEMU need not wait for it. Raises DeviceError.
+
+    If the daemon fails, QEMU's handshake does, and with it the start.
+    """
+    program, path = find_daemon(host), RuntimeFiles(host.settings, vmid).path(key)
+    scope = []
+    if host.settings.at("/run/systemd/system").is_dir():
+        scope = ["systemd-run", "--scope", "--quiet", "--collect", "--slice=qemu"]
+        scope += ["--property=DefaultDependencies=no", f"--description=VM {vmid} {key}", "--"]
+    try:
+        with socket.socket(socket.AF_UNIX) as listener:
+            os.fchmod(listener.fileno(), 0o600)  # bind gives the file this mode
+            path.unlink(missing_ok=True)
+            listener.bind(str(path))
+            listener.listen()
+            subprocess.run(
+                [*scope, "setsid", "--fork", *daemon_command(program, share, directory, listener.fileno())],
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.DEVNULL,
+                pass_fds=[listener.fileno()],
+                cwd="/",
+                env=command_environment(),
+                timeout=START_TIMEOUT,
+                check=True,
+            )
+    except (OSError, subprocess.SubprocessError) as err:
+        raise DeviceError(f"virtiofsd does not start, see 'journalctl -e': {err}") from err
+
+
+def stop_daemons(host: Host, vmid: int) -> None:
+    """End the daemons that still wait for a QEMU that never came, by connecting in its place."""
+    for number in range(VIRTIOFS_COUNT):
+        path = RuntimeFiles(host.settings, vmid).path(f"virtiofs{number}")
+        with socket.socket(socket.AF_UNIX) as client, suppress(OSError):  # no such daemon, or it has exited
+            client.setblocking(False)
+            client.connect(str(path))
+        path.unlink(missing_ok=True)
