@@ -5,7 +5,8 @@ import subprocess
 
 import pytest
 
-from quorate.schema import ApiError
+from quorate.guests.qemu.options import OPTIONS
+from quorate.schema import ApiError, Boolean
 from tests.unit.api import tenant_world, test_vm_operations
 from tests.unit.api.tenant_world import ISO, OWN_DISK, VM, config_file, config_text, denial, store
 
@@ -83,6 +84,13 @@ def test_value_is_stored_in_its_usual_form(tenants, key, value, stored):
     assert update(tenants, **{key: value})[key] == stored
 
 
+def test_every_switch_can_be_set_and_reads_back_as_a_number(tenants):
+    switches = {name: 0 for name, declared in OPTIONS.items() if isinstance(declared, Boolean)}
+    assert "allow-ksm" in switches
+    for call in (create, update):
+        assert call(tenants, **switches).items() >= switches.items()
+
+
 def test_tags_follow_the_datacenter_style(tenants):
     (tenants.settings.mountpoint / "datacenter.cfg").write_text(
         "tag-style: case-sensitive=1,ordering=config\n"
@@ -155,6 +163,8 @@ BAD_VALUES = [
     ("hotplug", "disk,netwrok", "unknown feature 'netwrok'"),
     ("net0", "virtio,bridge=vmbr0,mtu=100", "at least 576"),
     ("net0", "virtio,bridge=vmbr0,trunks=10;5000", "'5000' is not a VLAN ID"),
+    ("args", "-s\nlock: backup", "must be a single line"),
+    ("migrate_downtime", "1e999", "must be below"),
     ("arch", "aarch64", "not supported: VMs of other architectures"),
     ("amd-sev", "std", "not supported: AMD SEV"),
 ]

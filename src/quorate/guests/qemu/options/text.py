@@ -18,6 +18,12 @@ from quorate.schema.parameters import VERIFICATION_FAILED, parse_boolean
 
 OLDER_NAMES: Final = {"cdrom": "ide2", "smp": "sockets"}
 """Options that are stored under another key."""
+MAX_NUMBER: Final = 10**9
+"""Far above any useful size in MiB, speed or duration. The config's readers ignore much longer numbers."""
+
+_BY_ARGUMENT: Final = {name.replace("-", "_"): name for name in OPTIONS}
+"""Handlers get ``allow-ksm`` as the keyword argument ``allow_ksm``."""
+_LINE_BREAK: Final = re.compile(r"[\0\r\n]")
 
 
 def config_values(options: Mapping[str, object]) -> dict[str, str]:
@@ -26,12 +32,15 @@ def config_values(options: Mapping[str, object]) -> dict[str, str]:
     Raises ApiError 400.
     """
     values, errors = {}, {}
-    for name, value in options.items():
+    for argument, value in options.items():
+        name = _BY_ARGUMENT.get(argument, argument)
         key = OLDER_NAMES.get(name, name)
         try:
             if key != name and key in options:
                 raise ValueError(f"'{name}' is another name of '{key}': give only one of them")
             values[key] = to_text(name, value)
+            if key not in ("description", "cipassword") and _LINE_BREAK.search(values[key]):
+                raise ValueError("the value must be a single line")
         except ValueError as err:
             errors[name] = str(err)
     if errors:
@@ -47,6 +56,8 @@ def to_text(key: str, value: object) -> str:
         return _property_text(key, declared, text)
     if isinstance(value, bool):
         return "1" if value else "0"
+    if isinstance(value, int | float) and value >= MAX_NUMBER:
+        raise ValueError(f"the value must be below {MAX_NUMBER}")
     if isinstance(value, float):
         return f"{value:f}".rstrip("0").rstrip(".")  # the config's numbers have no exponent
     if key == "sshkeys":
