@@ -170,6 +170,11 @@ class Kind(Enum):
         "a VM's cloud-init keys contain a private key",
         "The guest and every user with VM.Audit can read it. Set the public key, and replace that key pair.",
     )
+    VM_CANNOT_START = (
+        _WARNING,
+        "a VM's hook script, CPU model or host CPUs are missing",
+        "A VM that runs keeps running, but its next start on this node fails, also one by HA or at boot.",
+    )
     VM_IO_ERROR = (
         _ERROR,
         "a VM is paused after a disk error",

@@ -392,7 +392,9 @@ def test_a_trouble_is_recognised_alone(name: str) -> None:
 def test_the_table_has_every_trouble() -> None:
     """Those of HA are in tests/unit/ha/test_what_if.py."""
     assert {kind for _, kind, _, _ in TABLE.values()} == {
-        k for k in Kind if not k.name.startswith(("HA_", "CEPH_", "LVM_", "MAPPING_", "PASSTHROUGH_"))
+        k
+        for k in Kind
+        if not k.name.startswith(("HA_", "CEPH_", "LVM_", "VM_CANNOT_START", "MAPPING_", "PASSTHROUGH_"))
     }
 
 

@@ -11,7 +11,14 @@ import pytest
 from quorate.base.commands import Result
 from quorate.base.settings import Settings
 from quorate.guests.migration import source
-from quorate.guests.migration.processors import common_model, missing, model_of, refusal
+from quorate.guests.migration.processors import (
+    common_model,
+    missing,
+    model_of,
+    refusal,
+    running_model,
+    with_flags,
+)
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.records import Outgoing
 from quorate.node.host import Host
@@ -59,6 +66,25 @@ def test_the_model_of_a_guest() -> None:
         "kvm64",
     ]
     assert model_of({}) == model_of({"cpu": "cputype="}) == "kvm64"
+
+
+def test_running_model_replaces_custom_and_removed_names() -> None:
+    assert running_model({"cpu": "custom-db"}, "Haswell,+aes,enforce") == "Haswell"
+    assert running_model({"cpu": "Icelake-Client"}, "Icelake-Server,enforce") == "Icelake-Server"
+    assert running_model({"cpu": "x86-64-v3"}, "qemu64,+avx2") == "x86-64-v3"
+
+
+@pytest.mark.parametrize(
+    ("lacking", "argument", "expected"),
+    [
+        (["hle", "rtm"], "Haswell,-hle,-rtm,enforce", []),
+        (["avx512_vnni", "md_clear"], "host,-avx512vnni", ["md_clear"]),
+        ([], "kvm64,+sse4.1,+md-clear,+kvm_pv_eoi,hv_time", ["md_clear"]),
+        (["md-clear"], "Cooperlake,+md-clear", ["md-clear"]),
+    ],
+)
+def test_flags_change_what_the_target_lacks(lacking, argument, expected) -> None:
+    assert with_flags(lacking, argument, [*V2, "md_clear", "avx512_vnni"], V2) == expected
 
 
 def test_the_refusal_says_what_to_do() -> None:

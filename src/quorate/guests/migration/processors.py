@@ -6,13 +6,14 @@ in which it goes on: so what is missing is named before anything is copied.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Collection, Mapping
-from typing import Any, Final
+from typing import Final
 
-from quorate.base.commands import CommandError
 from quorate.guests.config import default_value
 from quorate.guests.migration.protocol import MigrationError
+from quorate.guests.power import GuestError
+from quorate.guests.qemu import capabilities
+from quorate.guests.qemu.hardware.cpu_models import flag_name
 from quorate.node.host import Host
 from quorate.node.machine import parse_cpuinfo
 
@@ -25,12 +26,34 @@ LEVELS: Final[Mapping[str, frozenset[str]]] = {
 """Models that do not depend on a manufacturer, the best first; each needs what follows as well."""
 OTHERWISE: Final = "kvm64"
 QEMU: Final = "/usr/bin/qemu-system-x86_64"
-_QUESTIONS: Final = ("qmp_capabilities", "query-cpu-definitions", "quit")
 
 
 def model_of(conf: Mapping[str, str]) -> str:
     """The guest's processor, as its configuration says."""
     return default_value(conf.get("cpu", ""), "cputype") or OTHERWISE
+
+
+def running_model(conf: Mapping[str, str], argument: str) -> str:
+    """Return the model to check for a guest that runs with ``-cpu ARGUMENT``.
+
+    That is QEMU's, since a custom model may have changed since the start, or else the x86-64 level.
+    """
+    model = argument.partition(",")[0]
+    return model_of(conf) if model == "qemu64" and model_of(conf) in LEVELS else model
+
+
+def with_flags(
+    lacking: Collection[str], argument: str, source: Collection[str], target: Collection[str]
+) -> list[str]:
+    """Correct what the target lacks of the bare model by the flags that ``-cpu ARGUMENT`` adds and removes.
+
+    A flag that /proc/cpuinfo does not list is left to the target's QEMU, which runs with ``enforce``.
+    """
+    flags = argument.split(",")[1:]
+    added, removed = ({_comparable(flag) for flag in flags if flag.startswith(sign)} for sign in "+-")
+    only_here = [flag for flag in {*source} - {*target} if _comparable(flag) in added]
+    by_name = {_comparable(flag): flag for flag in (*only_here, *lacking)}
+    return sorted(flag for name, flag in by_name.items() if name not in removed)
 
 
 def own_flags(host: Host) -> frozenset[str]:
@@ -72,17 +95,16 @@ def refusal(model: str, node: str, lacking: Collection[str], nodes: Mapping[str,
 
 def _unavailable(host: Host, model: str) -> list[str]:
     """As this node's QEMU says for its own models."""
-    questions = "".join(f'{{"execute": "{word}"}}\n' for word in _QUESTIONS)
-    words = [QEMU, "-machine", "none,accel=kvm", "-nodefaults", "-display", "none", "-qmp", "stdio"]
-    script = ["sh", "-c", 'printf %s "$0" | exec "$@"', questions, *words]
     try:
-        said = host.run(script).stdout
-    except CommandError as err:
+        definitions = capabilities.query(host, "query-cpu-definitions", accel="kvm")
+    except GuestError as err:
         raise MigrationError(f"node '{host.node}' cannot run guests with KVM: {err}") from err
-    for line in said.splitlines():
-        answer: Any = json.loads(line).get("return")
-        if isinstance(answer, list):
-            for each in answer:
-                if each.get("name") == model:
-                    return sorted(each.get("unavailable-features", []))
+    for definition in definitions:
+        if definition.get("name") == model:
+            return sorted(definition.get("unavailable-features", []))
     raise MigrationError(f"node '{host.node}' does not know the processor model '{model}'")
+
+
+def _comparable(flag: str) -> str:
+    """Linux writes ``avx512_vnni`` and ``sse4_1`` where QEMU has ``avx512vnni`` and ``sse4.1``."""
+    return flag_name(flag).replace("-", "")

@@ -17,7 +17,7 @@ from quorate.guests.migration.edges import KeptMonitor, failing, nbd_socket, rel
 from quorate.guests.migration.hardware import Hardware, check_hardware, check_layout
 from quorate.guests.migration.memory import Limits
 from quorate.guests.migration.preflight import VolumePlan
-from quorate.guests.migration.processors import own_flags, refusal
+from quorate.guests.migration.processors import own_flags, refusal, with_flags
 from quorate.guests.migration.protocol import (
     Answer,
     CleanupError,
@@ -391,9 +391,10 @@ class There:
         journey, target = self._journey, self._journey.record.target
         here = own_flags(journey.host)
         answer = self._ask("processor", model=model, flags=sorted(here))
-        if answer["missing"]:
+        argument = journey.way.hardware.cpu if journey.way.hardware is not None else model
+        if lacking := with_flags(answer["missing"], argument, here, answer["flags"]):
             nodes = {journey.host.node: here, target: answer["flags"], **self._other_processors(model)}
-            raise MigrationError(refusal(model, target, answer["missing"], nodes))
+            raise MigrationError(refusal(model, target, lacking, nodes))
 
     def _other_processors(self, model: str) -> dict[str, list[str]]:
         """What those of the other nodes can do, as far as they answer: the guest may go there next."""

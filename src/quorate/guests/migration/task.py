@@ -23,7 +23,7 @@ from quorate.guests.migration.hardware import running_hardware
 from quorate.guests.migration.leftovers import discard_outdated
 from quorate.guests.migration.memory import allowed_speed, limits
 from quorate.guests.migration.preflight import plan_volumes
-from quorate.guests.migration.processors import model_of
+from quorate.guests.migration.processors import running_model
 from quorate.guests.migration.protocol import MigrationError, Phase, Place, migrate, settle
 from quorate.guests.migration.records import Outgoing
 from quorate.guests.migration.situation import Situation
@@ -118,6 +118,7 @@ def _prepare(host: Host, vmid: int, wishes: Wishes, say: Callable[[str], None]) 
     for disk in plan.local:
         say(f"found local disk '{disk.file}' ({disk.why})")
     was_paused, machine, kvm, mtus = _state(host, vmid) if running else (False, None, False, "")
+    hardware = running_hardware(host, vmid, machine, mtus) if machine is not None else None
     record = Outgoing(
         vmid=vmid,
         target=wishes.target,
@@ -135,8 +136,8 @@ def _prepare(host: Host, vmid: int, wishes: Wishes, say: Callable[[str], None]) 
         copy_speed=1024
         * allowed_speed(wishes.bwlimit, _speeds(plan, situation, wishes), usual.speeds, free=wishes.free),
         machine=machine,
-        processor=model_of(conf) if kvm else None,
-        hardware=running_hardware(host, vmid, machine, mtus) if machine is not None else None,
+        processor=running_model(conf, hardware.cpu) if kvm and hardware is not None else None,
+        hardware=hardware,
     )
     return Journey(host, record, way, say)
 
@@ -154,6 +155,12 @@ def _state(host: Host, vmid: int) -> tuple[bool, str, bool, str]:
     with failing(), Monitor(host.settings, vmid) as monitor:
         state = monitor.execute("query-status")["status"]
         require_sendable(vmid, state)
+        if reasons := monitor.execute("query-migrate").get("blocked-reasons"):
+            hint = " (remove 'clipboard=vnc' from 'vga')" if "vdagent" in str(reasons) else ""
+            raise MigrationError(
+                f"QEMU cannot migrate VM {vmid} while it runs: {'; '.join(reasons)}{hint}."
+                " Shut it down and migrate it offline"
+            )
         machine = running_machine(host, vmid, monitor)
         kvm = monitor.execute("query-kvm")["enabled"]
         return state != "running", machine, bool(kvm), running_mtus(machine, monitor)

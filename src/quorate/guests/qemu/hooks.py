@@ -92,14 +92,15 @@ def follow(host: Host, vmid: int, conf: Mapping[str, str]) -> None:
         host.out.warning(f"the hook script's post-stop may not run: {err}")
 
 
-def script_command(host: Host, volid: str) -> list[str]:
+def script_command(host: Host, volid: str, *, activate: bool = True) -> list[str]:
     """Return the command that runs a hook script. Raises GuestError if this node cannot run it."""
     try:
         storage, name = parse_volume_id(volid)
         if not name.startswith("snippets/"):
             raise GuestError(f"hook script '{volid}' is not a snippet: use STORAGE:snippets/FILE")
         storages = Storages(host)
-        storages.activate(storage)
+        if activate:
+            storages.activate(storage)
         path = Path(storages.path(volid))
         if not path.is_file():
             raise GuestError(

@@ -14,21 +14,24 @@ from quorate.node.host import Host
 from quorate.schema.properties import properties
 
 
-def check_on_node(host: Host, key: str, text: str) -> None:
-    """Raise GuestError if the VM could not start here with this value. Other options are ignored."""
+def check_on_node(host: Host, key: str, text: str, *, activate: bool = True) -> None:
+    """Raise GuestError if the VM could not start here with this value. Other options are ignored.
+
+    ``activate``: the storage of a hook script may be mounted for this.
+    """
     if key == "cpu":
         _check_cpu(host, text)
     elif key == "affinity":
         affinity_cpus(host, text)
     elif key == hooks.KEY:
-        hooks.script_command(host, text)
+        hooks.script_command(host, text, activate=activate)
 
 
 def node_problems(host: Host, conf: Mapping[str, str]) -> Iterator[tuple[str, str]]:
-    """Yield each option that keeps the VM from starting here, with the reason."""
+    """Yield each option that keeps the VM from starting here, with the reason. Changes nothing."""
     for key, text in conf.items():
         try:
-            check_on_node(host, key, text)
+            check_on_node(host, key, text, activate=False)
         except GuestError as err:
             yield key, str(err)
 

@@ -10,7 +10,9 @@ from typing import Final
 from quorate.config.guest import DIRECTORIES, GuestFile
 from quorate.config.lines import decode
 from quorate.doctor.facts import ACCEPTED_VOLUMES, VmFinding
+from quorate.doctor.troubles import Kind, Trouble
 from quorate.guests.qemu.audit import Finding, audit_config, stored_drives
+from quorate.guests.qemu.node_checks import node_problems
 from quorate.node.host import Host
 from quorate.storage.images import HEAD_SIZE, reference_in_header
 from quorate.storage.names import StorageError
@@ -49,6 +51,19 @@ def review_images(host: Host) -> list[VmFinding]:
                 problem = f"image '{volid}' refers to another file ({reference})"
                 found.append((vmid, Finding(section, key, volid, problem)))
     return _not_accepted(host, found)
+
+
+def review_requirements(host: Host) -> list[Trouble]:
+    """List the VMs whose hook script, CPU model or host CPUs this node lacks. Blocks on a hanging storage."""
+    return [
+        Trouble(
+            Kind.VM_CANNOT_START,
+            f"VM {vmid}: {problem}",
+            (f"qm set {vmid} --delete {key}  # to do without it",),
+        )
+        for vmid, file in _configs(host)
+        for key, problem in node_problems(host, file.current.values)
+    ]
 
 
 def _reference(path: Path, volid: str, image_format: str) -> str | None:

@@ -162,5 +162,5 @@ def _sound_card(vm: Vm) -> Iterator[Item]:
         return
     yield Device(card, {"id": "audiodev0", **address(vm, "audio0")})
     for number, codec in enumerate(("hda-micro", "hda-duplex")):
-        place = {"bus": "audiodev0.0", "cad": number}
+        place: Properties = {"bus": "audiodev0.0", "cad": number}
         yield Device(codec, {"id": f"audiodev0-codec{number}", **place, "audiodev": backend})

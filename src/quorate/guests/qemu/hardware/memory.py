@@ -10,7 +10,7 @@ from typing import Final
 from quorate.guests.config import DEFAULT_MEMORY, MIB, default_value
 from quorate.guests.qemu.hardware.context import CommandLineError, Vm
 from quorate.guests.qemu.hardware.cpu import cpu_argument
-from quorate.guests.qemu.hardware.items import Device, Item, MachineProperty, Object, Option
+from quorate.guests.qemu.hardware.items import Device, Item, MachineProperty, Object, Option, Properties
 from quorate.guests.qemu.hardware.pci import address
 from quorate.guests.qemu.hardware.values import hotplugs, index_list, number_in, ranges
 from quorate.schema.properties import properties
@@ -38,10 +38,16 @@ class Backend:
     host_nodes: tuple[int, ...] = ()
     policy: str | None = None
 
+    @classmethod
+    def of(cls, arguments: Mapping[str, object]) -> Backend:
+        """Return the backend of a module from the arguments of its ``object-add``."""
+        page_size = next((size for size in (2, GIB) if arguments.get("mem-path") == hugetlbfs(size)), None)
+        return cls(id=str(arguments["id"]), size=int(str(arguments["size"])) // MIB, page_size=page_size)
+
     def item(self) -> Item:
-        common = {"id": self.id, "size": self.size * MIB}
+        common: Properties = {"id": self.id, "size": self.size * MIB}
         if self.page_size is not None:
-            file = {"mem-path": hugetlbfs(self.page_size), "share": True, "prealloc": True}
+            file: Properties = {"mem-path": hugetlbfs(self.page_size), "share": True, "prealloc": True}
             backend = Object("memory-backend-file", {**common, **file})
         elif self.shared:
             backend = Object("memory-backend-memfd", {**common, "share": True})
