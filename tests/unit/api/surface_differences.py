@@ -64,6 +64,7 @@ _because(
     "the gate includes the further rules that the original checks later",
     "GET /access/permissions: permission: narrower",
     "POST /nodes/{node}/migrateall: permission: narrower",
+    "POST /nodes/{node}/qemu: permission: narrower",
     "POST /nodes/{node}/startall: permission: narrower",
     "POST /nodes/{node}/stopall: permission: narrower",
 )

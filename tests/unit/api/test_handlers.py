@@ -13,7 +13,8 @@ from quorate.schema import Operation
 @pytest.mark.parametrize("operation", all_operations(), ids=lambda each: f"{each.method} {each.path}")
 def test_the_handler_takes_what_is_declared(operation: Operation) -> None:
     signature = inspect.signature(operation.handler)
-    names = {name: name.replace("-", "_") for name in operation.parameters}
+    passed = [name for name, declared in operation.parameters.items() if declared.unsupported is None]
+    names = {name: name.replace("-", "_") for name in passed}
     required = [names[name] for name, each in operation.parameters.items() if not each.optional]
     for given in (names.values(), required):
         bound = signature.bind(None, **dict.fromkeys(given))
