@@ -35,11 +35,8 @@ from quorate.guests.qemu.host_resources import prepare_resources, provided_memor
 from quorate.guests.qemu.image_locks import excused_locks
 from quorate.guests.qemu.installed import qemu_version
 from quorate.guests.qemu.kvm import kvm_works
-<<<<<<< Updated upstream
-from quorate.guests.qemu.passthrough.lifecycle import attach_devices, release_devices
-=======
+from quorate.guests.qemu.passthrough.lifecycle import attach_devices
 from quorate.guests.qemu.release import release_node
->>>>>>> Stashed changes
 from quorate.guests.qemu.runtime import DIRECTORY, RuntimeFiles, running_pid
 from quorate.guests.qemu.taps import check_taps, connect_taps
 from quorate.guests.qemu.termination import kill_process
@@ -113,15 +110,9 @@ def launch(
         raise GuestError(f"VM {vmid} already running")
     activate_volumes(host, vmid, conf)
     with ExitStack() as undo:
-<<<<<<< Updated upstream
-        undo.callback(deactivate_volumes, host, vmid, {})
-        undo.callback(release_devices, host, vmid)
+        undo.callback(release_node, host, vmid)
         offered = replace(machine_of(host, machine=machine, cpu=cpu), resumes=incoming is not None)
         offered = prepare_resources(host, vmid, conf, offered)
-=======
-        undo.callback(release_node, host, vmid)
-        offered = prepare_resources(host, vmid, conf, machine_of(host, machine=machine, cpu=cpu))
->>>>>>> Stashed changes
         pid = _start(host, vmid, conf, offered, incoming, seconds, unlocked if standby else None)
         undo.pop_all()
     return pid

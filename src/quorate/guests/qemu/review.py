@@ -61,7 +61,7 @@ def review_requirements(host: Host) -> list[Trouble]:
             f"VM {vmid}: {problem}",
             (f"qm set {vmid} --delete {key}  # to do without it",),
         )
-        for vmid, file in _configs(host)
+        for vmid, file in local_configs(host)
         for key, problem in node_problems(host, file.current.values)
     ]
 

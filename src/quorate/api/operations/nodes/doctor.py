@@ -21,12 +21,8 @@ def _doctor(ctx: Context, node: str) -> dict[str, object]:
     from quorate.doctor.look import Look
     from quorate.doctor.lvm import check_lvm
     from quorate.doctor.rules import by_urgency, troubles
-<<<<<<< Updated upstream
     from quorate.guests.qemu.passthrough.review import check_passthrough
-    from quorate.guests.qemu.review import review_configs, review_images
-=======
     from quorate.guests.qemu.review import review_configs, review_images, review_requirements
->>>>>>> Stashed changes
     from quorate.guests.qemu.run_state import paused_by_io_error
     from quorate.ha.checkup import CHECKUP_SECONDS, Checkup, check_ha
 
@@ -39,11 +35,8 @@ def _doctor(ctx: Context, node: str) -> dict[str, object]:
     ha_look, ha_deadline = Look(partial(check_ha, host)), time.monotonic() + CHECKUP_SECONDS + LOCAL_SECONDS
     ceph, ceph_deadline = Look(partial(diagnose, host)), time.monotonic() + CEPH_SECONDS
     lvm = Look(partial(check_lvm, host))
-<<<<<<< Updated upstream
     devices = Look(partial(check_passthrough, host))
-=======
     requirements = Look(partial(review_requirements, host))
->>>>>>> Stashed changes
     states = Look(partial(paused_by_io_error, host.settings))
     facts, checkup = replace(gather(host), io_errors=states.result(deadline) or ()), Checkup()
     if states.failure:
@@ -64,14 +57,12 @@ def _doctor(ctx: Context, node: str) -> dict[str, object]:
     lvm_troubles = lvm.result(deadline) or ()
     if lvm.failure and facts.mounted:
         facts = replace(facts, unchecked=[*facts.unchecked, f"LVM: {lvm.failure}"])
-<<<<<<< Updated upstream
     device_troubles = (devices.result(deadline) if facts.mounted else None) or []
     if facts.mounted and devices.failure:
         facts = replace(facts, unchecked=[*facts.unchecked, f"passed-through devices: {devices.failure}"])
-    found = by_urgency([*troubles(facts), *ceph_troubles, *lvm_troubles, *device_troubles, *checkup.troubles])
-=======
-    found = by_urgency([*troubles(facts), *vm_troubles, *ceph_troubles, *lvm_troubles, *checkup.troubles])
->>>>>>> Stashed changes
+    found = by_urgency(
+        [*troubles(facts), *vm_troubles, *ceph_troubles, *lvm_troubles, *device_troubles, *checkup.troubles]
+    )
     severities = {trouble.kind.severity for trouble in found}
     return {
         "status": "error" if Severity.ERROR in severities else "warning" if severities else "ok",
