@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
@@ -18,8 +17,7 @@ def found():
 
 
 def test_every_difference_from_the_original_is_deliberate(found) -> None:
-    known = set(Path(__file__).with_name("surface_known_gaps.txt").read_text().splitlines())
-    assert {name: details for name, details in found.items() if name not in {*DELIBERATE, *known}} == {}
+    assert {name: details for name, details in found.items() if name not in DELIBERATE} == {}
 
 
 def test_every_listed_difference_still_exists(found) -> None:
