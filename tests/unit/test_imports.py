@@ -95,6 +95,8 @@ PURE = [
     "quorate.guests.qemu.agent_protocol",
     "quorate.guests.qemu.agent_sync",
     "quorate.guests.qemu.balloon",
+    "quorate.guests.qemu.hotplug.parts",
+    "quorate.guests.qemu.hotplug.plan",
     "quorate.guests.qemu.cloud_options",
     "quorate.guests.qemu.cloud_record",
     "quorate.guests.qemu.boot_order",

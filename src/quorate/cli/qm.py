@@ -32,10 +32,11 @@ from quorate.cli.qm_show import show_commands
 from quorate.cli.qm_terminal import console_commands
 from quorate.cli.root_commands import run_tree, tree_with_help
 from quorate.guests.qemu import control, reconfigure
+from quorate.guests.qemu.hotplug.live import reconcile_vm
 from quorate.guests.qemu.monitor import MonitorError, ask
 from quorate.guests.qemu.runtime import running_pid, wait_for_end
 from quorate.node.host import Host
-from quorate.schema import Integer, String
+from quorate.schema import Boolean, Integer, String
 
 PROGRAM: Final = "qm"
 _VM: Final = "/nodes/{node}/qemu/{vmid}"
@@ -63,14 +64,14 @@ COMMANDS: Final[Mapping[str, Entry]] = {
 }
 OLDER: Final = ("importdisk", "move-disk", "move_disk", "rescan")
 """Commands that stand below ``disk`` as well."""
-NEWER: Final = ("importovf", "move_disk")
+NEWER: Final = ("importovf", "move_disk", "reconcile")
 """Commands that must not make the abbreviations of released ones ambiguous."""
 GROUPS: Final = (
     ("list", "create", "importovf", "destroy", "clone", "template"),
     ("config", "pending", "set", "cloudinit", "showcmd", "unlock", "disk", "resize", "unlink", *OLDER),
     ("status", "start", "stop", "shutdown", "reboot", "reset", "suspend", "resume", "wait", "migrate"),
     ("snapshot", "listsnapshot", "rollback", "delsnapshot"),
-    ("terminal", "monitor", "vncproxy", "sendkey", "guest", "agent"),
+    ("terminal", "monitor", "vncproxy", "sendkey", "guest", "agent", "reconcile"),
 )
 
 _BY_NAME: Final = by_name(
@@ -110,6 +111,14 @@ def build_tree(settings: Settings) -> CommandTree:
 def _own_commands(settings: Settings) -> Iterator[Command]:
     """What the API does not have: for people, and for programs on other nodes."""
     yield own_command(settings, "unlock", "Remove the lock of an interrupted operation.", _unlock)
+    lenient = Boolean(description="Succeed even if a difference remains.", optional=True)
+    yield own_command(
+        settings,
+        "reconcile",
+        "Make a running VM's config and devices agree after an unfinished hot-plug.",
+        _reconcile,
+        **{"warn-only": lenient},
+    )
     seconds = Integer(description="Seconds to wait. Default: without limit.", minimum=1, optional=True)
     yield own_command(settings, "wait", "Wait until a VM has ended.", _wait, timeout=seconds)
     yield own_command(
@@ -155,6 +164,16 @@ def _unlock(settings: Settings, params: dict[str, Any]) -> int:
     vmid = int(params["vmid"])
     reconfigure.unlock(Host(settings=settings), vmid)
     syslog.syslog(syslog.LOG_INFO, f"executed 'qm unlock {vmid}'")
+    return 0
+
+
+def _reconcile(settings: Settings, params: dict[str, Any]) -> int:
+    host, vmid = Host(settings=settings), int(params["vmid"])
+    if difference := reconcile_vm(host, vmid).to_text():
+        text = f"VM {vmid} still differs from its config ({difference}): reboot it with 'qm reboot {vmid}'"
+        if not params.get("warn-only"):
+            raise CommandFailed(text)
+        host.out.warning(text)
     return 0
 
 

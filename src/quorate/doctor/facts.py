@@ -167,6 +167,8 @@ class Facts:
     vm_findings: Sequence[VmFinding] = ()
     io_errors: Sequence[int] = ()
     """The VMs that QEMU has paused after a disk error."""
+    device_mismatches: Mapping[int, str] = field(default_factory=dict)
+    """How the devices of a running VM differ from its config, by VMID."""
     storages: Sequence[StorageState] = ()
     zfs_pools: Mapping[str, str] = field(default_factory=dict)
     """The health of each imported pool."""

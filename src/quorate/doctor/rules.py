@@ -417,6 +417,12 @@ def _vm_io_errors(facts: Facts) -> Iterator[Trouble]:
         yield Trouble(Kind.VM_IO_ERROR, f"VM {vmid} is in state io-error", ("pvesm status", resume))
 
 
+def _vm_device_mismatches(facts: Facts) -> Iterator[Trouble]:
+    for vmid, difference in sorted(facts.device_mismatches.items()):
+        commands = (f"qm reconcile {vmid}", f"qm reboot {vmid}  # if a difference remains")
+        yield Trouble(Kind.VM_DEVICE_MISMATCH, f"VM {vmid}: {difference}", commands)
+
+
 def _answers(facts: Facts) -> dict[str, Answer]:
     return {name: other.answer for name, other in facts.others.items() if other.answer is not None}
 
@@ -450,5 +456,6 @@ RULES: Final[tuple[Rule, ...]] = (
     _vm_volumes,
     _vm_private_keys,
     _vm_io_errors,
+    _vm_device_mismatches,
     storage_troubles,
 )

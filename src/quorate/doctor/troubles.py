@@ -183,6 +183,15 @@ class Kind(Enum):
             " it as running, since it would not fare better on another node."
         ),
     )
+    VM_DEVICE_MISMATCH = (
+        _WARNING,
+        "a running VM has other devices than its config",
+        (
+            "The guest has ejected a device, a failed hot-plug has left one behind, or the config file was"
+            " edited. While QEMU has a device that the config lacks, the VM cannot be migrated live,"
+            " hibernated or snapshotted with its memory."
+        ),
+    )
     STORAGE_TOOL_MISSING = (
         _WARNING,
         "a storage needs a package that is not installed",

@@ -25,7 +25,7 @@ def disks(api: Api) -> list[object]:
 def test_a_new_disk_that_a_running_vm_does_not_get_after_all_stays_as_an_unused_one(
     api: Api, monkeypatch: pytest.MonkeyPatch, given: dict[str, str]
 ) -> None:
-    create(api)
+    create(api, hotplug="0")
     monkeypatch.setattr(reconfigure, "running_pid", lambda *_: 1)
     api("PUT", f"{ONE}/config", scsi1="disks:0.01")
     api("PUT", f"{ONE}/config", cores="2")
@@ -38,7 +38,7 @@ def test_a_new_disk_that_a_running_vm_does_not_get_after_all_stays_as_an_unused_
 def test_a_new_disk_that_a_running_vm_does_not_get_is_removed_if_that_is_asked(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    create(api)
+    create(api, hotplug="0")
     monkeypatch.setattr(reconfigure, "running_pid", lambda *_: 1)
     api("PUT", f"{ONE}/config", scsi1="disks:0.01")
     api("PUT", f"{ONE}/config", delete="scsi1", force="1")
@@ -59,7 +59,7 @@ def test_new_cloud_init_data_remove_the_disk_that_was_to_go(api: Api) -> None:
 @pytest.mark.parametrize("delete", ["0", "1"])
 def test_a_changed_drive_goes_with_its_disk_to_another_storage(api: Api, delete: str) -> None:
     """Else the next start would bring back the old disk, as it was before the move, or find none."""
-    create(api)
+    create(api, hotplug="0")
     with (api.settings.mountpoint / "storage.cfg").open("a") as storages:
         storages.write("\ndir: other\n\tpath /other\n")
     file = api.settings.mountpoint / "nodes/n1/qemu-server/100.conf"
@@ -72,7 +72,7 @@ def test_a_changed_drive_goes_with_its_disk_to_another_storage(api: Api, delete:
 
 
 def test_a_template_keeps_its_disk_when_a_changed_drive_still_waited(api: Api) -> None:
-    create(api)
+    create(api, hotplug="0")
     file = api.settings.mountpoint / "nodes/n1/qemu-server/100.conf"
     file.write_text(f"{file.read_text()}\n[PENDING]\nscsi0: disks:100/vm-100-disk-0.raw,discard=on\n")
     api("POST", f"{ONE}/template")

@@ -101,6 +101,12 @@ TABLE = {
         "VM 201 is in state io-error",
         "pvesm status",
     ),
+    "a leftover controller": (
+        changed(device_mismatches={201: "only QEMU has scsihw0"}),
+        Kind.VM_DEVICE_MISMATCH,
+        "VM 201: only QEMU has scsihw0",
+        "qm reconcile 201",
+    ),
     "a missing package": (
         changed(storages=[StorageState(name="tank", failure="no", missing_tools={"zfs": "zfsutils-linux"})]),
         Kind.STORAGE_TOOL_MISSING,

@@ -28,6 +28,7 @@ from quorate.guests.migration.protocol import MigrationError, Phase, Place, migr
 from quorate.guests.migration.records import Outgoing
 from quorate.guests.migration.situation import Situation
 from quorate.guests.migration.source import DECISION_SECONDS, Here, Journey, There, Way
+from quorate.guests.qemu.hotplug.live import prepare_migration
 from quorate.guests.qemu.monitor import Monitor
 from quorate.guests.qemu.run_state import require_sendable
 from quorate.guests.qemu.running import running_machine, running_mtus
@@ -93,6 +94,9 @@ def _prepare(host: Host, vmid: int, wishes: Wishes, say: Callable[[str], None]) 
     """All that can be known before anything is changed."""
     usual = Usual.of(host)
     kind, network = wishes.type or usual.type, wishes.network or usual.network
+    if wishes.online:
+        with failing():
+            prepare_migration(host, vmid)
     situation = Situation.of(host, vmid)
     conf, running = situation.file.current.values, situation.running
     if running and not wishes.online:

@@ -86,7 +86,7 @@ def apply_pending(file: GuestFile, vmid: int, *, running: bool, done: Collection
         return []
     pending, current = file[SECTION], file.current
     removed, doomed = _deleted(pending), []
-    for key in [key for key in removed if not running or key in FAST or key in UNUSED]:
+    for key in [key for key in removed if not running or key in FAST or key in UNUSED or key in done]:
         forced = removed.pop(key)
         if key == "description":
             current.notes = None
@@ -106,6 +106,19 @@ def apply_pending(file: GuestFile, vmid: int, *, running: bool, done: Collection
     _put_deleted(pending, removed)
     _clean(file)
     return doomed
+
+
+def apply_partly(file: GuestFile, vmid: int, key: str, value: str | None) -> list[str]:
+    """Record a value (None: deleted) that a running VM has reached on the way to the option's pending one.
+
+    Returns volumes to remove, like `apply_pending`.
+    """
+    old = file.current.values.get(key)
+    if value is None:
+        del file.current.values[key]
+    else:
+        file.current.values[key] = value
+    return _released(file, vmid, key, old, forced=False)
 
 
 def waiting(file: GuestFile) -> dict[str, str]:

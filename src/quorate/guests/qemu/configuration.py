@@ -6,12 +6,13 @@ The directory that holds the file decides: only that node may start the VM or ch
 from __future__ import annotations
 
 import errno
+import os
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from quorate.base.lock import LockTimeoutError
+from quorate.base.lock import LockTimeoutError, try_lock
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError, LockError
 from quorate.config.guest import GuestFile, path_of
@@ -47,6 +48,17 @@ def config_lock(host: Host, vmid: int, seconds: float = LOCK_SECONDS) -> Iterato
 def lock_path(settings: Settings, vmid: int) -> Path:
     """Return the file behind `config_lock`."""
     return settings.at(f"/var/lock/qemu-server/lock-{vmid}.conf")
+
+
+def is_locked(settings: Settings, vmid: int) -> bool:
+    """Return whether a task holds `config_lock` at this moment."""
+    with suppress(FileNotFoundError):
+        fd = os.open(lock_path(settings, vmid), os.O_RDONLY | os.O_CLOEXEC)
+        try:
+            return not try_lock(fd)
+        finally:
+            os.close(fd)
+    return False
 
 
 def owner_of(host: Host, vmid: int) -> str | None:

@@ -29,6 +29,7 @@ from quorate.guests.qemu.configuration import (
     write_config,
 )
 from quorate.guests.qemu.drives import drives
+from quorate.guests.qemu.hotplug.live import require_agreement
 from quorate.guests.qemu.launch import launch
 from quorate.guests.qemu.monitor import (
     Monitor,
@@ -139,6 +140,7 @@ def suspend_to_disk(host: Host, vmid: int, *, storage: str | None = None, skiplo
         if not skiplock:
             check_lock(file)
         _require_running(host, vmid)
+        require_agreement(host, vmid, file)
         conf, was_running = file.current.values, _known_state(host, vmid) == "running"
         conf["lock"] = "suspending"
         write_config(host, vmid, file)

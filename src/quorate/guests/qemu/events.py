@@ -28,6 +28,7 @@ from quorate.guests.qemu.announce import announce
 from quorate.guests.qemu.command import EVENT_SOCKET
 from quorate.guests.qemu.configuration import read_config
 from quorate.guests.qemu.exit_watch import ExitWatch
+from quorate.guests.qemu.hotplug.watch import HotplugWatch
 from quorate.guests.qemu.whereabouts import tell
 from quorate.node.host import Host
 
@@ -47,6 +48,7 @@ class EventServer:
     def __init__(self, settings: Settings, node: str) -> None:
         self._settings = settings
         self._node = node
+        self._hotplug = HotplugWatch(Host(settings=settings, node=node))
         self._conversations: set[asyncio.Task[None]] = set()
         logging.getLogger("qemu.qmp").setLevel(logging.CRITICAL)  # it logs what it raises as well
 
@@ -62,7 +64,7 @@ class EventServer:
             listening.setblocking(False)
             tell_ready()  # a VM that starts before has nobody to tell its events to
             exits = ExitWatch(Host(settings=self._settings, node=self._node))
-            await asyncio.gather(self._accept(listening), exits.run())
+            await asyncio.gather(self._accept(listening), exits.run(), self._hotplug.run())
 
     async def _accept(self, listening: socket.socket) -> None:
         loop = asyncio.get_running_loop()
@@ -82,14 +84,15 @@ class EventServer:
             connection.close()
             return
         client = QMPClient(f"VM {vmid}")
-        shutdown = EventListener("SHUTDOWN")
+        shutdown, removals = EventListener("SHUTDOWN"), EventListener("DEVICE_DELETED")
         client.register_listener(shutdown)
+        client.register_listener(removals)
         try:
             async with asyncio.timeout(GREETING_SECONDS):
                 await client.connect(connection)
                 status: Any = await client.execute("query-status")
             if status["status"] != "shutdown":  # else it happened while nobody listened
-                await _first(shutdown.get(), _lost(client))
+                await _first(shutdown.get(), _lost(client), self._report_removals(vmid, removals))
             if client.runstate is Runstate.RUNNING and not await asyncio.to_thread(self._migrates, vmid):
                 await self._quit(client, vmid, pid)
         except (QMPError, OSError, EOFError, TimeoutError) as err:
@@ -97,6 +100,11 @@ class EventServer:
         finally:
             with contextlib.suppress(QMPError, OSError, EOFError):
                 await client.disconnect()
+
+    async def _report_removals(self, vmid: int, removals: EventListener) -> None:
+        while True:
+            self._hotplug.notify(vmid)  # at first for those that happened before this connection
+            await removals.get()
 
     async def _quit(self, client: QMPClient, vmid: int, pid: int) -> None:
         _log.info("VM %d has powered off", vmid)

@@ -8,13 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
-from contextlib import suppress
 from typing import Final, NoReturn
 
 from quorate.base.commands import CommandError, start
-from quorate.base.lock import try_lock
-from quorate.guests.qemu.configuration import lock_path
+from quorate.guests.qemu.configuration import is_locked
 from quorate.guests.qemu.release import vms_with_records
 from quorate.guests.qemu.runtime import running_pid
 from quorate.node.host import Host
@@ -53,37 +50,20 @@ class ExitWatch:
         """Repeat the cleanup until `run` sees that it is no longer needed."""
         delay = FIRST_RETRY
         while True:
-            while self._is_locked(vmid):  # a task that starts or stops the VM handles its volumes
+            while is_locked(
+                self._host.settings, vmid
+            ):  # a task that starts or stops the VM handles its volumes
                 await asyncio.sleep(SCAN_INTERVAL)
             if self._is_due(vmid):
                 _log.info("VM %d has exited: cleaning up", vmid)
                 try:
-                    await self._run_cleanup(vmid)
+                    await run_qm(self._host, "cleanup", vmid, "0", "0")
                 except CommandError as err:
                     _log.warning("cleanup of VM %d failed: %s", vmid, err)
-                if self._is_due(vmid) and not self._is_locked(vmid):
+                if self._is_due(vmid) and not is_locked(self._host.settings, vmid):
                     _log.warning("VM %d is not cleaned up yet: trying again in %d s", vmid, delay)
                     await asyncio.sleep(delay)
                     delay = min(2 * delay, LAST_RETRY)
-            await asyncio.sleep(SCAN_INTERVAL)
-
-    async def _run_cleanup(self, vmid: int) -> None:
-        argv = ["qm", "cleanup", str(vmid), "0", "0"]
-        if self._host.settings.at("/run/systemd/system").is_dir():
-            unit = [f"--unit=qemu-cleanup-{vmid}", f"--description=Clean up after VM {vmid}"]
-            limit = f"--property=TimeoutStartSec={CLEANUP_TIMEOUT}"
-            argv = [
-                "systemd-run",
-                "--quiet",
-                "--collect",
-                "--service-type=oneshot",
-                *unit,
-                limit,
-                "--",
-                *argv,
-            ]
-        process = start(argv)
-        while process.poll() is None:  # no thread, which would delay the daemon's exit
             await asyncio.sleep(SCAN_INTERVAL)
 
     def _is_due(self, vmid: int) -> bool:
@@ -92,11 +72,15 @@ class ExitWatch:
     def _has_exited(self, vmid: int) -> bool:
         return running_pid(self._host.settings, vmid) is None
 
-    def _is_locked(self, vmid: int) -> bool:
-        with suppress(FileNotFoundError):
-            fd = os.open(lock_path(self._host.settings, vmid), os.O_RDONLY | os.O_CLOEXEC)
-            try:
-                return not try_lock(fd)
-            finally:
-                os.close(fd)
-        return False
+
+async def run_qm(host: Host, command: str, vmid: int, *arguments: str) -> int:
+    """Run a ``qm`` command outside the daemon's sandbox; return its exit status. Raises CommandError."""
+    argv = ["qm", command, str(vmid), *arguments]
+    if host.settings.at("/run/systemd/system").is_dir():
+        unit = [f"--unit=qemu-{command}-{vmid}", f"--description=qm {command} of VM {vmid}"]
+        limit = f"--property=TimeoutStartSec={CLEANUP_TIMEOUT}"
+        argv = ["systemd-run", "--quiet", "--collect", "--service-type=oneshot", *unit, limit, "--", *argv]
+    process = start(argv)
+    while (status := process.poll()) is None:  # no thread, which would delay the daemon's exit
+        await asyncio.sleep(SCAN_INTERVAL)
+    return status

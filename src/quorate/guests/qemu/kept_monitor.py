@@ -18,14 +18,14 @@ class KeptMonitor:
     Consoles and the status daemon cannot use the monitor meanwhile: close it whenever there is time.
     """
 
-    def __init__(self, host: Host, vmid: int) -> None:
-        self._host, self._vmid = host, vmid
+    def __init__(self, host: Host, vmid: int, connect_timeout: float = OTHERS_SECONDS) -> None:
+        self._host, self._vmid, self._connect_timeout = host, vmid, connect_timeout
         self._monitor: Monitor | None = None
 
     def open(self) -> Monitor:
         """Return the connection, connecting first if necessary. Raises MonitorError."""
         if self._monitor is None:
-            monitor = Monitor(self._host.settings, self._vmid, connect_seconds=OTHERS_SECONDS)
+            monitor = Monitor(self._host.settings, self._vmid, connect_seconds=self._connect_timeout)
             self._monitor = monitor.__enter__()
         return self._monitor
 

@@ -129,7 +129,7 @@ def _start(
 ) -> int:
     """``unlocked``: None unless the process is the target of a migration."""
     try:
-        offered = replace(offered, supports_io_uring=partial(_is_safe_for_io_uring, host))
+        offered = replace(offered, supports_io_uring=partial(is_safe_for_io_uring, host))
         command = build(vmid, conf, offered, incoming=incoming)
         if not uses_kvm(conf, available=offered.kvm) and conf.get("kvm") is None:
             host.out.line("KVM does not work on this node: the VM runs by software emulation (slow)")
@@ -217,7 +217,7 @@ def _cause(stderr: str) -> str:
     return f": {lines[-1].split(': ', 1)[-1]}" if lines else ""
 
 
-def _is_safe_for_io_uring(host: Host, volume: str) -> bool:
+def is_safe_for_io_uring(host: Host, volume: str) -> bool:
     """QEMU 7.2 hangs if io_uring completes a short read at once, as it can in a file's partial last sector.
 
     qemu-img leaves such a sector in a qcow2 image that it has created or snapshotted.
@@ -274,13 +274,14 @@ def processor_share(conf: Mapping[str, str]) -> list[str]:
     return found
 
 
-def _has_systemd(host: Host) -> bool:
+def has_systemd(host: Host) -> bool:
+    """Return whether VMs run in systemd scopes on this node."""
     return host.settings.at("/run/systemd/system").is_dir()
 
 
 def _arm_shutdown(host: Host) -> None:
     """Activate the shutdown units now: during a slow boot they still wait for units ordered before them."""
-    if not _has_systemd(host):
+    if not has_systemd(host):
         return
     try:
         host.run(
@@ -293,7 +294,7 @@ def _arm_shutdown(host: Host) -> None:
 
 def _run(host: Host, unit: str, words: list[str], seconds: float, properties: Sequence[str] = ()) -> Result:
     scope = []
-    if _has_systemd(host):
+    if has_systemd(host):
         scope = ["systemd-run", "--scope", "--quiet", "--collect", "--slice=qemu", f"--unit={unit}"]
         # At the node's shutdown the guests are shut down in their order before CLEANUP_UNIT stops the slice.
         scope += ["--property=DefaultDependencies=no"]

@@ -1,11 +1,11 @@
 """Changes the configuration of a VM of this node, with the volumes that they make or remove (guests 1.4).
 
-Everything raises GuestError; then nothing was changed.
+Everything raises GuestError; then nothing was changed, except that a failed hot-plug stays pending.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Final
@@ -18,30 +18,29 @@ from quorate.guests.qemu.changes import (
     FORCED,
     apply_pending,
     coming,
-    new_media,
     put_pending,
     release_waiting,
     waiting,
 )
 from quorate.guests.qemu.cloud_init import KEYS as CLOUD_INIT
-from quorate.guests.qemu.configuration import check_lock, config_lock, read_content, write_config
+from quorate.guests.qemu.configuration import check_lock, config_lock, read_config, read_content, write_config
 from quorate.guests.qemu.control import SUSPENDED, free_volumes
 from quorate.guests.qemu.creation import with_volumes
-from quorate.guests.qemu.drives import DRIVES, EMPTY, Drive
+from quorate.guests.qemu.drives import DRIVES, NICS, Drive, drives
+from quorate.guests.qemu.hotplug.live import HotplugError, apply_changes, catch_up, require_settled
+from quorate.guests.qemu.hotplug.plan import features
 from quorate.guests.qemu.mirror_target import remove_size_limit
-from quorate.guests.qemu.monitor import Monitor, MonitorError, ask
+from quorate.guests.qemu.monitor import Monitor, MonitorError
 from quorate.guests.qemu.options import FAST
 from quorate.guests.qemu.preparation import prepare_change, warn_about_start
 from quorate.guests.qemu.run_state import reactivate_disks
 from quorate.guests.qemu.runtime import running_pid
-from quorate.guests.qemu.volumes import activate_volume, deactivate_unused
 from quorate.guests.sizes import parse_size, size_text
 from quorate.guests.startup import is_true
 from quorate.guests.volume_use import may_be_in_use
 from quorate.node.files import digest_of
 from quorate.node.host import Host
 from quorate.storage.driver import Feature
-from quorate.storage.location import filename
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 
@@ -60,6 +59,11 @@ class Change:
     revert: Sequence[str] = ()
     digest: str | None = None
     skiplock: bool = False
+
+    @property
+    def keys(self) -> set[str]:
+        """The options that it sets or deletes."""
+        return {*self.values, *(key.removeprefix(FORCED) for key in self.delete)}
 
     def to_text(self) -> str:
         values = {**self.values, **({"cipassword": "<hidden>"} if "cipassword" in self.values else {})}
@@ -80,6 +84,7 @@ def change(
             authorize(file)
         if is_true(file.current.values.get("protection")) and any(map(_drops_disk, wanted.delete)):
             raise GuestError(f"can't remove a disk of VM {vmid} - protection mode enabled")
+        require_settled(host, vmid, {*wanted.keys, *wanted.revert})
         host.out.line(f"update VM {vmid}: {wanted.to_text()}")
         made: list[str] = []
         try:
@@ -90,11 +95,11 @@ def change(
             if not FAST.issuperset((*values, *wanted.delete, *wanted.revert)):
                 warn_about_start(host, vmid, coming(file))
             running = running_pid(host.settings, vmid) is not None
-            done = _change_media(host, vmid, file) if running else []
-            ejected = [Drive.parse(file.current.values[key]).file for key in done]
             # The memory on its disk fits the VM as it was
             suspended = file.current.values.get("lock") == SUSPENDED
-            doomed = apply_pending(file, vmid, running=running or suspended, done=done)
+            doomed = apply_pending(
+                file, vmid, running=running or suspended, done=CLOUD_INIT if running else ()
+            )
             doomed += release_waiting(file, vmid, before, wanted.delete)
             _check_closed(host, doomed)
             write_config(host, vmid, file)
@@ -105,8 +110,9 @@ def change(
             free_volumes(host, made)
             raise
         hooks.follow(host, vmid, file.current.values)
-        deactivate_unused(host, vmid, file.current.values, ejected)
         free_volumes(host, doomed)
+        if running:
+            _apply_live(host, vmid, file, wanted.keys)
 
 
 def _check_closed(host: Host, doomed: Sequence[str]) -> None:
@@ -117,21 +123,22 @@ def _check_closed(host: Host, doomed: Sequence[str]) -> None:
                 raise GuestError(f"can't remove '{volume}': another VM or program uses it")
 
 
-def _change_media(host: Host, vmid: int, file: GuestFile) -> list[str]:
-    """Put other discs into the CD drives of a running VM; which drives. What fails waits for the start."""
-    done = []
-    for key, drive in new_media(file).items():
-        try:
-            if drive.file == EMPTY:
-                ask(host.settings, vmid, "eject", {"id": key, "force": True})
-            else:
-                path = filename(activate_volume(host, vmid, drive.volume)) if drive.volume else drive.file
-                medium = {"id": key, "filename": path, "format": drive.format, "read-only-mode": "read-only"}
-                ask(host.settings, vmid, "blockdev-change-medium", {**medium, "force": True})
-            done.append(key)
-        except (MonitorError, StorageError) as err:
-            host.out.warning(f"the disc in '{key}' changes at the next start: {err}")
-    return done
+def _apply_live(host: Host, vmid: int, file: GuestFile, keys: Collection[str]) -> None:
+    """Hot-plug the saved changes of these options, then update the cloud-init drive if that is enabled."""
+    try:
+        apply_changes(host, vmid, file, keys)
+    except HotplugError:
+        _follow_cloud_init(host, vmid, file, keys)
+        raise
+    _follow_cloud_init(host, vmid, file, keys)
+
+
+def _follow_cloud_init(host: Host, vmid: int, file: GuestFile, keys: Collection[str]) -> None:
+    conf = file.current.values
+    is_affected = any(key in (*CLOUD_INIT, *NICS, "name") for key in keys)
+    is_enabled = "cloudinit" in features(conf) and "lock" not in conf
+    if is_affected and is_enabled and any(drive.is_cloud_init for _, drive in drives(conf)):
+        cloud_drive.update(host, vmid, conf)
 
 
 def update_cloud_init(host: Host, vmid: int) -> None:
@@ -242,7 +249,7 @@ def _block_resize(host: Host, vmid: int, disk: str, drive: Drive, size: int) -> 
 
 @contextmanager
 def opened(host: Host, vmid: int, digest: str | None, *, skiplock: bool) -> Iterator[GuestFile]:
-    """The configuration, held against all other changes."""
+    """Lock the config and read it; it is first brought up to date after an unfinished hot-plug."""
     with config_lock(host, vmid):
         host.cfs.require_quorate()
         content = read_content(host, vmid)
@@ -251,6 +258,11 @@ def opened(host: Host, vmid: int, digest: str | None, *, skiplock: bool) -> Iter
         file = GuestFile(decode(content, errors="surrogateescape"), vmid)
         if not skiplock:
             check_lock(file)
+        try:
+            catch_up(host, vmid, file)
+        except GuestError as err:  # a hanging QEMU must not prevent a rollback or an unlock
+            host.out.warning(str(err))
+            file = read_config(host, vmid)
         yield file
 
 

@@ -16,7 +16,19 @@ from quorate.guests.usage import is_machine
 
 DIRECTORY: Final = "/var/run/qemu-server"
 MAX_COMMAND_LINE: Final = 1 << 22
-_ENDED: Final = ("mon", "qmp", "pid", "vnc", "qga", "migrate", "swtpm", "activate", "saved", "standby")
+_ENDED: Final = (
+    "mon",
+    "qmp",
+    "pid",
+    "vnc",
+    "qga",
+    "migrate",
+    "swtpm",
+    "activate",
+    "saved",
+    "standby",
+    "hotplug",
+)
 """What is left in the directory after a kill."""
 
 

@@ -20,6 +20,7 @@ from quorate.guests.qemu.command import agent_enabled
 from quorate.guests.qemu.configuration import write_config
 from quorate.guests.qemu.control import end_process, free_volumes
 from quorate.guests.qemu.drives import DRIVES, UNUSED, VOLUMES, Drive, free_unused, image_id, volumes
+from quorate.guests.qemu.hotplug.live import require_agreement
 from quorate.guests.qemu.monitor import Monitor, MonitorError, RefusedError, state_of
 from quorate.guests.qemu.reconfigure import opened
 from quorate.guests.qemu.runtime import running_pid
@@ -51,6 +52,8 @@ def take(
             raise GuestError("you can't take a snapshot if it's a template")
         if name in file or name == CURRENT or name.lower() == SECTION:
             raise GuestError(f"snapshot name '{name}' already used")
+        if with_memory:
+            require_agreement(host, vmid, file)
         disks = disks_of(current)
         with failing():
             for key, path in _writable_paths(current).items():

@@ -21,6 +21,7 @@ def _doctor(ctx: Context, node: str) -> dict[str, object]:
     from quorate.doctor.look import Look
     from quorate.doctor.lvm import check_lvm
     from quorate.doctor.rules import by_urgency, troubles
+    from quorate.guests.qemu.hotplug.checkup import device_mismatches
     from quorate.guests.qemu.passthrough.review import check_passthrough
     from quorate.guests.qemu.review import review_configs, review_images, review_requirements
     from quorate.guests.qemu.run_state import paused_by_io_error
@@ -37,11 +38,15 @@ def _doctor(ctx: Context, node: str) -> dict[str, object]:
     lvm = Look(partial(check_lvm, host))
     devices = Look(partial(check_passthrough, host))
     requirements = Look(partial(review_requirements, host))
+    mismatches = Look(partial(device_mismatches, host))
     states = Look(partial(paused_by_io_error, host.settings))
     facts, checkup = replace(gather(host), io_errors=states.result(deadline) or ()), Checkup()
     if states.failure:
         facts = replace(facts, unchecked=[*facts.unchecked, f"the VMs' run states: {states.failure}"])
     if facts.mounted:
+        facts = replace(facts, device_mismatches=mismatches.result(deadline) or {})
+        if mismatches.failure:
+            facts = replace(facts, unchecked=[*facts.unchecked, f"the VMs' devices: {mismatches.failure}"])
         findings = [finding for review in reviews.values() for finding in review.result(deadline) or ()]
         failed = [f"{name}: {review.failure}" for name, review in reviews.items() if review.failure]
         checkup = ha_look.result(ha_deadline) or Checkup(unchecked=(f"HA: {ha_look.failure}",))

@@ -30,6 +30,7 @@ from quorate.guests.qemu.changes import FORCED, check_keys, coming, pending_entr
 from quorate.guests.qemu.clone import check_convertible, make_template
 from quorate.guests.qemu.configuration import read_config, read_content
 from quorate.guests.qemu.drives import DISKS, DRIVES
+from quorate.guests.qemu.hotplug.live import HotplugError
 from quorate.guests.qemu.importing.attach import change_with_imports
 from quorate.guests.qemu.options import OPTIONS
 from quorate.guests.qemu.options.text import OLDER_NAMES
@@ -111,6 +112,8 @@ def _set(ctx: Context, node: str, vmid: str, **given: object) -> None:
     wanted = _wanted(ctx, vmid, **given)  # type: ignore[arg-type] # checked by the declaration
     try:
         _apply(ctx, wanted, host_of(ctx), int(vmid))
+    except HotplugError as err:
+        raise ApiError(400, "Hot-plug failed; the change stays pending.", err.errors) from err
     except (GuestError, CfsError) as err:
         raise ApiError(500, str(err)) from err
 
