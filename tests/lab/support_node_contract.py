@@ -207,8 +207,10 @@ def rename_to_another_guest(s):
     s.check(taken, neighbour)
 
 
-@case("snapshot")
+@case("disks")
 def rename_never_separates_a_disk_from_its_snapshots(s):
+    if "snapshot" not in s.abilities:
+        return
     volid = s.disk(pattern(24), form=s.snapshot_format)
     s.storages.snapshot(volid, "create", "before")
     new = s.storages.reassigned_id(volid, OTHER)
@@ -222,8 +224,10 @@ def rename_never_separates_a_disk_from_its_snapshots(s):
     assert s.storages.snapshots(new) == ["before"]
 
 
-@case("template")
+@case("disks")
 def rename_keeps_a_linked_clone_on_its_base(s):
+    if "template" not in s.abilities:
+        return
     content = pattern(25)
     base = s.storages.make_base(s.disk(content))
     with refused():

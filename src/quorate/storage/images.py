@@ -94,7 +94,7 @@ def check_complete(path: Path, form: str, name: str, member: Member | None = Non
     with _reading(name), path.open("rb") as file:
         length = member.size if member is not None else file.seek(0, os.SEEK_END)
     arguments = ["--output=json", "-f", form, "--", image_name(path, form, member)]
-    damaged = f"'{name}' is truncated or damaged: download or export it again"
+    damaged = f"'{name}' is truncated or damaged: fetch it again, or inspect it with 'qemu-img check'"
     try:
         qemu_img.query(["check", *arguments], accept=_CHECK_PASSED)
         # "check" overlooks a partial last cluster

@@ -4,7 +4,9 @@ import gzip
 import io
 import json
 import random
+import struct
 import tarfile
+import zlib
 
 import pytest
 
@@ -24,9 +26,31 @@ DISK = "shop-disk1.vmdk"
 
 
 @pytest.fixture(scope="module")
-def vmdk(tmp_path_factory):
-    path = tmp_path_factory.mktemp("image") / DISK
-    return make_image(path, "vmdk", "-o", "subformat=streamOptimized").read_bytes()
+def vmdk():
+    """`DATA` as exporters stream it: with the grain tables last. qemu-img writes them first."""
+    grain = 1 << 16
+
+    def padded(data, size=512):
+        return data + bytes(-len(data) % size)
+
+    def header(directory):
+        fields = (b"KDMV", 3, 0x30001, len(DATA) // 512, grain // 512, 1, 1, 512, 0, directory, 128, 0)
+        return padded(struct.pack("<4sIIQQQQIQQQB4sH", *fields, b"\n \r\n", 1))
+
+    def marker(sectors, kind):
+        return padded(struct.pack("<QII", sectors, 0, kind))
+
+    descriptor = (
+        'version=1\nCID=1\nparentCID=ffffffff\ncreateType="streamOptimized"\nRDONLY 2048 SPARSE "x.vmdk"\n'
+    )
+    image, table = padded(header(2**64 - 1) + descriptor.encode(), grain), b""
+    for offset in range(0, len(DATA), grain):
+        packed = zlib.compress(DATA[offset : offset + grain])
+        table += struct.pack("<I", len(image) // 512)
+        image += padded(struct.pack("<QI", offset // 512, len(packed)) + packed)
+    directory = padded(struct.pack("<I", len(image) // 512 + 1))
+    image += marker(4, 1) + padded(table, 2048) + marker(1, 2)
+    return image + directory + marker(1, 3) + header(len(image) // 512) + marker(0, 0)
 
 
 def archive(*members, form=tarfile.USTAR_FORMAT):
@@ -116,6 +140,7 @@ def test_damaged_or_unsafe_ova_is_refused_and_leaves_nothing(api, vmdk, tmp_path
         (archive(ovf, (DISK, {"type": tarfile.SYMTYPE, "linkname": str(base)})), "is a link"),
         (archive(ovf, *((f"{number}", b"") for number in range(256))), "more than 256 members"),
         (archive(("x" * (2 << 20), b""), form=tarfile.GNU_FORMAT), "headers exceed"),
+        (archive(ovf, (DISK, vmdk[:-4096])), "not a valid vmdk image"),
         (archive(ovf, (DISK, child)), "refers to another file"),
         (archive(ovf, (DISK, flat)), "refers to another file"),
         (archive(ovf, (DISK, base.read_bytes()[: 1 << 19]), ("next", DATA)), "truncated or damaged"),

@@ -28,8 +28,8 @@ def copy_volume(host: Host, source: str, target: str) -> None:
         size = storages.info(source).size
         directory = storages.directory(parse_volume_id(target).storage, name.content)
         try:
-            with Path(storages.path(source)).open("rb") as file:
-                received = receive(reporting(file, size, host.out.line), directory, size)
+            with Path(storages.path(source)).open("rb") as stream:
+                received = receive(reporting(stream, size, host.out.line), directory, size)
             received.put(directory / name.file, None, replace=False)
         except OSError as err:
             raise GuestError(f"unable to copy '{source}': {err.strerror}") from err
