@@ -104,6 +104,7 @@ PURE = [
     "quorate.guests.qemu.importing.ovf",
     "quorate.guests.qemu.options",
     "quorate.guests.qemu.volume_access",
+    "quorate.guests.qemu.command",
 ]
 
 

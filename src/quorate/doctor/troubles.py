@@ -192,6 +192,16 @@ class Kind(Enum):
             " hibernated or snapshotted with its memory."
         ),
     )
+    VM_LAYOUT_CHANGES = (
+        _WARNING,
+        "a VM gets other PCI addresses at its next start",
+        "It gets the standard q35 chipset. Linux then renames its network interfaces, enp2s18 to enp6s18.",
+    )
+    VM_LEGACY_LAYOUT = (
+        _WARNING,
+        "a VM's legacy layout leaves settings without effect",
+        "Version 0.1.0 created it, so it keeps that version's virtual hardware until you choose otherwise.",
+    )
     STORAGE_TOOL_MISSING = (
         _WARNING,
         "a storage needs a package that is not installed",

@@ -175,8 +175,8 @@ def test_tpm_state_and_unused_disk_move(vm: tuple[Api, Host]) -> None:
     api, host = vm
     api("PUT", f"{ONE}/config", tpmstate0="disks:1,version=v2.0", delete="scsi0")
     move = ("POST", f"{ONE}/move_disk")
-    assert "must stay in format 'raw'" in refusal(
-        api, *move, disk="tpmstate0", storage="other", format="qcow2"
+    assert "must be in format 'raw' or 'qcow2'" in refusal(
+        api, *move, disk="tpmstate0", storage="other", format="vmdk"
     )
     api(*move, disk="unused0", storage="other", delete="1")
     api(*move, disk="tpmstate0", storage="other", delete="1")

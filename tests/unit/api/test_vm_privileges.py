@@ -164,7 +164,7 @@ WRONG_FORMATS = [
     ("scsi0", f"{OWN_DISK},format=qcow2"),
     ("scsi1", f"{OWN_QCOW2},format=raw"),
     ("efidisk0", f"{OWN_DISK},format=vmdk"),
-    ("tpmstate0", OWN_QCOW2),
+    ("tpmstate0", f"{OWN_QCOW2},format=raw"),
 ]
 
 

@@ -322,8 +322,7 @@ def test_no_vm_goes_back_to_a_snapshot_whose_memory_is_lost(api: Api) -> None:
 
 
 @pytest.mark.parametrize("given", [{}, {"full": "1", "format": "qcow2"}])
-def test_a_clone_has_a_tpm_that_its_program_can_read(api: Api, given: dict[str, str]) -> None:
-    """swtpm knows no images: it writes its state to a plain file."""
+def test_clone_keeps_the_format_of_its_tpm_state(api: Api, given: dict[str, str]) -> None:
     create(api, tpmstate0="disks:1,version=v2.0")
     host = Host(settings=api.settings, node="n1")
     state = Path(Storages(host).path("disks:100/vm-100-disk-1.raw"))

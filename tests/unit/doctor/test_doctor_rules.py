@@ -401,6 +401,7 @@ def test_the_table_has_every_trouble() -> None:
         k
         for k in Kind
         if not k.name.startswith(("HA_", "CEPH_", "LVM_", "VM_CANNOT_START", "MAPPING_", "PASSTHROUGH_"))
+        and "LAYOUT" not in k.name
     }
 
 

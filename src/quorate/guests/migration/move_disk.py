@@ -33,7 +33,16 @@ from quorate.guests.qemu.block_jobs import (
 )
 from quorate.guests.qemu.changes import SECTION
 from quorate.guests.qemu.configuration import read_config, write_config
-from quorate.guests.qemu.drives import DISKS, DRIVES, UNUSED, Drive, free_unused, is_own_disk, volumes
+from quorate.guests.qemu.drives import (
+    DISKS,
+    DRIVES,
+    TPM_FORMATS,
+    UNUSED,
+    Drive,
+    free_unused,
+    is_own_disk,
+    volumes,
+)
 from quorate.guests.qemu.kept_monitor import KeptMonitor
 from quorate.guests.qemu.mirror_target import (
     MirrorTarget,
@@ -126,8 +135,8 @@ def _movable_drive(host: Host, vmid: int, file: GuestFile, disk: str, form: str 
     sections = [name for name in file if name != SECTION and not name.startswith("special:")]
     if any(volume == drive.volume for name in sections for _, volume in volumes(file[name].values)):
         raise GuestError("the VM has snapshots, which would stay on the old disk: remove them first")
-    if disk == tpm.KEY and form not in (None, "raw"):
-        raise GuestError(f"'{disk}' must stay in format 'raw'")
+    if disk == tpm.KEY and form not in (None, *TPM_FORMATS):
+        raise GuestError(f"'{disk}' must be in format 'raw' or 'qcow2'")
     if running_pid(host.settings, vmid) is not None:
         if disk == tpm.KEY:
             raise GuestError(f"'{disk}' cannot be moved while the VM is running: shut it down first")

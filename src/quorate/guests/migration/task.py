@@ -32,6 +32,7 @@ from quorate.guests.qemu.hotplug.live import prepare_migration
 from quorate.guests.qemu.monitor import Monitor
 from quorate.guests.qemu.run_state import require_sendable
 from quorate.guests.qemu.running import running_machine, running_mtus
+from quorate.guests.qemu.tpm_export import allocate_clusters
 from quorate.guests.watcher import watched
 from quorate.node.host import Host
 
@@ -123,6 +124,8 @@ def _prepare(host: Host, vmid: int, wishes: Wishes, say: Callable[[str], None]) 
         say(f"found local disk '{disk.file}' ({disk.why})")
     was_paused, machine, kvm, mtus = _state(host, vmid) if running else (False, None, False, "")
     hardware = running_hardware(host, vmid, machine, mtus) if machine is not None else None
+    with failing():
+        allocate_clusters(host, vmid)
     record = Outgoing(
         vmid=vmid,
         target=wishes.target,

@@ -24,6 +24,7 @@ from quorate.guests.qemu.reconfigure import opened
 from quorate.guests.qemu.runtime import running_pid
 from quorate.guests.qemu.saved_state import KEYS as STATE
 from quorate.guests.qemu.snapshots import disks_of, failing
+from quorate.guests.qemu.tpm_export import allocate_clusters
 from quorate.guests.qemu.volumes import activated_template
 from quorate.guests.shown_config import snapshots
 from quorate.guests.sizes import size_text
@@ -219,10 +220,12 @@ def _copied(
         )
         if key == firmware.KEY and drive.format == "raw" and size > firmware.variable_store_size(drive):
             size = limits[key] = firmware.variable_store_size(drive)  # the rest is the storage's padding
-        form = "raw" if key == tpm.KEY else copy_format(host, place, wanted.format, drive.format)
+        form = copy_format(host, place, None if key == tpm.KEY else wanted.format, drive.format)
         made.append(storages.allocate(place, new, size, format=form, thin=True))
         copies[key], size = made[-1], storages.info(made[-1]).size
         values[key] = drive.with_options(copies[key], format=None, size=size_text(size)).to_text()
+    if tpm.KEY in copies:
+        allocate_clusters(host, vmid)
     live = {key: copies[key] for key in open_disks(host, vmid, copies)} if wanted.snapshot is None else {}
     if live:
         copy_running(host, vmid, conf, live, limit=wanted.limit)

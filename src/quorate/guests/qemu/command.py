@@ -37,12 +37,12 @@ from quorate.guests.qemu.hardware.peripherals import agent_enabled as agent_enab
 from quorate.guests.qemu.hardware.smbios import smbios
 from quorate.guests.qemu.hardware.usage import Usage
 from quorate.guests.qemu.passthrough.devices import host_devices, shared_directories
+from quorate.guests.qemu.paths import PROGRAM as PROGRAM
 from quorate.guests.qemu.tpm import tpm_device
 from quorate.guests.qemu.volume_access import escaped
 from quorate.guests.startup import is_true
 from quorate.schema.properties import properties
 
-PROGRAM: Final = "/usr/bin/qemu-system-x86_64"
 EVENT_SOCKET: Final = "/var/run/qmeventd.sock"
 LOCKING_OFF: Final = "file.locking=off"
 

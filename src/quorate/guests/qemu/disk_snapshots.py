@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
 
+from quorate.guests.qemu import tpm, tpm_export
 from quorate.guests.qemu.block_jobs import device_of, undo_pause
 from quorate.guests.qemu.drives import DRIVES
 from quorate.guests.qemu.kept_monitor import KeptMonitor
@@ -42,7 +43,7 @@ def create_online(host: Host, vmid: int, disks: Mapping[str, str], name: str) ->
         with _paused(host, vmid) if len(steps) > 1 else ExitStack(), closing(KeptMonitor(host, vmid)) as qmp:
             reactivate_disks(qmp, host.settings, vmid)
             qmp.close()
-            _create_on_storages(host, disks, name, undo)
+            _create_outside_qemu(host, vmid, disks, name, undo)
             if by_qemu:
                 _create_by_qemu(qmp, by_qemu, name)
                 for key in by_qemu:
@@ -54,7 +55,7 @@ def create_while_paused(
     host: Host, vmid: int, monitor: Monitor, disks: Mapping[str, str], name: str, undo: ExitStack
 ) -> None:
     """Snapshot the disks of a paused VM. Closing ``undo``, after the monitor, deletes the snapshots."""
-    _create_on_storages(host, disks, name, undo)
+    _create_outside_qemu(host, vmid, disks, name, undo)
     if by_qemu := _by_qemu(host, disks):
         for key in by_qemu:
             undo.callback(_discard, host, vmid, key, disks[key], name)
@@ -69,6 +70,9 @@ def delete(host: Host, vmid: int, key: str | None, volid: str, name: str) -> Non
         if name in storages.snapshots(volid):
             storages.snapshot(volid, "delete", name)
         return
+    if key == tpm.KEY:
+        _delete_from_tpm_state(host, vmid, name)
+        return
     device = device_of(str(key))
     with Monitor(host.settings, vmid) as monitor:
         reactivate_disks(monitor, host.settings, vmid)
@@ -82,7 +86,31 @@ def delete(host: Host, vmid: int, key: str | None, volid: str, name: str) -> Non
 
 
 def _by_qemu(host: Host, disks: Mapping[str, str]) -> list[str]:
-    return [key for key, volid in disks.items() if Feature.SNAPSHOT_BY_QEMU in Storages(host).features(volid)]
+    return [key for key, volid in disks.items() if key != tpm.KEY and _is_in_image(host, volid)]
+
+
+def _is_in_image(host: Host, volid: str) -> bool:
+    """Whether its snapshots must be taken by the process that has the volume open."""
+    return Feature.SNAPSHOT_BY_QEMU in Storages(host).features(volid)
+
+
+def _create_on_tpm_state(host: Host, vmid: int, name: str) -> None:
+    """swtpm syncs each change, so the export has them all."""
+    with Monitor(host.settings, vmid, socket=tpm_export.MONITOR) as monitor:
+        action = {
+            "type": "blockdev-snapshot-internal-sync",
+            "data": {"device": tpm_export.NODE, "name": name},
+        }
+        monitor.execute("transaction", {"actions": [action]})
+
+
+def _delete_from_tpm_state(host: Host, vmid: int, name: str) -> None:
+    with Monitor(host.settings, vmid, socket=tpm_export.MONITOR) as monitor:
+        nodes = {node["node-name"]: node for node in monitor.execute("query-named-block-nodes")}
+        if any(snapshot["name"] == name for snapshot in nodes[tpm_export.NODE]["image"].get("snapshots", ())):
+            monitor.execute(
+                "blockdev-snapshot-delete-internal-sync", {"device": tpm_export.NODE, "name": name}
+            )
 
 
 def _create_by_qemu(monitor: Commands, keys: list[str], name: str) -> None:
@@ -93,10 +121,13 @@ def _create_by_qemu(monitor: Commands, keys: list[str], name: str) -> None:
     monitor.execute("transaction", {"actions": actions})
 
 
-def _create_on_storages(host: Host, disks: Mapping[str, str], name: str, undo: ExitStack) -> None:
+def _create_outside_qemu(host: Host, vmid: int, disks: Mapping[str, str], name: str, undo: ExitStack) -> None:
     by_qemu = _by_qemu(host, disks)
     for key, volid in disks.items():
-        if key not in by_qemu:
+        if key == tpm.KEY and _is_in_image(host, volid):
+            undo.callback(_discard, host, vmid, key, volid, name)
+            _create_on_tpm_state(host, vmid, name)
+        elif key not in by_qemu:
             Storages(host).flush(volid)  # QEMU never flushes an EFI disk, nor one with cache=unsafe
             _create_on_storage(host, volid, name, undo)
 

@@ -44,6 +44,7 @@ MODELS: Final = {
     "vmxnet3": "vmxnet3",
 }
 """Network cards, and what QEMU calls them."""
+TPM_FORMATS: Final = ("raw", "qcow2")
 DEFAULT_MAC_PREFIX: Final = "BC:24:11"
 
 CLOUD_INIT: Final = re.compile(r".*[:/]vm-\d+-cloudinit(?:\.\w+)?")
@@ -212,8 +213,8 @@ def format_problem(key: str, drive: Drive) -> str | None:
     """Describe why the drive would be opened in another format than its volume has; None if it would not."""
     if drive.content is None:
         return None
-    if key == "tpmstate0" and drive.format != "raw":
-        return f"a TPM state must be raw, but volume '{drive.file}' is {drive.format}"
+    if key == "tpmstate0" and drive.format not in TPM_FORMATS:
+        return f"a TPM state must be raw or qcow2, but volume '{drive.file}' is {drive.format}"
     given = drive.options.get("format", drive.format)
     if given != drive.format:
         return f"'format={given}' does not match volume '{drive.file}', which is {drive.format}"

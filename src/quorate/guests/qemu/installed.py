@@ -8,9 +8,9 @@ from typing import Final
 from quorate.base.commands import CommandError
 from quorate.guests.power import GuestError
 from quorate.guests.qemu.hardware.machine_type import QemuVersion
+from quorate.guests.qemu.paths import PROGRAM as PROGRAM
 from quorate.node.host import Host
 
-PROGRAM: Final = "/usr/bin/qemu-system-x86_64"
 OLDEST: Final = (7, 2, 0)
 """That of Debian 12."""
 TIMEOUT: Final = 30.0

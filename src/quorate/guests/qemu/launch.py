@@ -7,9 +7,8 @@ that started it.
 from __future__ import annotations
 
 import os
-import socket
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from functools import partial
 from typing import Final
@@ -17,7 +16,6 @@ from typing import Final
 from quorate.base.commands import CommandError, Result
 from quorate.guests.config import MIB
 from quorate.guests.power import GuestError
-from quorate.guests.qemu import tpm
 from quorate.guests.qemu.command import (
     CommandLineError,
     Machine,
@@ -27,7 +25,7 @@ from quorate.guests.qemu.command import (
     uses_kvm,
     without_locking,
 )
-from quorate.guests.qemu.drives import DISKS, Drive, drive_of, nics
+from quorate.guests.qemu.drives import DISKS, drive_of, nics
 from quorate.guests.qemu.firmware import KEY, firmware_of, missing_file_error
 from quorate.guests.qemu.hardware.context import Layout
 from quorate.guests.qemu.host_cpu import affinity_prefix, with_cpu_facts
@@ -40,6 +38,7 @@ from quorate.guests.qemu.release import release_node
 from quorate.guests.qemu.runtime import DIRECTORY, RuntimeFiles, running_pid
 from quorate.guests.qemu.taps import check_taps, connect_taps
 from quorate.guests.qemu.termination import kill_process
+from quorate.guests.qemu.tpm_process import release_tpm, start_tpm, stop_tpm
 from quorate.guests.qemu.volume_access import Protocol, VolumeAccess
 from quorate.guests.qemu.volumes import activate_volumes
 from quorate.guests.qemu.whereabouts import tell
@@ -60,7 +59,6 @@ STOP_UNIT: Final = "pve-guests-stop.service"
 """Shuts the guests down before the node, if it is active."""
 CLEANUP_UNIT: Final = "pve-guests-cleanup.service"
 """Does the same for the guests that are left after HA has stopped."""
-TPM_SECONDS: Final = 5.0
 POLL_SECONDS: Final = 0.1
 MAX_SECTOR_SIZE: Final = 4096
 """QEMU rounds requests up to the sector size of the storage."""
@@ -147,13 +145,13 @@ def _start(
     _check_firmware(host, conf)
     words = without_locking(command.argv, excused_locks(host, vmid, conf) if unlocked is None else unlocked)
     _arm_shutdown(host)
-    _end_tpm(host, vmid)  # of a start that was killed
+    stop_tpm(host, vmid)  # of a start that was killed
     RuntimeFiles(host.settings, vmid).remove()
     host.settings.at(DIRECTORY).mkdir(parents=True, exist_ok=True)
     if unlocked is not None:
         RuntimeFiles(host.settings, vmid).standby.touch()
     try:
-        _start_tpm(host, vmid, conf, is_new=incoming is None)
+        start_tpm(host, vmid, conf, partial(_run, host), is_new=incoming is None)
         attach_devices(host, vmid, conf, offered.devices)
         with provided_memory(host, describe(vmid, conf, offered)):
             result = _run(host, str(vmid), [*affinity_prefix(host, conf), *words], seconds or usual, share)
@@ -163,7 +161,7 @@ def _start(
         if result.status != 0 or pid is None:
             raise GuestError(f"start failed: QEMU exited with code {result.status}{_cause(result.stderr)}")
     except BaseException:
-        _end_tpm(host, vmid)
+        release_tpm(host, vmid)
         raise
     try:
         connect_taps(host, vmid, conf)
@@ -229,39 +227,6 @@ def is_safe_for_io_uring(host: Host, volume: str) -> bool:
     except OSError:
         return False  # QEMU reports why it cannot open the file
     return is_aligned and storages.supports_io_uring(volume)
-
-
-def _start_tpm(host: Host, vmid: int, conf: Mapping[str, str], *, is_new: bool) -> None:
-    """``is_new``: no other process has had its state so far."""
-    if tpm.KEY not in conf:
-        return
-    if not all(host.settings.at(program).exists() for program in (tpm.SETUP, tpm.PROGRAM)):
-        raise GuestError(f"'{tpm.KEY}' needs the packages 'swtpm' and 'swtpm-tools' on node '{host.node}'")
-    try:
-        state = Storages(host).map_volume(Drive.parse(conf[tpm.KEY]).file)
-        if is_new:
-            host.run(tpm.setup_command(conf, state), timeout=START_SECONDS)
-        result = _run(host, f"{vmid}-tpm", tpm.command(vmid, conf, state), START_SECONDS)
-    except (CommandError, StorageError, ValueError) as err:
-        raise GuestError(f"the TPM of VM {vmid} does not start: {err}") from err
-    if result.status != 0:
-        raise GuestError(f"the TPM of VM {vmid} does not start: {result.stderr.strip()}")
-
-
-def _end_tpm(host: Host, vmid: int) -> None:
-    """It ends with its QEMU, but waits for ever for one that has not come."""
-    path = str(RuntimeFiles(host.settings, vmid).path("swtpm"))
-    deadline = host.clock.monotonic() + TPM_SECONDS
-    # It confirms the command before it exits: repeat until its socket refuses connections.
-    with suppress(FileNotFoundError, ConnectionRefusedError):
-        while host.clock.monotonic() < deadline:
-            with socket.socket(socket.AF_UNIX) as control:
-                control.settimeout(TPM_SECONDS)
-                with suppress(BlockingIOError, BrokenPipeError, ConnectionResetError, TimeoutError):
-                    control.connect(path)
-                    control.sendall(tpm.SHUTDOWN)
-                    control.recv(len(tpm.SHUTDOWN))
-            host.clock.sleep(POLL_SECONDS)
 
 
 def processor_share(conf: Mapping[str, str]) -> list[str]:

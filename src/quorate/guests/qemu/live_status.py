@@ -12,6 +12,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from quorate.base.settings import Settings
+from quorate.guests.qemu.hardware.machine_type import machine_suffix
 from quorate.guests.qemu.monitor_protocol import Conversation, counter
 from quorate.guests.qemu.monitors import Monitors
 from quorate.guests.usage import parse_process
@@ -34,7 +35,11 @@ def live_status(settings: Settings, vmid: int, pid: int, maxmem: int) -> dict[st
     conversation = StatusConversation()
     Monitors(settings).converse(vmid, conversation)
     fields: dict[str, object] = {"status": "running", "pid": pid, **conversation.fields(maxmem)}
-    with contextlib.suppress(OSError, ValueError):  # the process may exit at any time
+    with contextlib.suppress(OSError):  # the process may exit at any time
+        argv = settings.at(f"/proc/{pid}/cmdline").read_text("utf-8", "replace").split("\0")
+        if "running-machine" in fields:
+            fields["running-machine"] = f"{fields['running-machine']}{machine_suffix(argv)}"
+    with contextlib.suppress(OSError, ValueError):
         started = parse_process(settings.at(f"/proc/{pid}/stat").read_text()).started
         uptime = float(settings.at("/proc/uptime").read_text().split()[0])
         fields["uptime"] = max(0, int(uptime - started / os.sysconf("SC_CLK_TCK")))

@@ -78,16 +78,23 @@ class Monitor:
     """A connection, open inside a ``with`` block. Raises MonitorError."""
 
     def __init__(
-        self, settings: Settings, vmid: int, *, agent: bool = False, connect_seconds: float = CONNECT_SECONDS
+        self,
+        settings: Settings,
+        vmid: int,
+        *,
+        agent: bool = False,
+        connect_seconds: float = CONNECT_SECONDS,
+        socket: str = "qmp",
     ) -> None:
         """``agent``: connect to the guest agent instead; that succeeds only if the agent responds.
 
-        ``connect_seconds``: how long to wait for a busy monitor, or for the agent.
+        ``connect_seconds``: how long to wait for a busy monitor, or for the agent. ``socket``: the suffix of
+        the runtime file, for the monitor of a helper process.
         """
         self._vmid = vmid
         self._agent = agent
         files = RuntimeFiles(settings, vmid)
-        self._path = files.agent if agent else files.monitor
+        self._path = files.agent if agent else files.path(socket)
         self._connect_seconds = connect_seconds
         self._runner = asyncio.Runner()
         self._client = _Client(f"VM {vmid}")

@@ -9,13 +9,21 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.base.settings import Settings
-from quorate.guests.qemu import hooks, hugepages, shared_memory, volumes
+from quorate.guests.qemu import hooks, hugepages, shared_memory, tpm_export, volumes
 from quorate.guests.qemu.passthrough.lifecycle import release_devices
 from quorate.guests.qemu.passthrough.syntax import RECORD as DEVICES_RECORD
 from quorate.guests.qemu.runtime import DIRECTORY, running_pid
+from quorate.guests.qemu.tpm_process import release_tpm
 from quorate.node.host import Host
 
-RECORDS: Final = (volumes.RECORD, hooks.RECORD, hugepages.RECORD, shared_memory.RECORD, DEVICES_RECORD)
+RECORDS: Final = (
+    volumes.RECORD,
+    hooks.RECORD,
+    hugepages.RECORD,
+    shared_memory.RECORD,
+    DEVICES_RECORD,
+    tpm_export.RECORD,
+)
 """Suffixes of the runtime files that call for a cleanup."""
 
 
@@ -23,6 +31,7 @@ def release_node(host: Host, vmid: int) -> None:
     """Release the resources of a VM without a process, then run its ``post-stop``. A failure is a warning."""
     if running_pid(host.settings, vmid) is not None:
         return
+    release_tpm(host, vmid)
     volumes.deactivate_volumes(host, vmid, {})
     release_devices(host, vmid)
     hugepages.release(host, vmid)

@@ -6,7 +6,8 @@ from dataclasses import replace
 
 from quorate.guests.power import GuestError
 from quorate.guests.qemu.hardware.context import NodeFacts
-from quorate.guests.qemu.hardware.layout import is_legacy_machine, machine_suffix
+from quorate.guests.qemu.hardware.layout import is_legacy_machine
+from quorate.guests.qemu.hardware.machine_type import machine_suffix
 from quorate.guests.qemu.launch import machine_of
 from quorate.guests.qemu.monitor import Monitor
 from quorate.guests.qemu.runtime import running_pid

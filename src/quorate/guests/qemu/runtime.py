@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import Final
 
 from quorate.base.settings import Settings
+from quorate.guests.qemu.paths import DIRECTORY as DIRECTORY
 from quorate.guests.usage import is_machine
 
-DIRECTORY: Final = "/var/run/qemu-server"
 MAX_COMMAND_LINE: Final = 1 << 22
 _ENDED: Final = (
     "mon",

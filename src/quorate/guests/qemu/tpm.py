@@ -4,13 +4,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from quorate.guests.qemu.drives import Drive
 from quorate.guests.qemu.hardware.context import Vm
 from quorate.guests.qemu.hardware.items import Chardev, Device, Item, Option, arguments
-from quorate.guests.qemu.runtime import DIRECTORY
+from quorate.guests.qemu.paths import DIRECTORY
+
+if TYPE_CHECKING:
+    from pathlib import Path
 
 KEY: Final = "tpmstate0"
 SIZE: Final = 4 << 20

@@ -22,6 +22,7 @@ def _doctor(ctx: Context, node: str) -> dict[str, object]:
     from quorate.doctor.lvm import check_lvm
     from quorate.doctor.rules import by_urgency, troubles
     from quorate.guests.qemu.hotplug.checkup import device_mismatches
+    from quorate.guests.qemu.layout_review import review_layouts
     from quorate.guests.qemu.passthrough.review import check_passthrough
     from quorate.guests.qemu.review import review_configs, review_images, review_requirements
     from quorate.guests.qemu.run_state import paused_by_io_error
@@ -36,8 +37,11 @@ def _doctor(ctx: Context, node: str) -> dict[str, object]:
     ha_look, ha_deadline = Look(partial(check_ha, host)), time.monotonic() + CHECKUP_SECONDS + LOCAL_SECONDS
     ceph, ceph_deadline = Look(partial(diagnose, host)), time.monotonic() + CEPH_SECONDS
     lvm = Look(partial(check_lvm, host))
-    devices = Look(partial(check_passthrough, host))
-    requirements = Look(partial(review_requirements, host))
+    vm_checks = {
+        "the VMs' requirements": Look(partial(review_requirements, host)),
+        "the VMs' layouts": Look(partial(review_layouts, host)),
+        "passed-through devices": Look(partial(check_passthrough, host)),
+    }
     mismatches = Look(partial(device_mismatches, host))
     states = Look(partial(paused_by_io_error, host.settings))
     facts, checkup = replace(gather(host), io_errors=states.result(deadline) or ()), Checkup()
@@ -56,18 +60,15 @@ def _doctor(ctx: Context, node: str) -> dict[str, object]:
     ceph_troubles = (ceph.result(ceph_deadline) if facts.mounted else None) or []
     if facts.mounted and ceph.failure:
         facts = replace(facts, unchecked=[*facts.unchecked, f"Ceph: {ceph.failure}"])
-    vm_troubles = (requirements.result(deadline) if facts.mounted else None) or []
-    if facts.mounted and requirements.failure:
-        facts = replace(facts, unchecked=[*facts.unchecked, f"the VMs' requirements: {requirements.failure}"])
+    vm_troubles = []
+    for name, check in vm_checks.items() if facts.mounted else ():
+        vm_troubles += check.result(deadline) or []
+        if check.failure:
+            facts = replace(facts, unchecked=[*facts.unchecked, f"{name}: {check.failure}"])
     lvm_troubles = lvm.result(deadline) or ()
     if lvm.failure and facts.mounted:
         facts = replace(facts, unchecked=[*facts.unchecked, f"LVM: {lvm.failure}"])
-    device_troubles = (devices.result(deadline) if facts.mounted else None) or []
-    if facts.mounted and devices.failure:
-        facts = replace(facts, unchecked=[*facts.unchecked, f"passed-through devices: {devices.failure}"])
-    found = by_urgency(
-        [*troubles(facts), *vm_troubles, *ceph_troubles, *lvm_troubles, *device_troubles, *checkup.troubles]
-    )
+    found = by_urgency([*troubles(facts), *vm_troubles, *ceph_troubles, *lvm_troubles, *checkup.troubles])
     severities = {trouble.kind.severity for trouble in found}
     return {
         "status": "error" if Severity.ERROR in severities else "warning" if severities else "ok",

@@ -12,7 +12,7 @@ from quorate.guests.qemu.drives import Drive, Nic, drive_of
 from quorate.guests.qemu.hardware.machine_type import MachineType, QemuVersion, Version
 from quorate.guests.qemu.hardware.usage import Usage
 from quorate.guests.qemu.passthrough.assignment import Assignment
-from quorate.guests.qemu.runtime import DIRECTORY
+from quorate.guests.qemu.paths import DIRECTORY
 from quorate.guests.qemu.volume_access import AccessOf, plain_file
 from quorate.guests.startup import is_true
 from quorate.schema.properties import properties

@@ -6,8 +6,7 @@ machine type of its state ends in ``+pveN``, as on the original, unless it has t
 
 from __future__ import annotations
 
-import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Final
 
 from quorate.guests.qemu.hardware import legacy
@@ -16,7 +15,6 @@ from quorate.guests.qemu.hardware.items import Chardev
 from quorate.guests.qemu.hardware.machine_type import created_by_release
 
 KEY: Final = "layout"
-_MARKER: Final = re.compile(r"null,id=machine-(pve[0-9]+(?:\.pxe)?)")
 
 
 def wants_legacy(conf: Mapping[str, str]) -> bool:
@@ -43,10 +41,8 @@ def is_legacy_machine(machine: str) -> bool:
 
 
 def marker(vm: Vm) -> Chardev:
-    """Return an unconnected backend, invisible to the guest, whose ID has the suffixes that QEMU lacks."""
+    """Return an unconnected backend, invisible to the guest, whose ID has the suffixes that QEMU lacks.
+
+    `machine_type.machine_suffix` reads it.
+    """
     return Chardev("null", {"id": f"machine-pve{vm.version.revision}{'.pxe' if vm.machine.pxe else ''}"})
-
-
-def machine_suffix(argv: Sequence[str]) -> str:
-    """Return the suffixes of a process's machine type; none for the first release's layout."""
-    return next((f"+{match[1]}" for word in argv if (match := _MARKER.fullmatch(word))), "")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
@@ -17,6 +17,7 @@ _TYPE: Final = re.compile(
     r"(?:(?P<alias>pc|q35)|pc-(?P<chipset>i440fx|q35)-(?P<major>[0-9]{1,3})\.(?P<minor>[0-9]{1,3})(?:\.[0-9])?)"
     r"(?:\+pve(?P<revision>[0-9]{1,3}))?(?P<pxe>\.pxe)?"
 )
+_MARKER: Final = re.compile(r"null,id=machine-(pve[0-9]+(?:\.pxe)?)")
 _LATEST_REVISION: Final = {(9, 2): 1, (10, 0): 1}
 """Machine versions whose devices changed without a new QEMU version; an unpinned VM gets the latest."""
 _WINDOWS: Final = {"w2k": 5, "wxp": 5, "w2k3": 5, "w2k8": 6, "wvista": 6}
@@ -147,6 +148,11 @@ def check_installed(machine: MachineType, installed: QemuVersion, node: str) -> 
         f"machine type '{machine.name}' is newer than QEMU {'.'.join(map(str, installed))} on node '{node}':"
         f" upgrade QEMU, or set 'machine' to '{newest}' (Windows may then detect its NICs as new devices)"
     )
+
+
+def machine_suffix(argv: Sequence[str]) -> str:
+    """Return the suffixes of a process's machine type; see `layout.marker`. Empty for the legacy layout."""
+    return next((f"+{match[1]}" for word in argv if (match := _MARKER.fullmatch(word))), "")
 
 
 def _check_iommu(viommu: str | None, bits: str | None, *, q35: bool) -> None:

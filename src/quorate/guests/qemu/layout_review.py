@@ -1,0 +1,59 @@
+"""Finds this node's VMs whose hardware layout needs a decision, for ``pvecm doctor``. Changes nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+
+from quorate.doctor.troubles import Kind, Trouble
+from quorate.guests.power import GuestError
+from quorate.guests.qemu.changes import SECTION
+from quorate.guests.qemu.command import without_effect
+from quorate.guests.qemu.hardware.layout import KEY, is_legacy_machine, wants_legacy
+from quorate.guests.qemu.hardware.machine_type import machine_suffix, parse_machine, windows_level
+from quorate.guests.qemu.review import local_configs
+from quorate.guests.qemu.running import running_argv
+from quorate.node.host import Host
+
+
+def review_layouts(host: Host) -> list[Trouble]:
+    """List the hints for VMs whose layout no administrator has chosen. Raises OSError."""
+    troubles: list[Trouble] = []
+    for vmid, file in local_configs(host):
+        pending = file[SECTION].values if SECTION in file else {}
+        if KEY not in file.current.values and KEY not in pending:
+            with suppress(ValueError):  # its start reports a config that is wrong
+                troubles += _hints(host, vmid, file.current.values)
+    return troubles
+
+
+def _hints(host: Host, vmid: int, conf: Mapping[str, str]) -> Iterator[Trouble]:
+    q35 = parse_machine(conf.get("machine", "")).q35
+    keep, move = (f"qm set {vmid} --layout {layout}" for layout in ("legacy", "standard"))
+    if not wants_legacy(conf):
+        if q35 and _has_legacy_guest(host, vmid, conf):
+            yield Trouble(
+                Kind.VM_LAYOUT_CHANGES,
+                f"VM {vmid} was started by version 0.1.0, but not created by it",
+                (f"{keep}  # if the guest was set up here", f"{move}  # if it was set up on Proxmox VE"),
+            )
+        return
+    usable = set(without_effect(conf)) - set(without_effect({**conf, KEY: "standard"}))
+    gains = sorted(usable) + (["the settings for Windows"] if windows_level(conf.get("ostype")) else [])
+    if gains:
+        condition = "  # after preparing the guest for new interface names" if q35 else ""
+        yield Trouble(
+            Kind.VM_LEGACY_LAYOUT,
+            f"VM {vmid} runs without: {', '.join(gains)}",
+            (f"{move}{condition}", f"{keep}  # or keep it as it is"),
+        )
+
+
+def _has_legacy_guest(host: Host, vmid: int, conf: Mapping[str, str]) -> bool:
+    """Whether the guest runs, or is hibernated, with the legacy layout."""
+    if "runningmachine" in conf:
+        return is_legacy_machine(conf["runningmachine"])
+    try:
+        return is_legacy_machine(machine_suffix(running_argv(host, vmid)))
+    except GuestError:
+        return False  # it is stopped
