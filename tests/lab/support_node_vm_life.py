@@ -218,6 +218,27 @@ def disks_are_created_resized_detached_imported_and_destroyed(storage, can):
 
 
 @case
+def hot_plugged_disks_are_activated_closed_and_deactivated(storage, can):
+    create(scsi0="files:0.004", scsihw="virtio-scsi-pci")
+    qm("start", VM)
+    qm("set", VM, scsi1=f"{storage}:0.004")
+    disk = volume("scsi1")
+    guest_writes("scsi1", 0x11)
+    qm("set", VM, delete="scsi1")
+    assert volume("unused0") == disk
+    assert_released(storage, can)
+    assert_holds(disk, 0x11)
+    qm("set", VM, scsi2=disk)
+    guest_writes("scsi2", 0x22, 65536)
+    assert_holds(disk, 0x22, 65536)
+    qm("disk", "move", VM, "scsi0", storage, delete=1)
+    qm("set", VM, scsi3="files:0.004")
+    qm("unlink", VM, idlist="scsi0,scsi2", force=1)
+    assert volumes_of(storage) == []
+    assert_released(storage, can)
+
+
+@case
 def efi_tpm_and_cloud_init_volumes_work(storage, can):
     extra = {"tpmstate0": f"{storage}:1,version=v2.0"} if "tpm" in can else {}
     options = {"efidisk0": f"{storage}:1,efitype=4m", "ide2": f"{storage}:cloudinit", "ciuser": "alice"}

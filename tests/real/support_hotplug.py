@@ -13,6 +13,7 @@ import pytest
 
 from quorate.guests.qemu.changes import pending_entries
 from quorate.guests.qemu.hotplug import process
+from quorate.guests.qemu.hotplug.live import reconcile_vm
 from quorate.guests.qemu.monitor import ask, human_command
 from tests.real.support_vm import VMID
 
@@ -102,8 +103,10 @@ class Guest:
         facts.update(entry["name"] for entry in self.query("qom-list", path="/objects"))
         return facts
 
-    def assert_survives_hibernation(self):
+    def assert_survives_hibernation(self, *, after_reconciling=False):
         """A QEMU that is started from the config loads the state, and has the same hardware."""
+        if after_reconciling:
+            reconcile_vm(self.vm.host, VMID)
         before = self.hardware()
         self.vm.call("POST", "status/suspend", todisk="1")
         self.vm.call("POST", "status/start")

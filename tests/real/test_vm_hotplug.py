@@ -145,6 +145,7 @@ def test_disk_is_kept_until_the_guest_releases_it_late(vm, guest, impatient):
     guest.assert_survives_hibernation()
 
 
+@pytest.mark.long
 def test_qmeventd_records_an_unplug_granted_after_a_saved_state(vm, guest, impatient, monkeypatch):
     guest.start(scsihw="virtio-scsi-pci", scsi0=DISK)
     assert "the guest has not released 'scsihw0'" in refusal(vm, delete="scsi0")
@@ -181,7 +182,8 @@ def test_qmeventd_records_an_unplug_granted_after_a_saved_state(vm, guest, impat
 
 
 @pytest.mark.parametrize(
-    "last", [pytest.param("drive-scsi1", marks=pytest.mark.long), "virtioscsi1", "scsi1"]
+    "last",
+    ["virtioscsi1", *(pytest.param(name, marks=pytest.mark.long) for name in ("drive-scsi1", "scsi1"))],
 )
 def test_worker_killed_in_a_hot_plug_is_completed_by_the_next_operation(vm, guest, last):
     guest.start(scsihw="virtio-scsi-single")
@@ -206,6 +208,7 @@ def test_worker_killed_in_a_hot_plug_is_completed_by_the_next_operation(vm, gues
     assert guest.open_files() == set(vm.files()) == {"vm-100-disk-0.qcow2"}
 
 
+@pytest.mark.long
 def test_controller_left_by_a_failed_plug_blocks_saving_until_it_is_released(vm, guest, impatient):
     guest.start()
     vm.call("PUT", "config", virtio1=DISK)
@@ -245,6 +248,7 @@ def test_moved_disk_is_closed_before_it_is_deleted(vm, guest):
     assert guest.open_files() == set(vm.files()) == {"vm-100-disk-0.qcow2"}
 
 
+@pytest.mark.long
 def test_disk_limits_and_balloon_apply_at_once_but_cache_does_not(vm, guest):
     guest.start(balloon="16", memory="32", hotplug="0")
     disk = current(vm)["virtio0"]
@@ -290,3 +294,70 @@ def test_changes_that_a_migration_could_not_follow_stay_pending(vm, guest):
     guest.set(delete="net0", scsi14=DISK)  # QEMU's numbering of NAT states; a new PCI bridge
     assert guest.pending == {"net0", "scsi14"}
     guest.assert_survives_hibernation()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("machine", ["pc", "q35"])
+def test_vcpus_and_memory_modules_survive_a_saved_state(vm, guest, monkeypatch, machine):
+    guest.start(machine=machine, hotplug="cpu,memory", numa="1", cores="2", vcpus="1", memory="1024")
+
+    def size():
+        memory = guest.query("query-memory-size-summary")
+        return len(guest.query("query-cpus-fast")), (memory["base-memory"] + memory["plugged-memory"]) >> 20
+
+    guest.set(vcpus="2", memory="2560")
+    assert (guest.pending, size()) == (set(), (2, 2560))
+    guest.assert_survives_hibernation()
+    guest.set(vcpus="1", memory="2048")
+    assert (guest.pending, size()) == (set(), (1, 2048))
+
+    monkeypatch.setattr(process, "UNPLUG_TIMEOUT", 0.0)
+    assert "the guest has not released 'dimm1'" in refusal(vm, memory="1024")
+    guest.grant_requests()
+    guest.assert_survives_hibernation(after_reconciling=True)
+    assert (current(vm)["memory"], guest.pending, size()) == ("1536", {"memory"}, (1, 1536))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("machine", ["pc", "q35"])
+def test_usb_devices_come_and_go_with_their_controller(vm, guest, machine):
+    vm.host.settings.at("/sys/bus/usb/devices/usb99").mkdir(parents=True)  # a bus with nothing on it
+    guest.start(machine=machine, ostype="l26", vga="std")
+    started = guest.devices
+    assert "1234:5678" in refusal(vm, usb2="host=1234:5678")
+    guest.set(usb0="spice", usb1="host=99-1", tablet="0", revert="usb2")
+    assert (guest.devices, guest.pending) == (started - {"tablet"} | {"xhci", "usb0", "usb1"}, set())
+    guest.assert_survives_hibernation()
+    guest.set(delete="usb0,usb1,tablet")
+    assert (guest.devices, guest.pending) == (started, set())
+    guest.assert_survives_hibernation()
+
+
+@pytest.mark.long
+def test_cd_changes_and_cloud_init_drive_follows_if_enabled(vm, guest):
+    vm.host.settings.at("/spare/template/iso").mkdir(parents=True)
+    vm.host.settings.at("/spare/template/iso/first.iso").write_bytes(bytes(4096))
+    storages = vm.host.settings.mountpoint / "storage.cfg"
+    storages.write_text(storages.read_text().replace("content images", "content images,iso"))
+    guest.start(ide0="none,media=cdrom", ide2="disks:cloudinit,format=raw", ciuser="alice")
+    drive = vm.disks / "images/100/vm-100-cloudinit.raw"
+
+    vm.call("PUT", "config", ide0="spare:iso/first.iso,media=cdrom", ciuser="bob")
+    assert (guest.pending, current(vm)["ciuser"]) == (set(), "bob")
+    assert ("first.iso" in guest.open_files(), b"user: alice" in drive.read_bytes()) == (True, True)
+    assert "hotplug problem" in refusal(vm, ide0="/run/missing.iso,media=cdrom")
+    assert (guest.pending, "first.iso" in guest.open_files()) == ({"ide0"}, True)
+
+    storages.write_text(storages.read_text().partition("dir: spare")[0])
+    vm.call("PUT", "config", ide0="none,media=cdrom", ciuser="carol", hotplug="cloudinit")
+    assert (guest.pending, b"user: carol" in drive.read_bytes()) == (set(), True)
+    assert guest.open_files() == {"vm-100-disk-0.qcow2", drive.name}
+
+
+@pytest.mark.long
+def test_path_with_characters_of_the_human_monitor_is_opened_as_it_is(vm, guest):
+    image = Path('/run/a"b\\c.raw')
+    image.write_bytes(bytes(4096))
+    guest.start()
+    vm.call("PUT", "config", virtio1=f"{image},cache=writeback")
+    assert image.name in guest.open_files()

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from functools import cache, partial
 from typing import Final, TypeVar
 
+from quorate.guests.power import GuestError
 from quorate.guests.qemu.command import describe, items
 from quorate.guests.qemu.drives import Nic, nics
 from quorate.guests.qemu.hardware.context import NodeFacts, Vm
@@ -24,6 +26,8 @@ from quorate.guests.qemu.hotplug.parts import Hardware, Kind, Part
 from quorate.guests.qemu.hotplug.plan import Conf, Describe
 from quorate.guests.qemu.launch import is_safe_for_io_uring
 from quorate.guests.qemu.monitor import Monitor
+from quorate.guests.qemu.passthrough.assignment import Assignment, UsbTarget
+from quorate.guests.qemu.passthrough.selection import locate_usb
 from quorate.guests.qemu.running import running_facts, running_mtus
 from quorate.guests.qemu.volume_access import plain_file
 from quorate.node.host import Host
@@ -50,9 +54,13 @@ def describer(host: Host, vmid: int, monitor: Monitor, current: Conf) -> Describ
         bridge_mtu=cache(running.bridge_mtu),
     )
 
+    usb_target = cache(partial(_mapped_usb, host, vmid))
+
     def hardware(conf: Conf) -> Hardware:
+        targets = {key: usb_target(key, conf[key]) for key in conf if key.startswith("usb")}
+        assigned = Assignment(usb={key: target for key, target in targets.items() if target is not None})
         conf = {**conf, RUNNING_MTUS: _kept_mtus(mtus, current, conf, facts)}
-        return hardware_of(describe(vmid, conf, facts))
+        return hardware_of(describe(vmid, conf, replace(facts, devices=assigned)))
 
     return hardware
 
@@ -84,6 +92,14 @@ def _lenient(look_up: Callable[[str], T], fallback: Callable[[str], T]) -> Calla
             return fallback(volume)
 
     return result
+
+
+def _mapped_usb(host: Host, vmid: int, key: str, value: str) -> UsbTarget | None:
+    """Resolve a mapping. A device that has left the node can still be removed from the VM."""
+    with suppress(GuestError):
+        if "mapping" in properties(value, "host"):
+            return locate_usb(host, vmid, key, value)[0]
+    return None
 
 
 def _kept_mtus(mtus: Mapping[str, str], current: Conf, conf: Conf, facts: NodeFacts) -> str:

@@ -23,6 +23,7 @@ from quorate.guests.qemu.hotplug.plan import Conf, Describe, Step
 from quorate.guests.qemu.kept_monitor import KeptMonitor
 from quorate.guests.qemu.mirror_target import close_targets
 from quorate.guests.qemu.monitor import FLUSH_SECONDS, RefusedError
+from quorate.guests.qemu.passthrough.selection import select_usb
 from quorate.guests.qemu.taps import check_taps, connect_tap
 from quorate.guests.qemu.volume_access import escaped
 from quorate.guests.qemu.volumes import activate_volume, deactivate_unused, free_volumes
@@ -87,10 +88,14 @@ class Process:
                 check_taps(self._host, self._vmid, {key: value})
             elif key in DRIVES and (volume := Drive.parse(value).volume):
                 Storages(self._host).info(volume)
+            elif key.startswith("usb"):
+                select_usb(self._host, self._vmid, key, value)
 
     def add(self, part: Part, conf: Conf) -> None:
         with _clean_failure(GuestError):
             if part.kind is Kind.DEVICE:
+                if part.driver == "usb-host":  # also when resumed or restored: the node may use it by now
+                    self.check(part.id, conf[part.id])
                 self._monitor.execute("device_add", part.arguments)
             elif part.kind is Kind.DRIVE:
                 self._add_drive(part, conf)
