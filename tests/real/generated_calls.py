@@ -234,6 +234,13 @@ WITHOUT_SUCCESS: Final = {
     "POST /nodes/{node}/startall": _MACHINE,
     "POST /nodes/{node}/stopall": _MACHINE,
     "PUT /nodes/{node}/network": _NETWORK,
+    **dict.fromkeys(
+        (
+            *(f"{method} /nodes/{{node}}/management-bridge" for method in ("GET", "POST")),
+            "POST /nodes/{node}/network-confirm",
+        ),
+        "needs a node's real interfaces; test_host_network.py does it",
+    ),
     "POST /nodes/{node}/termproxy": _CONSOLE,
     "POST /nodes/{node}/wakeonlan": "sends into the network; test_pvenode.py does it on this host alone",
     "POST /nodes/{node}/vncshell": _REFUSED,

@@ -122,9 +122,9 @@ def test_network_from_the_change_to_its_application(made: tuple[ApiHost, Session
     assert "+\tmtu 1400\n" in changes
     used = host.api("DELETE", f"/nodes/{host.node}/network/eno1", root)
     assert used.json["errors"] == {"iface": "interface 'eno1' is used by 'vmbr0'"}
-    # Without ifupdown2 nothing is touched.
+    # Without ifupdown nothing is touched.
     refused = host.api("PUT", f"/nodes/{host.node}/network", root, form={})
-    assert (refused.status, "needs ifupdown2" in refused.reason) == (500, True)
+    assert (refused.status, "apt-get install ifupdown" in refused.reason) == (500, True)
     assert active.read_text() == INTERFACES
     wanted = pending.read_text()
     program = host.settings.at("/usr/sbin/ifreload")
@@ -134,7 +134,7 @@ def test_network_from_the_change_to_its_application(made: tuple[ApiHost, Session
     upid = host.api("PUT", f"/nodes/{host.node}/network", root, form={}).data
     assert upid.split(":")[5:7] == ["srvreload", "networking"]
     ended, lines = _finished(host, root, upid)
-    assert (ended, lines[-2:]) == ("OK", ["ifreload -a", "called with -a"])
+    assert (ended, lines[1:3]) == ("OK", ["ifreload -a", "called with -a"])
     assert (active.read_text(), pending.exists()) == (wanted, False)
     assert "changes" not in host.api("GET", f"/nodes/{host.node}/network", root).json
     # And back: removed, then forgotten.

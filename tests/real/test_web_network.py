@@ -12,6 +12,7 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import Locator, Page, expect
 
+from lab.waiting import wait_for
 from quorate.node.network import RELOADERS
 from tests.real.api_host import ApiHost
 from tests.real.web_page import Visitor
@@ -164,3 +165,18 @@ def test_what_is_refused_is_said_at_the_field_and_what_waits_is_reverted(
     expect(_pending(page)).to_have_count(0)
     expect(page.get_by_text("vmbr7")).to_have_count(0)
     assert not host.settings.at("/etc/network/interfaces.new").exists()
+
+
+def test_a_bridge_for_guests_and_keeping_a_change_on_trial(host: ApiHost, visitor: Visitor) -> None:
+    page, at = visitor.page, host.settings.at
+    at("/etc/network/interfaces").write_text("auto eno1\niface eno1 inet dhcp\n")
+    at("/etc/network/interfaces.new").unlink(missing_ok=True)
+    at("/etc/network/interfaces.rollback").touch()
+    page.reload()
+    page.get_by_role("button", name="Keep changes").click()
+    wait_for(at("/run/pve-network-trial.confirmed").exists, timeout=30, what="the confirmation")
+    at("/etc/network/interfaces.rollback").unlink()
+    page.get_by_role("button", name="Create bridge for guests").click()
+    dialog = page.get_by_role("dialog")
+    expect(dialog).to_contain_text("The bridge cannot be created")  # this root has no management interface
+    expect(dialog.get_by_role("button", name="Create bridge")).to_be_disabled()

@@ -1,4 +1,4 @@
-"""``pvenode``: settings, certificates and tasks of this node, and waking others, as root@pam.
+"""``pvenode``: settings, certificates, network and tasks of this node, and waking others, as root@pam.
 
 What a command takes, checks and returns is said by the operation of the API that it calls.
 """
@@ -13,6 +13,8 @@ from typing import Any, Final, NoReturn
 from quorate.api.operations.nodes.certificates import OPERATIONS as CERTIFICATES
 from quorate.api.operations.nodes.config import OPERATIONS as CONFIG
 from quorate.api.operations.nodes.guests import OPERATIONS as GUESTS
+from quorate.api.operations.nodes.network_changes import OPERATIONS as NETWORK
+from quorate.api.operations.nodes.network_trial import OPERATIONS as NETWORK_TRIAL
 from quorate.api.operations.nodes.qemu.migration import OPERATIONS as MIGRATION
 from quorate.api.operations.nodes.tasks import OPERATIONS as TASKS
 from quorate.api.operations.nodes.wakeonlan import OPERATIONS as WAKE
@@ -22,7 +24,7 @@ from quorate.cli.operation_commands import Entry, by_name, call, operation_comma
 from quorate.cli.program import run_command_line
 from quorate.cli.root_commands import run_tree, tree_with_help
 from quorate.config.lines import decode, split_mark
-from quorate.schema import String
+from quorate.schema import Boolean, String
 
 PROGRAM: Final = "pvenode"
 
@@ -32,6 +34,10 @@ COMMANDS: Final[Mapping[str, Entry]] = {
     "cert info": Entry("GET /nodes/{node}/certificates/info"),
     "cert set": Entry("POST /nodes/{node}/certificates/custom", ("certificates", "key")),
     "cert delete": Entry("DELETE /nodes/{node}/certificates/custom", ("restart",)),
+    "network bridge": Entry("POST /nodes/{node}/management-bridge"),
+    "network apply": Entry("PUT /nodes/{node}/network"),
+    "network confirm": Entry("POST /nodes/{node}/network-confirm"),
+    "network revert": Entry("DELETE /nodes/{node}/network"),
     "task list": Entry("GET /nodes/{node}/tasks"),
     "task status": Entry("GET /nodes/{node}/tasks/{upid}/status", ("upid",)),
     "wakeonlan": Entry("POST /nodes/{node}/wakeonlan", ("node",)),
@@ -39,11 +45,13 @@ COMMANDS: Final[Mapping[str, Entry]] = {
     "stopall": Entry("POST /nodes/{node}/stopall"),
     "migrateall": Entry("POST /nodes/{node}/migrateall", ("target",)),
 }
-GROUPS: Final = ("config", "cert", "task", "wakeonlan", "startall", "stopall", "migrateall")
+GROUPS: Final = ("config", "cert", "network", "task", "wakeonlan", "startall", "stopall", "migrateall")
 FILES: Final = {"cert set": ("certificates", "key")}
 """Parameters that a command takes as the names of files."""
 
-_BY_NAME: Final = by_name([*CERTIFICATES, *CONFIG, *GUESTS, *MIGRATION, *TASKS, *WAKE])
+_BY_NAME: Final = by_name(
+    [*CERTIFICATES, *CONFIG, *GUESTS, *MIGRATION, *NETWORK, *NETWORK_TRIAL, *TASKS, *WAKE]
+)
 _LOG: Final = _BY_NAME["GET /nodes/{node}/tasks/{upid}/log"]
 
 
@@ -90,6 +98,8 @@ def _command(settings: Settings, name: str) -> Command:
     command = operation_command(
         settings, name, entry, _BY_NAME[entry.operation], group=GROUPS.index(name.split()[0])
     )
+    if name == "network bridge":
+        return _with_dry_run(settings, command)
     files = FILES.get(name, ())
     if not files:
         return command
@@ -104,6 +114,23 @@ def _command(settings: Settings, name: str) -> Command:
         for key, declared in command.parameters.items()
     }
     return replace(command, run=run, parameters=parameters)
+
+
+def _with_dry_run(settings: Settings, command: Command) -> Command:
+    def run(params: dict[str, Any]) -> int:
+        from quorate.tasks import local_node
+
+        if not params.pop("dry-run", False):
+            return command.run(params)
+        given = {key: params[key] for key in ("name", "iface") if key in params}
+        plan: Any = call(
+            settings, _BY_NAME["GET /nodes/{node}/management-bridge"], {**given, "node": local_node()}
+        )
+        print(plan["changes"], end="")
+        return 0
+
+    dry_run = Boolean(description="Only show how /etc/network/interfaces would change.", optional=True)
+    return replace(command, run=run, parameters={**command.parameters, "dry-run": dry_run})
 
 
 def _content(path: str) -> str:

@@ -50,7 +50,10 @@ class Port:
 def bridge_mtu(host: Host, bridge: str) -> int:
     """Raises BridgeError if there is no such bridge."""
     if "/" in bridge or not _sysfs(host, bridge, "bridge").is_dir():
-        raise BridgeError(f"bridge '{bridge}' does not exist on node '{host.node}'")
+        raise BridgeError(
+            f"bridge '{bridge}' does not exist on node '{host.node}': create it there, for example with"
+            f" 'pvenode network bridge --name {bridge}'"
+        )
     try:
         return int(_sysfs(host, bridge, "mtu").read_text())
     except OSError as err:

@@ -1,6 +1,6 @@
 """The node's network configuration: the file in use, and pending changes beside it.
 
-Changes are collected in ``interfaces.new``; applying them makes that the file in use.
+Changes are collected in ``interfaces.new``; `quorate.node.netchange` applies them.
 """
 
 from __future__ import annotations
@@ -12,19 +12,18 @@ from itertools import islice
 from pathlib import Path
 from typing import Final
 
-from quorate.base.commands import CommandError, run_command
 from quorate.base.settings import Settings
 from quorate.config.lines import decode, encode
-from quorate.node.files import HostFileError, changing, digest_of, editable, read_file, replace_file
+from quorate.node.files import HostFileError, digest_of, editable, read_file, replace_file
 from quorate.node.ifacefile import parse
 from quorate.node.interfaces import Interface, parse_interfaces
 
 FILE: Final = "/etc/network/interfaces"
 PENDING: Final = "/etc/network/interfaces.new"
 BEFORE: Final = "/etc/network/interfaces.old"
+ROLLBACK: Final = "/etc/network/interfaces.rollback"
+"""The previous file, while a change is on trial. If it exists at boot, it is moved back."""
 RELOADERS: Final = ("/usr/sbin/ifreload", "/sbin/ifreload")
-RELOAD_SECONDS: Final = 600.0
-"""Bonds wait for carriers, addresses for DHCP servers."""
 MAX_SOURCED: Final = 64
 """Files that others are read of; each is bounded too."""
 _UP: Final = 0x1
@@ -76,6 +75,7 @@ def write_changes(settings: Settings, network: Network, text: str) -> None:
 
     ``network`` is what the text was made of; the caller holds the lock since it was read.
     """
+    require_no_trial(settings)
     content = encode(text)
     if content == network.present:
         revert(settings)
@@ -93,47 +93,20 @@ def revert(settings: Settings) -> None:
 
 
 def reloader(settings: Settings) -> Path:
-    """The program that applies a changed configuration; raises HostFileError with the way by hand."""
+    """Return the path of ifupdown2's ``ifreload``. Raises HostFileError."""
     for name in RELOADERS:
         if settings.at(name).exists():
             return settings.at(name)
-    raise HostFileError(
-        "applying network changes needs ifupdown2, whose 'ifreload' is not on this node. Nothing was changed."
-        " Either install it ('apt-get install ifupdown2') and apply again, or, on the node's own console,"
-        f" 'mv {PENDING} {FILE}' and restart the node"
-    )
+    raise HostFileError("ifupdown2, which provides 'ifreload', is not on this node")
 
 
-def apply(settings: Settings) -> None:
-    """Put what waits in place and have the kernel follow; output of the program goes to ours.
-
-    The file before is kept beside it. Raises HostFileError, also if the program fails: the new file stays,
-    since a part of it may be in force.
-    """
-    program = reloader(settings)
-    with changing(settings):
-        kept = _activate(settings)
-    print("ifreload -a", flush=True)
-    try:
-        run_command([str(program), "-a"], timeout=RELOAD_SECONDS, echo=True)
-    except CommandError as err:
-        hint = f"'{FILE}' may be in force in part"
-        if kept:
-            hint += f"; to go back to the one before: 'mv {BEFORE} {FILE}' and 'ifreload -a'"
-        raise HostFileError(f"{err}\n{hint}") from err
-
-
-def _activate(settings: Settings) -> bool:
-    """Make what waits the file in use; whether there is one before, which was kept."""
-    network = read_network(settings)
-    if not network.is_pending:
-        return False
-    if network.present:
-        replace_file(settings.at(BEFORE), network.present, like=settings.at(FILE))
-    replace_file(settings.at(FILE), network.content)
-    revert(settings)
-    print(f"'{PENDING}' is '{FILE}' now", flush=True)
-    return bool(network.present)
+def require_no_trial(settings: Settings) -> None:
+    """Raise HostFileError while the pending changes are in force on trial."""
+    if settings.at(ROLLBACK).exists():
+        raise HostFileError(
+            "network changes are being applied: wait until they are kept or rolled back, or keep them now"
+            " with 'pvenode network confirm'"
+        )
 
 
 def sourced_interfaces(settings: Settings, text: str) -> Iterator[tuple[str, Interface]]:

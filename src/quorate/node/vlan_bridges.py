@@ -16,7 +16,7 @@ from quorate.node.locks import local_lock
 LOCK: Final = "/run/lock/pve-vlan-bridges.lck"
 MAX_NAME: Final = 15
 """The kernel's limit for interface names."""
-_GUEST_PORT: Final = re.compile(r"(tap|veth|fwln)\d+i\d+|fwpr\d+p\d+")
+GUEST_PORT: Final = re.compile(r"(tap|veth|fwln)\d+i\d+|fwpr\d+p\d+")
 
 Link = dict[str, Any]
 """An entry of ``ip -json -details address``."""
@@ -71,7 +71,7 @@ def _uplinks(links: list[Link], bridge: str) -> list[Link]:
     return [
         link
         for link in links
-        if link.get("master") == bridge and _kind(link) != "tun" and not _GUEST_PORT.fullmatch(link["ifname"])
+        if link.get("master") == bridge and _kind(link) != "tun" and not GUEST_PORT.fullmatch(link["ifname"])
     ]
 
 

@@ -572,6 +572,10 @@ EXPECTED: Final[dict[str, Expected]] = {
     "GET /nodes/{node}/network": LOGGED_IN,  # the handler: bridges
     "POST /nodes/{node}/network": NODE_MODIFY,
     "PUT /nodes/{node}/network": NODE_MODIFY,
+    "GET /nodes/{node}/management-bridge": NODE_MODIFY,
+    "POST /nodes/{node}/management-bridge": NODE_MODIFY,
+    "GET /nodes/{node}/network-confirm": NODE_MODIFY,
+    "POST /nodes/{node}/network-confirm": NODE_MODIFY,
     "DELETE /nodes/{node}/network": NODE_MODIFY,
     "GET /nodes/{node}/network/{iface}": NODE_AUDIT,
     "PUT /nodes/{node}/network/{iface}": NODE_MODIFY,

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from quorate.api.http.results import Page
-from quorate.api.operations.nodes import network_changes
+from quorate.api.operations.nodes import network_trial
 from quorate.base.settings import Settings
 from quorate.node.files import HostFileError
 from quorate.schema import ApiError
@@ -348,7 +348,7 @@ def _run_at_once(monkeypatch: pytest.MonkeyPatch) -> list[tuple[Any, ...]]:
         work("UPID")
         return "UPID"
 
-    monkeypatch.setattr(network_changes, "start_worker", start)
+    monkeypatch.setattr(network_trial, "start_worker", start)
     return started
 
 
@@ -366,30 +366,82 @@ def test_applying_puts_the_file_in_place_and_reloads(
     assert settings.at("/etc/network/interfaces").read_text() == wanted
     assert settings.at("/etc/network/interfaces.old").read_text() == INTERFACES
     assert not settings.at("/etc/network/interfaces.new").exists()
-    assert capfd.readouterr().out.splitlines() == [
-        "'/etc/network/interfaces.new' is '/etc/network/interfaces' now",
+    assert capfd.readouterr().out.splitlines()[1:] == [
         "ifreload -a",
         f"reloading -a with {len(wanted.splitlines())}",
+        "'/etc/network/interfaces.new' is '/etc/network/interfaces' now",
     ]
     assert api("PUT", PATH) == "UPID"  # nothing waits: the file in use once more
     assert settings.at("/etc/network/interfaces.old").read_text() == INTERFACES
 
 
-def test_a_reload_that_fails_says_how_to_go_back(
+def test_a_reload_that_fails_is_rolled_back_and_stays_pending(
     api: Api, settings: Settings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     _with_ifreload(settings, "echo broken >&2; exit 1")
     _run_at_once(monkeypatch)
     api("PUT", f"{PATH}/vmbr0", type="bridge", mtu=1400)
-    with pytest.raises(ApiError, match=r"to go back to the one before: 'mv /etc/network/interfaces.old"):
+    with pytest.raises(ApiError, match=r"(?s)were rolled back: .*exit code 1.*still pending"):
         api("PUT", PATH)
+    assert settings.at("/etc/network/interfaces").read_text() == INTERFACES
+    assert "mtu 1400" in _pending(settings)
+    assert not settings.at("/etc/network/interfaces.rollback").exists()
 
 
-def test_without_ifupdown2_nothing_is_touched(api: Api, settings: Settings) -> None:
+def test_pending_changes_are_frozen_while_they_are_on_trial(api: Api, settings: Settings) -> None:
+    with pytest.raises(ApiError, match="no network change is waiting"):
+        api("POST", "/nodes/n1/network-confirm")
+    settings.at("/etc/network/interfaces.rollback").write_text(INTERFACES)
+    assert api("GET", "/nodes/n1/network-confirm") == {"waiting": 1}
+    with pytest.raises(ApiError, match="being applied"):
+        api("PUT", f"{PATH}/vmbr0", type="bridge", mtu=1400)
+    with pytest.raises(ApiError, match="being applied"):
+        api("DELETE", PATH)
+
+
+def _card(settings: Settings, name: str, *files: tuple[str, str]) -> None:
+    own = [
+        (f"/sys/class/net/{name}/ifindex", "3\n"),
+        (f"/sys/class/net/{name}/address", "02:00:00:00:00:07\n"),
+    ]
+    for path, text in (*own, *files):
+        settings.at(path).parent.mkdir(parents=True, exist_ok=True)
+        settings.at(path).write_text(text)
+
+
+def test_the_planned_bridge_is_what_gets_applied(api: Api, settings: Settings, monkeypatch) -> None:
+    _with_ifreload(settings, "")
+    _run_at_once(monkeypatch)
+    _card(settings, "eno2", ("/etc/network/interfaces", "allow-hotplug eno2\niface eno2 inet dhcp\n"))
+    plan = api("GET", "/nodes/n1/management-bridge", iface="eno2")
+    assert "+iface vmbr0 inet dhcp\n" in plan["changes"]
+    assert not settings.at("/etc/network/interfaces.new").exists()
+    api("POST", "/nodes/n1/management-bridge", iface="eno2")
+    assert "\thwaddress 02:00:00:00:00:07\n" in settings.at("/etc/network/interfaces").read_text()
+
+
+@pytest.mark.parametrize(
+    ("name", "file", "message"),
+    [
+        ("eno2", ("/run/NetworkManager/devices/3", "[device]\nmanaged=true\nconnection-uuid=5f\n"), "nmcli"),
+        ("eno2", ("/run/systemd/netif/links/3", "ADMIN_STATE=configured\n"), "systemd-networkd"),
+        ("eno2", ("/sys/class/net/eno2/wireless/x", ""), "wireless"),
+        ("eno2", ("/sys/class/net/eno2/bridge/x", ""), "a bridge already"),
+        ("eno5", ("/etc/network/interfaces", "source interfaces.d/*\n"), "interfaces.d/storage"),
+        ("eno2", ("/etc/network/interfaces", ""), "not configured in"),
+        ("eno2", ("/etc/network/interfaces.new", "# other\n"), "other network changes are pending"),
+        ("eno2", ("/usr/sbin/ifup", ""), "apt-get install bridge-utils"),
+    ],
+)
+def test_a_bridge_that_would_not_work_is_refused(api: Api, settings: Settings, name, file, message) -> None:
+    _card(settings, name, ("/etc/network/interfaces", "auto eno2\niface eno2 inet dhcp\n"), file)
+    with pytest.raises(ApiError, match=message):
+        api("POST", "/nodes/n1/management-bridge", iface=name)
+
+
+def test_without_ifupdown_nothing_is_touched(api: Api, settings: Settings) -> None:
     api("PUT", f"{PATH}/vmbr0", type="bridge", mtu=1400)
-    with pytest.raises(
-        ApiError, match=r"apt-get install ifupdown2.*mv /etc/network/interfaces.new"
-    ) as refused:
+    with pytest.raises(ApiError, match=r"apt-get install ifupdown bridge-utils") as refused:
         api("PUT", PATH)
     assert refused.value.status == 500
     assert "mtu 1400" in _pending(settings)

@@ -7,23 +7,22 @@ import { change } from "../api/client";
 import { usePolled } from "../api/hooks";
 import type { NetworkInterface } from "../api/model";
 import { useMay } from "../api/rights";
-import { useTasks } from "../app/tasksContext";
 import { kindOf, NEW_KINDS, type Kind } from "../logic/interfaceForm";
 import { DataTable } from "../shared/DataTable";
 import { DeleteDialog } from "../shared/DeleteDialog";
 import { Failure } from "../shared/Failure";
 import { FormDialog } from "../shared/FormDialog";
+import { ApplyDialog, BridgeDialog, OnTrial } from "./ApplyDialogs";
 import { AddInterface, EditInterface } from "./InterfaceDialog";
 
 type Dialog =
   | { kind: "add"; type: Kind }
   | { kind: "edit"; type: Kind; iface: string }
   | { kind: "remove"; iface: string }
-  | { kind: "apply" | "revert" };
+  | { kind: "apply" | "revert" | "bridge" };
 
 export default function Network({ node }: { node: string }): ReactElement {
   const network = usePolled("/nodes/{node}/network", { node }, 15);
-  const tasks = useTasks();
   const mayChange = useMay(`/nodes/${node}`, "Sys.Modify");
   const [dialog, setDialog] = useState<Dialog>();
   const close = (): void => {
@@ -33,6 +32,9 @@ export default function Network({ node }: { node: string }): ReactElement {
   return (
     <>
       <div className="q-buttons">
+        {mayChange && network.data?.every((row) => row.type !== "bridge") && (
+          <Button onClick={() => setDialog({ kind: "bridge" })}>Create bridge for guests</Button>
+        )}
         {mayChange && NEW_KINDS.map(([type, label]) => (
           <Button key={type} variant="secondary" isDisabled={!network.data} onClick={() => setDialog({ kind: "add", type })}>
             Add {label}
@@ -40,6 +42,7 @@ export default function Network({ node }: { node: string }): ReactElement {
         ))}
       </div>
       <Failure failure={network.failure} title="The network could not be read" />
+      {mayChange && <OnTrial node={node} />}
       {network.changes && (
         <Pending
           difference={network.changes}
@@ -78,20 +81,8 @@ export default function Network({ node }: { node: string }): ReactElement {
           onClose={close}
         />
       )}
-      {dialog?.kind === "apply" && (
-        <FormDialog
-          title={`Apply the network changes of ${node}?`}
-          submitLabel="Apply"
-          isDanger
-          onSubmit={async () => {
-            tasks.open(await change("PUT", "/nodes/{node}/network", { node }));
-            return undefined;
-          }}
-          onClose={close}
-        >
-          {() => <p>With a mistake in them the node may no longer be reached over the network, nor by the cluster.</p>}
-        </FormDialog>
-      )}
+      {dialog?.kind === "bridge" && <BridgeDialog node={node} onClose={close} />}
+      {dialog?.kind === "apply" && <ApplyDialog node={node} onClose={close} />}
       {dialog?.kind === "revert" && (
         <FormDialog
           title={`Revert the network changes of ${node}?`}

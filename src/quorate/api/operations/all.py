@@ -61,6 +61,7 @@ _MODULES: Final = {
     "nodes.names": "nodes/*/dns nodes/*/hosts nodes/*/time",
     "nodes.network": "nodes/*/network",
     "nodes.network_changes": "nodes/*/network",
+    "nodes.network_trial": "nodes/*/management-bridge nodes/*/network-confirm",
     "nodes.replication": "nodes/*/replication",
     "nodes.scan": "nodes/*/scan",
     "nodes.services": "nodes/*/services",

@@ -8,16 +8,19 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from quorate.api.operations.nodes.names import MODIFY
+from quorate.api.operations.nodes.network_trial import TIMEOUT, start_trial
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.cfs.log import record
 from quorate.node import ifaceedit, ifacerules
 from quorate.node.files import changing, check_digest
+from quorate.node.host import Host
 from quorate.node.interfaces import PHYSICAL, Interface, parse_interfaces, prefix_length
+from quorate.node.netchange.tools import check_tools
+from quorate.node.netchange.trial import DEFAULT_SECONDS
 from quorate.node.network import (
-    apply,
     existing_interfaces,
     read_network,
-    reloader,
+    require_no_trial,
     revert,
     sourced_interfaces,
     write_changes,
@@ -34,7 +37,6 @@ from quorate.schema import (
     unsupported,
 )
 from quorate.schema.formats import split_list
-from quorate.tasks import start_worker
 
 TYPES: Final = ("bridge", "bond", "eth", "alias", "vlan", "unknown")
 """What can be made and changed; ``unknown`` is a card whose name does not say that it is one. Others, those
@@ -121,17 +123,16 @@ def _remove(ctx: Context, node: str, iface: str, digest: str | None = None) -> N
     _record(ctx, f"removed network interface '{iface}' (not applied yet)")
 
 
-def _apply(ctx: Context, node: str) -> str:
-    reloader(ctx.settings)  # who cannot apply is told now, not in a task's log
-
-    def work(_upid: object) -> None:
-        apply(ctx.settings)
-
-    return str(start_worker("srvreload", "networking", ctx.user, work, ctx.settings))
+def _apply(ctx: Context, node: str, timeout: int = DEFAULT_SECONDS) -> str:
+    network = read_network(ctx.settings)
+    # A refusal belongs in the response, not in a task's log
+    check_tools(Host(settings=ctx.settings, node=ctx.node), network.present, network.content)
+    return start_trial(ctx, timeout)
 
 
 def _revert(ctx: Context, node: str) -> None:
     with changing(ctx.settings):
+        require_no_trial(ctx.settings)
         revert(ctx.settings)
     _record(ctx, "discarded pending network changes")
 
@@ -374,9 +375,9 @@ OPERATIONS: Final = [
         "PUT",
         "",
         "reload_network_config",
-        "Apply pending network changes with 'ifreload -a'. Requires ifupdown2.",
+        "Apply pending network changes. They are rolled back unless the node is reachable afterwards.",
         _apply,
-        parameters={"node": NODE, **unsupported(_SDN, **{"regenerate-frr": False})},
+        parameters={"node": NODE, "timeout": TIMEOUT, **unsupported(_SDN, **{"regenerate-frr": False})},
         returns=String(description="Identifier of the task."),
     ),
     _operation(

@@ -1,0 +1,132 @@
+"""Operations around applying network changes: the management bridge, and confirming a change."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from quorate.api.operations.nodes.names import MODIFY
+from quorate.api.operations.nodes.nodes import NODE
+from quorate.cfs.log import record
+from quorate.node.host import Host
+from quorate.node.netchange import trial
+from quorate.node.netchange.management_bridge import plan_bridge, stage_bridge
+from quorate.node.network import ROLLBACK
+from quorate.schema import Boolean, Context, Integer, Object, Operation, String
+from quorate.tasks import start_worker
+
+DEFAULT_BRIDGE: Final = "vmbr0"
+
+TIMEOUT: Final = Integer(
+    description="Seconds within which the node must be reachable again, or the change be confirmed."
+    " With HA, a node that is cut off for a minute is reset.",
+    minimum=5,
+    maximum=trial.MAX_SECONDS,
+    default=trial.DEFAULT_SECONDS,
+    optional=True,
+)
+_BRIDGE: Final = {
+    "node": NODE,
+    "name": String(
+        description="Name of the bridge.",
+        pattern=r"[a-zA-Z][a-zA-Z0-9_]{1,9}",
+        default=DEFAULT_BRIDGE,
+        optional=True,
+    ),
+    "iface": String(
+        description="Interface that becomes its port. Default: the one with the node's address.",
+        pattern=r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,14}",
+        optional=True,
+    ),
+}
+
+
+def start_trial(ctx: Context, timeout: int) -> str:
+    """Start the task that applies the pending changes."""
+    settings = ctx.settings
+    return str(
+        start_worker("srvreload", "networking", ctx.user, lambda _: trial.apply(settings, timeout), settings)
+    )
+
+
+def _plan(ctx: Context, node: str, name: str = DEFAULT_BRIDGE, iface: str | None = None) -> dict[str, str]:
+    plan = plan_bridge(Host(settings=ctx.settings, node=ctx.node), name, iface)
+    return {"name": plan.bridge, "iface": plan.port, "changes": plan.network.difference}
+
+
+def _create(
+    ctx: Context,
+    node: str,
+    name: str = DEFAULT_BRIDGE,
+    iface: str | None = None,
+    timeout: int = trial.DEFAULT_SECONDS,
+) -> str:
+    plan = stage_bridge(Host(settings=ctx.settings, node=ctx.node), name, iface)
+    record(
+        ctx.settings, f"moving the addresses of '{plan.port}' to '{name}' on node '{ctx.node}'", user=ctx.user
+    )
+    return start_trial(ctx, timeout)
+
+
+def _status(ctx: Context, node: str) -> dict[str, bool]:
+    return {"waiting": ctx.settings.at(ROLLBACK).exists()}
+
+
+def _confirm(ctx: Context, node: str) -> None:
+    trial.confirm(ctx.settings)
+
+
+OPERATIONS: Final = [
+    Operation(
+        method="GET",
+        path="/nodes/{node}/management-bridge",
+        name="plan_management_bridge",
+        description="Show how the management interface would become a bridge for guests.",
+        handler=_plan,
+        parameters=_BRIDGE,
+        returns=Object(
+            properties={
+                "name": String(description="Name of the bridge."),
+                "iface": String(description="Its port."),
+                "changes": String(description="The change of /etc/network/interfaces, as a diff."),
+            }
+        ),
+        permission=MODIFY,
+        protected=True,
+        proxyto_node=True,
+    ),
+    Operation(
+        method="POST",
+        path="/nodes/{node}/management-bridge",
+        name="create_management_bridge",
+        description="Move the management interface's addresses to a new bridge for guests. The change is"
+        " rolled back unless the node is reachable afterwards.",
+        handler=_create,
+        parameters={**_BRIDGE, "timeout": TIMEOUT},
+        returns=String(description="Identifier of the task."),
+        permission=MODIFY,
+        protected=True,
+        proxyto_node=True,
+    ),
+    Operation(
+        method="GET",
+        path="/nodes/{node}/network-confirm",
+        name="network_trial",
+        description="Whether network changes are in force on trial, and can be confirmed.",
+        handler=_status,
+        parameters={"node": NODE},
+        returns=Object(properties={"waiting": Boolean(description="They are rolled back unless they work.")}),
+        permission=MODIFY,
+        proxyto_node=True,
+    ),
+    Operation(
+        method="POST",
+        path="/nodes/{node}/network-confirm",
+        name="confirm_network_changes",
+        description="Keep the network changes that are being applied, for example after a change of address.",
+        handler=_confirm,
+        parameters={"node": NODE},
+        permission=MODIFY,
+        protected=True,
+        proxyto_node=True,
+    ),
+]

@@ -1,0 +1,68 @@
+"""Keeps running guests connected: ifupdown and ifupdown2 both drop bridge ports that they did not add."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable
+from typing import Any, Final
+
+from quorate.base.commands import CommandError
+from quorate.node.bridge_ports import BridgeError, Port, attach
+from quorate.node.host import Host
+from quorate.node.vlan_bridges import GUEST_PORT
+
+_VLAN_BRIDGE: Final = re.compile(r"(.+)v(\d{1,4})")
+
+
+def connected_ports(host: Host, configured: set[str]) -> list[Port]:
+    """Describe the guests' ports as they are. ``configured``: the interfaces in the configuration."""
+    masters = {
+        path.parent.name: path.readlink().name
+        for path in sorted(host.settings.at("/sys/class/net").glob("*/master"))
+        if GUEST_PORT.fullmatch(path.parent.name)
+    }
+    if not masters:
+        return []
+    table = host.run(["bridge", "-json", "-compressvlans", "vlan", "show"], check=False).stdout
+    vlans = {entry["ifname"]: entry["vlans"] for entry in json.loads(table.strip() or "[]")}
+    found = []
+    for name, bridge in masters.items():
+        match = _VLAN_BRIDGE.fullmatch(bridge)
+        if match and bridge not in configured and match[1] in configured:
+            found.append(Port(name, match[1], int(match[2])))
+        else:
+            found.append(_with_vlans(host, name, bridge, vlans.get(name, [])))
+    return found
+
+
+def reconnect(host: Host, ports: Iterable[Port], configured: set[str]) -> list[str]:
+    """Connect those that exist and are not as described. Returns why some could not be connected."""
+    failures = []
+    try:
+        present = connected_ports(host, configured)
+    except (CommandError, OSError):
+        present = []
+    for port in ports:
+        # A tagged port is always attached again: its VLAN's uplink may be gone, or its bridge VLAN-aware now.
+        if (port in present and port.tag is None) or not host.settings.at(
+            f"/sys/class/net/{port.name}"
+        ).exists():
+            continue
+        try:
+            attach(host, port)
+        except BridgeError as err:
+            failures.append(f"'{port.name}' of a running guest: {err}")
+    return failures
+
+
+def _with_vlans(host: Host, name: str, bridge: str, vlans: list[dict[str, Any]]) -> Port:
+    filtering = host.settings.at(f"/sys/class/net/{bridge}/bridge/vlan_filtering")
+    if not filtering.exists() or filtering.read_text().strip() != "1":
+        return Port(name, bridge)
+    native = next((entry["vlan"] for entry in vlans if "PVID" in entry.get("flags", ())), 1)
+    tagged = [entry for entry in vlans if "PVID" not in entry.get("flags", ())]
+    trunks = tuple((entry["vlan"], entry.get("vlanEnd", entry["vlan"])) for entry in tagged)
+    if native == 1 and trunks == ((2, 4094),):
+        return Port(name, bridge)
+    return Port(name, bridge, None if native == 1 and trunks else native, trunks)

@@ -1,0 +1,54 @@
+"""Recognizes interfaces that NetworkManager or systemd-networkd configure, and says what to do instead."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final
+
+from quorate.base.settings import Settings
+from quorate.node.files import HostFileError
+
+GUIDE: Final = "docs/guide/host-network.md"
+
+_MANAGERS: Final = {
+    "NetworkManager": ("/run/NetworkManager/devices", re.compile(r"^connection-uuid=.", re.MULTILINE)),
+    "systemd-networkd": ("/run/systemd/netif/links", re.compile(r"^ADMIN_STATE=configur", re.MULTILINE)),
+}
+"""Their state files, named by interface index, and what these contain for an interface that they set up."""
+_ADVICE: Final = {
+    "NetworkManager": "'nmcli connection add type bridge ifname vmbr0 ...'",
+    "systemd-networkd": "a .netdev file in /etc/systemd/network, or 'bridges:' in /etc/netplan",
+}
+
+
+def manager_of(settings: Settings, name: str) -> str | None:
+    """Return the other program that has configured this interface, if any."""
+    index = _read(settings.at("/sys/class/net") / name / "ifindex").strip()
+    if not index.isdecimal():
+        return None
+    for manager, (directory, pattern) in _MANAGERS.items():
+        state = _read(settings.at(directory) / index)
+        # NetworkManager also lists a connection for a device that it only observes
+        if pattern.search(state) and (manager != "NetworkManager" or "managed=true" in state):
+            return manager
+    return None
+
+
+def require_unmanaged(settings: Settings, names: Iterable[str]) -> None:
+    """Raises HostFileError: two programs that configure one interface undo each other's work."""
+    for name in sorted(names):
+        if (manager := manager_of(settings, name)) is not None:
+            raise HostFileError(
+                f"'{name}' is configured by {manager}, not by /etc/network/interfaces. Nothing was changed."
+                f" Make the change there; for a bridge, use {_ADVICE[manager]}. VMs can use any Linux bridge."
+                f" {GUIDE} has the steps."
+            )
+
+
+def _read(path: Path) -> str:
+    try:
+        return path.read_text(errors="replace")
+    except OSError:
+        return ""
