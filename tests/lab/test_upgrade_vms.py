@@ -20,6 +20,7 @@ RELOADED = ("pvedaemon", "pveproxy")
 """As in debian/postinst, which restarts the other daemons and only starts pve-guests-stop."""
 
 HIBERNATED, HIBERNATED_Q35, TEMPLATE, LINKED_CLONE, RUNNING, STOPPED = range(100, 106)
+NEW = 110
 PATTERN_MIB = 16
 PATTERN = "/root/pattern.raw"
 """What the data disks contain: data, a hole, data, a hole."""
@@ -116,6 +117,17 @@ def test_running_vm_migrates_between_versions(mixed, guests, kind):
         check_disks(target, RUNNING, count=2)
 
 
+@pytest.mark.long
+def test_vm_with_the_standard_layout_is_not_sent_to_the_release(mixed):
+    old, new = mixed
+    qm(new, "create", NEW, "--memory", "64", "--kvm", "0", "--freeze", "1")
+    qm(new, "start", NEW)
+    result = new.run(["qm", "migrate", str(NEW), old.name, "--online"], check=False, timeout=BOOT_SECONDS)
+    assert "upgrade that node first" in result.stdout + result.stderr
+    assert "stopped" not in qm(new, "status", NEW)
+    qm(new, "stop", NEW)
+
+
 def test_stopped_vm_migrates_between_versions(mixed):
     old, new = mixed
     assert version(old) == RELEASED_VERSION
@@ -143,6 +155,12 @@ def test_vm_hibernated_by_the_release_resumes(upgraded, guests, vmid):
     guests[vmid].wait_until_it_counts()
     guests[vmid].check()  # a cold boot would count from 1 again
     qm(upgraded, "stop", vmid)
+
+
+def test_q35_vm_of_the_release_keeps_its_chipset_until_it_is_moved(upgraded):
+    assert "pcie-root-port" not in qm(upgraded, "showcmd", HIBERNATED_Q35)
+    qm(upgraded, "set", HIBERNATED_Q35, "--layout", "standard")
+    assert "pcie-root-port" in qm(upgraded, "showcmd", HIBERNATED_Q35)
 
 
 def test_ram_snapshot_of_the_release_rolls_back(upgraded, guests):

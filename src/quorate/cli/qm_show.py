@@ -138,7 +138,7 @@ def _show_command(settings: Settings, params: dict[str, Any]) -> int:
     )
     devices, problems = preview_devices(host, vmid, conf.values)
     command = build(vmid, conf.values, replace(node, resumes=state is not None, devices=devices))
-    print(pretty(command.argv) if params.get("pretty") else shlex.join(command.argv))
+    print(pretty(command.argv) if params.get("pretty") else shlex.join(command.argv), flush=True)
     for note in (*command.notes, *problems.values()):
         print(note, file=sys.stderr)
     return 0

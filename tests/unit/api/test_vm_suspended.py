@@ -11,7 +11,7 @@ import pytest
 
 from quorate.cfs.client import Cfs, CfsError
 from quorate.guests.power import GuestError
-from quorate.guests.qemu import control, reconfigure, saved_state
+from quorate.guests.qemu import control, reconfigure, running, saved_state
 from quorate.guests.qemu.saved_state import SavedState
 from quorate.node.host import Host
 from quorate.storage.storages import Storages
@@ -88,7 +88,7 @@ def test_memory_is_saved_only_when_all_of_it_was_written(
     host = Host(settings=api.settings, node="n1")
     api.settings.at("/var/run/qemu-server").mkdir(parents=True, exist_ok=True)
     monkeypatch.setattr(saved_state, "Monitor", Qemu)
-    monkeypatch.setattr(saved_state, "_cpu", lambda *_: "qemu64")
+    monkeypatch.setattr(running, "running_argv", lambda *_: ["-cpu", "qemu64"])
     if room:
         state = saved_state.save(host, 100, {}, "x", storage="disks")
         assert Path(Storages(host).path(state.volume)).read_bytes() == Qemu.stream
@@ -105,7 +105,7 @@ def test_saved_memory_that_differs_from_what_qemu_sent_is_discarded(api, monkeyp
     host = Host(settings=api.settings, node="n1")
     api.settings.at("/var/run/qemu-server").mkdir(parents=True, exist_ok=True)
     monkeypatch.setattr(saved_state, "Monitor", Qemu)
-    monkeypatch.setattr(saved_state, "_cpu", lambda *_: "qemu64")
+    monkeypatch.setattr(running, "running_argv", lambda *_: ["-cpu", "qemu64"])
     monkeypatch.setattr(Qemu, "stream", stream)
     with pytest.raises(GuestError, match="is incomplete"):
         saved_state.save(host, 100, {}, "x", storage="disks")

@@ -63,6 +63,7 @@ def test_items_render_to_arguments_and_to_qmp():
         ({"ostype": "win10", "meta": "creation-qemu=9.2.0"}, NEW_NODE, "pc-i440fx-9.2"),
         ({"ostype": "win10", "meta": "creation-qemu=9.2.0"}, NODE, "pc-i440fx-7.2"),
         ({"ostype": "win10", **RELEASED}, NODE, "pc"),
+        ({"ostype": "win10", "layout": "standard", **RELEASED}, NODE, "pc"),
         ({"ostype": "win10", "rng0": "/dev/urandom", **RELEASED}, NODE, "pc"),
     ],
 )
@@ -289,6 +290,7 @@ def test_legacy_layout_names_what_it_lacks_and_the_way_out():
         ({**RELEASED, "layout": "standard"}, None, Layout.STANDARD),
         ({**ORIGINAL, "layout": "legacy"}, None, Layout.LEGACY),
         ({**RELEASED, "watchdog": "i6300esb"}, None, Layout.LEGACY_BUSES),
+        ({**RELEASED, "scsi0": f"{DISK},wwn=0x5000c500a1b2c3d4"}, None, Layout.LEGACY_BUSES),
         ({**RELEASED, "vga": "qxl"}, None, Layout.LEGACY_BUSES),
         ({**RELEASED, "machine": "q35", "ide3": CD}, None, Layout.LEGACY_BUSES),
         ({**RELEASED, "scsi14": DISK}, None, Layout.LEGACY_BUSES),

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator
 from typing import Final
 
 from quorate.guests.qemu.hardware.context import CommandLineError, Layout, Vm
-from quorate.guests.qemu.hardware.items import Device, Item, MachineProperty, Option
+from quorate.guests.qemu.hardware.items import Device, Item, MachineProperty, Option, Properties
 from quorate.guests.qemu.hardware.machine_type import creation_version, parse_machine
 from quorate.guests.qemu.hardware.pci import address, root_port
 from quorate.guests.startup import is_true
@@ -116,8 +116,8 @@ def _legacy_q35(vm: Vm, buses: Collection[str]) -> Iterator[Device]:
 
 
 def _root_port(vm: Vm, number: int, slot: int, function: int) -> Device:
-    place = {"bus": "pcie.0", "addr": f"{hex(slot)}.{hex(function)}", "multifunction": True}
-    common = {"id": root_port(number), **place, "port": number, "chassis": number}
+    place: Properties = {"bus": "pcie.0", "addr": f"{hex(slot)}.{hex(function)}", "multifunction": True}
+    common: Properties = {"id": root_port(number), **place, "port": number, "chassis": number}
     if vm.version < (4, 0) and number <= _FIXED_ROOT_PORTS:
         return Device("ioh3420", common)
     return Device("pcie-root-port", {**common, "x-speed": "16", "x-width": "32"})
@@ -127,6 +127,6 @@ def _ehci(driver: str, name: str, bus: str, slot: int, *, first_uhci: int) -> It
     yield Device(driver, {"id": name, "bus": bus, "addr": f"{hex(slot)}.0x7", "multifunction": True})
     for function in range(3):
         number = first_uhci + function
-        place = {"bus": bus, "addr": f"{hex(slot)}.{hex(function)}", "multifunction": True}
-        companion = {"masterbus": f"{name}.0", "firstport": 2 * function}
+        place: Properties = {"bus": bus, "addr": f"{hex(slot)}.{hex(function)}", "multifunction": True}
+        companion: Properties = {"masterbus": f"{name}.0", "firstport": 2 * function}
         yield Device(f"ich9-usb-uhci{number}", {"id": f"uhci-{number}", **place, **companion})

@@ -31,6 +31,7 @@ from quorate.guests.qemu.hardware.usage import is_device
 from quorate.guests.qemu.tpm import tpm_device
 from quorate.guests.qemu.volume_access import Protocol, escaped
 from quorate.guests.startup import is_true
+from quorate.schema.properties import properties
 
 _V2: Final = "+popcnt;+pni;+sse4.1;+sse4.2;+ssse3"
 _V3: Final = f"+aes;{_V2};+avx;+avx2;+bmi1;+bmi2;+f16c;+fma;+abm;+movbe;+xsave"
@@ -46,6 +47,8 @@ _SERIAL_PORTS: Final = tuple(f"serial{number}" for number in range(4))
 _DEVICES: Final = frozenset((*DRIVES, *NICS, *_SERIAL_PORTS, "tpmstate0"))
 _SMALL_CONTROLLERS: Final = ("lsi", "lsi53c810", "megasas", "pvscsi")
 _PER_CONTROLLER: Final = 7
+_NEWER_IDENTITY: Final = frozenset(("model", "product", "scsiblock", "vendor", "wwn"))
+"""Sub-keys by which a guest finds a disk, and which the release refused to set."""
 
 
 def suffices(conf: Mapping[str, str], node: NodeFacts) -> bool:
@@ -58,6 +61,7 @@ def suffices(conf: Mapping[str, str], node: NodeFacts) -> bool:
     efi_disk = Drive.parse(conf[firmware.KEY]).volume if firmware.KEY in conf else None
     return not (
         any(key in lacking or (is_device(key) and key not in _DEVICES) for key in conf)
+        or any(not _NEWER_IDENTITY.isdisjoint(properties(conf.get(key, ""), "file")) for key in DRIVES)
         or any("ne2k_isa" in conf.get(key, "") for key in NICS)
         or machine.endswith(".pxe")
         or not (display in _DISPLAYS or _HEADLESS.fullmatch(display))

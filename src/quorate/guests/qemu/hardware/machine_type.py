@@ -108,8 +108,11 @@ def created_by_release(conf: Mapping[str, str]) -> bool:
 
 
 def effective_type(machine: MachineType, conf: Mapping[str, str], installed: QemuVersion) -> MachineType:
-    """Return the type with the version that an unpinned Windows VM implicitly has."""
-    if machine.pinned is not None or not windows_level(conf.get("ostype")):
+    """Return the type with the version that an unpinned Windows VM implicitly has.
+
+    The first release did not pin, so its guests would find older devices than they were installed with.
+    """
+    if machine.pinned is not None or created_by_release(conf) or not windows_level(conf.get("ostype")):
         return machine
     created = creation_version(conf)
     if created is None or created < _WINDOWS_KEEPS_CREATION_VERSION:
