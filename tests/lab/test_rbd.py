@@ -90,6 +90,16 @@ def key_files(node, name):
     )
 
 
+@pytest.mark.long
+def test_cloud_init_drive_is_read_back(node, clean):
+    script = (
+        "qm create 300 --ide2 ext:cloudinit --ciuser bob; qm cloudinit update 300; qm set 300 --ciuser eve"
+    )
+    node.run(["sh", "-ec", script], timeout=300)
+    assert node.run(["qm", "cloudinit", "pending", "300"]).stdout == "cur ciuser: bob\nnew ciuser: eve\n"
+    node.run(["qm", "destroy", "300"], timeout=300)
+
+
 def test_images_created_with_rbd_alone_are_taken_over(node, ceph, clean):
     for image in ("base-100-disk-0", "vm-100-cloudinit", "foreign"):
         rbd(ceph, "create", "--size", "8M", image)

@@ -66,6 +66,17 @@ def write(host: Host, vmid: int, conf: Mapping[str, str]) -> list[str]:
     return [*own]
 
 
+def write_if_missing(host: Host, vmid: int, conf: Mapping[str, str]) -> None:
+    """`write`, but only if a volume is missing: a guest that resumes may have read the old data halfway."""
+    try:
+        for drive in _own_drives(vmid, conf).values():
+            Storages(host).info(drive.file)
+    except VolumeMissingError:
+        write(host, vmid, conf)
+    except (StorageError, ValueError) as err:
+        raise GuestError(f"unable to read the cloud-init drive of VM {vmid}: {err}") from err
+
+
 def differences(
     host: Host, vmid: int, current: Mapping[str, str], coming: Mapping[str, str]
 ) -> list[Difference]:

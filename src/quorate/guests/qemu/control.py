@@ -127,6 +127,7 @@ def start(
                 apply_runtime_options(host, vmid, conf)
                 free_volumes(host, _forget_state(host, vmid, file))
             else:
+                cloud_drive.write_if_missing(host, vmid, conf)
                 pid = _load(host, vmid, file, state)
             announce(host, vmid, conf, "running")
     syslog.syslog(syslog.LOG_INFO, f"VM {vmid} started with PID {pid}.")
