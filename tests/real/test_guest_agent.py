@@ -19,7 +19,7 @@ import pytest
 
 from lab.waiting import wait_for
 from quorate.base.settings import Settings
-from quorate.guests.qemu import snapshots
+from quorate.guests.qemu import run_control, snapshots
 from quorate.guests.qemu.monitor import Monitor, MonitorTimeoutError
 from quorate.guests.qemu.runtime import RuntimeFiles
 from quorate.node.host import Host
@@ -134,3 +134,16 @@ def test_guest_is_thawed_after_a_failed_freeze_and_a_failed_snapshot(channel, mo
     warnings = capsys.readouterr().err
     assert "file systems are not frozen: " in warnings
     assert "may still be frozen" not in warnings
+
+
+@pytest.mark.parametrize("option", ["freeze-fs=0", "guest-fsfreeze=off", "freeze-fs-on-backup=0"])
+def test_guest_is_not_frozen_if_its_config_says_so(channel, option):
+    with snapshots.frozen(channel.host, VMID, {"agent": f"1,{option}"}):
+        pass
+    assert b"fsfreeze" not in channel.sent
+
+
+def test_refused_shutdown_is_not_taken_for_a_shutdown(channel, monkeypatch):
+    monkeypatch.setattr(run_control, "AGENT_SECONDS", 60)
+    assert not run_control.agent_shuts_down(channel.host, VMID)
+    assert b"guest-shutdown" in channel.sent

@@ -18,6 +18,7 @@ from quorate.guests.bandwidth import Limit, copy_speed
 from quorate.guests.config import MIB
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.routes import stored_snapshots, warn_of_lost_snapshots
+from quorate.guests.migration.trim import trim_here
 from quorate.guests.power import GuestError
 from quorate.guests.qemu import firmware, tpm
 from quorate.guests.qemu.block_jobs import (
@@ -43,6 +44,7 @@ from quorate.guests.qemu.drives import (
     is_own_disk,
     volumes,
 )
+from quorate.guests.qemu.guest_agent import trims_copied_disks
 from quorate.guests.qemu.kept_monitor import KeptMonitor
 from quorate.guests.qemu.mirror_target import (
     MirrorTarget,
@@ -122,6 +124,8 @@ def move_disk(
             deactivate_volume(host, vmid, drive.file)
         if delete or drive.is_cloud_init:
             _delete_old(host, vmid, drive.file)
+    if was_executing and disk in DRIVES and not drive.is_cdrom and trims_copied_disks(file.current.values):
+        trim_here(host, vmid)
 
 
 def _movable_drive(host: Host, vmid: int, file: GuestFile, disk: str, form: str | None) -> Drive:

@@ -28,6 +28,9 @@ from quorate.guests.migration.protocol import MigrationError, Phase, Place, migr
 from quorate.guests.migration.records import Outgoing
 from quorate.guests.migration.situation import Situation
 from quorate.guests.migration.source import DECISION_SECONDS, Here, Journey, There, Way
+from quorate.guests.migration.trim import trim_there
+from quorate.guests.qemu.configuration import read_config
+from quorate.guests.qemu.guest_agent import trims_copied_disks
 from quorate.guests.qemu.hotplug.live import prepare_migration
 from quorate.guests.qemu.monitor import Monitor
 from quorate.guests.qemu.run_state import require_sendable
@@ -60,6 +63,10 @@ def run(host: Host, vmid: int, wishes: Wishes, begin: Begin) -> None:
             settle_record(host, vmid, say)
             journey = _prepare(host, vmid, wishes, say)
             interrupts.journey = journey
+            with failing():
+                trim = journey.way.plan.mirrored and trims_copied_disks(
+                    read_config(host, vmid).current.values
+                )
             with _watched(host, vmid, say):
                 _go(journey, begin)
     except MigrationError as err:
@@ -68,6 +75,9 @@ def run(host: Host, vmid: int, wishes: Wishes, begin: Begin) -> None:
         lasted = _duration(host.clock.monotonic() - started)
         say(f"ERROR: migration aborted (duration {lasted}): {str(err).splitlines()[-1]}")
         raise MigrationError(f"migration aborted: {str(err).splitlines()[0]}") from err
+    if trim:
+        record = journey.record
+        trim_there(host, vmid, record.target, record.address, paused=record.was_paused, log=say)
     say(f"migration finished successfully (duration {_duration(host.clock.monotonic() - started)})")
 
 

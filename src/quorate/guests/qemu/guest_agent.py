@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import contextlib
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, TypeVar
 
@@ -14,7 +14,9 @@ from quorate.guests.qemu.agent_protocol import AgentError, AgentSilentError, Inv
 from quorate.guests.qemu.command import agent_enabled
 from quorate.guests.qemu.configuration import read_config
 from quorate.guests.qemu.runtime import running_pid
+from quorate.guests.startup import is_true
 from quorate.node.host import Host
+from quorate.schema.properties import properties
 
 SLOW_COMMANDS: Final = {"fsfreeze-freeze": 3600.0, "fsfreeze-thaw": 180.0, "fstrim": 600.0}
 """Timeouts of the commands that wait for the guest's disks."""
@@ -69,6 +71,18 @@ def connect(host: Host, vmid: int) -> AgentChannel:
     if running_pid(host.settings, vmid) is None:
         raise AgentError(f"VM {vmid} is not running")
     return AgentChannel(host.settings, vmid)
+
+
+def freezes_file_systems(conf: Mapping[str, str]) -> bool:
+    """Return whether snapshots freeze the guest's file systems."""
+    options = properties(conf.get("agent", ""), "enabled")
+    names = ("freeze-fs", "guest-fsfreeze", "freeze-fs-on-backup")  # the current one, then older ones
+    return agent_enabled(conf) and is_true(next((options[name] for name in names if name in options), "1"))
+
+
+def trims_copied_disks(conf: Mapping[str, str]) -> bool:
+    """Return whether the guest trims its file systems after a disk was copied while it ran."""
+    return agent_enabled(conf) and is_true(properties(conf["agent"], "enabled").get("fstrim_cloned_disks"))
 
 
 def run_command(agent: AgentChannel, name: str, *, max_seconds: float | None = None) -> object:

@@ -13,14 +13,15 @@ import contextlib
 import logging
 import secrets
 import socket
-from collections.abc import Coroutine, Mapping
+from collections.abc import Coroutine, Iterator, Mapping
 from types import TracebackType
 from typing import Any, Final, Self, TypeVar
 
 from qemu.qmp import ExecuteError, QMPClient, QMPError
 
 from quorate.base.settings import Settings
-from quorate.guests.qemu.agent_sync import AgentSync
+from quorate.guests.qemu.agent_channel import AgentChannel
+from quorate.guests.qemu.agent_protocol import AgentError, AgentRefusedError
 from quorate.guests.qemu.runtime import RuntimeFiles
 
 CONNECT_SECONDS: Final = 10.0
@@ -43,7 +44,6 @@ SLOW_COMMANDS: Final = {
     ),
 }
 """Default timeouts other than `ANSWER_SECONDS`."""
-READ_BYTES: Final = 1 << 16
 
 T = TypeVar("T")
 
@@ -86,24 +86,26 @@ class Monitor:
         connect_seconds: float = CONNECT_SECONDS,
         socket: str = "qmp",
     ) -> None:
-        """``agent``: connect to the guest agent instead; that succeeds only if the agent responds.
+        """``agent``: connect to the guest agent instead. New code uses `AgentChannel` for that.
 
         ``connect_seconds``: how long to wait for a busy monitor, or for the agent. ``socket``: the suffix of
         the runtime file, for the monitor of a helper process.
         """
         self._vmid = vmid
-        self._agent = agent
-        files = RuntimeFiles(settings, vmid)
-        self._path = files.agent if agent else files.path(socket)
+        self._agent = AgentChannel(settings, vmid, connect_seconds=connect_seconds) if agent else None
+        self._path = RuntimeFiles(settings, vmid).path(socket)
         self._connect_seconds = connect_seconds
         self._runner = asyncio.Runner()
         self._client = _Client(f"VM {vmid}")
-        self._client.await_greeting = not agent
         self._client.negotiate = False  # the library would take a late response for that of its handshake
         # It logs what it raises as well.
         logging.getLogger("qemu.qmp").setLevel(logging.CRITICAL)
 
     def __enter__(self) -> Self:
+        if self._agent is not None:
+            with _as_monitor_error(self._vmid, "connect"):
+                self._agent.__enter__()
+            return self
         try:
             self._run("connect", self._connect(), self._connect_seconds)
         except BaseException:
@@ -114,6 +116,9 @@ class Monitor:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        if self._agent is not None:
+            self._agent.__exit__()
+            return
         # After 'quit' the other side is gone: its end of the conversation is no error.
         with contextlib.suppress(QMPError, OSError, EOFError, TimeoutError):
             self._runner.run(asyncio.wait_for(self._client.disconnect(), ANSWER_SECONDS))
@@ -134,6 +139,9 @@ class Monitor:
         """
         if seconds is None:
             seconds = SLOW_COMMANDS.get(command, ANSWER_SECONDS)
+        if self._agent is not None:
+            with _as_monitor_error(self._vmid, command):
+                return self._agent.execute(command, arguments, seconds=seconds)
         given = dict(arguments) if arguments is not None else None
         return self._run(command, self._client.execute(command, given, oob=oob), seconds)
 
@@ -156,8 +164,6 @@ class Monitor:
             connection = undo.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_STREAM))
             connection.setblocking(False)
             await _connect_when_free(connection, str(self._path))
-            if self._agent:
-                await _sync_agent(connection)
             await self._client.connect(connection)
             undo.pop_all()
         if (greeting := self._client.greeting) is not None:
@@ -187,14 +193,15 @@ async def _connect_when_free(connection: socket.socket, path: str) -> None:
             await asyncio.sleep(RETRY_SECONDS)
 
 
-async def _sync_agent(connection: socket.socket) -> None:
-    loop, sync = asyncio.get_running_loop(), AgentSync(secrets.randbits(52))
-    await loop.sock_sendall(connection, sync.request())
-    while data := await loop.sock_recv(connection, READ_BYTES):
-        if sync.received(data):
-            return
-        await asyncio.sleep(0)  # lets the timeout fire while a guest keeps sending
-    raise EOFError("the guest agent's channel was closed")
+@contextlib.contextmanager
+def _as_monitor_error(vmid: int, command: str) -> Iterator[None]:
+    try:
+        yield
+    except AgentRefusedError as err:
+        raise RefusedError(vmid, command, err.reason) from err
+    except AgentError as err:
+        kind = MonitorTimeoutError if isinstance(err.__cause__, TimeoutError) else MonitorError
+        raise kind(str(err)) from err
 
 
 async def _within(work: Coroutine[Any, Any, T], seconds: float) -> T:

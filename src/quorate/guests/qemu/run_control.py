@@ -7,11 +7,13 @@ from typing import Final
 
 from quorate.guests.config import MIB
 from quorate.guests.power import GuestError
+from quorate.guests.qemu.agent_channel import AgentChannel
+from quorate.guests.qemu.agent_protocol import AgentError
 from quorate.guests.qemu.announce import announce
 from quorate.guests.qemu.command import memory_of
 from quorate.guests.qemu.configuration import check_lock, config_lock, read_config
 from quorate.guests.qemu.drives import nics
-from quorate.guests.qemu.monitor import Monitor, MonitorError, RefusedError
+from quorate.guests.qemu.monitor import Monitor, MonitorError
 from quorate.guests.qemu.run_state import reactivate_disks
 from quorate.guests.qemu.runtime import running_pid
 from quorate.guests.startup import is_true
@@ -49,12 +51,9 @@ def apply_runtime_options(host: Host, vmid: int, conf: Mapping[str, str]) -> Non
 def agent_shuts_down(host: Host, vmid: int) -> bool:
     """Ask the guest agent to shut down; return False if it does not respond or refuses."""
     try:
-        with Monitor(host.settings, vmid, agent=True, connect_seconds=AGENT_SECONDS) as agent:
-            try:
-                agent.execute("guest-shutdown", seconds=AGENT_SECONDS)
-            except MonitorError as err:  # the agent responds only if it fails
-                return not isinstance(err, RefusedError)
-    except MonitorError:
+        with AgentChannel(host.settings, vmid, connect_seconds=AGENT_SECONDS) as agent:
+            agent.execute_without_result("guest-shutdown", seconds=AGENT_SECONDS)
+    except AgentError:
         return False
     return True
 

@@ -15,13 +15,15 @@ from quorate.config.guest import GuestFile
 from quorate.config.keyvalue import KeyValues
 from quorate.guests.power import GuestError
 from quorate.guests.qemu import disk_snapshots, hooks
+from quorate.guests.qemu.agent_channel import AgentChannel
+from quorate.guests.qemu.agent_protocol import AgentError, AgentRefusedError
 from quorate.guests.qemu.changes import SECTION
-from quorate.guests.qemu.command import agent_enabled
 from quorate.guests.qemu.configuration import write_config
 from quorate.guests.qemu.control import end_process, free_volumes
 from quorate.guests.qemu.drives import DRIVES, UNUSED, VOLUMES, Drive, free_unused, image_id, volumes
+from quorate.guests.qemu.guest_agent import freezes_file_systems
 from quorate.guests.qemu.hotplug.live import require_agreement
-from quorate.guests.qemu.monitor import Monitor, MonitorError, RefusedError, state_of
+from quorate.guests.qemu.monitor import Monitor, MonitorError, state_of
 from quorate.guests.qemu.reconfigure import opened
 from quorate.guests.qemu.runtime import running_pid
 from quorate.guests.qemu.saved_state import KEYS as STATE, SavedState, save
@@ -227,17 +229,17 @@ def _delete(host: Host, vmid: int, conf: Mapping[str, str], volume: str, name: s
 def frozen(host: Host, vmid: int, conf: Mapping[str, str]) -> Iterator[None]:
     """Keep the guest's file systems flushed and frozen, if its agent responds; otherwise warn."""
     with contextlib.ExitStack() as stack:
-        if agent_enabled(conf):
+        if freezes_file_systems(conf):
             try:
-                with Monitor(host.settings, vmid, agent=True, connect_seconds=PING_SECONDS) as agent:
+                with AgentChannel(host.settings, vmid, connect_seconds=PING_SECONDS) as agent:
                     stack.callback(_thaw, host, vmid)  # also if the freeze is interrupted
                     agent.execute("guest-fsfreeze-freeze", seconds=FREEZE_SECONDS)
-            except RefusedError as err:
+            except AgentRefusedError as err:
                 host.out.warning(f"the guest's file systems are not frozen: {err.reason}")
                 stack.pop_all()
                 # The agent also refuses while a killed task has left the guest frozen.
                 stack.callback(_thaw, host, vmid, may_refuse=True)
-            except MonitorError as err:
+            except AgentError as err:
                 text = "the guest's file systems are not frozen, its agent does not respond"
                 host.out.warning(f"{text}: {err}")
         yield
@@ -245,10 +247,10 @@ def frozen(host: Host, vmid: int, conf: Mapping[str, str]) -> Iterator[None]:
 
 def _thaw(host: Host, vmid: int, *, may_refuse: bool = False) -> None:
     try:
-        with Monitor(host.settings, vmid, agent=True, connect_seconds=THAW_SECONDS) as agent:
+        with AgentChannel(host.settings, vmid, connect_seconds=THAW_SECONDS) as agent:
             agent.execute("guest-fsfreeze-thaw", seconds=THAW_SECONDS)
-    except MonitorError as err:
-        if not (may_refuse and isinstance(err, RefusedError)):
+    except AgentError as err:
+        if not (may_refuse and isinstance(err, AgentRefusedError)):
             host.out.warning(f"the guest may still be frozen, try 'qm guest cmd {vmid} fsfreeze-thaw': {err}")
 
 
