@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import json
 from urllib.parse import quote, urlencode
 
@@ -19,6 +20,17 @@ class Client:
     def __init__(self, lab, token, encoding):
         self.lab, self.encoding = lab, encoding
         self.headers = {"Authorization": f"PVEAPIToken={token}"}
+
+    def logged_in(self, user, password):
+        """Return a client that uses a ticket of this user instead of the token."""
+        client = copy.copy(self)
+        client.headers = {}
+        login = client.post("/access/ticket", {"username": user, "password": password})
+        client.headers = {
+            "Cookie": f"PVEAuthCookie={login['ticket']}",
+            "CSRFPreventionToken": login["CSRFPreventionToken"],
+        }
+        return client
 
     def send(self, method, path, parameters=None):
         """Return the response, whatever its status."""

@@ -13,6 +13,7 @@ from urllib.parse import quote
 import pytest
 
 from lab import tiny_guest, wait_for
+from lab.base import ROOT_PASSWORD
 from lab.cluster import wait_api, wait_mounted
 from tests.lab.guide import PAGES, Command, read_guide
 from tests.lab.support_clients import NODE, TASK_SECONDS, Client, differences, sub_keys
@@ -295,7 +296,8 @@ def test_csi_plugin_attaches_changes_copies_and_detaches_a_volume(lab, token):
     assert client.put(f"{vm}/unlink", {"idlist": "scsi1"}) is None
     assert not any(disk in str(value) for value in client.get(f"{vm}/config").values())
     assert disk not in open_disks(node, 240)
-    client.task("POST", f"{content}/{disk}", {"target": copy})
+    assert client.send("POST", f"{content}/{disk}", {"target": copy}).status == 403
+    client.logged_in("root@pam", ROOT_PASSWORD).task("POST", f"{content}/{disk}", {"target": copy})
     assert sizes() == {f"local:{disk}": 32 << 20, f"local:{copy}": 32 << 20}
 
     client.task("POST", f"{vm}/config", attached)
