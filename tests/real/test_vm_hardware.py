@@ -29,7 +29,7 @@ from tests.support.vm_configs import RELEASED_META, released_config, standard_co
 
 BASE = {"memory": "64", "kvm": "0"}
 NIC = "virtio=BC:24:11:00:00:01"
-Q35 = {**BASE, "machine": "q35", "ostype": "l26", "net0": NIC, "scsihw": "virtio-scsi-single"}
+Q35 = {**BASE, "machine": "pc-q35-7.2", "ostype": "l26", "net0": NIC, "scsihw": "virtio-scsi-single"}
 Q35["scsi0"] = "none,media=cdrom"
 ORIGINAL_META = "creation-qemu=7.2.0,ctime=1700000000"
 RELEASED_BUILDER = """
@@ -141,6 +141,7 @@ def test_legacy_command_line_is_that_of_the_release():
 def test_resumed_guest_keeps_the_mtu_that_it_was_told(host, bridge):
     subprocess.run(["ip", "link", "set", "vmbr0", "mtu", "1500"], check=True)
     conf = {**BASE, "net0": f"{NIC},bridge=vmbr0", "net1": "virtio=BC:24:11:00:00:02,bridge=vmbr0,mtu=1400"}
+    conf["machine"] = "pc-i440fx-7.2"
     launch(host, VMID, conf)
     subprocess.run(["ip", "link", "set", "vmbr0", "mtu", "9000"], check=True)
     assert hibernate_and_resume(host, conf).mtus == "net0=0,net1=1400"
@@ -292,3 +293,24 @@ def test_vm_starts_again_after_its_tpm_export_was_killed(host, tpm_vm):
     assert any(image_content(path))
     launch(host, VMID, conf)
     assert ask(host.settings, VMID, "query-tpm")[0]["model"] == "tpm-tis"
+
+
+@pytest.mark.long
+def test_shared_qcow2_tpm_state_survives_a_live_migration_after_a_snapshot(host, tpm_vm):
+    """A second VMID stands for the target node: both processes have the image open."""
+    conf, path = tpm_vm
+    target, uri = VMID + 1, "unix:/run/migration"
+    disk_snapshots.create_online(host, VMID, dict(volumes(conf)), "first")
+    snapshot = image_content(path, "-l", "snapshot.name=first")
+    tpm_export.allocate_clusters(host, VMID)
+    launch(host, target, conf, incoming=uri)
+    try:
+        ask(host.settings, VMID, "migrate", {"uri": uri})
+        wait_for(lambda: state_of(host.settings, target) == "paused", timeout=60, what="the migration")
+        control.end_process(host, VMID)
+        ask(host.settings, target, "cont")
+    finally:
+        control.end_process(host, target)
+    subprocess.run(["qemu-img", "check", "-q", path], check=True)
+    assert image_content(path, "-l", "snapshot.name=first") == snapshot
+    assert image_content(path)[:1024] == snapshot[:1024]
