@@ -279,6 +279,7 @@ def test_legacy_layout_names_what_it_lacks_and_the_way_out():
     command = build(100, conf, NODE)
     assert command.unused == ["reboot", "viommu of machine", "base64 of smbios1", "serial of smbios1"]
     assert "qm set 100 --layout standard" in command.notes[1]
+    assert build(100, {**RELEASED, "autostart": "1"}, NODE).notes == ["settings without effect: autostart"]
 
 
 @pytest.mark.parametrize(
@@ -341,6 +342,8 @@ def test_only_a_legacy_guest_migrates_to_a_node_of_the_release():
     ("text", "argv", "expected"),
     [
         ("meta: creation-qemu=7.2\nautostart: 1\n", None, []),
+        (f"meta: creation-qemu=7.2\nvirtio0: {DISK},iothread=1\n", None, []),
+        ("meta: creation-qemu=7.2\nostype: win11\nrng0: /dev/urandom\n", None, []),
         ("meta: creation-qemu=7.2\nnuma: 1\n", None, [("VM_LEGACY_LAYOUT", "runs without: numa")]),
         ("meta: creation-qemu=7.2\nostype: win11\n", None, [("VM_LEGACY_LAYOUT", "settings for Windows")]),
         ("meta: creation-qemu=7.2\nnuma: 1\nlayout: legacy\n", None, []),

@@ -23,8 +23,9 @@ from quorate.guests.qemu.hardware.cpu import CPU_MODELS as CPU_MODELS, cpu
 from quorate.guests.qemu.hardware.disks import disks
 from quorate.guests.qemu.hardware.display import DISPLAYS as DISPLAYS, display
 from quorate.guests.qemu.hardware.items import Chardev, Device, Item, MachineProperty, Option, arguments
-from quorate.guests.qemu.hardware.layout import choose_layout, marker
+from quorate.guests.qemu.hardware.layout import KEY as LAYOUT, choose_layout, marker
 from quorate.guests.qemu.hardware.machine_type import (
+    QemuVersion,
     check_installed,
     effective_type,
     machine_type,
@@ -35,7 +36,7 @@ from quorate.guests.qemu.hardware.memory import MIN_MEMORY as MIN_MEMORY, memory
 from quorate.guests.qemu.hardware.nics import nics
 from quorate.guests.qemu.hardware.peripherals import agent_enabled as agent_enabled, peripherals
 from quorate.guests.qemu.hardware.smbios import smbios
-from quorate.guests.qemu.hardware.usage import Usage
+from quorate.guests.qemu.hardware.usage import Usage, setting_of
 from quorate.guests.qemu.passthrough.devices import host_devices, shared_directories
 from quorate.guests.qemu.paths import PROGRAM as PROGRAM
 from quorate.guests.qemu.tpm import tpm_device
@@ -65,6 +66,7 @@ _BUILDERS: Final[tuple[Callable[[Vm], Iterable[Item]], ...]] = (
 )
 
 
+_ANY_NODE: Final = NodeFacts(kvm=True, processors=1 << 20, path_of="/{}".format)
 _UNSUPPORTED: Final = {"amd-sev": "AMD SEV", "intel-tdx": "Intel TDX"}
 """Without them the guest would run with unencrypted memory."""
 
@@ -172,7 +174,17 @@ def uses_kvm(conf: Mapping[str, str], *, available: bool) -> bool:
 
 def without_effect(conf: Mapping[str, str]) -> list[str]:
     """Name what the config asks for and the guest runs without, on a node that could run it."""
-    return build(0, conf, NodeFacts(kvm=True, processors=1 << 20, path_of=lambda volume: f"/{volume}")).unused
+    return build(0, conf, _ANY_NODE).unused
+
+
+def needing_standard_layout(conf: Mapping[str, str], unused: list[str], qemu: QemuVersion) -> list[str]:
+    """Return those of a legacy VM's unused settings that the standard layout would use."""
+    try:
+        standard = build(0, {**conf, LAYOUT: Layout.STANDARD.value}, replace(_ANY_NODE, qemu=qemu)).unused
+    except CommandLineError:
+        return unused  # it would use them, but they need a fix first
+    still_unused = {setting_of(entry) for entry in standard}
+    return [setting for setting in map(setting_of, unused) if setting not in still_unused]
 
 
 def _check_platform(vm: Vm) -> None:
@@ -189,9 +201,10 @@ def _notes(vm: Vm, unused: list[str]) -> Iterator[str]:
     if not unused:
         return
     yield f"settings without effect: {', '.join(unused)}"
-    if vm.layout is Layout.LEGACY:
+    conf = vm.usage.conf.untracked
+    if vm.layout is Layout.LEGACY and (settings := needing_standard_layout(conf, unused, vm.node.qemu)):
         yield (
-            f"VM {vm.vmid} has the legacy layout of version 0.1.0, which lacks newer settings; see"
+            f"VM {vm.vmid} has the legacy layout of version 0.1.0, which lacks {', '.join(settings)}; see"
             f" 'qm set {vm.vmid} --layout standard' in the guide to VM hardware"
         )
 

@@ -8,9 +8,11 @@ from contextlib import suppress
 from quorate.doctor.troubles import Kind, Trouble
 from quorate.guests.power import GuestError
 from quorate.guests.qemu.changes import SECTION
-from quorate.guests.qemu.command import without_effect
+from quorate.guests.qemu.command import build, needing_standard_layout
+from quorate.guests.qemu.hardware.context import MAX_COUNT, Layout, NodeFacts
 from quorate.guests.qemu.hardware.layout import KEY, is_legacy_machine, wants_legacy
 from quorate.guests.qemu.hardware.machine_type import machine_suffix, parse_machine, windows_level
+from quorate.guests.qemu.installed import qemu_version
 from quorate.guests.qemu.review import local_configs
 from quorate.guests.qemu.running import running_argv
 from quorate.node.host import Host
@@ -18,16 +20,20 @@ from quorate.node.host import Host
 
 def review_layouts(host: Host) -> list[Trouble]:
     """List the hints for VMs whose layout no administrator has chosen. Raises OSError."""
+    try:
+        node = NodeFacts(kvm=True, processors=MAX_COUNT, path_of="/{}".format, qemu=qemu_version(host))
+    except GuestError:
+        return []  # no VM starts here
     troubles: list[Trouble] = []
     for vmid, file in local_configs(host):
         pending = file[SECTION].values if SECTION in file else {}
         if KEY not in file.current.values and KEY not in pending:
             with suppress(ValueError):  # its start reports a config that is wrong
-                troubles += _hints(host, vmid, file.current.values)
+                troubles += _hints(host, vmid, file.current.values, node)
     return troubles
 
 
-def _hints(host: Host, vmid: int, conf: Mapping[str, str]) -> Iterator[Trouble]:
+def _hints(host: Host, vmid: int, conf: Mapping[str, str], node: NodeFacts) -> Iterator[Trouble]:
     q35 = parse_machine(conf.get("machine", "")).q35
     keep, move = (f"qm set {vmid} --layout {layout}" for layout in ("legacy", "standard"))
     if not wants_legacy(conf):
@@ -38,8 +44,11 @@ def _hints(host: Host, vmid: int, conf: Mapping[str, str]) -> Iterator[Trouble]:
                 (f"{keep}  # if the guest was set up here", f"{move}  # if it was set up on Proxmox VE"),
             )
         return
-    usable = set(without_effect(conf)) - set(without_effect({**conf, KEY: "standard"}))
-    gains = sorted(usable) + (["the settings for Windows"] if windows_level(conf.get("ostype")) else [])
+    command = build(vmid, conf, node)
+    if command.layout is not Layout.LEGACY:
+        return
+    gains = needing_standard_layout(conf, command.unused, node.qemu)
+    gains += ["the settings for Windows"] if windows_level(conf.get("ostype")) else []
     if gains:
         condition = "  # after preparing the guest for new interface names" if q35 else ""
         yield Trouble(

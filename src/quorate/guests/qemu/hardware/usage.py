@@ -96,5 +96,10 @@ def is_device(key: str) -> bool:
     return _DEVICE.fullmatch(key) is not None
 
 
+def setting_of(entry: str) -> str:
+    """Return an entry of `Usage.unused` without its reason."""
+    return entry.partition(" (")[0]
+
+
 def _name(key: str, subkey: str | None) -> str:
     return key if subkey is None else f"{subkey} of {key}"
