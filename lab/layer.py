@@ -44,6 +44,7 @@ def make_layer(target: Path, root: Path = ROOT) -> None:
         (programs / name).chmod(0o755)
     for goal, units in (
         ("multi-user.target", [f"{unit}.service" for unit in ENABLED]),
+        ("sysinit.target", ["pve-network-rollback.service"]),
         ("timers.target", [f"{unit}.timer" for unit in TIMERS]),
     ):
         wants = target / f"etc/systemd/system/{goal}.wants"

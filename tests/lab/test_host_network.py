@@ -80,8 +80,9 @@ def test_the_bridge_has_the_address_and_the_route(lab):
 
 def test_guests_stay_connected_through_a_change_of_their_bridge(lab):
     node = lab.nodes[1]
-    sh(node, "pvesh set /nodes/n2/network/vmbr0 --type bridge --mtu 1400; pvenode network apply")
-    assert (link(node, "vmbr0")["mtu"], link(node, "tap100i0")["master"]) == (1400, "vmbr0")
+    sh(node, "pvesh set /nodes/n2/network/vmbr0 --type bridge --cidr6 fd77::2/64; pvenode network apply")
+    assert "fd77::2" in [each["local"] for each in link(node, "vmbr0")["addr_info"]]
+    assert link(node, "tap100i0")["master"] == "vmbr0"
 
 
 @pytest.mark.parametrize(
