@@ -19,7 +19,7 @@ from tests.unit.api.access_world import AccessWorld
 from tests.unit.api.test_console_operations import MEMBERS
 
 UPID = "UPID:n1:000004D2:0000162E:6B02ED03:vncproxy:100:root@pam:"
-VMS = {("n1", 100): b"serial0: socket\nvga: serial0\n", ("n2", 101): b"serial0: socket\n"}
+VMS = {("n1", 100): b"serial0: socket\nvga: type=serial0,memory=16\n", ("n2", 101): b"serial0: socket\n"}
 
 
 @pytest.fixture

@@ -264,6 +264,9 @@ def test_attached_disk_of_another_vm_is_not_copied_or_changed(tenants, method, o
         (f"ide2: {OTHER_DISK},media=cdrom", NOT_OWNER),
         ("ide2: private:201/vm-201-cloudinit.qcow2,media=cdrom", "/storage/private, Datastore.AllocateSpace"),
         ("serial0: /dev/ttyS0", ROOT_ONLY.replace(MARKER, "/dev/ttyS0")),
+        ("parallel0: /dev/parport0", ROOT_ONLY.replace(MARKER, "/dev/parport0")),
+        ("ivshmem: size=4,name=desk", ROOT_ONLY.replace(MARKER, "size=4,name=desk")),
+        ("rng0: /dev/hwrng", "/mapping/hwrng, Mapping.Use"),
     ],
 )
 def test_clone_authorizes_the_config_that_it_copies(tenants, snapshot, line, reason):

@@ -100,7 +100,7 @@ def require_clone(ctx: Context, vmid: str, conf: Mapping[str, str], storage: str
         for key, value in conf.items():
             _require_bridge(ctx, key, value)
             _require_device(ctx, key, value)
-            if key.startswith("serial"):
+            if key.startswith(("serial", "parallel", "ivshmem")):
                 _require_foreign(ctx, vmid, key, value)
             if key not in DISKS:
                 continue
@@ -169,14 +169,14 @@ def _require_policy(ctx: Context, key: str, old: str | None, new: str | None) ->
         require_tags(ctx, _tags(old) ^ _tags(new))
     elif key == "cpu" and custom_name(new or "") not in (None, custom_name(old or "")):
         require_privilege(ctx, "/nodes", "Sys.Audit")
-    elif key == "rng0" and default_value(new or "", "source") == "/dev/hwrng":
-        require_privilege(ctx, "/mapping/hwrng", "Mapping.Use")
     for value in (old, new):
         _require_device(ctx, key, value)
 
 
 def _require_device(ctx: Context, key: str, value: str | None) -> None:
     """Require Mapping.Use for a mapped device of the node, and root for any other."""
+    if key == "rng0" and default_value(value or "", "source") == "/dev/hwrng":
+        require_privilege(ctx, "/mapping/hwrng", "Mapping.Use")
     if value is None or kind_of(key) is None:
         return
     for resource in resources_of(key, value):
