@@ -11,9 +11,9 @@ from quorate.config.storage import parse_storages
 from quorate.node.host import Host
 from quorate.storage import tools
 from quorate.storage.driver import Transfer
-from quorate.storage.drivers import zfs_datasets, zfs_pool, zfs_streams
+from quorate.storage.drivers import zfs_datasets, zfs_devices, zfs_pool, zfs_streams
 from quorate.storage.location import filename
-from quorate.storage.names import StorageError
+from quorate.storage.names import StorageError, VolumeExistsError
 from quorate.storage.storages import Storages
 
 CONFIG = """\
@@ -195,3 +195,17 @@ def test_bad_stream_header_is_refused(stream, error):
     with pytest.raises(StorageError, match=error):
         zfs_streams.read_header(reader, "import")
     os.close(reader)
+
+
+def test_rename_replaces_nothing_and_waits_until_the_new_link_leads_to_the_zvol(storages, monkeypatch):
+    rows = [f"rpool/data/vm-{vmid}-disk-0 volume 1048576 - 0 1 -" for vmid in (100, 101)]
+    calls = answer_with(monkeypatch, rows)
+    monkeypatch.setattr(zfs_devices, "wait_for_device", lambda _host, dataset, _what: calls.append([dataset]))
+    driver = storages.driver("zz")
+    old = driver.parse_name("vm-100-disk-0")
+    with pytest.raises(VolumeExistsError):
+        driver.rename(old, driver.parse_name("vm-101-disk-0"))
+    assert not any("rename" in call for call in calls)
+    driver.rename(old, driver.next_free_name(101, "raw"))
+    new = "rpool/data/vm-101-disk-1"
+    assert calls[-2:] == [["zfs", "rename", "rpool/data/vm-100-disk-0", new], [new]]
