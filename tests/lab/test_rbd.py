@@ -92,6 +92,7 @@ def key_files(node, name):
 
 @pytest.mark.long
 def test_cloud_init_drive_is_read_back(node, clean):
+    node.run(["mkdir", "-p", "/etc/pve/nodes/n1/qemu-server"])  # this lab runs no set-up
     script = (
         "qm create 300 --ide2 ext:cloudinit --ciuser bob; qm cloudinit update 300; qm set 300 --ciuser eve"
     )
