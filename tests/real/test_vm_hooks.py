@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import signal
 from pathlib import Path
 
 import pytest
 
-from quorate.guests.qemu import control, hooks
+from quorate.guests.qemu import control, exit_watch, hooks
 from quorate.guests.qemu.configuration import write_config
+from quorate.guests.qemu.events import EventServer
 from quorate.guests.qemu.release import vms_with_records
 from quorate.guests.qemu.runtime import wait_for_end
 from quorate.schema import ApiError
@@ -64,6 +66,39 @@ def test_cleanup_after_a_crash_runs_post_stop(vm):
     assert vms_with_records(vm.host.settings) == [VMID]
     control.clean_up(vm.host, VMID)
     assert phases() == [*STARTED, "100 post-stop down"]
+
+
+@pytest.mark.long
+def test_qmeventd_runs_post_stop_when_the_guest_powers_off(vm, monkeypatch):
+    install(vm, RECORDER)
+    store(vm, hookscript=VOLUME)
+    vm.enter("shutdown")
+
+    async def serve_until_cleanup():
+        done = asyncio.Event()
+
+        async def qm_cleanup(_host, _command, vmid, *_arguments):
+            control.clean_up(vm.host, vmid)
+            done.set()
+
+        monkeypatch.setattr(exit_watch, "run_qm", qm_cleanup)
+        server = asyncio.create_task(EventServer(vm.host.settings, "n1").serve())
+        await asyncio.wait_for(done.wait(), 60)
+        server.cancel()
+
+    asyncio.run(serve_until_cleanup())
+    assert phases() == [*STARTED, "100 post-stop down"]
+
+
+@pytest.mark.long
+def test_hibernation_has_no_pre_stop_but_rollback_has(vm):
+    install(vm, RECORDER)
+    store(vm, hookscript=VOLUME)
+    vm.call("POST", "snapshot", snapname="before")
+    vm.enter("hibernated")
+    vm.call("POST", "status/resume")
+    vm.call("POST", "snapshot/before/rollback")
+    assert phases() == [*STARTED, "100 post-stop down", *STARTED, "100 pre-stop up", "100 post-stop down"]
 
 
 def test_start_right_after_a_crash_runs_the_missed_post_stop_first(vm):
