@@ -20,6 +20,7 @@ from quorate.guests.qemu.monitor import human_command
 from quorate.schema import ApiError
 from tests.real.support_hotplug import guest as guest, impatient as impatient
 from tests.real.support_vm import SECONDS, VMID, api as api, vm as vm
+from tests.support.fake_sysfs import FakeSysfs
 from tests.support.private_network import private_network
 
 pytestmark = pytest.mark.real
@@ -321,7 +322,7 @@ def test_vcpus_and_memory_modules_survive_a_saved_state(vm, guest, monkeypatch, 
 @pytest.mark.long
 @pytest.mark.parametrize("machine", ["pc", "q35"])
 def test_usb_devices_come_and_go_with_their_controller(vm, guest, machine):
-    vm.host.settings.at("/sys/bus/usb/devices/usb99").mkdir(parents=True)  # a bus with nothing on it
+    FakeSysfs(vm.host.settings).add_usb("99", "1d6b:0002", device_class="09")  # a bus with nothing on it
     guest.start(machine=machine, ostype="l26", vga="std")
     started = guest.devices
     assert "1234:5678" in refusal(vm, usb2="host=1234:5678")
