@@ -29,7 +29,6 @@ from quorate.guests.qemu.configuration import (
     write_config,
 )
 from quorate.guests.qemu.drives import drives
-from quorate.guests.qemu.hotplug.live import require_agreement
 from quorate.guests.qemu.launch import launch
 from quorate.guests.qemu.monitor import (
     Monitor,
@@ -135,6 +134,8 @@ def start(
 
 def suspend_to_disk(host: Host, vmid: int, *, storage: str | None = None, skiplock: bool = False) -> None:
     """Save the guest's memory and end the VM. Its next start goes on from there."""
+    from quorate.guests.qemu.hotplug.live import require_agreement  # keeps it out of a start's imports
+
     with config_lock(host, vmid):
         host.cfs.require_quorate()
         file = read_config(host, vmid)

@@ -194,7 +194,7 @@ def _check_part(step: Step, part: Part) -> None:
     if is_named_in(step.old.get("args", ""), part.id):
         raise DeferredError(f"the option 'args' uses the ID '{part.id}'")
     if part.kind is Kind.NETDEV and _is_user_network(part):
-        # QEMU numbers their saved states in the order of creation, and keeps the gaps.
+        # QEMU after 7.2 numbers their saved states in the order of creation, and keeps the gaps.
         last = [each.id for each in larger.parts if each.kind is Kind.NETDEV and _is_user_network(each)][-1]
         if last != part.id:
             raise DeferredError(f"of the NICs without a bridge only the last, '{last}', can be hot-plugged")
