@@ -236,7 +236,8 @@ class MappingFile:
         return f"{entry.path} on {node}" if self.kind is Kind.PCI else node
 
     def _parse(self, section: Section) -> ResourceMapping:
-        options, problems = {}, []
+        options: dict[str, object] = {}
+        problems = []
         entries: dict[str, Entry] = {}
         for line in section.values.lines:
             problem = None
@@ -247,7 +248,7 @@ class MappingFile:
                         problem = f"second entry for {self._identity(entry)}"
                 except PropertyStringError as err:
                     problem = " ".join(str(err).split())
-            elif line.key in OPTIONS[self.kind] and line is section.values.line(line.key):
+            elif line.key and line.key in OPTIONS[self.kind] and line is section.values.line(line.key):
                 declared = OPTIONS[self.kind][line.key]
                 text = line.value or ("1" if isinstance(declared, Boolean) else "")
                 value, problem = declared.check(line.key, text, words=True)

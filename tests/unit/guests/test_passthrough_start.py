@@ -320,7 +320,6 @@ def test_each_virtiofsd_gets_its_own_spelling_of_the_options(host, program, opti
     assert daemon_command(find_daemon(host), share, "/a\\b", 7) == [
         program,
         "--fd=7",
-        "--syslog",
         *options.split(),
     ]
 

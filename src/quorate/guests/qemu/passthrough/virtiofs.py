@@ -41,7 +41,7 @@ def daemon_command(program: str, share: Virtiofs, directory: str, listener: int)
         "posix-acl": share.acl,
     }
     names = [name for name, is_on in switches.items() if is_on]
-    argv = [program, f"--fd={listener}", "--syslog"]
+    argv = [program, f"--fd={listener}"]
     if program == RUST_DAEMON:
         return [
             *argv,
@@ -64,6 +64,8 @@ def start_daemon(host: Host, vmid: int, key: str, share: Virtiofs, directory: st
     if host.settings.at("/run/systemd/system").is_dir():
         scope = ["systemd-run", "--scope", "--quiet", "--collect", "--slice=qemu"]
         scope += ["--property=DefaultDependencies=no", f"--description=VM {vmid} {key}", "--"]
+        # Not --syslog: the C daemon's seccomp filter kills it when it has to connect to /dev/log.
+        scope += ["systemd-cat", "--identifier=virtiofsd"]
     try:
         with socket.socket(socket.AF_UNIX) as listener:
             os.fchmod(listener.fileno(), 0o600)  # bind gives the file this mode

@@ -1,0 +1,98 @@
+"""Shared directories with the real virtiofsd, and USB controllers, on a real QEMU."""
+
+import os
+import signal
+import stat
+from pathlib import Path
+
+import pytest
+
+from lab.waiting import wait_for
+from quorate.guests.qemu import control
+from quorate.guests.qemu.monitor import human_command
+from quorate.guests.qemu.passthrough.virtiofs import C_DAEMON, RUST_DAEMON
+from quorate.guests.qemu.release import vms_with_records
+from quorate.schema import ApiError
+from tests.real.support_vm import SECONDS, VMID, api as api, vm as vm
+from tests.support.fake_sysfs import FakeSysfs
+
+pytestmark = [pytest.mark.real, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
+
+
+@pytest.fixture
+def share(vm):
+    """The mapping 'share' of a directory with an awkward name; the VM has it as virtiofs0."""
+    for program in (C_DAEMON, RUST_DAEMON):
+        vm.host.settings.at(program).parent.mkdir(parents=True, exist_ok=True)
+        vm.host.settings.at(program).symlink_to(program)
+    directory = vm.host.settings.at("/my \\files")
+    directory.mkdir()
+    (directory / "marker").touch()
+    vm.api("POST", "/cluster/mapping/dir", id="share", map=["node=n1,path=/my \\files"])
+    vm.call("PUT", "config", virtiofs0="share,cache=metadata,direct-io=1,expose-acl=1")
+    yield directory
+    for pid in daemons(directory):
+        os.kill(pid, signal.SIGKILL)
+
+
+def daemons(directory):
+    """The virtiofsd processes that were started for a directory of this test."""
+    found = []
+    for process in Path("/proc").glob("[0-9]*"):
+        try:
+            argv = (process / "cmdline").read_bytes()
+        except OSError:
+            continue
+        if argv.partition(b"\0")[0].endswith(b"/virtiofsd") and bytes(directory.parent) in argv:
+            found.append(int(process.name))
+    return found
+
+
+def wait_for_release(vm, directory):
+    wait_for(lambda: not daemons(directory), timeout=SECONDS, what="virtiofsd to exit")
+    assert vms_with_records(vm.host.settings) == []
+
+
+def test_directory_is_served_until_the_vm_exits_and_prevents_saving_memory(vm, share):
+    vm.enter("running")
+    assert "1af4:105a" in human_command(vm.host.settings, VMID, "info pci")
+    assert any(Path(f"/proc/{pid}/root/marker").exists() for pid in daemons(share))
+    assert stat.S_IMODE(Path(f"/run/qemu-server/{VMID}.virtiofs0").stat().st_mode) == 0o600
+
+    for path, given in (
+        ("snapshot", {"snapname": "ram", "vmstate": "1"}),
+        ("status/suspend", {"todisk": "1"}),
+    ):
+        with pytest.raises(ApiError, match="the state of virtiofs0 cannot be saved"):
+            vm.call("POST", path, **given)
+    assert (vm.state, "lock" in vm.config.current.values, "ram" in vm.config) == ("running", False, False)
+    vm.call("POST", "snapshot", snapname="disks")
+
+    vm.kill()
+    control.clean_up(vm.host, VMID)
+    wait_for_release(vm, share)
+
+
+def test_failed_start_leaves_no_daemon_and_a_missing_directory_no_vm(vm, share):
+    vm.call("PUT", "config", args="-no-such-option")
+    with pytest.raises(ApiError, match="start failed"):
+        vm.call("POST", "status/start")
+    wait_for_release(vm, share)
+    vm.call("PUT", "config", delete="args")
+    share.rename(share.with_name("moved"))
+    with pytest.raises(ApiError, match=r"'virtiofs0'.*No such file"):
+        vm.call("POST", "status/start")
+    assert vm.state == "stopped"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("machine", ["pc", "q35"])
+@pytest.mark.parametrize("ostype", ["l26", "other"])
+def test_qemu_accepts_the_usb_controllers_and_devices(vm, machine, ostype):
+    """Bus 250 exists only in the fake sysfs, so QEMU takes no device of this machine."""
+    FakeSysfs(vm.host.settings).add_usb("250-1")
+    devices = {"usb0": "250-1", "usb1": "250-1.2,usb3=1", "usb2": "spice"}
+    vm.call("PUT", "config", machine=machine, ostype=ostype, boot="order=usb0", **devices)
+    vm.enter("prelaunch")
+    tree = human_command(vm.host.settings, VMID, "info qtree")
+    assert [key for key in devices if f'id "{key}"' not in tree] == []
