@@ -20,6 +20,7 @@ PROBES: Final = tuple(
         *("disks/list", "disks/smart", "disks/lvm", "disks/lvmthin", "disks/zfs", "disks/zfs/{name}"),
         *("scan/cifs", "scan/iscsi", "scan/lvm", "scan/lvmthin", "scan/nfs", "scan/zfs"),
         *("apt/changelog", "apt/update", "apt/versions"),
+        "hardware/pci/{pci-id-or-mapping}/mdev",
         "query-url-metadata",
     )
 )
@@ -37,6 +38,7 @@ PLACES: Final = {
     "id": "100-0",
     "sid": "vm:100",
     "rule": "none",
+    "pci-id-or-mapping": "none",
     "group": "none",
     "agent": "fence_none",
     "device": "none",
@@ -113,6 +115,20 @@ def right_calls(password: str, console_ticket: str, running: str) -> list[Call]:
         ),
         ("POST /access/openid/auth-url", {}, {"realm": "corp", "redirect-url": "https://node1"}),
         ("POST /access/openid/login", {}, {"state": "s", "code": "c", "redirect-url": "https://node1"}),
+        *(
+            call
+            for kind, entry in (
+                ("pci", "path=01:00,id=8086:1521"),
+                ("usb", "id=0781:5581"),
+                ("dir", "path=/"),
+            )
+            for call in (
+                (f"POST /cluster/mapping/{kind}", {}, {"id": "made", "map": f"node={NODE},{entry}"}),
+                (f"PUT /cluster/mapping/{kind}/{{id}}", {"id": "made"}, {"description": "for a moment"}),
+                (f"GET /cluster/mapping/{kind}/{{id}}", {"id": "made"}, {}),
+                (f"DELETE /cluster/mapping/{kind}/{{id}}", {"id": "made"}, {}),
+            )
+        ),
         ("POST /access/groups", {}, {"groupid": "made"}),
         ("PUT /access/groups/{groupid}", {"groupid": "made"}, {"comment": "for a moment"}),
         ("POST /access/users", {}, {**_DAVE, "password": "a long secret", "groups": "made"}),

@@ -69,6 +69,15 @@ def test_vm_blockers_name_their_cause(cluster, facts, config, in_recovery, in_mi
         assert all(cause in reason for reason in blockers.values())
 
 
+def test_vm_with_a_mapped_device_is_recovered_only_where_the_mapping_has_an_entry(cluster, facts):
+    cluster.files[VM] = b"hostpci0: mapping=gpu\n"
+    cluster.files["mapping/pci.cfg"] = b"gpu\n\tmap node=n2,path=01:00,id=10de:1b80\n"
+    assert facts.blockers("vm:100", recovery=True) == {
+        "n3": "PCI mapping 'gpu' of hostpci0 has no entry for node 'n3'"
+    }
+    assert "while the VM is stopped" in facts.blockers("vm:100", recovery=False)["n2"]
+
+
 @pytest.mark.parametrize(
     ("config", "reason"),
     [
