@@ -1,11 +1,17 @@
 """Resource mappings and hardware lists in the API, who may give devices to a VM, and where it can move."""
 
 import json
+from dataclasses import replace
 
 import pytest
 
+from quorate.api.dispatch.gate import PassToRoot
+from quorate.api.http.protocol import Request, parse_address
+from quorate.node.host import Host
 from quorate.schema import ApiError
+from quorate.storage.disks.claims import read_claims
 from tests.support.fake_sysfs import FakeSysfs
+from tests.unit.api.test_permission_walk import _gate as make_gate
 from tests.unit.api.test_vm_operations import ONE, api as api, refusal, text_of
 
 GPU = "node=n1,path=0000:01:00.0,id=10de:1b80"
@@ -163,7 +169,7 @@ def test_raw_device_is_for_root_alone(vm_admin, key, value):
     assert "only root@pam" in refusal(api, "POST", f"{ONE}/clone", user=BOB, newid="101")
 
 
-def test_vm_may_only_migrate_to_nodes_that_its_mappings_name(api):
+def test_vm_may_only_migrate_to_nodes_that_its_mappings_name(api, kernel):
     nodes = {f"n{number}": {"id": number, "online": 1} for number in (1, 2, 3)}
     members = {"nodename": "n1", "version": 1, "nodelist": nodes}
     (api.settings.mountpoint / ".members").write_text(json.dumps(members))
@@ -173,3 +179,38 @@ def test_vm_may_only_migrate_to_nodes_that_its_mappings_name(api):
     assert (result["allowed_nodes"], result["local_resources"]) == (["n2"], [])
     assert result["not_allowed_nodes"] == {"n3": {"unavailable-resources": ["hostpci0"]}}
     assert result["mapped-resource-info"] == {"hostpci0": {"name": "gpu", "live-migration": 0}}
+    assert result["obstacles"] == []
+    kernel.add_running_vm(100)
+    assert "while the VM is stopped: hostpci0" in api("GET", f"{ONE}/migrate")["obstacles"][0]
+    api("PUT", "/cluster/mapping/pci/gpu", **{"live-migration-capable": True})
+    assert api("GET", f"{ONE}/migrate")["obstacles"] == []
+
+
+def test_check_is_forwarded_to_the_node_that_it_names(tmp_path):
+    gate = replace(make_gate(tmp_path, []), privileged=False)
+
+    def decide(query):
+        request = Request(
+            "GET", f"/api2/json/cluster/mapping/pci?{query}", {"cookie": "PVEAuthCookie=root@pam"}
+        )
+        return gate.decide(request, parse_address(request.path))
+
+    assert decide("check-node=n2").node == "n2"
+    assert [type(decide(query)) for query in ("", "check-node=n1")] == [PassToRoot, PassToRoot]
+    assert decide("check-node=a/b").answer.status == 400
+
+
+def test_disks_behind_a_mapped_controller_count_as_the_vms(api, kernel):
+    """Otherwise they could be wiped while the VM is off."""
+    api("POST", "/cluster/mapping/pci", id="hba", map=[GPU])
+    mount = api.settings.mountpoint
+    (mount / "nodes/n1/qemu-server/100.conf").write_text("hostpci0: mapping=hba\nhostpci1: mapping=gone\n")
+    (mount / ".vmlist").write_text(json.dumps({"ids": {"100": {"node": "n1", "type": "qemu", "version": 1}}}))
+    api.settings.at("/sys/dev/block").mkdir(parents=True)
+    for number, bus in (("8:0", 1), ("8:16", 2)):
+        disk = kernel.add_disk(
+            api.settings.at(f"/sys/devices/pci0000:00/0000:0{bus}:00.0"), f"sd{bus}", number
+        )
+        api.settings.at(f"/sys/dev/block/{number}").symlink_to(disk)
+    claims = read_claims(Host(settings=api.settings, node="n1"), dict.fromkeys(["8:0", "8:16"]))
+    assert claims.guests == {"8:0": [(100, "hostpci0")]}

@@ -55,9 +55,13 @@ def mapping_blockers(conf: Mapping[str, str], mappings: Mappings, node: str, *, 
         f"{used[key].kind.label} mapping '{used[key].name}' of {key} has no entry for node '{node}'"
         for key in unavailable_resources(conf, mappings, node)
     ]
-    if live and (keys := offline_only_resources(conf, mappings)):
-        reasons.append(f"mapped devices can only move while the VM is stopped: {', '.join(keys)}")
-    return reasons
+    return [*reasons, *(live_blockers(conf, mappings) if live else ())]
+
+
+def live_blockers(conf: Mapping[str, str], mappings: Mappings) -> list[str]:
+    """Return why the VM's mapped devices keep it from migrating live to any node."""
+    keys = offline_only_resources(conf, mappings)
+    return [f"mapped devices can only move while the VM is stopped: {', '.join(keys)}"] if keys else []
 
 
 def unsavable_devices(conf: Mapping[str, str]) -> list[str]:

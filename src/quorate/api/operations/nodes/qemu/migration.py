@@ -31,6 +31,7 @@ from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.situation import Situation, check_target
 from quorate.guests.node_actions import LocalMover
 from quorate.guests.qemu.passthrough.mobility import (
+    live_blockers,
     mapped_resources,
     offline_only_resources,
     unavailable_resources,
@@ -97,7 +98,7 @@ def _preconditions(ctx: Context, node: str, vmid: str, target: str | None = None
             for key, (_, name) in mapped.items()
         },
         "has-dbus-vmstate": 0,
-        "obstacles": list(plan.refused),
+        "obstacles": [*plan.refused, *(live_blockers(conf, situation.mappings) if situation.running else ())],
         **({"dependent-ha-resources": dependent} if dependent else {}),
     }
 
@@ -294,7 +295,9 @@ OPERATIONS: Final = [
                 "has-dbus-vmstate": Integer(
                     description="Always 0: tracked connections are not migrated.", enum=(0,)
                 ),
-                "obstacles": Array(items=String(), description="Disks that cannot be migrated, and why."),
+                "obstacles": Array(
+                    items=String(), description="Disks and devices that cannot move, and why."
+                ),
             }
         ),
         permission=_PERMISSION,
