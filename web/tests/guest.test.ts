@@ -51,6 +51,7 @@ describe("the form of a VM", () => {
 it("says what a node lacks", () => {
   expect(lackOf({ unavailable_storages: ["nas", "san"] })).toBe("no storage nas, san");
   expect(lackOf({ offline: 1, unavailable_storages: ["nas"] })).toBe("offline; no storage nas");
+  expect(lackOf({ "unavailable-resources": ["hostpci0"] })).toBe("no mapped device for hostpci0");
   const blockers = [{ sid: "vm:101", cause: "resource-affinity" }, { sid: "vm:100", cause: "node-affinity" }];
   expect(lackOf({ "blocking-ha-resources": blockers })).toBe("an HA rule keeps it apart from vm:101; an HA rule keeps vm:100 off it");
 });

@@ -49,6 +49,11 @@ export type FenceOption = Row<ResultOf<"GET", "/cluster/ha/fencing/agents/{agent
 export type NotificationTarget = Row<ResultOf<"GET", "/cluster/notifications/targets">>;
 export type Matcher = Row<ResultOf<"GET", "/cluster/notifications/matchers">>;
 
+/** Those of PCI devices have every field of the other kinds. */
+export type ResourceMapping = Row<ResultOf<"GET", "/cluster/mapping/pci">>;
+export type PciDevice = Row<ResultOf<"GET", "/nodes/{node}/hardware/pci">>;
+export type UsbDevice = Row<ResultOf<"GET", "/nodes/{node}/hardware/usb">>;
+
 export type User = Row<ResultOf<"GET", "/access/users">>;
 export type Token = Row<NonNullable<User["tokens"]>>;
 export type Group = Row<ResultOf<"GET", "/access/groups">>;

@@ -15,6 +15,7 @@ const Cluster = lazy(() => import("./Cluster"));
 const Options = lazy(() => import("./Options"));
 const HighAvailability = lazy(() => import("../ha/HighAvailability"));
 const Storages = lazy(() => import("../storage/Storages"));
+const Mappings = lazy(() => import("../mappings/Mappings"));
 const Notifications = lazy(() => import("../notifications/Notifications"));
 const Users = lazy(() => import("../access/Users"));
 const Tokens = lazy(() => import("../access/Tokens"));
@@ -36,6 +37,7 @@ export function DatacenterPage({ tab, live }: { tab: string; live: Live }): Reac
     tabs.push(["storage", "Storage", () => <Storages live={live} />]);
   }
   if (["Mapping.Audit", "Mapping.Modify", "Mapping.Use"].some((privilege) => may("mapping", privilege))) {
+    tabs.push(["mappings", "Mappings", () => <Mappings live={live} />]);
     tabs.push(["notifications", "Notifications", () => <Notifications />]);
   }
   tabs.push(["tasks", "Tasks", () => <TaskList live={live} />]);

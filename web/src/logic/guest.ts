@@ -113,6 +113,7 @@ export function lackOf(reasons: unknown): string {
       return blockers.map(({ sid, cause }) => (cause === "node-affinity" ? `an HA rule keeps ${sid} off it` : `an HA rule keeps it apart from ${sid}`)).join("; ");
     }
     const list = Array.isArray(names) ? names.join(", ") : String(names);
+    if (what === "unavailable-resources") return `no mapped device for ${list}`;
     return what === "unavailable_storages" ? `no storage ${list}` : `${what.replaceAll(/[_-]/g, " ")}: ${list}`;
   });
   return texts.join("; ");

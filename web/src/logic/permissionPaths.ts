@@ -2,7 +2,7 @@
 
 import type { Resource } from "../api/model";
 
-const AREAS = ["/", "/access", "/access/groups", "/nodes", "/pool", "/storage", "/vms"];
+const AREAS = ["/", "/access", "/access/groups", "/mapping", "/mapping/dir", "/mapping/pci", "/mapping/usb", "/nodes", "/pool", "/storage", "/vms"];
 
 /** The areas, then everything that there is in them; a guest also by its name. */
 export function permissionPaths(resources: readonly Resource[]): { value: string; label?: string }[] {
