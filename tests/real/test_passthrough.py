@@ -3,10 +3,13 @@
 import os
 import signal
 import stat
+import subprocess
 from pathlib import Path
 
 import pytest
 
+from lab.base import ensure_base
+from lab.machine_qemu import ensure_debian_kernel
 from lab.waiting import wait_for
 from quorate.guests.qemu import control
 from quorate.guests.qemu.monitor import human_command
@@ -17,6 +20,18 @@ from tests.real.support_vm import SECONDS, VMID, api as api, vm as vm
 from tests.support.fake_sysfs import FakeSysfs
 
 pytestmark = [pytest.mark.real, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
+
+BUILD_INITRD = """
+mkdir -p guest/mnt; cp "$2/usr/bin/busybox" guest; cd guest
+echo '#!/busybox sh' > init; chmod 755 init
+modprobe -d "$1" -S "$(ls "$1/lib/modules")" -C /dev/null --show-depends -a virtio_pci virtiofs |
+while read -r _ module _; do cp "$module" .; echo "/busybox insmod /${module##*/}" >> init; done
+echo '/busybox mount -t virtiofs share /mnt' >> init
+echo '/busybox cp /mnt/marker /mnt/new && /busybox mv /mnt/new /mnt/copy' >> init
+echo '/busybox sleep 3600' >> init
+find . | ./busybox cpio -o -H newc > ../initrd
+"""
+"""A guest that copies a file within the shared directory. $1: the kernel's directory, $2: a Debian root."""
 
 
 @pytest.fixture
@@ -96,3 +111,18 @@ def test_qemu_accepts_the_usb_controllers_and_devices(vm, machine, ostype):
     vm.enter("prelaunch")
     tree = human_command(vm.host.settings, VMID, "info qtree")
     assert [key for key in devices if f'id "{key}"' not in tree] == []
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+def test_linux_guest_reads_and_writes_the_shared_directory(vm, share, tmp_path):
+    kernel = ensure_debian_kernel()
+    subprocess.run(["sh", "-ec", BUILD_INITRD, "sh", kernel, ensure_base()], cwd=tmp_path, check=True)
+    (share / "marker").write_text("from the node\n")
+    boot = f"-kernel {kernel}/vmlinuz -initrd {tmp_path}/initrd -append 'mitigations=off cryptomgr.notests'"
+    vm.call("PUT", "config", memory="256", ostype="l26", args=boot)
+    vm.call("POST", "status/start")
+    wait_for((share / "copy").exists, timeout=600, what="the guest to write its copy")
+    assert (share / "copy").read_text() == "from the node\n"
+    vm.call("POST", "status/stop")
+    wait_for_release(vm, share)
