@@ -214,3 +214,10 @@ def test_disks_behind_a_mapped_controller_count_as_the_vms(api, kernel):
         api.settings.at(f"/sys/dev/block/{number}").symlink_to(disk)
     claims = read_claims(Host(settings=api.settings, node="n1"), dict.fromkeys(["8:0", "8:16"]))
     assert claims.guests == {"8:0": [(100, "hostpci0")]}
+
+
+def test_setting_a_mapping_that_the_node_lacks_warns_at_once(vm_admin, capsys):
+    vm_admin("POST", "/cluster/mapping/pci", id="gpu", map=[GPU])
+    vm_admin("PUT", f"{ONE}/config", hostpci0="mapping=gpu", hostpci1="mapping=gup")
+    warnings = [line for line in "".join(capsys.readouterr()).splitlines() if "will not start" in line]
+    assert ["'gup' of hostpci1" in line for line in warnings] == [True]

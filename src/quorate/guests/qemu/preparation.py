@@ -27,8 +27,10 @@ from quorate.guests.qemu.host_cpu import with_cpu_facts
 from quorate.guests.qemu.installed import qemu_version
 from quorate.guests.qemu.node_checks import check_on_node
 from quorate.guests.qemu.options.text import styled_tags
+from quorate.guests.qemu.passthrough.mobility import mapped_resources, mapping_blockers
 from quorate.guests.qemu.validation import check_values, missing_boot_devices
 from quorate.node.host import Host
+from quorate.node.mappings import read_mappings
 
 
 def prepare_new(host: Host, values: Mapping[str, str]) -> dict[str, str]:
@@ -83,6 +85,9 @@ def warn_about_start(host: Host, vmid: int, conf: Mapping[str, str]) -> None:
         build(vmid, conf, with_cpu_facts(host, node))
     except CommandLineError as err:
         host.out.warning(f"VM {vmid} will not start until this is fixed: {err}")
+    if mapped_resources(conf):
+        for reason in mapping_blockers(conf, read_mappings(host.cfs), host.node, live=False):
+            host.out.warning(f"VM {vmid} will not start until this is fixed: {reason}")
 
 
 def _check_on_node(host: Host, values: Mapping[str, str], before: Mapping[str, str]) -> None:
