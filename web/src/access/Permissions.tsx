@@ -20,12 +20,15 @@ const KINDS = [
   ["token", "API token"],
 ] as const;
 
-export default function Permissions(): ReactElement {
+/** With `path`: only the permissions on that object, for its own page. */
+export default function Permissions({ path }: { path?: string }): ReactElement {
   const acl = usePolled("/access/acl", {}, 15, ["access"]);
   const [isAdding, setAdding] = useState(false);
   const [removing, setRemoving] = useState<AclEntry>();
   const rights = useRights();
-  const seesAll = rights.on("/access", "Sys.Audit") || rights.on("/", "Permissions.Modify");
+  const mayAdd = path === undefined ? rights.within("/", "Permissions.Modify") : rights.on(path, "Permissions.Modify");
+  const seesAll = (path !== undefined && mayAdd) || rights.on("/access", "Sys.Audit") || rights.on("/", "Permissions.Modify");
+  const none = path === undefined ? "No permission is given yet; root@pam may do everything." : `No permission is given on ${path} itself; inherited ones still apply.`;
   const close = (): void => {
     setAdding(false);
     setRemoving(undefined);
@@ -34,16 +37,16 @@ export default function Permissions(): ReactElement {
   return (
     <>
       <div className="q-buttons">
-        {rights.within("/", "Permissions.Modify") && <Button onClick={() => setAdding(true)}>Add permission</Button>}
+        {mayAdd && <Button onClick={() => setAdding(true)}>Add permission</Button>}
       </div>
       <Failure failure={acl.failure} title="The permissions could not be read" />
       <DataTable
         label="Permissions"
-        rows={rights.isKnown ? acl.data : undefined}
+        rows={rights.isKnown ? acl.data?.filter((row) => path === undefined || row.path === path) : undefined}
         hasFailed={acl.failure !== undefined}
         rowKey={(row) => `${row.path} ${row.type} ${row.ugid} ${row.roleid}`}
         rowName={(row) => `${row.roleid} of ${row.ugid} on ${row.path}`}
-        empty={seesAll ? "No permission is given yet; root@pam may do everything." : "You may not see the permissions."}
+        empty={seesAll ? none : "You may not see the permissions."}
         columns={[
           { label: "Path", show: (row) => row.path, by: (row) => row.path },
           { label: "Kind", show: (row) => KINDS.find(([kind]) => kind === row.type)?.[1] ?? row.type },
@@ -53,7 +56,7 @@ export default function Permissions(): ReactElement {
         ]}
         actions={(row) => (rights.on(row.path, "Permissions.Modify") ? [{ title: "Remove", onClick: () => setRemoving(row) }] : [])}
       />
-      {isAdding && <AddDialog onClose={close} />}
+      {isAdding && <AddDialog fixedPath={path} onClose={close} />}
       {removing && (
         <DeleteDialog
           what={`the role ${removing.roleid} of ${removing.ugid} on ${removing.path}`}
@@ -72,12 +75,12 @@ export default function Permissions(): ReactElement {
   );
 }
 
-function AddDialog({ onClose }: { onClose: () => void }): ReactElement {
+function AddDialog({ fixedPath, onClose }: { fixedPath: string | undefined; onClose: () => void }): ReactElement {
   const roles = usePolled("/access/roles", {});
   const users = usePolled("/access/users", { full: 1 });
   const groups = usePolled("/access/groups", {});
-  const resources = usePolled("/cluster/resources", {});
-  const [path, setPath] = useState("/");
+  const resources = usePolled(fixedPath === undefined ? "/cluster/resources" : null, {});
+  const [path, setPath] = useState(fixedPath ?? "/");
   const [kind, setKind] = useState<AclEntry["type"]>("user");
   const [who, setWho] = useState("");
   const [role, setRole] = useState("PVEAuditor");
@@ -108,7 +111,8 @@ function AddDialog({ onClose }: { onClose: () => void }): ReactElement {
             value={path}
             onChange={setPath}
             isRequired
-            autoFocus
+            autoFocus={fixedPath === undefined}
+            isReadOnly={fixedPath !== undefined}
             suggestions={permissionPaths(resources.data ?? [])}
             fault={errors["path"]}
           />

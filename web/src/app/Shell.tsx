@@ -10,7 +10,8 @@ import { DatacenterPage } from "../datacenter/DatacenterPage";
 import { Boundary } from "../shared/Boundary";
 import { lazy, loadAllParts } from "../shared/lazy";
 import { Head } from "./Head";
-import { TasksContext } from "./tasksContext";
+import { TaskNotice, type Notice } from "./TaskNotice";
+import { TasksContext, type NoticeOptions } from "./tasksContext";
 import { Tree } from "./Tree";
 import { useRoute } from "./useRoute";
 
@@ -28,7 +29,15 @@ export function Shell({ session }: { session: Session }): ReactElement {
   const [task, setTask] = useState<{ upid: string; laterNode: string | undefined }>();
   const [isNarrow, setNarrow] = useState(() => innerWidth < NARROW);
   const [isTreeOpen, setTreeOpen] = useState(!isNarrow);
-  const tasks = useMemo(() => ({ open: (upid: string, laterNode?: string) => setTask({ upid, laterNode }) }), []);
+  const [notices, setNotices] = useState<readonly Notice[]>([]);
+  const tasks = useMemo(
+    () => ({
+      open: (upid: string, laterNode?: string) => setTask({ upid, laterNode }),
+      notify: (upid: string, options: NoticeOptions = {}) => setNotices((before) => [...before, { upid, ...options }]),
+    }),
+    [],
+  );
+  const removeNotice = useCallback((upid: string) => setNotices((before) => before.filter((notice) => notice.upid !== upid)), []);
   const chosen = useCallback(() => {
     if (isNarrow) setTreeOpen(false);
   }, [isNarrow]);
@@ -104,6 +113,11 @@ export function Shell({ session }: { session: Session }): ReactElement {
         <Boundary what="The list of tasks">
           <Suspense fallback={null}>{live.ready && <BottomPanel live={live} />}</Suspense>
         </Boundary>
+        <section className="q-notices" aria-label="Notices" aria-live="polite">
+          {notices.map((notice) => (
+            <TaskNotice key={notice.upid} {...notice} onDone={removeNotice} />
+          ))}
+        </section>
         {task && (
           <Boundary key={task.upid} what="The task's log" onClose={closeTask}>
             <Suspense fallback={null}>

@@ -1,20 +1,25 @@
-/* Datacenter, nodes and guests with their live state; arrows, Home and End move, Enter opens. A right click, or the
+/* Datacenter, nodes, guests, storages and pools with their live state; arrows, Home and End move, Enter opens. A right click, or the
    menu key, shows what can be done. */
 
 import { SearchInput } from "@patternfly/react-core";
 import AngleDownIcon from "@patternfly/react-icons/dist/esm/icons/angle-down-icon";
 import AngleRightIcon from "@patternfly/react-icons/dist/esm/icons/angle-right-icon";
-import { Suspense, useCallback, useEffect, useRef, useState, type KeyboardEvent, type ReactElement } from "react";
+import { Suspense, useCallback, useEffect, useLayoutEffect, useMemo, useRef, useState, type KeyboardEvent, type ReactElement } from "react";
 
 import type { Live } from "../api/live";
 import type { Route } from "../logic/route";
-import { formatRoute } from "../logic/route";
+import { formatRoute, resourceId } from "../logic/route";
 import { treeItems, visibleItems, type TreeItem } from "../logic/tree";
 import { Boundary } from "../shared/Boundary";
 import { lazy } from "../shared/lazy";
+import { ResourceIcon } from "./ResourceIcon";
 import type { Place } from "./TreeMenu";
+import { useRowWindow } from "./useRowWindow";
 
 const TreeMenu = lazy(async () => ({ default: (await import("./TreeMenu")).TreeMenu }));
+
+/** All rows have this height, so that only those in view need to be rendered. */
+const ROW_REM = 2.125;
 
 interface Props {
   live: Live;
@@ -28,12 +33,22 @@ export function Tree({ live, route, onChoose }: Props): ReactElement {
   const [focus, setFocus] = useState<string>();
   const [menu, setMenu] = useState<Place>();
   const closeMenu = useCallback(() => setMenu(undefined), []);
-  const list = useRef<HTMLUListElement>(null);
+  const list = useRef<HTMLDivElement>(null);
+  const pendingFocus = useRef<string>(undefined);
 
-  const items = treeItems(live.members, live.resources, live.isOld);
-  const visible = visibleItems(items, toggled, filter);
-  const present = placeOf(route);
+  const items = useMemo(() => treeItems(live.members, live.resources, live.isOld), [live.members, live.resources, live.isOld]);
+  const visible = useMemo(() => visibleItems(items, toggled, filter), [items, toggled, filter]);
+  const present = resourceId(route);
   const stop = [focus, present].find((id) => visible.some((item) => item.id === id)) ?? visible[0]?.id;
+
+  // These two exist even when they are scrolled out of view, so that they can be focused and scrolled to
+  const pinned = [stop, present].map((id) => visible.findIndex((item) => item.id === id));
+  const rows = useRowWindow(list, visible.length, ROW_REM, pinned);
+  const rendered = rows.map((index) => [visible[index] as TreeItem, index] as const);
+  useLayoutEffect(() => {
+    if (pendingFocus.current !== undefined) rowOf(list.current, pendingFocus.current)?.focus();
+    pendingFocus.current = undefined;
+  }, [focus]);
 
   const isShown = visible.some((item) => item.id === present);
   useEffect(() => {
@@ -49,8 +64,8 @@ export function Tree({ live, route, onChoose }: Props): ReactElement {
   };
   const moveTo = (item: TreeItem | undefined): void => {
     if (!item) return;
+    pendingFocus.current = item.id;
     setFocus(item.id);
-    rowOf(list.current, item.id)?.focus();
   };
   const onKey = (event: KeyboardEvent, item: TreeItem): void => {
     const at = visible.indexOf(item);
@@ -87,56 +102,58 @@ export function Tree({ live, route, onChoose }: Props): ReactElement {
       {live.resources.length > 12 && (
         <SearchInput
           aria-label="Find in the tree"
-          placeholder="Find"
+          placeholder="Filter"
           value={filter}
           onChange={(_, value) => setFilter(value)}
           onClear={() => setFilter("")}
         />
       )}
-      <ul role="tree" aria-label="Resources" ref={list}>
-        {visible.map((item) => (
-          <li key={item.id} role="none">
-            <a
-              role="treeitem"
-              href={formatRoute(item.route)}
-              data-id={item.id}
-              aria-level={item.level}
-              aria-expanded={item.isOpen}
-              aria-selected={item.id === present}
-              aria-current={item.id === present ? "page" : undefined}
-              tabIndex={item.id === stop ? 0 : -1}
-              className={`q-tree-item q-level-${item.level}`}
-              onKeyDown={(event) => onKey(event, item)}
-              onFocus={() => setFocus(item.id)}
-              onClick={onChoose}
-              onContextMenu={(event) => {
-                if (item.level === 1) return;
-                event.preventDefault();
-                const row = event.currentTarget.getBoundingClientRect();
-                // The menu key has no pointer
-                const isPointed = event.clientX !== 0 || event.clientY !== 0;
-                setMenu({ id: item.id, x: isPointed ? event.clientX : row.left + 24, y: isPointed ? event.clientY : row.bottom, opened: event.timeStamp });
-              }}
-            >
-              <span
-                className="q-tree-toggle"
-                aria-hidden="true"
-                onClick={(event) => {
-                  if (item.isOpen === undefined || item.level === 1) return;
+      <div className="q-tree-rows" ref={list}>
+        <ul role="tree" aria-label="Resources" style={{ height: `${visible.length * ROW_REM}rem` }}>
+          {rendered.map(([item, index]) => (
+            <li key={item.id} role="none" style={{ top: `${index * ROW_REM}rem`, height: `${ROW_REM}rem` }}>
+              <a
+                role="treeitem"
+                href={formatRoute(item.route)}
+                data-id={item.id}
+                aria-level={item.level}
+                aria-expanded={item.isOpen}
+                aria-selected={item.id === present}
+                aria-current={item.id === present ? "page" : undefined}
+                tabIndex={item.id === stop ? 0 : -1}
+                className={`q-tree-item q-level-${item.level}`}
+                onKeyDown={(event) => onKey(event, item)}
+                onFocus={() => setFocus(item.id)}
+                onClick={onChoose}
+                onContextMenu={(event) => {
+                  if (item.kind === "datacenter" || item.kind === "storage" || item.kind === "pool") return;
                   event.preventDefault();
-                  event.stopPropagation();
-                  toggle(item.id);
+                  const row = event.currentTarget.getBoundingClientRect();
+                  // The menu key has no pointer
+                  const isPointed = event.clientX !== 0 || event.clientY !== 0;
+                  setMenu({ id: item.id, x: isPointed ? event.clientX : row.left + 24, y: isPointed ? event.clientY : row.bottom, opened: event.timeStamp });
                 }}
               >
-                {item.isOpen !== undefined && item.level > 1 && (item.isOpen ? <AngleDownIcon /> : <AngleRightIcon />)}
-              </span>
-              <span className={`q-dot q-dot-${item.state}`} aria-hidden="true" />
-              <span className="q-tree-label">{item.label}</span>
-              {item.word !== "" && <span className="q-tree-word">{item.word}</span>}
-            </a>
-          </li>
-        ))}
-      </ul>
+                <span
+                  className="q-tree-toggle"
+                  aria-hidden="true"
+                  onClick={(event) => {
+                    if (item.isOpen === undefined || item.level === 1) return;
+                    event.preventDefault();
+                    event.stopPropagation();
+                    toggle(item.id);
+                  }}
+                >
+                  {item.isOpen !== undefined && item.level > 1 && (item.isOpen ? <AngleDownIcon /> : <AngleRightIcon />)}
+                </span>
+                <ResourceIcon item={item} />
+                <span className="q-tree-label">{item.label}</span>
+                {item.word !== "" && <span className="q-tree-word">{item.word}</span>}
+              </a>
+            </li>
+          ))}
+        </ul>
+      </div>
       {menu && (
         <Boundary key={menu.opened} what="The menu" onClose={closeMenu}>
           <Suspense fallback={null}>
@@ -150,9 +167,4 @@ export function Tree({ live, route, onChoose }: Props): ReactElement {
 
 function rowOf(list: HTMLElement | null, id: string): HTMLElement | null | undefined {
   return list?.querySelector<HTMLElement>(`[data-id="${CSS.escape(id)}"]`);
-}
-
-function placeOf(route: Route): string {
-  if (route.place === "node") return `node/${route.node}`;
-  return route.place === "guest" ? route.id : "datacenter";
 }

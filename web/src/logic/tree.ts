@@ -5,12 +5,15 @@ import type { Route } from "./route";
 
 export interface TreeItem {
   id: string;
-  /** 1 datacenter, 2 node, 3 guest. */
+  kind: "datacenter" | "node" | "guest" | "template" | "storage" | "pool";
+  /** 1 datacenter, 2 node or pool, 3 guest or storage. */
   level: number;
   label: string;
   state: "good" | "bad" | "off" | "unknown";
   /** The state in a word; empty for the datacenter. */
   word: string;
+  /** A guest's tags as its config has them. */
+  tags?: string | undefined;
   /** Undefined: nothing below it. */
   isOpen?: boolean;
   route: Route;
@@ -22,43 +25,56 @@ const OPEN_BELOW = 60;
 /** All rows in order; nodes carry `isOpen` as they start. `isOld`: nobody knows the states any more. */
 export function treeItems(members: readonly NodeEntry[], resources: readonly Resource[], isOld = false): TreeItem[] {
   const items = itemsOf(members, resources);
-  return isOld ? items.map((item) => ({ ...item, state: "unknown", word: item.word && "unknown" })) : items;
+  return isOld ? items.map((item) => (item.kind === "pool" ? item : { ...item, state: "unknown", word: item.word && "unknown" })) : items;
 }
 
 function itemsOf(members: readonly NodeEntry[], resources: readonly Resource[]): TreeItem[] {
   const guests = new Map<string, Resource[]>();
+  const storages = new Map<string, Resource[]>();
+  const pools: string[] = [];
   const nodes = new Map<string, string>();
   for (const resource of resources) {
+    if (resource.type === "pool" && resource.pool) pools.push(resource.pool);
+    if (resource.type === "storage" && resource.node) append(storages, resource.node, resource);
     if (resource.type === "node" && resource.node) nodes.set(resource.node, resource.status ?? "unknown");
-    if (resource.vmid === undefined || !resource.node) continue;
-    const list = guests.get(resource.node);
-    if (list) list.push(resource);
-    else guests.set(resource.node, [resource]);
+    if (resource.vmid !== undefined && resource.node) append(guests, resource.node, resource);
   }
   // The membership is newer than the usage data: a node whose data has not come yet is online all the same
   for (const member of members) nodes.set(member.name, member.online ? "online" : "offline");
   for (const name of guests.keys()) if (isRemoved(name, members, resources)) nodes.set(name, "removed");
   const open = resources.length < OPEN_BELOW * 2;
   const items: TreeItem[] = [
-    { id: "datacenter", level: 1, label: "Datacenter", state: datacenterState(nodes), word: "", isOpen: true, route: { place: "datacenter", tab: "summary" } },
+    { id: "datacenter", kind: "datacenter", level: 1, label: "Datacenter", state: datacenterState(nodes), word: "", isOpen: true, route: { place: "datacenter", tab: "summary" } },
   ];
   for (const name of [...nodes.keys()].sort(byNumber)) {
     const own = guests.get(name) ?? [];
+    const ownStorages = storages.get(name) ?? [];
     const status = nodes.get(name) ?? "unknown";
     const item: TreeItem = {
       id: `node/${name}`,
+      kind: "node",
       level: 2,
       label: name,
       state: status === "online" ? "good" : status === "offline" ? "bad" : "unknown",
       word: status,
       route: { place: "node", node: name, tab: "summary" },
     };
-    if (own.length > 0) item.isOpen = open && own.length <= OPEN_BELOW;
+    if (own.length + ownStorages.length > 0) item.isOpen = open && own.length <= OPEN_BELOW;
     items.push(item);
     own.sort((one, other) => (one.vmid ?? 0) - (other.vmid ?? 0));
     for (const guest of own) items.push(guestItem(guest));
+    for (const storage of ownStorages) items.push(storageItem(name, storage));
+  }
+  for (const pool of pools.sort(byNumber)) {
+    items.push({ id: `/pool/${pool}`, kind: "pool", level: 2, label: pool, state: "off", word: "pool", route: { place: "pool", pool, tab: "summary" } });
   }
   return items;
+}
+
+function append(lists: Map<string, Resource[]>, node: string, resource: Resource): void {
+  const list = lists.get(node);
+  if (list) list.push(resource);
+  else lists.set(node, [resource]);
 }
 
 /** Files of guests outlive the node that was removed: who looks for them finds them below its name. */
@@ -77,7 +93,8 @@ export function visibleItems(items: readonly TreeItem[], toggled: ReadonlySet<st
     const next = item.isOpen === undefined || item.level === 1 ? item : { ...item, isOpen: wanted !== "" || item.isOpen !== toggled.has(item.id) };
     if (item.level === 2) isOpen = next.isOpen ?? false;
     if (item.level === 3 && !isOpen) continue;
-    if (wanted !== "" && item.level === 3 && !item.label.toLowerCase().includes(wanted)) continue;
+    const isFiltered = wanted !== "" && (item.level === 3 || item.kind === "pool");
+    if (isFiltered && !`${item.label} ${item.tags ?? ""}`.toLowerCase().includes(wanted)) continue;
     shown.push(next);
   }
   return shown;
@@ -88,11 +105,27 @@ function guestItem(guest: Resource): TreeItem {
   const state = guest.status === "running" ? "good" : guest.status === "stopped" ? "off" : "unknown";
   return {
     id: guest.id,
+    kind: guest.template ? "template" : "guest",
+    tags: guest.tags,
     level: 3,
     label: `${guest.vmid ?? ""}${name}`,
     state,
     word: guest.template ? "template" : (guest.status ?? "unknown"),
     route: { place: "guest", id: guest.id, tab: "summary" },
+  };
+}
+
+function storageItem(node: string, { id, storage = "", status, disk, maxdisk }: Resource): TreeItem {
+  const isAvailable = status === "available";
+  const usage = maxdisk ? `${Math.round((100 * (disk ?? 0)) / maxdisk)} % used` : "available";
+  return {
+    id,
+    kind: "storage",
+    level: 3,
+    label: storage,
+    state: isAvailable ? "good" : "unknown",
+    word: isAvailable ? usage : "unknown",
+    route: { place: "storage", node, storage, tab: "summary" },
   };
 }
 
