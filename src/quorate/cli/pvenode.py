@@ -122,7 +122,7 @@ def _with_dry_run(settings: Settings, command: Command) -> Command:
 
         if not params.pop("dry-run", False):
             return command.run(params)
-        given = {key: params[key] for key in ("name", "iface") if key in params}
+        given = {key: value for key, value in params.items() if key != "timeout"}
         plan: Any = call(
             settings, _BY_NAME["GET /nodes/{node}/management-bridge"], {**given, "node": local_node()}
         )
