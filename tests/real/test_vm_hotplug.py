@@ -309,14 +309,16 @@ def test_vcpus_and_memory_modules_survive_a_saved_state(vm, guest, monkeypatch, 
     guest.set(vcpus="2", memory="2560")
     assert (guest.pending, size()) == (set(), (2, 2560))
     guest.assert_survives_hibernation()
-    guest.set(vcpus="1", memory="2048")
-    assert (guest.pending, size()) == (set(), (1, 2048))
+    guest.set(vcpus="1", memory="2048")  # emulation crashes at the next memory change after losing a vCPU
+    assert (guest.pending, size()) == ({"vcpus"}, (2, 2048))
+    guest.set(revert="vcpus", memory="2560")
+    guest.set(memory="2048")
 
     monkeypatch.setattr(process, "UNPLUG_TIMEOUT", 0.0)
     assert "the guest has not released 'dimm1'" in refusal(vm, memory="1024")
     guest.grant_requests()
     guest.assert_survives_hibernation(after_reconciling=True)
-    assert (current(vm)["memory"], guest.pending, size()) == ("1536", {"memory"}, (1, 1536))
+    assert (current(vm)["memory"], guest.pending, size()) == ("1536", {"memory"}, (2, 1536))
 
 
 @pytest.mark.long

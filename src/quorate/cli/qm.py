@@ -117,6 +117,7 @@ def _own_commands(settings: Settings) -> Iterator[Command]:
         "reconcile",
         "Make a running VM's config and devices agree after an unfinished hot-plug.",
         _reconcile,
+        ("vmid",),
         **{"warn-only": lenient},
     )
     seconds = Integer(description="Seconds to wait. Default: without limit.", minimum=1, optional=True)

@@ -280,6 +280,7 @@ def test_late_unplug_is_recorded_or_undone(change, is_reverted):
         ({}, "hotplug", "network,disk", "started with"),
         ({}, "balloon", "0", "balloon device"),
         ({}, "vcpus", "5", "vcpus"),
+        ({"kvm": "0"}, "vcpus", "2", "without KVM"),
         ({}, "memory", "2100", "memory"),
     ],
 )

@@ -78,7 +78,7 @@ def hardware_of(vm: Vm) -> Hardware:
             parts.append(Part(_KINDS[type(item)], item.id, item.qmp_arguments()))
         else:
             fixed += [f"{item.name}={item.value}"] if isinstance(item, MachineProperty) else item.argv()
-    return Hardware(tuple(parts), tuple(fixed), tuple(vm.usage.unused()))
+    return Hardware(tuple(parts), tuple(fixed), tuple(vm.usage.unused()), vm.kvm)
 
 
 def _lenient(look_up: Callable[[str], T], fallback: Callable[[str], T]) -> Callable[[str], T]:

@@ -78,6 +78,7 @@ class Hardware:
     parts: tuple[Part, ...]
     fixed: tuple[str, ...] = ()
     unused: tuple[str, ...] = ()
+    kvm: bool = True
 
     def find(self, kind: Kind, part_id: str) -> Part | None:
         return next((part for part in self.parts if part.name == (kind, part_id)), None)

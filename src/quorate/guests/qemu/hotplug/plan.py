@@ -206,6 +206,9 @@ def _check_part(step: Step, part: Part) -> None:
         )
     if part.needs_guest and not is_true(step.old.get("acpi", "1")):
         raise DeferredError("hot-plug needs ACPI")
+    if step.key == "vcpus" and step.action is Action.UNPLUG and not larger.kvm:
+        # QEMU 7.2 then crashes at the next change of the guest's memory map.
+        raise DeferredError("without KVM, QEMU cannot remove a vCPU safely")
     if part.id.startswith("usb"):
         controller = larger.find(Kind.DEVICE, part.parent)
         if controller is None or controller.driver != "qemu-xhci":

@@ -229,9 +229,10 @@ class Process:
 
 @contextmanager
 def _clean_failure(*also: type[Exception]) -> Iterator[None]:
+    errors = (RefusedError, StorageError, BridgeError, *also)
     try:
         yield
-    except (RefusedError, StorageError, BridgeError, *also) as err:
+    except errors as err:
         raise StepError(str(err)) from err
 
 
