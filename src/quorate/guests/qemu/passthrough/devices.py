@@ -38,8 +38,8 @@ T = TypeVar("T")
 
 def host_devices(vm: Vm) -> Iterator[Item]:
     """Yield the PCI and USB devices, with the USB controllers that they need. Raises CommandLineError."""
-    for number, option in _options(vm, Kind.PCI, parse_hostpci, HOSTPCI_COUNT).items():
-        yield from _pci_devices(vm, number, option)
+    for number, hostpci in _options(vm, Kind.PCI, parse_hostpci, HOSTPCI_COUNT).items():
+        yield from _pci_devices(vm, number, hostpci)
     options = _options(vm, Kind.USB, parse_usb, USB_COUNT)
     if any(uses_xhci(vm) or option.usb3 for option in options.values()):
         yield xhci_controller(vm)

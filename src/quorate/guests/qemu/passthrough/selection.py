@@ -200,7 +200,7 @@ class _PciCheck:
 
 
 def _isolated_group(functions: list[pci.PciDevice]) -> list[pci.PciDevice]:
-    members = {}
+    members: dict[str, pci.PciDevice] = {}
     for function in functions:
         if function.is_bridge:
             raise DeviceError(f"PCI device {function.address} is a bridge: name the device behind it")
