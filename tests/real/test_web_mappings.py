@@ -16,6 +16,9 @@ def test_mappings_are_added_from_the_nodes_devices_checked_and_removed(host, roo
     gpu = kernel.add_pci("0000:01:00.0", "10de:1b80", group=1)
     kernel.add_pci("0000:01:00.1", "10de:10f0", group=1)
     kernel.add_usb("1-2")
+    visitor.answer(
+        "/cluster/resources*", [{"id": "node/n", "type": "node", "node": host.node, "status": "online"}]
+    )
     visitor.open("datacenter/mappings")
 
     dialog = open_dialog(page, "Add PCI mapping")

@@ -36,13 +36,14 @@ function MappingSection({ kind, live, mayModify }: { kind: MappingKind; live: Li
   const mappings = usePolled(`/cluster/mapping/${kind}`, {}, 15, ["config"]);
   const rows: readonly ResourceMapping[] | undefined = mappings.data;
   const [dialog, setDialog] = useState<Dialog>();
+  const nodes = nodeNames(live);
   const checks = useNodeChecks(kind, rows, (rows ?? []).flatMap(nodesOf).filter((node) => stateOf(live, node) !== "offline"));
   const close = (): void => {
     setDialog(undefined);
     mappings.reload();
   };
   return (
-    <Section title={title} buttons={mayModify("") && <Button variant="secondary" onClick={() => setDialog({ kind: "edit" })}>Add {noun}</Button>}>
+    <Section title={title} buttons={mayModify("") && <Button variant="secondary" isDisabled={nodes.length === 0} onClick={() => setDialog({ kind: "edit" })}>Add {noun}</Button>}>
       <Failure failure={mappings.failure} title="The mappings could not be read" />
       <DataTable
         label={title}
@@ -60,7 +61,7 @@ function MappingSection({ kind, live, mayModify }: { kind: MappingKind; live: Li
           ...(mayModify("") ? [{ title: "Remove", onClick: () => setDialog({ kind: "remove", id: row.id }) }] : []),
         ]}
       />
-      {dialog?.kind === "edit" && <MappingDialog kind={kind} stored={dialog.stored} nodes={nodeNames(live)} onClose={close} />}
+      {dialog?.kind === "edit" && <MappingDialog kind={kind} stored={dialog.stored} nodes={nodes} onClose={close} />}
       {dialog?.kind === "remove" && (
         <DeleteDialog
           what={`the ${noun} ${dialog.id}`}
