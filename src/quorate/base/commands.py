@@ -54,6 +54,15 @@ class Runner(Protocol):
         ``interactive``: it has our terminal (nothing is captured)."""
 
 
+def own_command(module: str) -> list[str]:
+    """Return the argv that runs ``quorate.cli.MODULE`` of this installation.
+
+    pip puts the commands into /usr/local/bin, which is not in `COMMAND_PATH`. On another node, use a
+    command's bare name: SSH finds it in both directories.
+    """
+    return [sys.executable, "-I", "-m", f"quorate.cli.{module}"]
+
+
 def command_environment() -> dict[str, str]:
     """Ours, with the system's programs and messages that do not depend on the caller's language."""
     # Tools such as systemctl would report to our unit's socket, which systemd logs as a warning

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import datetime
-import sys
 from typing import Final
 
 import quorate
-from quorate.base.commands import CommandError, Runner
+from quorate.base.commands import CommandError, Runner, own_command
 from quorate.base.settings import Settings
 
 COMMAND_SECONDS: Final = 5.0
@@ -65,7 +64,7 @@ def _read(settings: Settings, path: str) -> str:
 def _output(run: Runner, argv: tuple[str, ...]) -> str:
     seconds = DOCTOR_SECONDS if "doctor" in argv else COMMAND_SECONDS
     if argv[0] in _OWN:
-        argv = (sys.executable, "-I", "-m", f"quorate.cli.{argv[0]}", *argv[1:])
+        argv = (*own_command(argv[0]), *argv[1:])
     try:
         result = run(argv, timeout=seconds, check=False)
     except CommandError as err:

@@ -98,11 +98,11 @@ def test_interruption_stops_both_ends(monkeypatch):
 def migrate(tmp_path: Path, monkeypatch):
     """Run `copy_disk` with a shell in place of SSH, and a pvesm whose ``apiinfo`` runs the given command."""
     ssh, pvesm = tmp_path / "ssh", tmp_path / "pvesm"
-    ssh.write_text('#!/bin/sh\nshift\nexec sh -c "$*"\n')
+    ssh.write_text(f'#!/bin/sh\nshift\nPATH={tmp_path}:$PATH exec sh -c "$*"\n')
     ssh.chmod(0o755)
     monkeypatch.setattr(copy, "member_command", lambda *_: [str(ssh), "root@n2"])
     monkeypatch.setattr(copy, "ALIVE", ())
-    monkeypatch.setattr(copy, "_PVESM", str(pvesm))
+    monkeypatch.setattr(copy, "own_command", lambda _: [str(pvesm)])
 
     def run(apiinfo, log):
         imported = "echo \"successfully imported '$2 from $(cat) as $3'\""

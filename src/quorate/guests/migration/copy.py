@@ -14,7 +14,7 @@ from contextlib import ExitStack, suppress
 from tempfile import TemporaryFile
 from typing import IO, Final
 
-from quorate.base.commands import CommandError, start
+from quorate.base.commands import CommandError, own_command, start
 from quorate.cluster.ssh import member_command
 from quorate.guests.migration.memory import render_bytes
 from quorate.guests.migration.protocol import MigrationError
@@ -41,7 +41,8 @@ REPORT_INTERVAL: Final = 10.0
 PIPE_SIZE: Final = 1 << 20
 """The default of 64 KiB costs 16 times as many context switches."""
 
-_PVESM: Final = "/usr/bin/pvesm"
+_PVESM: Final = "pvesm"
+"""On the target, where its directory depends on how quorate was installed."""
 _IMPORTED: Final = re.compile(r"^successfully imported '(.*)'$", re.MULTILINE)
 
 
@@ -77,7 +78,7 @@ def copy_disk(
             say(f"using a bandwidth limit of {speed} bytes per second for transferring '{volume}'")
         is_cloud_init = Drive(volume).is_cloud_init
         options = [form, "-", "-with-snapshots", str(int(route.with_snapshots))]
-        send = [_PVESM, "export", volume, *options]
+        send = [*own_command("pvesm"), "export", volume, *options]
         receive = [
             *ssh,
             _PVESM,

@@ -52,7 +52,7 @@ class Tunnel:
         options = [*ALIVE, "-o", "ExitOnForwardFailure=yes", "-o", "StreamLocalBindUnlink=yes"]
         for local, remote in forwards:
             options += ["-L", f"{local}:{remote}"]
-        words = [*WITH_US, *command[:-1], *options, command[-1], "/usr/bin/qm", "mtunnel", str(vmid)]
+        words = [*WITH_US, *command[:-1], *options, command[-1], "qm", "mtunnel", str(vmid)]
         self._errors: deque[str] = deque(maxlen=MAX_NOISE)
         try:
             self._process = start(

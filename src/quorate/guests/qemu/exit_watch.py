@@ -10,7 +10,7 @@ import asyncio
 import logging
 from typing import Final, NoReturn
 
-from quorate.base.commands import CommandError, start
+from quorate.base.commands import CommandError, own_command, start
 from quorate.guests.qemu.configuration import is_locked
 from quorate.guests.qemu.release import vms_with_records
 from quorate.guests.qemu.runtime import running_pid
@@ -75,7 +75,7 @@ class ExitWatch:
 
 async def run_qm(host: Host, command: str, vmid: int, *arguments: str) -> int:
     """Run a ``qm`` command outside the daemon's sandbox; return its exit status. Raises CommandError."""
-    argv = ["qm", command, str(vmid), *arguments]
+    argv = [*own_command("qm_main"), command, str(vmid), *arguments]
     if host.settings.at("/run/systemd/system").is_dir():
         unit = [f"--unit=qemu-{command}-{vmid}", f"--description=qm {command} of VM {vmid}"]
         limit = f"--property=TimeoutStartSec={CLEANUP_TIMEOUT}"
