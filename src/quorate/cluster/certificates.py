@@ -12,7 +12,7 @@ from typing import Final
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import dsa, ec, ed448, ed25519, rsa
+from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, rsa
 from cryptography.hazmat.primitives.asymmetric.types import CertificateIssuerPrivateKeyTypes
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
@@ -45,7 +45,8 @@ CA_ORGANIZATION: Final = "PVE Cluster Manager CA"
 NODE_UNIT: Final = "PVE Cluster Node"
 """By which our own certificates are known."""
 _WITH_OWN_HASH: Final = (ed25519.Ed25519PrivateKey, ed448.Ed448PrivateKey)
-_SIGNING: Final = (rsa.RSAPrivateKey, ec.EllipticCurvePrivateKey, dsa.DSAPrivateKey, *_WITH_OWN_HASH)
+_SIGNING: Final = (rsa.RSAPrivateKey, ec.EllipticCurvePrivateKey, *_WITH_OWN_HASH)
+"""Without DSA, which browsers reject and cryptography is about to remove."""
 
 
 def node_certificate(node: str) -> str:
@@ -277,7 +278,9 @@ def _load_any_key(pem: bytes) -> CertificateIssuerPrivateKeyTypes:
     except (ValueError, TypeError) as e:
         raise ClusterError(f"unable to read a private key: {e}") from e
     if not isinstance(key, _SIGNING):
-        raise ClusterError("unable to use a private key: it is of a kind that signs no certificates")
+        raise ClusterError(
+            "unable to sign certificates with this private key: use RSA, ECDSA, Ed25519 or Ed448"
+        )
     return key
 
 

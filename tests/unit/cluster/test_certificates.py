@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import datetime
+import re
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
@@ -206,6 +207,13 @@ def test_a_ca_at_its_end_signs_nothing(key: bytes) -> None:
             serial=1,
             now=now,
         )
+
+
+def test_no_module_imports_dsa() -> None:
+    """Newer versions of cryptography than the locked one warn about it, and pip installs those."""
+    sources = Path(certs.__file__).parents[1].rglob("*.py")
+    pattern = re.compile(r"^from cryptography\S* import .*\bdsa\b|asymmetric\.dsa\b", re.MULTILINE)
+    assert [path.name for path in sources if pattern.search(path.read_text())] == []
 
 
 def test_the_public_ticket_key_fits(node: Node, key: bytes) -> None:
