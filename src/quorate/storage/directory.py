@@ -323,7 +323,10 @@ class DirectoryStorage:
             status = path.stat()
             size = 0 if path.is_dir() else virtual_size(path, volume.format, status.st_size)
         except FileNotFoundError as err:
-            raise VolumeMissingError(f"volume '{self.name}:{volume.id}' does not exist") from err
+            message = f"volume '{self.name}:{volume.id}' does not exist"
+            if volume.content in ("iso", "import"):  # files that users bring
+                message += f": upload it to the storage, or copy it to '{path}'"
+            raise VolumeMissingError(message) from err
         except OSError as err:
             raise StorageError(f"unable to read '{path}': {err.strerror}") from err
         return VolumeInfo(format=volume.format, size=size, used=status.st_blocks * 512)

@@ -147,3 +147,9 @@ def test_storage_that_does_not_respond_is_reported_as_such(world, monkeypatch):
     monkeypatch.setattr(directory.space, "directory", lambda path: Question("hanging", ("sleep", "60")))
     with pytest.raises(StorageError, match=r"did not respond within 0\.01 s"):
         storages.activate("files")
+
+
+def test_error_for_missing_iso_says_where_to_put_it(world):
+    root, storages = world
+    with pytest.raises(StorageError, match=f"does not exist: .* '{root}/cds/template/iso/debian.iso'$"):
+        storages.info("cds:iso/debian.iso")
