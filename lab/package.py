@@ -45,7 +45,7 @@ mount --bind /dev "$2/root/dev"
 mount -t tmpfs tmpfs "$2/root/tmp"
 mkdir "$2/root/build"
 mount --bind "$2/build" "$2/root/build"
-exec chroot "$2/root" sh -euc 'cd /build/quorate; export LC_ALL=C.UTF-8 HOME=/tmp
+exec chroot "$2/root" sh -euc 'cd /build/quorate; export LC_ALL=C.UTF-8 HOME=/tmp TMPDIR=/tmp
 dpkg-buildpackage --build=binary --no-sign --no-check-builddeps
 [ -z "$1" ] || lintian --fail-on error --tag-display-limit 0 ../*.changes' sh "$3"
 """
