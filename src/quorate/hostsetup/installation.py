@@ -32,6 +32,8 @@ APT_SECONDS: Final = 1800.0
 START_SECONDS: Final = 120.0
 RIVALS: Final = ("quorate", "pve-cluster", "pve-manager")
 """Debian packages that bring the same services."""
+FOR_VMS: Final = ("qemu-system-x86", "qemu-utils", "bridge-utils")
+"""What a VM on a bridge needs. The Debian package recommends them; a host without VMs can do without."""
 RELOADED: Final = ("pvedaemon.service", "pveproxy.service")
 """They replace their workers without refusing anybody."""
 STARTED_ONLY: Final = ("pve-guests-stop.service", "pve-guests-cleanup.service")
@@ -74,6 +76,13 @@ class Installation:
         wanted = (self._host.settings.host_files / "packages").read_text().split()
         installed = self._installed()
         return [package for package in wanted if package not in installed]
+
+    def missing_for_vms(self) -> list[str]:
+        """List the Debian packages that this host still needs to run a VM on a bridge."""
+        installed = self._installed()
+        if "ifupdown2" in installed:  # it creates bridges by itself
+            installed.add("bridge-utils")
+        return [package for package in FOR_VMS if package not in installed]
 
     def check(self, files: Sequence[HostFile]) -> None:
         """Raises SetupError if something of somebody else's is in the way."""

@@ -139,6 +139,14 @@ def test_only_missing_packages_are_installed(brought: Path, tmp_path: Path) -> N
     assert "fuse3" in missing
 
 
+@pytest.mark.parametrize(
+    ("installed", "missing"),
+    [("qemu-utils ", ["qemu-system-x86", "bridge-utils"]), ("ifupdown2 ", ["qemu-system-x86", "qemu-utils"])],
+)
+def test_missing_packages_for_vms_are_named(tmp_path: Path, installed: str, missing: list[str]) -> None:
+    assert Machine(tmp_path, installed).installation.missing_for_vms() == missing
+
+
 def test_the_debian_package_takes_over(
     brought: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
