@@ -21,6 +21,15 @@ from lab.setup import LOGS, PIP_ADVICE, ROOT, VENV
 
 HOME = "usr/lib/quorate"
 PYTHON = f"/{HOME}/bin/python3"
+CHECK = """#!/bin/sh
+# Runs 'quorate-setup check' from an unpacked package (dpkg-deb --extract), which need not be installed.
+if [ ! -x /usr/bin/python{python} ]; then
+    echo "this package needs Python {python}: use the one for this host's Debian release" >&2
+    exit 2
+fi
+export PYTHONPATH="$(dirname "$0")/lib/python{python}/site-packages"
+exec /usr/bin/python{python} -B -P -S -m quorate.cli.quorate_setup check "$@"
+"""
 GLIBC = range(17, 37)
 """Minor versions 2.N that Debian 12 can run programs of."""
 
@@ -32,6 +41,8 @@ def make_tree(tree: Path, python: str, version: str) -> None:
     site.mkdir(parents=True)
     _install(tree, site, python)
     _environment(files / HOME, python)
+    (files / HOME / "check").write_text(CHECK.format(python=python))
+    (files / HOME / "check").chmod(0o755)
     # Hosts get these, the lab's nodes do not
     shutil.copytree(ROOT / "debian/drop-ins", files / "usr/lib/systemd/system")
     (files / "var/lib/vz").mkdir(parents=True)  # the storage "local"

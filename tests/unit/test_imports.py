@@ -44,7 +44,7 @@ guests.actions
 guests.node_actions
 replication
 ha
-console statd
+console statd takeover
 api
 api.http
 api.dispatch

@@ -1,9 +1,10 @@
-"""``quorate-setup``: makes services of an installation by pip, and undoes it."""
+"""``quorate-setup``: sets up an installation by pip, undoes it, and checks a Proxmox VE host."""
 
 from __future__ import annotations
 
 import argparse
 import os
+import re
 import sys
 from collections.abc import Sequence
 from pathlib import Path
@@ -16,6 +17,7 @@ from quorate.hostsetup.installation import Installation
 from quorate.hostsetup.lvm_filter import install_filter
 from quorate.hostsetup.preparation import prepare, release
 from quorate.node.host import ClusterError, Host
+from quorate.takeover.report import CheckError, check_host
 
 PACKAGED = Path("/usr/lib/quorate")
 """The environment of the Debian package."""
@@ -41,7 +43,14 @@ def main(arguments: Sequence[str]) -> int:
         ("release", "only turn the host's links into /etc/pve into files, before /etc/pve goes away"),
     ):
         commands.add_parser(name, help=text, description=text)
+    text = "on a Proxmox VE host: list the guests, storages and jobs that would not work; changes nothing"
+    command = commands.add_parser("check", help=text, description=text)
+    command.add_argument(
+        "--qemu", type=_version, metavar="X.Y", help="check for this QEMU version (default: Debian's)"
+    )
     options = parser.parse_args(arguments)
+    if options.command == "check":
+        return _check(Host(settings=Settings()), options.qemu)
     if os.geteuid() != 0:
         print("please run as root", file=sys.stderr)
         return 1
@@ -65,6 +74,23 @@ def main(arguments: Sequence[str]) -> int:
     return 0
 
 
+def _check(host: Host, qemu: tuple[int, ...] | None) -> int:
+    """Return 0 if all would work, 1 if not, and 2 if the check failed."""
+    try:
+        return 0 if check_host(host.settings, host.node, qemu) else 1
+    except PermissionError as err:
+        print(f"quorate-setup: unable to read '{err.filename}': run this as root", file=sys.stderr)
+    except (CheckError, OSError) as err:
+        print(f"quorate-setup: {err}", file=sys.stderr)
+    return 2
+
+
+def _version(text: str) -> tuple[int, ...]:
+    if not re.fullmatch(r"[0-9]{1,3}\.[0-9]{1,3}", text):
+        raise argparse.ArgumentTypeError(f"'{text}' is not a version such as 7.2")
+    return (*map(int, text.split(".")), 0)
+
+
 def _install(installation: Installation, *, ask: bool) -> int:
     files = installation.files()
     installation.check(files)
@@ -79,6 +105,8 @@ def _install(installation: Installation, *, ask: bool) -> int:
         return 1
     installation.install(files, packages)
     print("This host is ready: 'pvecm create NAME' makes a cluster, 'pvecm add ADDRESS' joins one.")
+    if missing := installation.missing_for_vms():
+        print(f"For virtual machines, also run: apt install {' '.join(missing)}")
     return 0
 
 

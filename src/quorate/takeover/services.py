@@ -1,0 +1,119 @@
+"""Checks what is not a guest: storages, jobs, the firewall, networks and logins (docs/missing.md)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from quorate.access.domains import BUILTIN, parse_domains
+from quorate.access.factors import SUPPORTED, FactorError, Factors
+from quorate.config import backup_jobs, node as node_config, replication, storage
+from quorate.config.lines import split_lines, split_mark
+from quorate.config.sections import Section, SectionFile
+from quorate.node.interfaces import kind_of, parse_interfaces
+from quorate.schema import parse_boolean
+from quorate.storage.drivers.table import DRIVERS
+from quorate.takeover.subject import Finding, Subject, blocker, warning
+
+
+def check_services(subject: Subject) -> Iterator[Finding]:
+    """Yield the findings that concern this node. Raises OSError."""
+    for check in (_storages, _backups, _replication, _network, _logins, _integrations):
+        yield from check(subject)
+
+
+def is_firewall_enabled(text: str) -> bool:
+    """Return whether a ``.fw`` file of the cluster or a guest sets ``enable`` in its options."""
+    section, enabled = "", False
+    for raw in split_lines(split_mark(text)[1]):
+        line = raw.partition("#")[0].strip().lower()
+        key, _, value = line.partition(":")
+        if line.startswith("["):
+            section = line
+        elif section == "[options]" and key.strip() == "enable":
+            enabled = parse_boolean(value.strip()) is not False  # the cluster's may be a timestamp
+    return enabled
+
+
+def unsupported_bridges(subject: Subject) -> dict[str, str]:
+    """Return, by name, the kind of each bridge that quorate cannot configure."""
+    interfaces = parse_interfaces(subject.read("/etc/network/interfaces"))
+    return {
+        **{str(port["iface"]): "Open vSwitch bridge" for port in interfaces if kind_of(port) == "OVSBridge"},
+        **{section.name: "SDN VNet" for section in SectionFile(subject.read("sdn/vnets.cfg"))},
+    }
+
+
+def _storages(subject: Subject) -> Iterator[Finding]:
+    text = subject.read(storage.FILE)
+    for name, cause in storage.skipped_storages(text).items():
+        yield blocker(f"storage {name}", f"its configuration is not accepted ({cause})")
+    for name, entry in storage.parse_storages(text).items():
+        if not entry.is_for(subject.node):
+            continue
+        if entry.kind not in DRIVERS:
+            yield blocker(f"storage {name}", f"type '{entry.kind}' is not supported")
+        elif entry.options.get("snapshot-as-volume-chain"):
+            yield warning(f"storage {name}", "snapshots as a volume chain are not supported")
+
+
+def _backups(subject: Subject) -> Iterator[Finding]:
+    text = subject.read(backup_jobs.FILE)
+    for name, job in backup_jobs.backup_sections(text).items():
+        if job.get("enabled", True) and str(job.get("node", subject.node)).lower() == subject.node.lower():
+            yield blocker(f"backup job {name}", "it would not back up the guests of this node")
+    for number, line in enumerate(split_lines(subject.read("vzdump.cron")), 1):
+        if "vzdump" in line.partition("#")[0].split():
+            yield blocker(f"backup job in vzdump.cron, line {number}", "there is no 'vzdump' command")
+    for section in SectionFile(text):
+        if section.type != "vzdump" and _is_enabled(section):
+            yield blocker(f"{section.type} job {section.name}", "it would not run on this node")
+
+
+def _replication(subject: Subject) -> Iterator[Finding]:
+    guests = subject.settings.mountpoint / "nodes" / subject.node
+    for name, job in replication.parse_jobs(subject.read(replication.FILE)).items():
+        is_source = any(guests.glob(f"*/{job['guest']}.conf"))
+        if not job.get("disable") and (is_source or job["target"] == subject.node):
+            yield blocker(f"replication job {name}", f"the copy on '{job['target']}' would not be updated")
+
+
+def _network(subject: Subject) -> Iterator[Finding]:
+    if is_firewall_enabled(subject.read("firewall/cluster.fw")):
+        yield blocker("firewall", "it is enabled, but no rule would be enforced on this node")
+    for name, kind in unsupported_bridges(subject).items():
+        yield blocker(f"{kind} {name}", "only Linux bridges are supported")
+
+
+def _logins(subject: Subject) -> Iterator[Finding]:
+    for name, realm in parse_domains(subject.read("domains.cfg")).items():
+        if realm.type not in BUILTIN:
+            yield blocker(f"realm {name}", f"users of type '{realm.type}' could not log in on this node")
+        elif realm.second_factor == "yubico":
+            yield blocker(f"realm {name}", "it requires Yubico OTP, which is not supported")
+    try:
+        factors = Factors(subject.read("priv/tfa.cfg"))
+    except FactorError as err:
+        yield blocker("second factors", str(err))
+        return
+    for user in factors.users():
+        kinds = {factor.kind for factor in factors.of(user) if factor.enable}
+        if unusable := ", ".join(sorted(kinds.difference(SUPPORTED))):
+            if "totp" in kinds:
+                yield warning(f"user {user}", f"{unusable} is not supported as a second factor; TOTP is")
+            else:
+                yield blocker(f"user {user}", f"{unusable} is not supported as a second factor: add TOTP")
+
+
+def _integrations(subject: Subject) -> Iterator[Finding]:
+    for section in SectionFile(subject.read("status.cfg")):
+        if _is_enabled(section):
+            yield blocker(f"metric server {section.name}", "this node would send nothing to it")
+    config = node_config.parse(subject.read(node_config.path_of(subject.node)))[0]
+    if any(key.startswith("acme") for key in (*config.values, *config.other)):
+        yield blocker("ACME certificate", "it would not be renewed")
+
+
+def _is_enabled(section: Section) -> bool:
+    """A key without a value is a switch that is on."""
+    disable, enabled = (section.values.get(key) for key in ("disable", "enabled"))
+    return not (disable == "" or parse_boolean(disable or "0") or parse_boolean(enabled or "1") is False)

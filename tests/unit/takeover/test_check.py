@@ -1,0 +1,182 @@
+"""`quorate-setup check` on the files of a Proxmox VE host."""
+
+import json
+
+import pytest
+
+from quorate.base.settings import Settings
+from quorate.cli import quorate_setup
+from quorate.node.host import Host
+
+STORAGES = """dir: local
+\tpath /var/lib/vz
+\tcontent iso,vztmpl,backup
+
+lvmthin: local-lvm
+\tthinpool data
+\tvgname pve
+\tcontent rootdir,images
+
+"""
+USUAL_VM = """agent: 1
+boot: order=scsi0;ide2;net0
+cores: 2
+cpu: x86-64-v2-AES
+ide2: none,media=cdrom
+memory: 2048
+meta: creation-qemu=8.1.5,ctime=1718000000
+name: web
+net0: virtio=BC:24:11:00:00:01,bridge=vmbr0,firewall=1
+numa: 0
+ostype: l26
+scsi0: local-lvm:vm-100-disk-0,size=32G
+scsihw: virtio-scsi-single
+smbios1: uuid=6f0f3c0e-7a3b-4d55-9d0c-3f1f5b0a9a11
+sockets: 1
+vmgenid: 0c5a4f0e-2b8e-4c61-8d57-0a5d7e6f1b22
+"""
+VM = "nodes/n1/qemu-server/100.conf"
+ENABLED = "[OPTIONS]\n\nenable: 1\n"
+DIRECT = "iscsidirect: san\n\tportal 10.0.0.9\n\ttarget iqn.2020-01.test:t\n"
+
+
+@pytest.fixture
+def check(tmp_path, monkeypatch, capsys):
+    """Run the command on a host with one usual VM and these files; return status and output."""
+    settings = Settings(root=tmp_path)
+
+    def refuse(argv, **_):
+        raise AssertionError(f"the check ran {argv}")
+
+    def contents():
+        return {path: path.is_file() and path.read_bytes() for path in tmp_path.rglob("*")}
+
+    def run(files, *options, node="n1"):
+        monkeypatch.setattr(quorate_setup, "Host", lambda **_: Host(settings=settings, node=node, run=refuse))
+        usual = {"/etc/os-release": 'VERSION_ID="12"\n', "storage.cfg": STORAGES, VM: USUAL_VM}
+        for name, text in {**usual, **files}.items():
+            path = settings.at(name) if name.startswith("/") else settings.mountpoint / name
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_bytes(text if isinstance(text, bytes) else text.encode())
+        before = contents()
+        status = quorate_setup.main(["check", *options])
+        assert contents() == before
+        return status, "".join(capsys.readouterr())
+
+    return run
+
+
+def vm(lines):
+    return {VM: f"{USUAL_VM}{lines}\n"}
+
+
+def factors(*kinds):
+    entry = {"id": "a", "created": 1, "entry": {}}
+    return {"priv/tfa.cfg": json.dumps({"users": {"root@pam": {kind: [entry] for kind in kinds}}})}
+
+
+@pytest.mark.parametrize(
+    "files",
+    [
+        {},
+        {VM: "\ufeff" + USUAL_VM.replace("\n", "\r\n")},
+        {VM: b"#caf\xe9\n" + USUAL_VM.encode()},
+        {"nodes/n2/lxc/101.conf": "hostname: db\n", "nodes/n2/qemu-server/102.conf": "arch: aarch64\n"},
+        {"storage.cfg": f"{STORAGES}{DIRECT}\tnodes n2\n"},
+        {"jobs.cfg": "vzdump: off\n\tall 1\n\tenabled 0\n\nvzdump: far\n\tall 1\n\tnode n2\n"},
+        {"vzdump.cron": '# cluster wide vzdump cron schedule\n\nPATH="/usr/sbin:/usr/bin"\n'},
+        {"replication.cfg": "local: 100-0\n\ttarget n2\n\tdisable\n\nlocal: 102-0\n\ttarget n3\n"},
+        {"firewall/cluster.fw": "[OPTIONS]\nenable: 0\n", "firewall/100.fw": ENABLED},
+        {"status.cfg": "influxdb: flux\n\tserver a\n\tdisable\n"},
+        vm("machine: pc-q35-8.1\n\n[PENDING]\nmachine: pc-q35-7.2"),
+        vm("hostpci0: mapping=gpu\nusb0: host=1234:5678"),
+        {**vm("cpu: custom-mine"), "virtual-guest/cpu-models.conf": "cpu-model: mine\n\tflags +aes\n"},
+        {**vm("bios: ovmf"), "/usr/share/OVMF/OVMF_CODE_4M.fd": ""},
+    ],
+)
+def test_host_that_would_work_has_no_findings(check, files):
+    status, output = check(files)
+    assert (status, output.splitlines()[1:]) == (0, ["Found nothing that would stop working."])
+
+
+@pytest.mark.parametrize(
+    ("files", "expected"),
+    [
+        ({"nodes/n1/lxc/101.conf": "hostname: db\n"}, "container 101 (db)"),
+        (vm("machine: pc-i440fx-8.1"), "'pc-i440fx-8.1' is newer than QEMU 7.2"),
+        (vm("cpu: EPYC-Genoa"), "EPYC-Genoa"),
+        (vm("amd-sev: type=std"), "AMD SEV is not supported"),
+        (vm("net1: nonsense"), "'net1'"),
+        (vm("bios: ovmf"), "needs the package 'ovmf'"),
+        (vm("tpmstate0: local-lvm:vm-100-disk-1,version=v2.0"), "'swtpm'"),
+        (vm("ide0: local-lvm:vm-100-cloudinit,media=cdrom\ncitype: opennebula"), "'opennebula'"),
+        (vm("vmstate: local-lvm:vm-100-state-suspend"), "hibernated"),
+        (vm("scsi1: gone:vm-100-disk-1"), "'gone:vm-100-disk-1' is not configured"),
+        ({**vm("scsi1: san:lun1"), "storage.cfg": STORAGES + DIRECT}, "'scsi1': 'san:lun1' is on a storage"),
+        ({"ha/resources.cfg": "vm: 100\n"}, "scsi0 on local storage"),
+        ({"storage.cfg": f"{STORAGES}pbs: far\n\tserver a\n\tdatastore b\n"}, "storage far\n    type 'pbs'"),
+        ({"storage.cfg": f"{STORAGES}lvmthin: half\n\tvgname a\n"}, "storage half"),
+        ({"jobs.cfg": "vzdump: nightly\n\tschedule 21:00\n\tall 1\n"}, "backup job nightly"),
+        ({"jobs.cfg": "realm-sync: sync\n\trealm corp\n"}, "realm-sync job sync"),
+        ({"vzdump.cron": "\n0 2 * * 6 root vzdump 100 --quiet 1\n"}, "vzdump.cron, line 2"),
+        ({"replication.cfg": "local: 100-0\n\ttarget n2\n"}, "replication job 100-0"),
+        ({"replication.cfg": "local: 102-0\n\ttarget n1\n"}, "replication job 102-0"),
+        ({"firewall/cluster.fw": "\ufeff[options]\r\nEnable: 1 # on\r\n"}, "no rule would be enforced"),
+        ({"firewall/cluster.fw": ENABLED, "firewall/100.fw": ENABLED}, "would not protect 'net0'"),
+        (
+            {"/etc/network/interfaces": "iface vmbr0 inet manual\n\tovs_type OVSBridge\n"},
+            "'net0' is on the Open vSwitch bridge 'vmbr0'",
+        ),
+        ({"sdn/vnets.cfg": "vnet: dmz\n\tzone z\n"}, "SDN VNet dmz"),
+        ({"domains.cfg": "ldap: corp\n\tserver1 a\n"}, "realm corp"),
+        (factors("webauthn"), "user root@pam\n    webauthn"),
+        ({"priv/tfa.cfg": "{"}, "not JSON"),
+        ({"status.cfg": "influxdb: flux\n\tserver a\n"}, "metric server flux"),
+        ({"nodes/n1/config": "acmedomain0: n1.example.org\n"}, "ACME certificate"),
+    ],
+)
+def test_blocker_is_listed_once_and_fails_the_check(check, files, expected):
+    status, output = check(files)
+    assert status == 1
+    assert output.partition("Would not work:")[2].count(expected) == 1, output
+
+
+@pytest.mark.parametrize(
+    ("files", "expected"),
+    [
+        (vm("vga: qxl"), "SPICE is not supported"),
+        (vm("option-of-tomorrow: 1"), "without effect: option-of-tomorrow"),
+        (vm("args: -no-hpet"), "'args'"),
+        (vm("scsi1: local-lvm:vm-100-disk-1,iothread=1"), "iothread of scsi1"),
+        (vm("\n[old]\nvmstate: local-lvm:vm-100-state-old\nrunningmachine: pc-q35-9.0+pve0"), "cannot load"),
+        (factors("webauthn", "totp"), "user root@pam"),
+        ({"storage.cfg": f"{STORAGES}lvm: san\n\tvgname a\n\tsnapshot-as-volume-chain 1\n"}, "volume chain"),
+    ],
+)
+def test_limit_is_listed_and_passes_the_check(check, files, expected):
+    status, output = check(files)
+    assert status == 0
+    assert expected in output.partition("Would work with limits:")[2], output
+
+
+def test_all_refused_options_of_a_vm_are_listed(check):
+    output = check(vm("machine: pc-q35-8.1\ncpu: EPYC-Genoa\nhostpci0: 01:00.0,pcie=1\nvga: qxl"))[1]
+    assert [word in output for word in ("pc-q35-8.1", "Genoa", "SPICE", "hostpci0")] == [True] * 3 + [False]
+
+
+def test_qemu_version_is_that_of_the_debian_release_or_the_option(check):
+    files = vm("machine: pc-q35-9.2+pve1")
+    assert check(files)[0] == 1
+    assert check(files, "--qemu", "9.2")[0] == 0
+    assert check({**files, "/etc/os-release": 'VERSION_ID="13"\n'})[0] == 0
+    status, output = check({"/etc/os-release": 'VERSION_ID="11"\n'})
+    assert (status, "no supported Debian release" in output) == (2, True)
+
+
+def test_unmounted_etc_pve_is_an_error(check):
+    status, output = check({}, node="other")
+    assert (status, "while pve-cluster is running" in output) == (2, True)
+
+
+def test_unreadable_file_is_an_error(check):
+    assert check({"jobs.cfg/file": ""})[0] == 2
