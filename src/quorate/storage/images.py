@@ -35,6 +35,16 @@ _EXTERNAL_DATA_FILE: Final = 1 << 2
 _VMDK: Final = struct.Struct("<4s8xQ")
 """Magic, capacity. With a capacity of 0, QEMU opens the extents that the embedded descriptor lists."""
 _VMDK_DESCRIPTOR: Final = re.compile(rb"(?:#[^\n]*\n| +\r?\n)*version=[0-9]")
+_PACKED: Final = {
+    "gzip": re.compile(rb"\x1f\x8b\x08"),
+    "xz": re.compile(rb"\xfd7zXZ\x00"),
+    "bzip2": re.compile(rb"BZh[1-9]1AY&SY"),
+    "zstd": re.compile(rb"\x28\xb5\x2f\xfd"),
+    "zip": re.compile(rb"PK\x03\x04"),
+    "7z": re.compile(rb"7z\xbc\xaf\x27\x1c"),
+    "tar": re.compile(rb".{257}ustar[\x00 ]", re.DOTALL),
+}
+"""How images are distributed. QEMU would take such a file for a raw disk, which then does not boot."""
 
 
 class InvalidImageError(StorageError):
@@ -65,6 +75,8 @@ def check_self_contained(
         head = file.read(min(size, HEAD_SIZE))
     if format == "raw":
         return ImageInfo("raw", size)
+    if packing := next((kind for kind, magic in _PACKED.items() if magic.match(head)), None):
+        raise InvalidImageError(f"'{name}' is a {packing} file, not a disk image: unpack it first")
     # Even "qemu-img info" opens extents and data files, so these are ruled out before it runs
     if reference := reference_in_header(head, format):
         raise _not_self_contained(name, reference)

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import bz2
+import gzip
+import lzma
 import subprocess
+import tarfile
 from pathlib import Path
 
 import pytest
@@ -171,3 +175,26 @@ def test_disk_import_takes_relative_names_and_a_target_disk(api, tmp_path, monke
     with pytest.raises(GuestError, match="'scsi1' is already in use"):
         import_disk(host_of(api), 100, name, "disks", target="scsi1")
     assert len(disks(api)) == 2
+
+
+@pytest.mark.parametrize(
+    ("kind", "packed"),
+    [
+        ("gzip", gzip.compress(DATA)),
+        ("xz", lzma.compress(DATA)),
+        ("bzip2", bz2.compress(DATA)),
+        ("zstd", bytes.fromhex("28b52ffd 2001 090000 78")),
+        ("zip", b"PK\x03\x04" + DATA),
+        ("7z", bytes.fromhex("377abcaf271c") + DATA),
+        ("tar", tarfile.TarInfo("disk.raw").tobuf() + DATA),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
+def test_image_that_was_not_unpacked_is_refused_unless_its_name_says_raw(api, tmp_path, kind, packed):
+    (path := tmp_path / "router.img").write_bytes(packed)
+    with pytest.raises(ApiError, match=f"router.img' is a {kind} file, not a disk image: unpack it first"):
+        api("PUT", CONFIG, scsi0=f"disks:0,import-from={path}")
+    assert disks(api) == []
+    api.settings.at("/files/import/a.raw").write_bytes(packed)
+    api("PUT", CONFIG, scsi0="disks:0,import-from=files:import/a.raw")
+    assert content(api).startswith(packed)
