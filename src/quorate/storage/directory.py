@@ -382,7 +382,7 @@ class DirectoryStorage:
         except StalledError as err:
             raise StalledError(f"{what}: {err}") from err
         except CommandError as err:
-            raise StorageError(f"{what}: {err}") from err
+            raise StorageError(f"{what}: {qemu_img.describe(err)}") from err
         except OSError as err:
             raise StorageError(f"{what}: {err.strerror}") from err
 

@@ -6,6 +6,7 @@ import contextlib
 import json
 import os
 import re
+import shlex
 import shutil
 import subprocess
 import time
@@ -91,8 +92,7 @@ def explaining(what: str) -> Iterator[None]:
     except StalledError as err:
         raise StalledError(f"{what}: {err}") from err
     except CommandError as err:
-        hint = "\ninstall the package 'qemu-block-extra'" if "Unknown protocol 'rbd'" in err.stderr else ""
-        raise StorageError(f"{what}: {err}{hint}") from err
+        raise StorageError(f"{what}: {describe(err)}") from err
     except OSError as err:
         raise StorageError(f"{what}: {err.strerror}") from err
 
@@ -103,6 +103,14 @@ def read_start(source: str, form: str, size: int) -> bytes:
         operands = [f"bs={size}", "count=1", f"if={_with_ceph_timeouts(source)}", f"of={file.name}"]
         query(["dd", "-U", "-f", form, "-O", "raw", *operands])
         return file.read()
+
+
+def describe(err: CommandError) -> str:
+    """Return a failure with its cause first: many clients of the API show only a message's first line."""
+    said = err.stderr.strip() or "no message"
+    if "Unknown protocol 'rbd'" in said:
+        said += ": install the package 'qemu-block-extra'"
+    return f"{said} (command '{shlex.join(err.argv)}': {err.reason})"
 
 
 def _check_closed(arguments: Sequence[str], result: Result) -> None:

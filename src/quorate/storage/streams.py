@@ -224,7 +224,7 @@ def _check_image(path: Path, form: str, size: int, *, verified: bool) -> None:
         try:
             qemu_img.query(["check", "-q", "-f", form, "--", str(path)], accept=(0, _ONLY_LEAKS))
         except CommandError as err:
-            raise StorageError(f"incomplete stream or corrupt image: {err}") from err
+            raise StorageError(f"incomplete stream or corrupt image: {qemu_img.describe(err)}") from err
 
 
 def _run(words: list[str], *, stdin: int = subprocess.DEVNULL, stdout: int = subprocess.DEVNULL) -> None:

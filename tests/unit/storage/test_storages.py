@@ -77,7 +77,8 @@ def test_refused_allocations(world):
 
 def test_a_failed_image_leaves_nothing(world):
     place, storages = world
-    with pytest.raises(StorageError, match="unable to create image: command 'qemu-img"):
+    # Clients of the API show only the first line, so the cause must be there
+    with pytest.raises(StorageError, match=r"^unable to create image: qemu-img: .*size.*\(command 'qemu-img"):
         storages.allocate("files", 106, 1 << 63)
     assert list((place / "files/images").iterdir()) == []
 
