@@ -194,7 +194,10 @@ FORMATS: Final[dict[str, Callable[[str], None]]] = {
     "pve-roleid": _by_pattern(_NAME, "value 'VALUE' does not look like a valid role name", show_value=True),
     "pve-poolid": _by_pattern(_POOL, "value 'VALUE' does not look like a valid pool name", show_value=True),
     "pve-storage-id": _by_pattern(
-        r"(?i:[a-z][a-z0-9._-]*[a-z0-9])", "storage ID 'VALUE' contains illegal characters", show_value=True
+        r"(?i:[a-z][a-z0-9._-]*[a-z0-9])",
+        "storage ID 'VALUE' contains illegal characters or is too short: use two or more letters, digits,"
+        " '.', '-' or '_', with a letter first and a letter or digit last",
+        show_value=True,
     ),
     "email": _by_pattern(
         r"[\w+~-]+(\.[\w+~-]+)*@[a-zA-Z0-9-]+(\.[a-zA-Z0-9-]+)*",

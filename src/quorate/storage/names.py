@@ -102,7 +102,7 @@ def parse_name(text: str) -> VolumeName:
     pattern = FILES.get(place)
     match = pattern.fullmatch(rest) if pattern is not None else None
     if match is None or not rest.isprintable() or rest in (".", ".."):
-        raise StorageError(f"unable to parse directory volume name '{text}'")
+        raise StorageError(f"unable to parse directory volume name '{text}'{_advice(text)}")
     groups = match.groupdict()
     form, owner = groups.get("format"), groups.get("vmid")
     if place == "import":
@@ -156,6 +156,19 @@ def guest_of(volid: str) -> int | None:
         return int(match[1]) if match is not None else None
 
 
+def _advice(text: str) -> str:
+    """Return the correct spelling of a name that lacks its directory, as in commands written for LVM."""
+    if FILES["iso"].fullmatch(text):
+        return f": an ISO image is named 'iso/{text}'"
+    if "/" in text or (numbered := _NUMBERED.match(text)) is None:
+        return ""
+    file = text if _DISK.fullmatch(text) else f"{text}.raw"
+    return (
+        f": on this storage a disk's name has its guest and format, as in '{numbered[1]}/{file}';"
+        " 'pvesm list STORAGE' shows the names"
+    )
+
+
 def _disk(owner: int, rest: str) -> VolumeName:
     """``NAME``, or ``BASE/ID/NAME`` for a linked clone of ``owner``'s BASE."""
     parts = rest.split("/")
@@ -178,7 +191,9 @@ def _check_disk(owner: int, name: str) -> str:
     """Its format."""
     match = _DISK.fullmatch(name)
     if match is None:
-        raise StorageError(f"unable to parse volume filename '{name}'")
+        advice = f": on this storage a disk's name ends with its format, as in '{name}.raw' or '{name}.qcow2'"
+        lacks_format = _NUMBERED.match(name) is not None and _DISK.fullmatch(f"{name}.raw") is not None
+        raise StorageError(f"unable to parse volume filename '{name}'{advice if lacks_format else ''}")
     numbered = _NUMBERED.match(name)
     if numbered is not None and int(numbered[1]) != owner:
         raise StorageError(f"the name of volume '{owner}/{name}' says that it belongs to guest {numbered[1]}")

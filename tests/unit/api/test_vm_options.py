@@ -5,7 +5,10 @@ import subprocess
 
 import pytest
 
+from quorate.guests.power import GuestError
+from quorate.guests.qemu.control import activate_volumes
 from quorate.guests.qemu.options import OPTIONS
+from quorate.node.host import Host
 from quorate.schema import ApiError, Boolean
 from tests.unit.api import tenant_world, test_vm_operations
 from tests.unit.api.tenant_world import ISO, OWN_DISK, VM, config_file, config_text, denial, store
@@ -343,3 +346,26 @@ def test_vm_that_cannot_become_a_template_is_not_changed(tenants):
     with pytest.raises(ApiError, match="contains snapshots"):
         update(tenants, template="1", name="web")
     assert "name" not in config_text(tenants)
+
+
+def test_mistyped_path_of_a_disk_is_stored_with_a_warning(tenants, capsys, tmp_path):
+    disk = tmp_path / "ata-DISK_1"
+    assert update(tenants, scsi5=str(disk))["scsi5"] == str(disk)
+    assert f"fixed: 'scsi5': '{disk}' does not exist on node 'n1'" in "".join(capsys.readouterr())
+    disk.touch()
+    update(tenants, scsi5=f"{disk},serial=1")
+    assert "does not exist" not in "".join(capsys.readouterr())
+
+
+def test_start_names_the_drive_of_a_missing_iso_and_how_to_empty_it(tenants):
+    host = Host(settings=tenants.settings, node="n1")
+    gone = f"{ISO.rpartition('/')[0]}/gone.iso"
+    with pytest.raises(
+        GuestError, match=f"^'sata1': volume '{gone}' does not exist: .*--sata1 none,media=cdrom"
+    ):
+        activate_volumes(host, {"sata1": f"{gone},media=cdrom"})
+
+
+@pytest.mark.parametrize("name", ["d", "1st", "data-"])
+def test_invalid_storage_id_gets_the_rule(tenants, name):
+    assert "two or more letters" in errors(tenants, vmstatestorage=name)["vmstatestorage"]

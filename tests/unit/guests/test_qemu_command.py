@@ -114,7 +114,7 @@ def test_an_incoming_migration_waits() -> None:
 @pytest.mark.parametrize(
     ("wrong", "text"),
     [
-        ({"cores": "8"}, "MAX 4 vcpus allowed per VM on this node"),
+        ({"cores": "8"}, "MAX 4 vcpus allowed per VM on this node: lower 'sockets' or 'cores'"),
         ({"cores": "many"}, "'cores': 'many' is no number"),
         ({"memory": "8"}, "'memory': '8' is no number of MiB from 16 up"),
         ({"scsi0": "images/a.raw"}, "'scsi0': 'images/a.raw' is neither a volume"),

@@ -76,7 +76,30 @@ def test_names(text, found):
 @pytest.mark.parametrize(
     ("text", "why"),
     [
-        ("106/vm-106-disk-0", "unable to parse volume filename 'vm-106-disk-0'"),
+        (
+            "106/vm-106-disk-0",
+            (
+                "unable to parse volume filename 'vm-106-disk-0': on this storage a disk's name ends with its"
+                " format, as in 'vm-106-disk-0.raw' or 'vm-106-disk-0.qcow2'"
+            ),
+        ),
+        *(
+            (
+                name,
+                (
+                    f"unable to parse directory volume name '{name}': on this storage a disk's name has its guest"
+                    f" and format, as in '106/{file}'; 'pvesm list STORAGE' shows the names"
+                ),
+            )
+            for name, file in [
+                ("vm-106-disk-0", "vm-106-disk-0.raw"),
+                ("base-106-a.qcow2", "base-106-a.qcow2"),
+            ]
+        ),
+        (
+            "debian.iso",
+            "unable to parse directory volume name 'debian.iso': an ISO image is named 'iso/debian.iso'",
+        ),
         ("106/../107/vm-107-disk-0.raw", "unable to parse volume filename '..'"),
         ("106/.hidden.raw", "unable to parse volume filename '.hidden.raw'"),
         ("106/a/b.raw", "unable to parse volume filename 'a/b.raw'"),

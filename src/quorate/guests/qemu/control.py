@@ -66,7 +66,7 @@ from quorate.guests.qemu.volumes import free_volumes as free_volumes
 from quorate.guests.qemu.whereabouts import active_vms, require_stopped_elsewhere
 from quorate.guests.startup import StartupError, is_true, parse_startup
 from quorate.node.host import Host
-from quorate.storage.names import StorageError
+from quorate.storage.names import StorageError, VolumeMissingError
 from quorate.storage.storages import Storages
 
 POLL_SECONDS: Final = 1.0
@@ -209,9 +209,13 @@ def activate_volumes(host: Host, conf: Mapping[str, str]) -> None:
     """Check that every disk exists; `launch` activates them. A cloud-init volume is created if missing."""
     storages = Storages(host)
     try:
-        for _, drive in drives(conf):
+        for key, drive in drives(conf):
             if drive.volume is not None and not drive.is_cloud_init:
-                storages.info(drive.volume)
+                try:
+                    storages.info(drive.volume)
+                except VolumeMissingError as err:
+                    advice = f": upload it, or empty the drive with 'qm set VMID --{key} none,media=cdrom'"
+                    raise GuestError(f"'{key}': {err}{advice if drive.content == 'iso' else ''}") from err
     except (StorageError, ValueError) as err:
         raise GuestError(str(err)) from err
 

@@ -6,6 +6,7 @@ one gets it. Everything raises GuestError; then nothing is left over.
 
 from __future__ import annotations
 
+import os
 import secrets
 import uuid
 from collections.abc import Callable, Mapping
@@ -122,6 +123,9 @@ def with_volumes(
                 host.out.line(f"{key}: successfully created disk '{drive.to_text()}'")
             elif drive.volume is not None:
                 drive = drive.with_options(size=size_text(storages.info(drive.volume).size))
+            elif drive.file.startswith("/") and not os.access(drive.file, os.F_OK):
+                problem = f"'{key}': '{drive.file}' does not exist on node '{host.node}'"
+                host.out.warning(f"VM {vmid} will not start until this is fixed: {problem}")
             found[key] = drive.to_text()
     except (StorageError, ValueError) as err:
         raise GuestError(str(err)) from err

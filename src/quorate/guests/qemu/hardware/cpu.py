@@ -41,7 +41,9 @@ def cpu(vm: Vm) -> Iterator[Item]:
     if started > total:
         raise CommandLineError(f"'vcpus': the VM has {total} processors, not {started}")
     if total > vm.node.processors:
-        raise CommandLineError(f"MAX {vm.node.processors} vcpus allowed per VM on this node")
+        raise CommandLineError(
+            f"MAX {vm.node.processors} vcpus allowed per VM on this node: lower 'sockets' or 'cores'"
+        )
     fixed = 1 if hotplugs(vm.conf, "cpu") else started
     argument = cpu_argument(vm)
     yield Option("-smp", f"{fixed},sockets={sockets},cores={cores},maxcpus={total}")

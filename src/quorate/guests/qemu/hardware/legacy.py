@@ -168,7 +168,9 @@ def _topology(vm: Vm) -> str:
     if started > sockets * cores:
         raise CommandLineError(f"'vcpus': the VM has {sockets * cores} processors, not {started}")
     if sockets * cores > vm.node.processors:
-        raise CommandLineError(f"MAX {vm.node.processors} vcpus allowed per VM on this node")
+        raise CommandLineError(
+            f"MAX {vm.node.processors} vcpus allowed per VM on this node: lower 'sockets' or 'cores'"
+        )
     return f"{started},sockets={sockets},cores={cores},maxcpus={sockets * cores}"
 
 
