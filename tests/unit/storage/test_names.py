@@ -87,8 +87,8 @@ def test_names(text, found):
             (
                 name,
                 (
-                    f"unable to parse directory volume name '{name}': on this storage a disk's name has its guest"
-                    f" and format, as in '106/{file}'; 'pvesm list STORAGE' shows the names"
+                    f"unable to parse directory volume name '{name}': on this storage a disk's name has"
+                    f" its guest and format, as in '106/{file}'; 'pvesm list STORAGE' shows the names"
                 ),
             )
             for name, file in [
