@@ -1,4 +1,7 @@
-"""The program ``qm``. Loading all commands costs more than running most, so frequent ones load alone."""
+"""``qm``: the virtual machines of this node, as root@pam.
+
+Loading all commands costs more than running most, so frequent ones load alone.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final, NoReturn
 
 from quorate.base.settings import Settings
-from quorate.cli.commandtree import Command
+from quorate.cli.commandtree import Command, CommandTree
 from quorate.cli.operation_commands import Entry, by_name, operation_command
 from quorate.cli.program import run_command_line
 from quorate.cli.root_commands import run_tree, tree_with_help
@@ -27,6 +30,13 @@ def main(argv: Sequence[str], settings: Settings | None = None) -> int:
     from quorate.cli import qm
 
     return qm.main(argv, settings)
+
+
+def build_tree(settings: Settings) -> CommandTree:
+    """Return all commands, for the man page and the completion scripts."""
+    from quorate.cli import qm
+
+    return qm.build_tree(settings)
 
 
 def entry() -> NoReturn:

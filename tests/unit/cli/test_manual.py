@@ -20,6 +20,12 @@ def test_a_page_has_every_command_of_the_program() -> None:
     assert made["zsh/vendor-completions/_pvecm"].startswith("#compdef pvecm\n")
 
 
+def test_qm_has_its_full_page_and_completion_although_it_loads_commands_lazily() -> None:
+    made = files("qm", read_commands()["qm"])
+    assert '\n.SS "qm migrate ' in made["man/man8/qm.8"]
+    assert "qm bashcomplete" in made["bash-completion/completions/qm"]
+
+
 def test_a_program_without_commands_offers_its_options() -> None:
     made = files("pmxcfs", "quorate.cli.pmxcfs")
     assert "'--debug --foreground --help --local'" in made["bash-completion/completions/pmxcfs"]
