@@ -1,4 +1,7 @@
-"""``qm``: the virtual machines of this node, as root@pam.
+"""``qm``: the virtual machines of this node, as root@pam (guests 1).
+
+The entry point. Loading all commands costs more than running most, so frequent ones load alone.
+"""
 
 Loading all commands costs more than running most, so frequent ones load alone.
 """

@@ -224,7 +224,7 @@ def test_template_flag_follows_the_config_before_the_next_report(guests, world, 
 
 
 def test_snapshot_config_has_its_options_and_notes(guests):
-    expected = {"cores": 1, "description": "first", "snaptime": "1795353692"}
+    expected = {"cores": 1, "description": "first", "snaptime": 1795353692}
     assert guests("GET", "/nodes/n1/qemu/100/snapshot/Before/config") == expected
     assert guests("GET", "/nodes/n1/qemu/100/snapshot/Before") == [{"cmd": "config"}, {"cmd": "rollback"}]
     assert guests("GET", "/nodes/n2/lxc/101/snapshot/none") == [{"cmd": "config"}]
