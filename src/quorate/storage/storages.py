@@ -26,6 +26,7 @@ from quorate.storage.drivers.table import DRIVERS, load_driver
 from quorate.storage.images import ImageInfo, check_complete, check_self_contained, image_name, pinned
 from quorate.storage.location import BlockDevice, Location, block_node, filename
 from quorate.storage.names import (
+    FILES,
     PLACES,
     StorageError,
     VolumeId,
@@ -102,6 +103,18 @@ class Storages:
     def path(self, volid: str) -> str:
         """Return the name by which QEMU's tools open a volume once it is active, whether or not it exists."""
         return filename(self.location(volid))
+
+    def iso_at(self, path: str) -> str | None:
+        """Return the volume ID of the ISO image that is stored at ``path``; None if no storage has it."""
+        file = Path(path)
+        if FILES["iso"].fullmatch(file.name) is None or not file.name.isprintable():
+            return None
+        for name, storage in self._all().items():
+            usable = storage.is_for(self._host.node) and not storage.disabled and "iso" in storage.contents
+            has_files = storage.kind in KINDS and "path" in storage.options
+            if usable and has_files and file.parent == self._host.settings.at(str(place_of(storage, "iso"))):
+                return f"{name}:iso/{file.name}"
+        return None
 
     def location(self, volid: str, snapshot: str | None = None) -> Location:
         """Return where a volume is once it is active, whether or not it exists."""

@@ -369,3 +369,14 @@ def test_start_names_the_drive_of_a_missing_iso_and_how_to_empty_it(tenants):
 @pytest.mark.parametrize("name", ["d", "1st", "data-"])
 def test_invalid_storage_id_gets_the_rule(tenants, name):
     assert "two or more letters" in errors(tenants, vmstatestorage=name)["vmstatestorage"]
+
+
+def test_path_of_an_iso_on_a_storage_is_stored_as_its_volume(tenants):
+    """With a path, the VM could not migrate."""
+    path = tenants.settings.at("/data/template/iso/a.iso")
+    assert update(tenants, sata1=f"{path},media=cdrom")["sata1"] == f"{ISO},media=cdrom,size=4K"
+    assert create(tenants, cdrom=str(path))["ide2"] == f"{ISO},media=cdrom,size=4K"
+    for other in (path.parent.with_name("a.iso"), path.with_name("a.bin")):
+        other.touch()
+        assert update(tenants, sata2=f"{other},media=cdrom")["sata2"] == f"{other},media=cdrom"
+    assert update(tenants, scsi3=str(path))["scsi3"] == str(path)

@@ -106,6 +106,8 @@ def with_volumes(
             if drive.new is not None and key == tpm.KEY:
                 found[key] = _with_tpm_state(host, vmid, drive, made, storage).to_text()
                 continue
+            if drive.is_cdrom and drive.file.startswith("/") and (iso := storages.iso_at(drive.file)):
+                drive = drive.with_options(iso)  # a path would tie the VM to this node
             if key in DRIVES and drive.is_new_cloud_init:
                 drive = cloud_drive.make(host, vmid, drive)
                 made.append(drive.file)
