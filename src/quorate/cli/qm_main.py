@@ -3,9 +3,6 @@
 The entry point. Loading all commands costs more than running most, so frequent ones load alone.
 """
 
-Loading all commands costs more than running most, so frequent ones load alone.
-"""
-
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
