@@ -425,3 +425,9 @@ def test_high_availability_whose_master_is_gone(api):
     assert texts["fencing"] == "standby (CRM watchdog standby)"
     assert texts["lrm:n1"] == f"n1 (maintenance mode, watchdog standby, {time.ctime(60)})"
     assert texts["service:vm:100"] == "vm:100 (---, queued)"
+
+
+def test_capabilities_have_an_index(guests):
+    assert guests("GET", "/nodes/n1/capabilities") == [{"name": "qemu"}]
+    names = {row["name"] for row in guests("GET", "/nodes/n1/capabilities/qemu")}
+    assert names == {"cpu", "cpu-flags", "machines", "migration"}
