@@ -71,8 +71,8 @@ def test_directory_and_ceph(new_cluster, tmp_path):
         admin.picture("61-ceph")
 
         node.run(["qm", "create", "100", "--scsi0", "data:0.01"])
-        admin.go("guest/qemu/100/options")
-        admin.choose(row(admin, "Options", "scsi0"), "Move disk")
+        admin.go("guest/qemu/100/hardware")
+        admin.choose(row(admin, "Hardware", "Disk (scsi0)"), "Move to storage")
         page.get_by_label("Target storage").select_option("vms")
         page.get_by_label("Delete the source").check()
         submit(admin, "Move", {})

@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
 
-import { formValues, sourceOf, STORAGE_TYPES, storageChanges, storageOfDisk, type StorageType } from "../src/logic/storage";
+import { formValues, sourceOf, STORAGE_TYPES, storageChanges, type StorageType } from "../src/logic/storage";
 
 const type = (name: string): StorageType => STORAGE_TYPES[name] as StorageType;
 
@@ -21,9 +21,4 @@ describe("a storage form", () => {
 
 it("names where a storage keeps its data", () => {
   expect([{ vgname: "pve", thinpool: "data" }, { server: "nas", export: "/x", path: "/mnt" }, { pool: "tank" }].map((values) => sourceOf(formValues(values)))).toEqual(["pve/data", "nas:/x", "tank"]);
-});
-
-it("finds the storage of disks only", () => {
-  expect(storageOfDisk("scsi0", "local-lvm:vm-100-disk-0,size=8G")).toBe("local-lvm");
-  expect([storageOfDisk("ide2", "local:iso/a.iso,media=cdrom"), storageOfDisk("sata0", "/dev/disk/by-path/pci-0:1"), storageOfDisk("name", "a:b")]).toEqual([undefined, undefined, undefined]);
 });

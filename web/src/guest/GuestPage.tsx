@@ -18,6 +18,7 @@ import { Suspense, type ReactElement } from "react";
 import { useHaStatus } from "../api/haStatus";
 import type { Live } from "../api/live";
 import type { Resource } from "../api/model";
+import { useRights } from "../api/rights";
 import { may } from "../api/session";
 import { go } from "../app/useRoute";
 import { bytes, duration, percent } from "../logic/format";
@@ -34,18 +35,28 @@ import { useTabInView } from "../shared/useTabInView";
 import { useGuestActions } from "./useGuestActions";
 
 const Console = lazy(() => import("./Console"));
-const Options = lazy(() => import("./Options"));
+const Hardware = lazy(() => import("./hardware/Hardware"));
+const CloudInit = lazy(() => import("./options/CloudInit"));
+const Options = lazy(() => import("./options/Options"));
+const Permissions = lazy(() => import("../access/Permissions"));
+const Tasks = lazy(() => import("./Tasks"));
 const Snapshots = lazy(() => import("./Snapshots"));
 
 export default function GuestPage({ id, tab, live }: { id: string; tab: string; live: Live }): ReactElement {
   const guest = live.resources.find((resource) => resource.id === id);
   const isLeft = guest?.node !== undefined && live.ready && isRemoved(guest.node, live.members, live.resources);
   const { actions, failure, dialog } = useGuestActions(isLeft ? undefined : guest);
+  const rights = useRights();
   const tabs: [key: string, label: string, show: (guest: Resource) => ReactElement][] = [["summary", "Summary", (shown) => <Summary guest={shown} />]];
   if (guest?.type === "qemu" && !isLeft) {
     if (may("vms", "VM.Console")) tabs.push(["console", "Console", (shown) => <Console guest={shown} />]);
-    tabs.push(["options", "Options", (shown) => <Options guest={shown} />]);
+    tabs.push(["hardware", "Hardware", (shown) => <Hardware key={id} guest={shown} />]);
+    tabs.push(["cloud-init", "Cloud-init", (shown) => <CloudInit key={id} guest={shown} />]);
+    tabs.push(["options", "Options", (shown) => <Options key={id} guest={shown} />]);
     tabs.push(["snapshots", "Snapshots", (shown) => <Snapshots guest={shown} />]);
+    tabs.push(["tasks", "Tasks", (shown) => <Tasks key={id} guest={shown} />]);
+    const path = `/vms/${guest.vmid ?? ""}`;
+    if (rights.on(path, "Permissions.Modify") || rights.on("/access", "Sys.Audit")) tabs.push(["permissions", "Permissions", () => <Permissions key={id} path={path} />]);
   }
   const present = tabs.find(([key]) => key === tab) ?? tabs[0];
   useTabInView(present?.[0]);

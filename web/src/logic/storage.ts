@@ -111,9 +111,3 @@ export function sourceOf(values: StorageValues): string {
   if (portal) return `${portal} ${target ?? ""}`;
   return vgname ? [vgname, thinpool].filter(Boolean).join("/") : (pool ?? path ?? "");
 }
-
-/** The storage of a VM option that is a disk; undefined for other options, CD-ROM drives and host devices. */
-export function storageOfDisk(key: string, value: string): string | undefined {
-  if (!/^(?:ide|sata|scsi|virtio|efidisk|tpmstate)\d+$/.test(key) || value.includes("media=cdrom")) return undefined;
-  return /^(?:file=)?([A-Za-z][\w.-]*):/.exec(value)?.[1];
-}

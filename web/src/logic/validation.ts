@@ -68,3 +68,8 @@ export function integer(least: number, most: number): Check {
     return good ? undefined : `A whole number from ${least} to ${most}.`;
   };
 }
+
+/** A number above zero, with a decimal point if need be. */
+export function positive(most: number): Check {
+  return (text) => (/^\d+(\.\d+)?$/.test(text.trim()) && Number(text) > 0 && Number(text) <= most ? undefined : `A number above 0, at most ${most}.`);
+}

@@ -1,7 +1,7 @@
 /* A node's finished and running tasks, page by page, filtered; up to date while one looks at them. */
 
 import { Button } from "@patternfly/react-core";
-import { useEffect, useState, type ReactElement } from "react";
+import { useEffect, useState, type ReactElement, type ReactNode } from "react";
 
 import { usePolled } from "../api/hooks";
 import type { Task } from "../api/model";
@@ -12,7 +12,8 @@ import { TaskTable } from "../tasks/TaskTable";
 const PAGE = 50;
 const SECONDS = 15;
 
-export default function TaskHistory({ node }: { node: string }): ReactElement {
+/** `vmid`: only this guest's tasks. `children`: more filters. */
+export default function TaskHistory({ node, vmid, children }: { node: string; vmid?: string; children?: ReactNode }): ReactElement {
   const users = usePolled("/access/users", {});
   const [start, setStart] = useState(0);
   const [user, setUser] = useState("");
@@ -20,6 +21,7 @@ export default function TaskHistory({ node }: { node: string }): ReactElement {
   const [state, setState] = useState("");
   const parameters = {
     node,
+    vmid,
     start,
     limit: PAGE,
     source: "all" as const,
@@ -40,6 +42,7 @@ export default function TaskHistory({ node }: { node: string }): ReactElement {
   return (
     <>
       <div className="q-buttons">
+        {children}
         <TextField
           label="User"
           type="search"
@@ -47,7 +50,7 @@ export default function TaskHistory({ node }: { node: string }): ReactElement {
           onChange={filter(setUser)}
           suggestions={(users.data ?? []).map((entry) => ({ value: entry.userid }))}
         />
-        <TextField label="Kind of task" type="search" value={type} onChange={filter(setType)} placeholder="e.g. clusterjoin" />
+        <TextField label="Kind of task" type="search" value={type} onChange={filter(setType)} placeholder={vmid ? "e.g. qmstart" : "e.g. clusterjoin"} />
         <ChoiceField
           label="Result"
           value={state}
@@ -62,7 +65,7 @@ export default function TaskHistory({ node }: { node: string }): ReactElement {
         />
       </div>
       <Failure failure={failure} title="The tasks could not be read" />
-      <TaskTable label={`Tasks of ${node}`} tasks={found?.tasks} hasFailed={failure !== undefined} empty="No task matches." withNode={false} />
+      <TaskTable label={`Tasks of ${vmid ? `guest ${vmid}` : node}`} tasks={found?.tasks} hasFailed={failure !== undefined} empty="No task matches." withNode={false} />
       {found && found.total > PAGE && (
         <div className="q-buttons">
           <Button variant="secondary" isDisabled={start === 0} onClick={() => setStart(Math.max(0, start - PAGE))}>

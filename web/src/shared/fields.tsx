@@ -28,7 +28,7 @@ interface TextProps extends Common {
   type?: "text" | "password" | "number" | "email" | "search";
   placeholder?: string | undefined;
   autoComplete?: string;
-  inputMode?: "numeric" | "text";
+  inputMode?: "numeric" | "decimal" | "text";
   isReadOnly?: boolean;
   /** Values to choose from; free text stays possible. */
   suggestions?: readonly { value: string; label?: string }[];

@@ -26,15 +26,18 @@ interface StorageProps extends Picker {
   /** `storage` is undefined if the node has none to offer. */
   onChange: (value: string, storage: Storage | undefined) => void;
   content?: "images" | "rootdir" | "backup";
+  /** Listed last, such as the storage that a disk is moved from. */
+  avoid?: string | undefined;
 }
 
 /** A storage to allocate a new volume on. Selects the first one whenever `value` is not on offer. */
-export function StorageField({ node, content = "images", onChange, ...field }: StorageProps): ReactElement {
+export function StorageField({ node, content = "images", avoid, onChange, ...field }: StorageProps): ReactElement {
   const rights = useRights();
   const { data, failure } = usePolled("/nodes/{node}/storage", { node, enabled: true, content });
   // The volumes of an iSCSI storage are the target's LUNs: none can be allocated
   const usable = (row: Storage): boolean => row.type !== "iscsi" && rights.on(`/storage/${row.storage}`, "Datastore.AllocateSpace");
-  const storages = rights.isKnown ? data?.filter(usable).sort((one, other) => Number(other.active ?? 0) - Number(one.active ?? 0)) : undefined;
+  const rank = (row: Storage): number => (row.active ? 0 : 2) + (row.storage === avoid ? 1 : 0);
+  const storages = rights.isKnown ? data?.filter(usable).sort((one, other) => rank(one) - rank(other)) : undefined;
   const select = (name: string): void => onChange(name, storages?.find((row) => row.storage === name));
   useFallback(storages && !storages.some((row) => row.storage === field.value) ? (storages[0]?.storage ?? "") : field.value, field.value, select);
   const choices = (storages ?? []).map((row): Choice => [row.storage, row.avail ? `${row.storage} (${bytes(row.avail)} free)` : row.storage]);

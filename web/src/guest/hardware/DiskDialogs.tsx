@@ -1,0 +1,134 @@
+/* Dialogs for a disk's volume: grow it, move it to another storage, give it to another VM. */
+
+import { useState, type ReactElement } from "react";
+
+import { change, get } from "../../api/client";
+import { useLive } from "../../api/live";
+import type { ParametersOf } from "../../api/operations";
+import { useTasks } from "../../app/tasksContext";
+import { bytes } from "../../logic/format";
+import { formatOn } from "../../logic/guest";
+import { pendingConfig } from "../../logic/settings";
+import { positive } from "../../logic/validation";
+import { MAX_DISK_GIB } from "../../logic/vm/deviceForms";
+import { describeDevice, diskSize, freeSlot, prefixOf, storageOf } from "../../logic/vm/devices";
+import { CheckField, ChoiceField } from "../../shared/fields";
+import { Columns, SizeField } from "../../shared/forms/layout";
+import { StorageField } from "../../shared/forms/pickers";
+import { ConfigDialog } from "../config/ConfigDialog";
+import type { Vm } from "../config/useVmConfig";
+
+const MOVE = "/nodes/{node}/qemu/{vmid}/move_disk";
+const RESIZE = "/nodes/{node}/qemu/{vmid}/resize";
+type Move = ParametersOf<"POST", typeof MOVE>;
+
+export interface DeviceProps {
+  vm: Vm;
+  /** Its option, such as scsi0. */
+  device: string;
+  onClose: () => void;
+}
+
+export function ResizeDialog({ vm, device, onClose }: DeviceProps): ReactElement {
+  const [amount, setAmount] = useState("");
+  const fault = positive(MAX_DISK_GIB)(amount);
+  return (
+    <ConfigDialog
+      vm={vm}
+      title={`Resize ${device}`}
+      description="A disk can only grow. Afterwards, extend the partition and the file system in the guest."
+      submitLabel="Resize"
+      canSubmit={fault === undefined}
+      requires={[device]}
+      onSubmit={async ({ digest }) => {
+        vm.follow(await change("PUT", RESIZE, { ...vm.id, disk: device as ParametersOf<"PUT", typeof RESIZE>["disk"], size: `+${amount.trim()}G`, digest }));
+        return undefined;
+      }}
+      onClose={onClose}
+    >
+      {(config) => {
+        const size = diskSize(config[device]);
+        const hint = size === undefined ? undefined : fault ? `Now ${bytes(size)}.` : `From ${bytes(size)} to ${bytes(size + Number(amount) * 2 ** 30)}.`;
+        return <SizeField label="Grow by" unit="GiB" value={amount} onChange={setAmount} hint={hint} fault={amount === "" ? undefined : fault} />;
+      }}
+    </ConfigDialog>
+  );
+}
+
+export function MoveDialog({ vm, device, onClose }: DeviceProps): ReactElement {
+  const tasks = useTasks();
+  const [target, setTarget] = useState({ storage: "", hasFormats: false });
+  const [format, setFormat] = useState<"" | "raw" | "qcow2">("");
+  const [deletesSource, setDeletesSource] = useState(false);
+  return (
+    <ConfigDialog
+      vm={vm}
+      title={`Move ${device} of VM ${vm.id.vmid}`}
+      submitLabel="Move"
+      canSubmit={target.storage !== ""}
+      requires={[device]}
+      onSubmit={async ({ digest }) => {
+        const parameters = { storage: target.storage, format: (target.hasFormats && format) || undefined, delete: deletesSource, digest };
+        tasks.open(await change("POST", MOVE, { ...vm.id, disk: device as Move["disk"], ...parameters }));
+        return undefined;
+      }}
+      onClose={onClose}
+    >
+      {(config) => (
+        <>
+          <p className="q-message">{describeDevice(device, config[device] ?? "")}</p>
+          <Columns>
+            <StorageField
+              node={vm.id.node}
+              label="Target storage"
+              value={target.storage}
+              avoid={storageOf(config[device])}
+              onChange={(storage, row) => setTarget({ storage, hasFormats: formatOn(row?.type) !== "" })}
+            />
+            {target.hasFormats && <ChoiceField label="Format" value={format} onChange={setFormat} choices={[["", "Unchanged"], ["qcow2", "qcow2 (allows snapshots)"], ["raw", "raw"]]} />}
+          </Columns>
+          <CheckField label="Delete the source" value={deletesSource} onChange={setDeletesSource} hint="Otherwise it stays as an unused disk." />
+        </>
+      )}
+    </ConfigDialog>
+  );
+}
+
+export function ReassignDialog({ vm, device, onClose }: DeviceProps): ReactElement {
+  const { node, vmid } = vm.id;
+  const targets = useLive().resources.filter(
+    (row) => row.type === "qemu" && row.node === node && String(row.vmid) !== vmid && row.template !== 1 && vm.access.on(`/vms/${row.vmid ?? ""}`, "VM.Config.Disk"),
+  );
+  const [target, setTarget] = useState("");
+  return (
+    <ConfigDialog
+      vm={vm}
+      title={`Reassign ${device} of VM ${vmid}`}
+      description="The volume is renamed, not copied. The other VM gets it in its first free slot of the same kind."
+      submitLabel="Reassign"
+      canSubmit={target !== ""}
+      requires={[device]}
+      onSubmit={async ({ digest }) => {
+        const { current, next } = pendingConfig(await get("/nodes/{node}/qemu/{vmid}/pending", { node, vmid: target }));
+        const slot = freeSlot(prefixOf(device), { ...current, ...next });
+        if (slot === undefined) throw new Error(`VM ${target} has no free ${prefixOf(device)} slot. Detach the disk, and reassign it as an unused disk.`);
+        vm.follow(await change("POST", MOVE, { node, vmid, disk: device as Move["disk"], "target-vmid": target, "target-disk": slot as Move["disk"], digest }));
+        return undefined;
+      }}
+      onClose={onClose}
+    >
+      {(config) => (
+        <>
+          <p className="q-message">{describeDevice(device, config[device] ?? "")}</p>
+          <ChoiceField
+            label="Target VM"
+            value={target}
+            onChange={setTarget}
+            choices={[["", "Choose"], ...targets.map((row) => [String(row.vmid), `${row.vmid ?? ""}${row.name ? ` (${row.name})` : ""}`] as const)]}
+            hint={targets.length === 0 ? `${node} has no other VM whose disks you may change.` : undefined}
+          />
+        </>
+      )}
+    </ConfigDialog>
+  );
+}
