@@ -76,6 +76,7 @@ PURE = [
     "quorate.storage.sparse_stream",
     "quorate.schema.permissions",
     "quorate.schema",
+    "quorate.doctor.member_rules",
     "quorate.doctor.rules",
     "quorate.config.fence",
     "quorate.ha.engine.crm",

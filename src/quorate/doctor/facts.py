@@ -25,6 +25,31 @@ class Answer:
     version: int = 0
     quorate: bool = False
     lists_us: bool = True
+    stopped_units: Mapping[str, str] = field(default_factory=dict)
+    """The state of each daemon that should run and does not."""
+    addresses: Sequence[str] = ()
+    """Of its interfaces that are up."""
+    down_links: Sequence[Link] = ()
+    key_authorized: bool = True
+    """Whether the cluster's authorized_keys has its root's key."""
+
+
+@dataclass(frozen=True, slots=True)
+class Failure:
+    """Why a service could not be used. ``slow``: it accepted the connection, and may only be overloaded."""
+
+    reason: str
+    slow: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Readdress:
+    """An unfinished address change; ``address`` is the one that completes it."""
+
+    node: str
+    link: int
+    address: str
+    description: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,6 +63,12 @@ class Other:
     has_certificate: bool | None = None
     stale_keys: bool = False
     """Whether the shared known_hosts has another key than the node itself announces."""
+    pmxcfs_online: bool | None = None
+    member_address: str = ""
+    """Its address in .members, which migrations and the API use. Both failures are about this address."""
+    link_addresses: Sequence[str] = ()
+    ssh_failure: Failure | None = None
+    api_failure: Failure | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -155,6 +186,14 @@ class Facts:
     links: Sequence[Link] = ()
     others: Mapping[str, Other] = field(default_factory=dict)
     """The other nodes of corosync.conf."""
+    own: Other | None = None
+    """This member, checked over the network like the others."""
+    stopped_units: Mapping[str, str] = field(default_factory=dict)
+    removal_logged: bool = False
+    """Whether Corosync's log says that this node was removed."""
+    renames: Mapping[str, str] = field(default_factory=dict)
+    """The new name of each node whose rename is unfinished, by its old name."""
+    readdress: Readdress | None = None
     removed: Mapping[str, Other] = field(default_factory=dict)
     """Nodes that /etc/pve still has a directory of."""
     strangers: Sequence[str] = ()

@@ -9,14 +9,15 @@ import os
 import re
 import time
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
 from quorate.base.lock import try_lock
 from quorate.cluster import qdevice
-from quorate.cluster.corosync_state import gather as corosync_state, not_in_force, why_stopped
+from quorate.cluster.corosync_state import REMOVED, gather as corosync_state, not_in_force, why_stopped
 from quorate.cluster.joinlocal import ASIDE
+from quorate.cluster.link_plan import begun, unfinished
 from quorate.cluster.preflight_look import port_of
 from quorate.corosync.conf import ConfError, CorosyncConf, node_links, parse
 from quorate.corosync.conf_changes import split_risk
@@ -25,17 +26,19 @@ from quorate.corosync.errors import CsError, MissingLibraryError
 from quorate.corosync.links import read_links, read_quorum
 from quorate.doctor import members
 from quorate.doctor.disks import read_disks, stuck_shares
-from quorate.doctor.facts import Answer, Device, Disk, Facts, Link, Other, Quorum
+from quorate.doctor.facts import Device, Disk, Facts, Failure, Link, Other, Quorum, Readdress
 from quorate.doctor.look import Look
+from quorate.doctor.member_rules import UNKNOWN_KEY
 from quorate.doctor.mounted import Pve, read_pve, read_versions
-from quorate.doctor.rules import UNKNOWN_KEY
+from quorate.doctor.renames import unfinished_renames
 from quorate.doctor.senders import senders
+from quorate.doctor.services import SHOW_UNITS, parse_stopped_units, probe_api
 from quorate.doctor.storages import StorageChecks
 from quorate.node.host import Host
 
 LOCAL_SECONDS: Final = 8.0
 """For the mount, Corosync and the disks together."""
-MEMBERS_SECONDS: Final = 15.0
+MEMBERS_SECONDS: Final = 18.0
 """For all other nodes together: each has two addresses that do not answer."""
 
 
@@ -46,7 +49,10 @@ def gather(host: Host) -> Facts:
     here = _look_here(host)
     pve, corosync = here.pve, here.corosync
     quorum = corosync.get("quorum")
-    others, removed = _look_at_others(host, here, quorum)
+    units = Look(lambda: parse_stopped_units(host.run(SHOW_UNITS, check=False).stdout))
+    units_end = time.monotonic() + MEMBERS_SECONDS
+    nodes, unlisted = _check_nodes(host, here, quorum)
+    others = {name: node for name, node in nodes.items() if name != host.node}
     facts = Facts(
         node=host.node,
         now=host.clock.now(),
@@ -66,7 +72,12 @@ def gather(host: Host) -> Facts:
         awaited_copies=pve.awaited_copies,
         links=[_link(each) for each in corosync.get("links", ())],
         others=others,
-        removed=removed,
+        own=nodes.get(host.node),
+        stopped_units=units.result(units_end) or {},
+        removal_logged=REMOVED in corosync.get("stopped", ""),
+        renames=unfinished_renames(pve, unlisted),
+        readdress=_unfinished_readdress(pve.conf) if pve.conf else None,
+        removed={name: node for name, node in unlisted.items() if name != host.node},
         strangers=heard.result(end) or (),
         versions=here.versions,
         disks=here.disks,
@@ -75,6 +86,8 @@ def gather(host: Host) -> Facts:
         unchecked=[
             *here.unchecked,
             *_unknown_keys(pve, others),
+            *_slow_members(nodes),
+            *([f"this node's services: {units.failure}"] if units.failure else []),
             *([f"who sends to Corosync: {heard.failure}"] if heard.failure else []),
         ],
     )
@@ -139,27 +152,63 @@ def _look_here(host: Host) -> _Here:
     )
 
 
-def _look_at_others(
+def _check_nodes(
     host: Host, here: _Here, quorum: Mapping[str, Any] | None
 ) -> tuple[dict[str, Other], dict[str, Other]]:
-    """The other nodes of corosync.conf, and those that are gone from it but have a directory."""
-    pve = here.pve
-    configured = _addresses(host.node, (pve.conf or CorosyncConf(), here.conf), pve.addresses)
+    """Check the nodes of corosync.conf, and those that are gone from it but have a directory.
+
+    This node is included only while /etc/pve is mounted: SSH needs the keys that are stored there.
+    """
+    pve, end = here.pve, time.monotonic() + MEMBERS_SECONDS
+    links = _link_addresses((pve.conf or CorosyncConf(), here.conf))
+    if not pve.mounted:
+        links.pop(host.node, None)
+    configured = {name: [pve.addresses.get(name, ""), *addresses] for name, addresses in links.items()}
     gone = {
-        name: pve.former_addresses(name) for name in pve.host_keys if name not in {host.node, *configured}
+        name: pve.former_addresses(name)
+        for name in pve.host_keys
+        if name not in configured and (configured or name != host.node)
     }
-    answers = _ask(host, {**configured, **gone})
     online = {node["name"]: node["state"] == "member" for node in quorum["nodes"]} if quorum else {}
-    others = {
-        name: _other(
-            answers[name],
+    apis = {
+        name: Look(functools.partial(probe_api, address))
+        for name, address in pve.addresses.items()
+        if address and online.get(name)
+    }
+    replies = _ask(host, {**configured, **gone}, end)
+    nodes = {}
+    for name in configured:
+        api = apis.get(name)
+        api_failure = api.result(end) if api else None
+        nodes[name] = replace(
+            replies[name],
             online=online.get(name),
             has_certificate=name in pve.certified if pve.mounted else None,
             stale_keys=pve.has_stale_key(name),
+            pmxcfs_online=name in pve.online if host.node in pve.online else None,
+            member_address=pve.addresses.get(name, ""),
+            link_addresses=links[name],
+            api_failure=Failure(api.failure, slow=True) if api and api.failure else api_failure,
         )
-        for name in configured
-    }
-    return others, {name: _other(answers[name]) for name in gone}
+    return nodes, {name: replies[name] for name in gone}
+
+
+def _slow_members(nodes: Mapping[str, Other]) -> list[str]:
+    return [
+        f"{service} of {name}: {failure.reason}"
+        for name, node in nodes.items()
+        for service, failure in (
+            ("SSH", None if node.answer else node.ssh_failure),
+            ("API", node.api_failure),
+        )
+        if node.online and failure and failure.slow
+    ]
+
+
+def _unfinished_readdress(conf: CorosyncConf) -> Readdress | None:
+    if (change := begun(conf)) is None:
+        return None
+    return Readdress(node=change.node, link=change.link, address=change.address, description=unfinished(conf))
 
 
 def _corosync(host: Host) -> dict[str, Any]:
@@ -192,43 +241,25 @@ def _strangers(host: Host) -> list[str]:
     return [] if None in known else sorted(heard - members_addresses)
 
 
-def _ask(host: Host, nodes: Mapping[str, Iterable[str]]) -> dict[str, tuple[str, Answer | None, str]]:
-    end = time.monotonic() + MEMBERS_SECONDS
+def _ask(host: Host, nodes: Mapping[str, Iterable[str]], end: float) -> dict[str, Other]:
     looks = {
-        name: Look(functools.partial(members.ask, host, name, [*addresses]))
+        name: Look(functools.partial(members.ask, host, name, [*dict.fromkeys(filter(None, addresses))]))
         for name, addresses in nodes.items()
     }
-    return {name: look.result(end) or ("", None, look.failure) for name, look in looks.items()}
-
-
-def _other(
-    asked: tuple[str, Answer | None, str],
-    *,
-    online: bool | None = None,
-    has_certificate: bool | None = None,
-    stale_keys: bool = False,
-) -> Other:
-    address, answer, refusal = asked
-    return Other(
-        address=address,
-        answer=answer,
-        refusal=refusal,
-        online=online,
-        has_certificate=has_certificate,
-        stale_keys=stale_keys,
-    )
-
-
-def _addresses(
-    us: str, confs: Iterable[CorosyncConf], members_addresses: Mapping[str, str]
-) -> dict[str, list[str]]:
-    """The other nodes of the first configuration that has any."""
-    nodes = next((conf.nodes for conf in confs if conf.nodes), {})
-    return {
-        name: [*dict.fromkeys(filter(None, [members_addresses.get(name, ""), *node_links(section).values()]))]
-        for name, section in nodes.items()
-        if name != us
+    replies = {
+        name: look.result(end) or members.Reply("", None, look.failure, Failure(look.failure, slow=True))
+        for name, look in looks.items()
     }
+    return {
+        name: Other(address=address, answer=answer, refusal=refusal, ssh_failure=failure)
+        for name, (address, answer, refusal, failure) in replies.items()
+    }
+
+
+def _link_addresses(confs: Iterable[CorosyncConf]) -> dict[str, list[str]]:
+    """Return the nodes of the first configuration that has any, with their addresses."""
+    nodes = next((conf.nodes for conf in confs if conf.nodes), {})
+    return {name: [*node_links(section).values()] for name, section in nodes.items()}
 
 
 def _quorum(found: Mapping[str, Any], here: _Here) -> Quorum:

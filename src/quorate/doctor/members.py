@@ -2,50 +2,93 @@
 
 from __future__ import annotations
 
+import ipaddress
 import re
+import shlex
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Final
+from typing import Final, NamedTuple
 
 from quorate.base.commands import CommandError
 from quorate.cluster import ssh
 from quorate.cluster.newer_conf import MEMBER_COMMAND, parse_answer
-from quorate.corosync.conf import ConfError, parse
-from quorate.doctor.facts import Answer
+from quorate.corosync.conf import ConfError, CorosyncConf, node_links, parse, text_of
+from quorate.doctor.facts import Answer, Failure, Link
+from quorate.doctor.services import SHOW_UNITS, parse_stopped_units
 from quorate.node.host import Host
 from quorate.schema.formats import is_ip
 
 CONNECT_SECONDS: Final = 3
-ADDRESS_SECONDS: Final = 6.0
+SLOW_CONNECT_SECONDS: Final = 10
+"""For a second attempt: ssh's limit includes the server's greeting, which an overloaded node sends late."""
+ADDRESS_SECONDS: Final = 15.0
 """For connecting and the answer."""
 _MARK: Final = "-- doctor --"
-COMMAND: Final = f"echo '{_MARK}'; date +%s.%N; corosync -v | head -n 1; {MEMBER_COMMAND}"
+_UNAUTHORIZED: Final = "-- key is not authorized --"
+_KEY_CHECK: Final = (
+    "test -L /root/.ssh/authorized_keys"
+    " && ! grep -qsF \"$(cut -d' ' -f2 /root/.ssh/id_rsa.pub)\" /root/.ssh/authorized_keys"
+    f" && echo '{_UNAUTHORIZED}'"
+)
+COMMAND: Final = "; ".join(
+    [
+        f"echo; {shlex.join(SHOW_UNITS)}; echo",
+        "ip -o address show up",
+        "corosync-cfgtool -s",
+        _KEY_CHECK,
+        f"echo '{_MARK}'; date +%s.%N; corosync -v | head -n 1",
+        MEMBER_COMMAND,
+    ]
+)
 _NOISE: Final = re.compile(r"Warning: Permanently added|^@|^\s*$")
+_NO_GREETING: Final = "timed out during banner exchange"
 
 
-def ask(host: Host, node: str, addresses: Sequence[str]) -> tuple[str, Answer | None, str]:
-    """The address that answered, the answer, and else why the last one did not."""
-    refusal = "it has no address"
+class Reply(NamedTuple):
+    """``address``: the one that responded; ``refusal``: else why the last one did not; ``first_failure``: why
+    the first one did not, even if another did."""
+
+    address: str = ""
+    answer: Answer | None = None
+    refusal: str = ""
+    first_failure: Failure | None = None
+
+
+def ask(host: Host, node: str, addresses: Sequence[str]) -> Reply:
+    """Query the node at each address in turn until it responds."""
+    failures: list[Failure] = []
     for address in addresses:
-        argv = ssh.member_command(host, node, address)
-        argv[1:1] = ["-o", f"ConnectTimeout={CONNECT_SECONDS}"]
-        before = host.clock.now()
-        try:
-            result = host.run([*argv, COMMAND], timeout=ADDRESS_SECONDS, check=False)
-        except CommandError as err:
-            refusal = err.reason
-            continue
-        answer = read_answer(result.stdout, host.node, before, host.clock.now())
-        if answer is not None:
-            return address, answer, ""
-        said = [line for line in result.stderr.splitlines() if not _NOISE.search(line)]
-        refusal = said[-1] if said else f"exit code {result.status}"
-    return "", None, refusal
+        result = _query(host, node, address, CONNECT_SECONDS)
+        if isinstance(result, Failure) and result.reason == _NO_GREETING:
+            result = _query(host, node, address, SLOW_CONNECT_SECONDS)
+        if isinstance(result, Answer):
+            return Reply(address, result, "", failures[0] if failures else None)
+        failures.append(result)
+    if not failures:
+        return Reply(refusal="it has no address")
+    return Reply(refusal=failures[-1].reason, first_failure=failures[0])
+
+
+def _query(host: Host, node: str, address: str, connect_timeout: int) -> Answer | Failure:
+    argv = ssh.member_command(host, node, address)
+    argv[1:1] = ["-o", f"ConnectTimeout={connect_timeout}"]
+    before = host.clock.now()
+    try:
+        result = host.run([*argv, COMMAND], timeout=ADDRESS_SECONDS, check=False)
+    except CommandError as err:
+        return Failure(err.reason, slow=True)
+    answer = read_answer(result.stdout, host.node, before, host.clock.now())
+    if answer is not None:
+        return answer
+    if _NO_GREETING in result.stderr:
+        return Failure(_NO_GREETING, slow=True)
+    said = [line for line in result.stderr.splitlines() if not _NOISE.search(line)]
+    return Failure(said[-1] if said else f"exit code {result.status}")
 
 
 def read_answer(output: str, us: str, before: float, after: float) -> Answer | None:
     """What COMMAND printed between two moments of our clock; None if it did not run."""
-    _, mark, said = output.partition(f"{_MARK}\n")
+    health, mark, said = output.partition(f"{_MARK}\n")
     lines = said.split("\n", 2)
     if not mark or len(lines) < 3 or not re.fullmatch(r"\d+\.\d+", lines[0]):
         return None
@@ -55,6 +98,9 @@ def read_answer(output: str, us: str, before: float, after: float) -> Answer | N
         offset=float(lines[0]) - (before + after) / 2,
         uncertainty=(after - before) / 2,
         corosync=version[1] if version else "",
+        stopped_units=parse_stopped_units(health),
+        addresses=_interface_addresses(health),
+        key_authorized=_UNAUTHORIZED not in health,
     )
     if member is None:
         return answer
@@ -64,4 +110,22 @@ def read_answer(output: str, us: str, before: float, after: float) -> Answer | N
     except ConfError:
         return answer
     lists_us = us in conf.nodes or any(map(is_ip, conf.nodes))  # one without a name may be this node
-    return replace(answer, version=conf.config_version or 0, lists_us=lists_us)
+    down_links = _down_links(health, conf)
+    return replace(answer, version=conf.config_version or 0, lists_us=lists_us, down_links=down_links)
+
+
+def _interface_addresses(output: str) -> tuple[str, ...]:
+    """Parse the output of ``ip -o address``."""
+    addresses = re.findall(r"^\d+: \S+\s+inet6? ([0-9a-f.:]+)", output, re.MULTILINE)
+    return tuple(str(ipaddress.ip_address(address)) for address in addresses if is_ip(address))
+
+
+def _down_links(output: str, conf: CorosyncConf) -> tuple[Link, ...]:
+    """Parse the output of ``corosync-cfgtool -s``."""
+    names = {text_of(section, "nodeid"): name for name, section in conf.nodes.items()}
+    links = []
+    for number, block in re.findall(r"^LINK ID (\d+).*\n((?:\t.*\n)*)", output, re.MULTILINE):
+        for nodeid in re.findall(r"nodeid:?\s+(\d+):\s+disconnected", block):
+            if (name := names.get(nodeid)) and (address := node_links(conf.nodes[name]).get(int(number))):
+                links.append(Link(node=name, number=int(number), connected=False, address=address))
+    return tuple(links)

@@ -28,6 +28,8 @@ class Pve:
     mounted: bool
     conf: CorosyncConf | None = None
     addresses: Mapping[str, str] = field(default_factory=dict)
+    online: frozenset[str] = frozenset()
+    """The nodes whose pmxcfs this one is connected to."""
     certified: frozenset[str] = frozenset()
     host_keys: Mapping[str, str] = field(default_factory=dict)
     known_hosts: str = ""
@@ -51,10 +53,12 @@ def read_pve(host: Host) -> Pve:
         return Pve(mounted=False)
     directories = [path.name for path in (cfs.root / "nodes").iterdir()]
     own = (certs.CA_CERTIFICATE, certs.node_certificate(host.node), f"nodes/{host.node}/pveproxy-ssl.pem")
+    members = cfs.members().nodes
     return Pve(
         mounted=True,
         conf=_conf(host),
-        addresses={name: member.ip or "" for name, member in cfs.members().nodes.items()},
+        addresses={name: member.ip or "" for name, member in members.items()},
+        online=frozenset(name for name, member in members.items() if member.online),
         certified=frozenset(name for name in directories if cfs.exists(certs.node_certificate(name))),
         host_keys={
             name: match[2]

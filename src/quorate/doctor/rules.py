@@ -15,6 +15,7 @@ from typing import Final
 from quorate.base.findings import Severity
 from quorate.corosync.member_name import NAMELESS
 from quorate.doctor.facts import ACCEPTED_VOLUMES, Answer, Facts, Other, Quorum
+from quorate.doctor.member_rules import UNKNOWN_KEY, member_troubles, stopped_services
 from quorate.doctor.storage_rules import storage_troubles
 from quorate.doctor.troubles import Kind, Trouble
 from quorate.schema.formats import is_ip
@@ -30,7 +31,6 @@ DAY: Final = 86_400
 CERTIFICATE_DAYS: Final = 14
 OWN_CERTIFICATE_DAYS: Final = 12
 """The cluster renews its own when 14 days are left: two days later something kept it from that."""
-UNKNOWN_KEY: Final = re.compile("host key verification failed|HOST IDENTIFICATION", re.IGNORECASE)
 _RUNS: Final = re.compile(f"{UNKNOWN_KEY.pattern}|refused|denied|closed|reset by peer", re.IGNORECASE)
 """What SSH says of a machine that does not let it in: at least it is on."""
 
@@ -98,17 +98,18 @@ def _old_configuration(facts: Facts) -> Iterator[Trouble]:
 def _half_joined(facts: Facts) -> Iterator[Trouble]:
     member = next((other.address for other in facts.others.values() if other.address), "MEMBER")
     again = f"pvecm add {member} --force  # replaces all that this node has in /etc/pve"
+    renaming = facts.node in facts.renames.values()
     if facts.unfinished_join:
         yield Trouble(Kind.HALF_JOINED, facts.unfinished_join, (again,))
     elif facts.clustered and facts.mounted and facts.in_cluster_conf is None and not facts.stopped:
         evidence = "Corosync is configured on this node, but /etc/pve holds no cluster's configuration"
         yield Trouble(Kind.HALF_JOINED, evidence, (again,))
-    elif facts.clustered and facts.mounted and not facts.has_certificate:
+    elif facts.clustered and facts.mounted and not facts.has_certificate and not renaming:
         evidence = f"{facts.node} has no certificate in /etc/pve/nodes/{facts.node}"
         finish = ("pvecm updatecerts --force", "systemctl reload-or-restart pvedaemon pveproxy")
         yield Trouble(Kind.HALF_JOINED, evidence, finish)
     for name, other in facts.others.items():
-        if other.has_certificate is not False or is_ip(name):
+        if other.has_certificate is not False or is_ip(name) or name in facts.renames.values():
             continue
         if other.online:
             evidence = f"{name} is a member, but has no certificate in /etc/pve/nodes/{name}"
@@ -291,15 +292,10 @@ def _clocks(facts: Facts) -> Iterator[Trouble]:
         yield Trouble(Kind.CLOCK_SKEW, evidence, ("timedatectl status", f"{name}# timedatectl status"))
 
 
-def _ssh(facts: Facts) -> Iterator[Trouble]:
-    """Without /etc/pve SSH knows no host keys: they are in it."""
-    for name, other in facts.others.items():
-        if other.stale_keys or (facts.mounted and UNKNOWN_KEY.search(other.refusal)):
-            evidence = f"the known host key of {name} is not the one that it has"
-            yield Trouble(Kind.STALE_HOST_KEY, evidence, (f"{name}# pvecm updatecerts",))
-        elif "Permission denied" in other.refusal:
-            evidence = f"{name}: {other.refusal}"
-            yield Trouble(Kind.SSH_REFUSED, evidence, (f"{name}# pvecm updatecerts",))
+def _members(facts: Facts) -> Iterator[Trouble]:
+    if not _was_removed(facts):
+        yield from stopped_services(facts)
+        yield from member_troubles(facts)
 
 
 def _disks(facts: Facts) -> Iterator[Trouble]:
@@ -332,7 +328,7 @@ def _removed_nodes(facts: Facts) -> Iterator[Trouble]:
     if any(map(is_ip, facts.others)):
         return
     for name, other in facts.removed.items():
-        if other.answer and other.answer.key and other.answer.key == facts.key:
+        if name not in facts.renames and other.answer and other.answer.key and other.answer.key == facts.key:
             evidence = f"{name} is not in corosync.conf, answers at {other.address} and has the cluster's key"
             commands = (f"{name}# systemctl disable --now corosync", f"pvecm delnode {name} --plan")
             yield Trouble(Kind.REMOVED_NODE_RUNS, evidence, commands)
@@ -376,8 +372,8 @@ def _certificates(facts: Facts) -> Iterator[Trouble]:
 
 
 def _was_removed(facts: Facts) -> bool:
-    """Whether members whose configuration is newer than ours do not list this node."""
-    return any(_leaves_us_out(facts, other) for other in facts.others.values())
+    """Whether members whose configuration is newer than ours do not list this node, or logged that here."""
+    return facts.removal_logged or any(_leaves_us_out(facts, other) for other in facts.others.values())
 
 
 def _leaves_us_out(facts: Facts, other: Other) -> bool:
@@ -447,7 +443,7 @@ RULES: Final[tuple[Rule, ...]] = (
     _qdevice,
     _links,
     _clocks,
-    _ssh,
+    _members,
     _disks,
     _stuck,
     _removed_nodes,

@@ -78,6 +78,37 @@ class Kind(Enum):
         "/etc/pve is read-only despite quorum",
         "It waits for a node whose vote is part of the quorum, and whose copy of /etc/pve may be newer.",
     )
+    UNFINISHED_RENAME = (
+        _ERROR,
+        "a node's rename was not completed",
+        "Its guests may still be stored under the old name. It then neither lists nor starts them.",
+    )
+    SERVICE_DOWN = (
+        _ERROR,
+        "a service is not running",
+        (
+            "A node needs pve-cluster for /etc/pve and root's SSH keys, pveproxy and pvedaemon for the API,"
+            " pvestatd to report its status, and qmeventd to clean up after VMs."
+        ),
+    )
+    DEAD_ADDRESS = (
+        _ERROR,
+        "a node does not have the address that the cluster uses for it",
+        (
+            "Migrations and API requests to it fail. The cluster uses the address that the node's name"
+            " resolved to when pve-cluster started there."
+        ),
+    )
+    API_UNREACHABLE = (
+        _ERROR,
+        "a node's API cannot be reached",
+        "The web UI and the other nodes cannot manage this node or its guests.",
+    )
+    UNFINISHED_READDRESS = (
+        _WARNING,
+        "an address change was not completed",
+        "Until it is, the cluster may lack a link, and other changes to that link are refused.",
+    )
     SPLIT_POSSIBLE = (
         _WARNING,
         "several parts of the cluster could have quorum",

@@ -58,7 +58,7 @@ def test_a_host_without_a_cluster_tells_its_clock() -> None:
 def test_why_ssh_does_not_get_through(tmp_path: Path) -> None:
     said = "@@@@@\nWarning: Permanently added 'n2'\nHost key verification failed.\n\n"
     host = Host(settings=Settings(root=tmp_path), node="n1", run=lambda *_a, **_k: Result(255, "", said))
-    assert members.ask(host, "n2", ["10.0.0.2"]) == ("", None, "Host key verification failed.")
+    assert members.ask(host, "n2", ["10.0.0.2"])[:3] == ("", None, "Host key verification failed.")
 
 
 def test_known_hosts_that_contradict_a_node() -> None:

@@ -14,9 +14,11 @@ from quorate.doctor.facts import (
     Device,
     Disk,
     Facts,
+    Failure,
     Link,
     Other,
     Quorum,
+    Readdress,
     StorageState,
     VmFinding,
 )
@@ -74,7 +76,99 @@ GONE = replace(N3, online=False, answer=None, refusal="Connection timed out")
 NO_QUORUM = Quorum(votes=1, expected=3, needed=2, quorate=False)
 DOWN = Link(node="n2", number=1, connected=False, address="10.1.0.2", local_address="10.1.0.1")
 
+DENIED = replace(N2, answer=None, refusal="root@10.0.0.2: Permission denied (publickey).")
+REFUSED = Failure("Connection refused")
+MOVED = replace(other(N2, addresses=["10.0.0.2"]), member_address="10.0.0.102", api_failure=REFUSED)
+
+
+def with_n2(node: Other, **facts: object) -> Facts:
+    return changed(others={"n2": node, "n3": N3}, **facts)
+
+
 TABLE = {
+    "a member's pmxcfs is stopped, so SSH finds no authorized keys": (
+        with_n2(replace(DENIED, pmxcfs_online=False, api_failure=REFUSED)),
+        Kind.SERVICE_DOWN,
+        "its pve-cluster is not",
+        "n2# systemctl restart pve-cluster",
+    ),
+    "a member's pveproxy is stopped": (
+        with_n2(replace(other(N2, stopped_units={"pveproxy": "inactive"}), api_failure=REFUSED)),
+        Kind.SERVICE_DOWN,
+        "pveproxy on n2: inactive",
+        "n2# systemctl restart pveproxy",
+    ),
+    "a masked service here": (
+        changed(stopped_units={"pvestatd": "masked"}),
+        Kind.SERVICE_DOWN,
+        "pvestatd on n1",
+        "systemctl unmask pvestatd",
+    ),
+    "a member's name resolves to its former address": (
+        with_n2(MOVED),
+        Kind.DEAD_ADDRESS,
+        "lists 10.0.0.102 for n2",
+        "n2# systemctl restart pve-cluster",
+    ),
+    "a member has lost a configured address": (
+        with_n2(replace(MOVED, link_addresses=["10.0.0.102", "10.0.0.2"])),
+        Kind.DEAD_ADDRESS,
+        "lacks 10.0.0.102",
+        "n2# ip -brief address",
+    ),
+    "a blocked API port": (
+        with_n2(replace(N2, api_failure=Failure("timed out"))),
+        Kind.API_UNREACHABLE,
+        "port 8006: timed out",
+        "n2# nft list ruleset  # remove what blocks the port",
+    ),
+    "a member's sshd is stopped": (
+        with_n2(replace(N2, answer=None, ssh_failure=REFUSED)),
+        Kind.SSH_REFUSED,
+        "n2: Connection refused",
+        "n2# systemctl restart ssh",
+    ),
+    "this node's key is not authorized": (
+        with_n2(DENIED, own=DENIED),
+        Kind.SSH_REFUSED,
+        "n1: ",
+        "pvecm updatecerts",
+    ),
+    "a member's key is not authorized": (
+        with_n2(other(N2, key_authorized=False)),
+        Kind.SSH_REFUSED,
+        "root's key of n2",
+        "n2# pvecm updatecerts",
+    ),
+    "a link between two other members is down": (
+        changed(
+            others={
+                "n2": other(N2, down_links=[replace(DOWN, node="n3")]),
+                "n3": other(N3, down_links=[DOWN]),
+            }
+        ),
+        Kind.BAD_LINK,
+        "link 1 from n2 to n3",
+        "n2# ping -c 3 10.1.0.2",
+    ),
+    "a half-renamed member": (
+        with_n2(replace(N2, has_certificate=False), removed={"db": N2}, renames={"db": "n2"}),
+        Kind.UNFINISHED_RENAME,
+        "/etc/pve/nodes/db",
+        "n2# pvecm node rename db n2  # only if n2 was called db, and no rename is running",
+    ),
+    "an interrupted readdress": (
+        changed(readdress=Readdress(node="n3", link=0, address="10.0.0.103", description="not finished")),
+        Kind.UNFINISHED_READDRESS,
+        "not finished",
+        "pvecm node readdress n3 --link0 10.0.0.103  # unless it is running",
+    ),
+    "removed with a clean-up, so no member lets this node in": (
+        with_n2(DENIED, stopped="it was removed from the cluster", removal_logged=True, quorum=None),
+        Kind.REMOVED_HERE,
+        "does not list n1",
+        "systemctl disable --now corosync",
+    ),
     "pmxcfs waits for a copy": (
         changed(awaited_copies=["n2"]),
         Kind.AWAITED_COPY,
@@ -415,6 +509,11 @@ def test_the_guide_lists_every_trouble() -> None:
 @pytest.mark.parametrize("facts", [HEALTHY, ALONE], ids=["member", "alone"])
 def test_a_healthy_node_has_none(facts: Facts) -> None:
     assert troubles(facts) == []
+
+
+def test_slow_member_is_not_reported_as_broken() -> None:
+    slow = Failure("no response", slow=True)
+    assert troubles(with_n2(replace(N2, answer=None, ssh_failure=slow, api_failure=slow))) == []
 
 
 def test_nothing_is_claimed_of_what_is_not_known() -> None:

@@ -1,0 +1,31 @@
+"""Finds interrupted node renames: a directory in nodes/ that belongs to a member with another name."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from quorate.corosync.conf import node_links
+from quorate.doctor.facts import Other
+from quorate.doctor.mounted import Pve
+
+
+def unfinished_renames(pve: Pve, unlisted: Mapping[str, Other]) -> dict[str, str]:
+    """Return the new name for each old one. Pure.
+
+    ``unlisted``: the nodes that have a directory but are not in corosync.conf, queried with their host key.
+    """
+    nodes = pve.conf.nodes if pve.conf else {}
+    renames = {}
+    for old, node in unlisted.items():
+        if node.answer is not None:
+            # Cloned hosts share their host key, so the address that responded takes precedence
+            matches = [
+                name
+                for name, section in nodes.items()
+                if node.address in (pve.addresses.get(name), *node_links(section).values())
+            ]
+        else:
+            matches = [name for name in nodes if pve.host_keys.get(name) == pve.host_keys[old]]
+        if len(matches) == 1:
+            renames[old] = matches[0]
+    return renames
