@@ -6,6 +6,7 @@ It lies beside its place until then, so that it needs no room twice and takes it
 from __future__ import annotations
 
 import contextlib
+import errno
 import hashlib
 import os
 import re
@@ -130,6 +131,13 @@ def receive(source: IO[bytes], directory: Path, length: int, algorithm: str | No
                     digest.update(piece)
             os.fchmod(file.fileno(), 0o644)
         received = Received(Path(name), size, digest.hexdigest() if digest is not None else None)
+    except OSError as err:
+        if err.errno not in (errno.ENOSPC, errno.EDQUOT):
+            raise
+        raise UploadError(
+            f"unable to write to '{directory}': {err.strerror} after {size >> 20} MiB; free some space, or"
+            " use another storage"
+        ) from err
     finally:
         if received is None:
             with contextlib.suppress(OSError):
