@@ -8,9 +8,9 @@ from pathlib import Path
 OUTPUT = Path(__file__).resolve().parent.parent / "artifacts/bench.json"
 ROUNDS = 5
 PARTS = ("ops", "visible", "disk", "writers", "size", "join", "status", "token", "nodes", "web", "migration")
-ON_REQUEST = ("ha", "storage", "qm")
-"""Parts that run only if named: a round of failovers waits six minutes, storages need Ceph and UML, and
-``qm`` needs the history of a git clone."""
+ON_REQUEST = ("ha", "storage", "qm", "upload")
+"""Parts that run only if named: a round of failovers waits six minutes, storages need Ceph and UML, ``qm``
+needs the history of a git clone, and ``upload`` writes large files."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -28,6 +28,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         default="",
         metavar="TEXT",
         help="only operations, migrations and failovers with this text in their name",
+    )
+    parser.add_argument(
+        "--upload-mib", type=int, default=1024, metavar="N", help="size of the uploaded file (1024)"
     )
     parser.add_argument("--lab", metavar="NAME", help="use a running lab (ops only)")
     parser.add_argument("--node", default="n1", metavar="NAME", help="node on which the clients run (n1)")

@@ -90,6 +90,11 @@ QM_STATUS = Line("qm status, CPU", "ms", Goal(0.5, Basis.LINE, line=QM_STATUS_BE
 QEMU_START = Line("QEMU alone starts", "ms", None, scale=1e3)
 QM_START = Line("qm start adds", "ms", Goal(500), scale=1e3)
 QM = (QM_STATUS_BEFORE, QM_STATUS, QEMU_START, QM_START)
+UPLOADS = {
+    route: (Line(f"{name}, PSS", "MiB", Goal(64)), Line(name, "MB/s", None))
+    for route, name in (("direct", "upload"), ("forwarded", "upload via n1"))
+}
+"""Peak memory that an upload of any size adds to the API's services on all nodes, and its rate."""
 
 WRITERS = {
     writers: Line(f"create_1k, writers {writers}", "1/s", None, 60 * writers, scale=0)
@@ -218,6 +223,7 @@ ONCE = (
     STATUS,
     STATUS_WALL,
     *QM,
+    *(line for group in UPLOADS.values() for line in group),
     *WRITERS.values(),
     GROWN,
     *NODES.values(),

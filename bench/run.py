@@ -26,6 +26,7 @@ from bench.qm import qm
 from bench.storage import storage
 from bench.table import as_json, render, render_alone, render_markdown, render_spent
 from bench.token import token
+from bench.upload import upload
 from bench.web import web
 from lab import Lab, LabError, Node
 
@@ -47,7 +48,7 @@ def run(arguments: argparse.Namespace) -> int:
     begin = time.monotonic()
     apart = own and not arguments.together
     figures = {directory: Figures() for directory in directories}
-    if parts - {"migration", "nodes", "ha", "storage", "qm"}:
+    if parts - {"migration", "nodes", "ha", "storage", "qm", "upload"}:
         with measured_cluster(arguments.nodes) if own else nullcontext(Lab.open(arguments.lab)) as lab:
             _measure(figures, lab, lab.node(arguments.node), parts, arguments)
     if "migration" in parts:
@@ -60,6 +61,9 @@ def run(arguments: argparse.Namespace) -> int:
         _try("storage", lambda: storage(first, arguments.rounds, _say, only=arguments.only))
     if "qm" in parts:
         _try("qm", lambda: qm(next(iter(figures.values())), arguments.rounds, _say))
+    if "upload" in parts:
+        first = next(iter(figures.values()))
+        _try("upload", lambda: upload(first, arguments.rounds, _say, mib=arguments.upload_mib))
     if "nodes" in parts:
         _other_sizes(next(iter(figures.values())), arguments.rounds, apart)
     for directory, found in figures.items():
