@@ -8,6 +8,8 @@ export interface StorageField {
   isRequired?: boolean;
   /** Cannot be changed after the storage was added. */
   isFixed?: boolean;
+  /** Values can be found by a scan of this kind. `needs`: the field that tells where to scan. */
+  scan?: { kind: "lvm" | "lvmthin" | "zfs" | "nfs" | "cifs" | "iscsi"; needs?: string };
 }
 
 export interface StorageType {
@@ -32,6 +34,7 @@ const GUESTS = ["images", "rootdir"];
 const FILES = ["iso", "vztmpl", "backup", "snippets", "import"];
 const ALL = [...GUESTS, ...FILES];
 const fixed = (key: string, label: string, hint?: string): StorageField => ({ key, label, isRequired: true, isFixed: true, ...(hint ? { hint } : {}) });
+const scanned = (key: string, label: string, kind: NonNullable<StorageField["scan"]>["kind"], needs?: string): StorageField => ({ ...fixed(key, label), scan: { kind, ...(needs ? { needs } : {}) } });
 const SHARED: StorageField = { key: "shared", label: "Shared", kind: "switch", hint: "Only if all nodes really see the same data. Nothing is copied." };
 const MOUNT_POINT: StorageField = { key: "is_mountpoint", label: "Required mount point", hint: "The storage is used only while this path is mounted." };
 const CEPH: readonly StorageField[] = [
@@ -42,10 +45,10 @@ const CEPH: readonly StorageField[] = [
 
 export const STORAGE_TYPES: Readonly<Record<string, StorageType>> = {
   dir: { label: "Directory", fields: [fixed("path", "Directory"), MOUNT_POINT, SHARED], contents: ALL, usual: ["images", "iso"] },
-  lvmthin: { label: "LVM-thin", fields: [fixed("vgname", "Volume group"), fixed("thinpool", "Thin pool")], contents: GUESTS, usual: GUESTS },
+  lvmthin: { label: "LVM-thin", fields: [scanned("vgname", "Volume group", "lvm"), scanned("thinpool", "Thin pool", "lvmthin", "vgname")], contents: GUESTS, usual: GUESTS },
   zfspool: {
     label: "ZFS",
-    fields: [fixed("pool", "Pool or dataset"), { key: "sparse", label: "Thin provisioning", kind: "switch" }, { key: "blocksize", label: "Block size", hint: "Such as 16k." }],
+    fields: [scanned("pool", "Pool or dataset", "zfs"), { key: "sparse", label: "Thin provisioning", kind: "switch" }, { key: "blocksize", label: "Block size", hint: "Such as 16k." }],
     contents: GUESTS,
     usual: GUESTS,
   },
@@ -53,7 +56,7 @@ export const STORAGE_TYPES: Readonly<Record<string, StorageType>> = {
   lvm: {
     label: "LVM",
     fields: [
-      fixed("vgname", "Volume group"),
+      scanned("vgname", "Volume group", "lvm"),
       { key: "base", label: "iSCSI volume", isFixed: true, hint: "Creates the group on this LUN. Empty: the group exists." },
       SHARED,
       { key: "saferemove", label: "Zero removed volumes", kind: "switch" },
@@ -61,10 +64,10 @@ export const STORAGE_TYPES: Readonly<Record<string, StorageType>> = {
     contents: GUESTS,
     usual: GUESTS,
   },
-  nfs: { label: "NFS", fields: [fixed("server", "Server"), fixed("export", "Export"), { key: "options", label: "Mount options" }], contents: ALL, usual: ["images"] },
+  nfs: { label: "NFS", fields: [fixed("server", "Server"), scanned("export", "Export", "nfs", "server"), { key: "options", label: "Mount options" }], contents: ALL, usual: ["images"] },
   cifs: {
     label: "SMB/CIFS",
-    fields: [fixed("server", "Server"), fixed("share", "Share"), { key: "username", label: "User" }, { key: "password", label: "Password", kind: "password" }, { key: "domain", label: "Domain" }],
+    fields: [fixed("server", "Server"), { key: "username", label: "User" }, { key: "password", label: "Password", kind: "password" }, { key: "domain", label: "Domain" }, scanned("share", "Share", "cifs", "server")],
     contents: ALL,
     usual: ["images"],
   },
@@ -75,7 +78,7 @@ export const STORAGE_TYPES: Readonly<Record<string, StorageType>> = {
     usual: ["images"],
   },
   cephfs: { label: "CephFS", fields: [{ key: "fs-name", label: "File system" }, ...CEPH], contents: FILES, usual: ["iso", "backup"] },
-  iscsi: { label: "iSCSI", fields: [fixed("portal", "Portal"), fixed("target", "Target")], contents: ["images"], usual: [] },
+  iscsi: { label: "iSCSI", fields: [fixed("portal", "Portal"), scanned("target", "Target", "iscsi", "portal")], contents: ["images"], usual: [] },
 };
 
 export type StorageValues = Readonly<Record<string, string>>;

@@ -4,6 +4,7 @@ import { Spinner, Tab, Tabs, TabTitleText, Title } from "@patternfly/react-core"
 import { Suspense, type ReactElement } from "react";
 
 import { stateOf, type Live } from "../api/live";
+import { useRights } from "../api/rights";
 import { may } from "../api/session";
 import { go } from "../app/useRoute";
 import { isRemoved } from "../logic/tree";
@@ -22,10 +23,12 @@ const Services = lazy(() => import("./Services"));
 const History = lazy(() => import("./TaskHistory"));
 const SystemLog = lazy(() => import("./SystemLog"));
 const Shell = lazy(() => import("./Shell"), true);
+const Updates = lazy(() => import("./Updates"));
 const Certificates = lazy(() => import("./Certificates"));
 
 export default function NodePage({ node, tab, live }: { node: string; tab: string; live: Live }): ReactElement {
   const member = live.members.find((entry) => entry.name === node);
+  const rights = useRights();
   const tabs: [key: string, label: string, show: () => ReactElement][] = [
     ["summary", "Summary", () => <Summary node={node} />],
     ["network", "Network", () => <Network node={node} />],
@@ -35,6 +38,7 @@ export default function NodePage({ node, tab, live }: { node: string; tab: strin
     ["tasks", "Task History", () => <History node={node} />],
     ["certificates", "Certificates", () => <Certificates node={node} />],
   ];
+  if (rights.on(`/nodes/${node}`, "Sys.Modify")) tabs.splice(-2, 0, ["updates", "Updates", () => <Updates node={node} />]);
   if (may("nodes", "Sys.Syslog")) tabs.splice(-1, 0, ["syslog", "System Log", () => <SystemLog node={node} />]);
   if (may("nodes", "Sys.Console")) tabs.splice(1, 0, ["shell", "Shell", () => <Shell node={node} />]);
   const present = tabs.find(([key]) => key === tab) ?? tabs[0];

@@ -5,6 +5,7 @@ import type { ReactElement } from "react";
 import { usePolled } from "../api/hooks";
 import { HaState as State, Warnings } from "../ha/HaState";
 import { bytes, percent } from "../logic/format";
+import { formatRoute } from "../logic/route";
 import { STORAGE_TYPES } from "../logic/storage";
 import { DataTable } from "../shared/DataTable";
 import { Failure } from "../shared/Failure";
@@ -23,7 +24,7 @@ export function NodeStorages({ node }: { node: string }): ReactElement {
         rowKey={(row) => row.storage}
         empty="You may not see any storage."
         columns={[
-          { label: "Name", show: (row) => row.storage, by: (row) => row.storage },
+          { label: "Name", show: (row) => <a href={formatRoute({ place: "storage", node, storage: row.storage, tab: "summary" })}>{row.storage}</a>, by: (row) => row.storage },
           { label: "Type", show: (row) => STORAGE_TYPES[row.type]?.label ?? row.type },
           { label: "State", show: (row) => <State state={row.active ? "active" : "inactive"} tone={row.active ? "success" : "warning"} /> },
           { label: "Used", show: (row) => (row.total ? `${percent(row.used, row.total)} of ${bytes(row.total)}` : "–"), by: (row) => row.used / (row.total || 1) },

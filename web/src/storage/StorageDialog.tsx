@@ -1,12 +1,13 @@
 /* Adds or edits a storage of any type. */
 
-import { useState, type ReactElement } from "react";
+import { Fragment, useState, type ReactElement } from "react";
 
 import { change } from "../api/client";
 import type { ParametersOf } from "../api/operations";
 import { CONTENT_LABELS, listOf, STORAGE_TYPES, storageChanges, type StorageField, type StorageValues } from "../logic/storage";
 import { AreaField, CheckField, ChoiceField, ManyField, TextField } from "../shared/fields";
 import { FormDialog } from "../shared/FormDialog";
+import { Scan } from "./Scan";
 
 const blank = (type: string): StorageValues => ({ type, content: STORAGE_TYPES[type]?.usual.join(",") ?? "" });
 
@@ -43,7 +44,10 @@ export function StorageDialog({ stored, nodes, onClose }: { stored: StorageValue
             </>
           )}
           {type.fields.map((field) => (
-            <Field key={field.key} field={field} value={values[field.key] ?? ""} onChange={(value) => set(field.key, value)} isStored={stored !== undefined} fault={faults[field.key]} />
+            <Fragment key={`${kind} ${field.key}`}>
+              <Field field={field} value={values[field.key] ?? ""} onChange={(value) => set(field.key, value)} isStored={stored !== undefined} fault={faults[field.key]} />
+              {!stored && field.scan && <Scan key={values[field.scan.needs ?? ""]} scan={field.scan} values={values} onChoose={(value) => set(field.key, value)} />}
+            </Fragment>
           ))}
           <ManyField
             label="Content"

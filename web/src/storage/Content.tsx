@@ -1,0 +1,114 @@
+/* The volumes of one content type on a storage. */
+
+import { TextInput } from "@patternfly/react-core";
+import { useEffect, useState, type ReactElement, type ReactNode } from "react";
+
+import { change } from "../api/client";
+import { usePolled } from "../api/hooks";
+import type { Live } from "../api/live";
+import type { ResultOf } from "../api/operations";
+import { useRights } from "../api/rights";
+import { useTasks } from "../app/tasksContext";
+import { bytes, time } from "../logic/format";
+import { formatRoute } from "../logic/route";
+import { CONTENT_LABELS } from "../logic/storage";
+import { volumeName } from "../logic/storageFiles";
+import { DataTable, type Column } from "../shared/DataTable";
+import { DeleteDialog } from "../shared/DeleteDialog";
+import { Failure } from "../shared/Failure";
+import type { RowAction } from "../shared/RowMenu";
+import { ImportDialog } from "./ImportDialog";
+import type { StorageStatus } from "./StorageSummary";
+
+type Volume = ResultOf<"GET", "/nodes/{node}/storage/{storage}/content">[number];
+
+/** How long the dialog waits for a removal, so that it can show a failure itself. */
+const REMOVE_SECONDS = 5;
+/** A list that is shorter needs no filter. */
+const FILTER_FROM = 10;
+
+interface Props {
+  node: string;
+  status: StorageStatus;
+  content: string;
+  /** The list is read again when this changes. */
+  revision: string;
+  live: Live;
+}
+
+export function Content({ node, status, content, revision, live }: Props): ReactElement {
+  const { storage } = status;
+  const volumes = usePolled("/nodes/{node}/storage/{storage}/content", { node, storage, content }, 30, ["tasks"]);
+  const rights = useRights();
+  const tasks = useTasks();
+  const [filter, setFilter] = useState("");
+  const [dialog, setDialog] = useState<{ kind: "remove" | "import"; volume: Volume }>();
+  const { reload } = volumes;
+  useEffect(() => {
+    if (revision !== "") reload();
+  }, [revision, reload]);
+
+  const path = `/storage/${storage}`;
+  const label = CONTENT_LABELS[content] ?? content;
+  const guests = new Map(live.resources.flatMap((resource) => (resource.vmid === undefined ? [] : [[resource.vmid, resource] as const])));
+  const guestOf = ({ vmid }: Volume): Live["resources"][number] | undefined => (vmid === undefined ? undefined : guests.get(vmid));
+  const mayRemove = (volume: Volume): boolean => {
+    if (content === "backup") return !volume.protected && rights.on(path, "Datastore.AllocateSpace") && rights.on(`/vms/${volume.vmid}`, "VM.Backup");
+    return status.type !== "iscsi" && rights.on(path, "Datastore.Allocate"); // LUNs belong to the target
+  };
+  const mayCreate = rights.within("/vms", "VM.Allocate") || rights.within("/pool", "VM.Allocate");
+  const actions = (volume: Volume): RowAction[] => [
+    ...(content === "import" && mayCreate && /\.ov[af]$/.test(volume.volid) ? [{ title: "Create VM", onClick: () => setDialog({ kind: "import", volume }) }] : []),
+    ...(mayRemove(volume) ? [{ title: "Remove", onClick: () => setDialog({ kind: "remove", volume }) }] : []),
+  ];
+  const showGuest = (volume: Volume): ReactNode => {
+    const guest = guestOf(volume);
+    return guest ? <a href={formatRoute({ place: "guest", id: guest.id, tab: "summary" })}>{[guest.vmid, guest.name].filter(Boolean).join(" ")}</a> : (volume.vmid ?? "–");
+  };
+  const nameOf = (volume: Volume): string => volumeName(volume.volid);
+  const isDisk = content === "images" || content === "rootdir";
+  const columns: (Column<Volume> | false)[] = [
+    { label: "Name", show: nameOf, by: nameOf, isLong: true },
+    (isDisk || content === "backup") && { label: "Guest", show: showGuest, by: (volume) => volume.vmid ?? 0 },
+    content === "backup" && { label: "Notes", show: (volume) => [volume.protected && "Protected.", volume.notes].filter(Boolean).join(" ") || "–", isLong: true },
+    { label: "Format", show: (volume) => volume.format },
+    { label: "Size", show: (volume) => bytes(volume.size), by: (volume) => volume.size },
+    isDisk && { label: "Used", show: (volume) => bytes(volume.used), by: (volume) => volume.used ?? 0 },
+    { label: "Date", show: (volume) => (volume.ctime ? time(volume.ctime) : "–"), by: (volume) => volume.ctime },
+  ];
+  const wanted = filter.trim().toLowerCase();
+  const close = (): void => {
+    setDialog(undefined);
+    reload();
+  };
+  return (
+    <>
+      <Failure failure={volumes.failure} title={`The content of ${storage} could not be read`} />
+      {((volumes.data?.length ?? 0) >= FILTER_FROM || filter !== "") && (
+        <TextInput type="search" className="q-storage-filter" aria-label="Filter by name or guest" placeholder="Filter by name or guest" value={filter} onChange={(_, text) => setFilter(text)} />
+      )}
+      <DataTable
+        label={label}
+        rows={volumes.data?.filter((volume) => `${nameOf(volume)} ${guestOf(volume)?.name ?? ""}`.toLowerCase().includes(wanted))}
+        hasFailed={volumes.failure !== undefined}
+        rowKey={(volume) => volume.volid}
+        rowName={nameOf}
+        empty={wanted ? "Nothing matches the filter." : rights.on(path, "Datastore.Allocate") ? "There are none on this storage." : "There are none that you may see."}
+        columns={columns.filter((column) => column !== false)}
+        actions={actions}
+      />
+      {dialog?.kind === "remove" && (
+        <DeleteDialog
+          what={nameOf(dialog.volume)}
+          detail={isDisk ? "All data on this disk is lost. A disk that a guest has attached is refused." : "The file is deleted. This cannot be undone."}
+          onDelete={async () => {
+            const upid = await change("DELETE", "/nodes/{node}/storage/{storage}/content/{volume}", { node, storage, volume: dialog.volume.volid, delay: REMOVE_SECONDS });
+            if (upid) tasks.notify(upid, { onSuccess: reload });
+          }}
+          onClose={close}
+        />
+      )}
+      {dialog?.kind === "import" && <ImportDialog node={node} storage={storage} volume={dialog.volume.volid} onClose={close} />}
+    </>
+  );
+}

@@ -1,0 +1,57 @@
+/* Finds the values for a field of a new storage, such as a server's exports, and offers them as buttons. */
+
+import { Button } from "@patternfly/react-core";
+import { useState, type ReactElement } from "react";
+
+import { get } from "../api/client";
+import { listOf, type StorageField, type StorageValues } from "../logic/storage";
+import { Failure } from "../shared/Failure";
+import { useSubmit } from "../shared/useSubmit";
+
+type ScanOf = NonNullable<StorageField["scan"]>;
+
+const NOUNS: Readonly<Record<ScanOf["kind"], string>> = { lvm: "volume groups", lvmthin: "thin pools", zfs: "pools", nfs: "exports", cifs: "shares", iscsi: "targets" };
+
+export function Scan({ scan, values, onChoose }: { scan: ScanOf; values: StorageValues; onChoose: (value: string) => void }): ReactElement {
+  const [found, setFound] = useState<string[]>();
+  const request = useSubmit();
+  const isReady = scan.needs === undefined || Boolean(values[scan.needs]?.trim());
+  return (
+    <div className="q-stack">
+      <div className="q-buttons">
+        <Button variant="link" isInline isDisabled={!isReady || request.busy} isLoading={request.busy} onClick={() => void request.run(async () => setFound(await search(scan, values)))}>
+          Find {NOUNS[scan.kind]}
+        </Button>
+        {found?.map((value) => (
+          <Button key={value} variant="tertiary" size="sm" onClick={() => onChoose(value)}>
+            {value}
+          </Button>
+        ))}
+        {found?.length === 0 && <span role="status">None were found.</span>}
+      </div>
+      <Failure failure={request.failure} title={`The ${NOUNS[scan.kind]} could not be listed`} />
+    </div>
+  );
+}
+
+/** Scan on the first node that the storage is restricted to, or else on the one that serves the page. */
+async function search({ kind, needs = "" }: ScanOf, values: StorageValues): Promise<string[]> {
+  const node = listOf(values["nodes"])[0] ?? "localhost";
+  const where = values[needs]?.trim() ?? "";
+  switch (kind) {
+    case "lvm":
+      return (await get("/nodes/{node}/scan/lvm", { node })).map((row) => row.vg);
+    case "lvmthin":
+      return (await get("/nodes/{node}/scan/lvmthin", { node, vg: where })).map((row) => row.lv);
+    case "zfs":
+      return (await get("/nodes/{node}/scan/zfs", { node })).map((row) => row.pool);
+    case "nfs":
+      return (await get("/nodes/{node}/scan/nfs", { node, server: where })).map((row) => row.path);
+    case "iscsi":
+      return (await get("/nodes/{node}/scan/iscsi", { node, portal: where })).map((row) => row.target);
+    case "cifs": {
+      const login = Object.fromEntries(Object.entries(values).filter(([key, value]) => ["username", "password", "domain"].includes(key) && value !== ""));
+      return (await get("/nodes/{node}/scan/cifs", { node, server: where, ...login })).map((row) => row.share);
+    }
+  }
+}
