@@ -84,7 +84,7 @@ def _become(slave: int, argv: Sequence[str], environment: Mapping[str, str]) -> 
         # Python ignores the first two, whoever started us may have ignored the others; children inherit it.
         for number in (signal.SIGPIPE, signal.SIGXFSZ, signal.SIGHUP, signal.SIGINT, signal.SIGQUIT):
             signal.signal(number, signal.SIG_DFL)
-        os.execve(argv[0], list(argv), dict(environment))
+        os.execvpe(argv[0], list(argv), dict(environment))
     except OSError as err:
         os.write(2, f"unable to start '{argv[0]}': {err.strerror}\r\n".encode())
     finally:

@@ -215,6 +215,13 @@ def test_a_program_that_is_not_there_says_so() -> None:
     assert console.end() == PROGRAM_ENDED
 
 
+def test_program_without_a_directory_is_searched_in_path() -> None:
+    console = Server(["echo", "found"])  # as 'qm terminal' is for a VM on this node
+    with _client(console) as client:
+        assert _rest(client) == b"OKfound\r\n"
+    assert console.end() == PROGRAM_ENDED
+
+
 def test_no_message() -> None:
     console = Server(SHELL)
     with _client(console) as client:
