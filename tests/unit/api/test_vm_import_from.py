@@ -14,6 +14,8 @@ import pytest
 from quorate.cfs.client import Cfs
 from quorate.guests.power import GuestError
 from quorate.guests.qemu.disk_import import import_disk
+from quorate.guests.qemu.drives import Drive
+from quorate.guests.sizes import parse_size
 from quorate.node.host import Host
 from quorate.schema import ApiError
 from quorate.storage.storages import Storages
@@ -198,3 +200,16 @@ def test_image_that_was_not_unpacked_is_refused_unless_its_name_says_raw(api, tm
     api.settings.at("/files/import/a.raw").write_bytes(packed)
     api("PUT", CONFIG, scsi0="disks:0,import-from=files:import/a.raw")
     assert content(api).startswith(packed)
+
+
+def test_import_size_grows_smaller_imported_drives_and_nothing_else(api):
+    make_image(api.settings.at("/files/import/small.qcow2"), "qcow2")
+    make_image(api.settings.at("/files/import/large.raw"), "raw", data=DATA * 9)
+    small, large = (f"disks:0,import-from=files:import/{name}" for name in ("small.qcow2", "large.raw"))
+    drives = {"scsi0": small, "scsi1": large, "scsi2": "disks:0.001", "tpmstate0": f"{small},version=v2.0"}
+    api("POST", NEW, vmid="101", **drives, **{"import-size": "8M"})
+    config = api("GET", f"{NEW}/101/config")
+    sizes = {key: Drive.parse(config[key]).options["size"] for key in drives}
+    assert (sizes.pop("scsi0"), sizes.pop("scsi1")) == ("8M", "9M")
+    assert all(parse_size(size) < 8 << 20 for size in sizes.values())
+    assert content(api, 101, 0) == DATA + bytes(7 << 20)

@@ -66,6 +66,7 @@ PLAIN_PARAMETERS = {
     *("file", "input-data", "password", "username"),  # the agent passes them to the guest
     "filename",  # a name within the authorized storage
     "import-working-storage",  # accepted and never used
+    "import-size",  # of disks that the same call allocates
     *("compression", "target-digest"),
     "target-vmid",  # test_vm_disk_reassign.py
     "tmpfilename",  # a host path, root only: test_storage_copy.py

@@ -35,6 +35,7 @@ from quorate.guests.qemu import creation
 from quorate.guests.qemu.clone import make_template
 from quorate.guests.qemu.configuration import read_config, taken
 from quorate.guests.qemu.importing.disks import imported
+from quorate.guests.qemu.importing.grow import grow_imported
 from quorate.guests.qemu.options import OPTIONS
 from quorate.node.host import Host
 from quorate.schema import ApiError, Boolean, Check, Context, Integer, Named, Operation, String
@@ -54,6 +55,7 @@ def _create(
     unique: bool = False,
     bwlimit: int | None = None,
     import_working_storage: str | None = None,
+    import_size: str | None = None,
     **options: object,
 ) -> str:
     refused = {
@@ -89,6 +91,8 @@ def _create(
         creation.create(host, number, values, storage=storage, imports=imports)
         if pool is not None:
             add_to_pool(ctx, pool, vmid)
+        if import_size is not None:
+            grow_imported(host, number, values, import_size)
         if is_template:
             make_template(host, number)
         if ha_managed:
@@ -170,6 +174,11 @@ OPERATIONS: Final = [
             ),
             "bwlimit": Integer(description="Limit for imported disks, in KiB/s.", minimum=0, optional=True),
             "import-working-storage": WORKING_STORAGE,
+            "import-size": String(
+                description="Grow each imported drive to this size, such as 32G, unless it is larger.",
+                pattern=r"\d{1,9}[MGT]",
+                optional=True,
+            ),
             **OPTIONS,
         },
         returns=UPID,
