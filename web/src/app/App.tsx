@@ -1,14 +1,19 @@
 /* Login or pages; the login dialog over the page when a session has ended, so that no form is lost. */
 
 import { Bullseye, Modal, ModalBody, ModalHeader, Spinner } from "@patternfly/react-core";
-import { useEffect, useRef, type ReactElement } from "react";
+import { Suspense, useEffect, useRef, type ReactElement } from "react";
 
 import { useSession } from "../api/hooks";
 import { followLogouts, logOut } from "../api/session";
+import { isConsoleWindow } from "../console/address";
 import { LoginForm } from "../login/LoginForm";
 import { LoginPage } from "../login/LoginPage";
+import { Boundary } from "../shared/Boundary";
+import { lazy } from "../shared/lazy";
 import { useOnTop } from "../shared/useOnTop";
 import { Shell } from "./Shell";
+
+const ConsoleWindow = lazy(() => import("../console/ConsoleWindow"), true);
 
 export function App(): ReactElement {
   const state = useSession();
@@ -26,7 +31,15 @@ export function App(): ReactElement {
   if (state.kind === "out") return <LoginPage notice={state.notice} />;
   return (
     <>
-      <Shell key={state.session.username} session={state.session} />
+      {isConsoleWindow() ? (
+        <Boundary what="The console">
+          <Suspense fallback={null}>
+            <ConsoleWindow />
+          </Suspense>
+        </Boundary>
+      ) : (
+        <Shell key={state.session.username} session={state.session} />
+      )}
       {state.expired && (
         <Modal isOpen variant="small" aria-labelledby="relogin-title" className="q-relogin">
           <Relogin username={state.session.username} />

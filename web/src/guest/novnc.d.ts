@@ -6,6 +6,8 @@ declare module "@novnc/novnc" {
     scaleViewport: boolean;
     focus(): void;
     disconnect(): void;
+    /** Without `down`, press and release. */
+    sendKey(keysym: number, code: string, down?: boolean): void;
     sendCtrlAltDel(): void;
   }
 }

@@ -9,26 +9,30 @@ import { Terminal } from "@xterm/xterm";
 import { useEffect, useRef, useState, type ReactElement } from "react";
 
 import { asFailure, type ApiFailure } from "../api/failure";
+import { ConsoleFrame } from "../console/ConsoleFrame";
 import { Failure } from "../shared/Failure";
 import { ConsoleConnection } from "./consoleConnection";
 
-type State = { kind: "opening" } | { kind: "open" } | { kind: "ended"; reason?: string } | { kind: "refused"; failure: ApiFailure };
+type State = { kind: "opening" } | { kind: "open" } | { kind: "moved" } | { kind: "ended"; reason?: string } | { kind: "refused"; failure: ApiFailure };
 
 /** Bytes that wait to be drawn; a program that says more than that faster than it is drawn is not read by anybody. */
 const MAX_WAITING = 8 << 20;
 const FONT = 'ui-monospace, "DejaVu Sans Mono", monospace';
+/** Rows clip their content, and with a height of 1 the underscore lies below them. */
+const LINE_HEIGHT = 1.2;
 
 export default function Shell({ node, vmid }: { node: string; vmid?: string }): ReactElement {
   const what = vmid === undefined ? "shell" : "console";
   const place = vmid === undefined ? `on ${node}` : `of VM ${vmid}`;
   const box = useRef<HTMLDivElement>(null);
   const button = useRef<HTMLButtonElement>(null);
+  const session = useRef<{ terminal: Terminal; connection: ConsoleConnection }>(undefined);
   const [round, setRound] = useState(0);
   const [state, setState] = useState<State>({ kind: "opening" });
   useEffect(() => {
     const parent = box.current;
     if (!parent) return;
-    const terminal = new Terminal({ cursorBlink: true, fontFamily: FONT, fontSize: 14, scrollback: 5000 });
+    const terminal = new Terminal({ cursorBlink: true, fontFamily: FONT, fontSize: 14, lineHeight: LINE_HEIGHT, scrollback: 5000 });
     const fit = new FitAddon();
     terminal.loadAddon(fit);
     terminal.open(parent);
@@ -55,6 +59,7 @@ export default function Shell({ node, vmid }: { node: string; vmid?: string }): 
       },
       onEnd: (reason) => setState({ kind: "ended", reason }),
     });
+    session.current = { terminal, connection };
     terminal.onData((text) => connection.type(text));
     terminal.onBinary((binary) => connection.typeBytes(binary));
     terminal.onResize(({ cols, rows }) => connection.resize(cols, rows));
@@ -67,30 +72,46 @@ export default function Shell({ node, vmid }: { node: string; vmid?: string }): 
     });
     return () => {
       left = true;
+      session.current = undefined;
       observer.disconnect();
       connection.close();
       terminal.dispose();
     };
   }, [node, vmid, round]);
   const over = state.kind === "ended" || state.kind === "refused";
+  const releaseSerialPort = (): void => {
+    // A serial port takes one client, and the window needs it. A shell keeps running.
+    if (vmid === undefined) return;
+    session.current?.connection.close();
+    setState({ kind: "moved" });
+  };
   return (
-    <>
+    <ConsoleFrame
+      node={node}
+      vmid={vmid}
+      buttons={
+        <Button ref={button} variant="secondary" isDisabled={state.kind === "opening"} onClick={() => setRound((count) => count + 1)}>
+          {over || vmid !== undefined ? "Connect again" : "New shell"}
+        </Button>
+      }
+      status={
+        <>
+          {state.kind === "opening" && `Opening a ${what} ${place} ...`}
+          {state.kind === "open" && `Ctrl+Shift+Home leaves the terminal. The ${what} ends when you leave this tab.`}
+          {state.kind === "moved" && "The console is open in its own window."}
+        </>
+      }
+      paste={state.kind === "open" ? { send: (text) => session.current?.terminal.paste(text) } : undefined}
+      focus={() => session.current?.terminal.focus()}
+      onWindowOpened={releaseSerialPort}
+    >
       <Failure failure={state.kind === "refused" ? state.failure : undefined} title={`The ${what} ${place} could not be opened`} />
       {state.kind === "ended" && (
         <Alert variant={state.reason ? "warning" : "info"} isInline component="p" title={`The ${what} has ended.`}>
           {state.reason}
         </Alert>
       )}
-      <div className="q-buttons">
-        <Button ref={button} variant="secondary" isDisabled={state.kind === "opening"} onClick={() => setRound((count) => count + 1)}>
-          {over || vmid !== undefined ? "Connect again" : "New shell"}
-        </Button>
-        <span role="status" className="q-terminal-state">
-          {state.kind === "opening" && `Opening a ${what} ${place} ...`}
-          {state.kind === "open" && `Ctrl+Shift+Home leaves the terminal, Ctrl+Shift+V pastes. The ${what} ends when you leave this tab.`}
-        </span>
-      </div>
       <div ref={box} className="q-terminal" role="group" aria-label={vmid === undefined ? `Shell on ${node}` : `Console of VM ${vmid}`} />
-    </>
+    </ConsoleFrame>
   );
 }
