@@ -193,7 +193,7 @@ def test_fence_device_is_added_from_its_agents_options_and_tested(host, visitor)
 def test_vm_page_shows_the_state_and_manages_ha(host, visitor):
     page = visitor.page
     visitor.open("guest/qemu/103")
-    expect(page.get_by_role("main")).to_contain_text("error: failed to start on n1, n2")
+    expect(page.get_by_role("region", name="Status")).to_contain_text("error failed to start on n1, n2")
     visitor.go("guest/qemu/100")
     dialog = row_action(page, "Virtual machine 100", "Stop")
     with page.expect_request("**/status/stop") as sent:

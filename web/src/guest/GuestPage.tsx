@@ -1,28 +1,13 @@
 /* One guest: its state and usage, and for VMs what can be done with them. */
 
-import {
-  Card,
-  CardBody,
-  DescriptionList,
-  DescriptionListDescription,
-  DescriptionListGroup,
-  DescriptionListTerm,
-  Spinner,
-  Tab,
-  Tabs,
-  TabTitleText,
-  Title,
-} from "@patternfly/react-core";
+import { Spinner, Tab, Tabs, TabTitleText, Title } from "@patternfly/react-core";
 import { Suspense, type ReactElement } from "react";
 
-import { useHaStatus } from "../api/haStatus";
 import type { Live } from "../api/live";
 import type { Resource } from "../api/model";
 import { useRights } from "../api/rights";
 import { may } from "../api/session";
 import { go } from "../app/useRoute";
-import { bytes, duration, percent } from "../logic/format";
-import { explain } from "../logic/ha";
 import { formatRoute } from "../logic/route";
 import { isRemoved } from "../logic/tree";
 import { Boundary } from "../shared/Boundary";
@@ -32,6 +17,7 @@ import { RowMenu } from "../shared/RowMenu";
 import { GuestState } from "../shared/Status";
 import { TakeOver } from "../shared/TakeOver";
 import { useTabInView } from "../shared/useTabInView";
+import Summary from "./Summary";
 import { useGuestActions } from "./useGuestActions";
 
 const Console = lazy(() => import("./Console"));
@@ -88,35 +74,5 @@ export default function GuestPage({ id, tab, live }: { id: string; tab: string; 
         </Boundary>
       </div>
     </>
-  );
-}
-
-function Summary({ guest }: { guest: Resource }): ReactElement {
-  const ha = useHaStatus(5, guest.hastate !== undefined && may("dc", "Sys.Audit"));
-  const service = ha.data?.find((entry) => entry.sid?.endsWith(`:${guest.vmid ?? ""}`));
-  const haState = [service?.state ?? guest.hastate, service && explain(service)].filter(Boolean).join(": ");
-  const rows: [string, string][] = [
-    ["Node", guest.node ?? "–"],
-    ["HA state", haState || "not managed"],
-    ["CPU", `${percent(guest.cpu)} of ${guest.maxcpu ?? "?"}`],
-    ["Memory", `${bytes(guest.mem)} of ${bytes(guest.maxmem)}`],
-    ["Disk", bytes(guest.maxdisk)],
-    ["Uptime", duration(guest.uptime || undefined)],
-    ["Lock", guest.lock ?? "none"],
-    ["Tags", guest.tags?.replaceAll(";", ", ") || "none"],
-  ];
-  return (
-    <Card isCompact>
-      <CardBody>
-        <DescriptionList isHorizontal isCompact isFluid>
-          {rows.map(([term, value]) => (
-            <DescriptionListGroup key={term}>
-              <DescriptionListTerm>{term}</DescriptionListTerm>
-              <DescriptionListDescription>{value}</DescriptionListDescription>
-            </DescriptionListGroup>
-          ))}
-        </DescriptionList>
-      </CardBody>
-    </Card>
   );
 }

@@ -1,5 +1,15 @@
 /* Measured series as paths of a drawing. Pure geometry; the component is shared/Chart. */
 
+export const TIMEFRAMES = [
+  ["hour", "Hour"],
+  ["day", "Day"],
+  ["week", "Week"],
+  ["month", "Month"],
+  ["year", "Year"],
+] as const;
+
+export type Timeframe = (typeof TIMEFRAMES)[number][0];
+
 export interface Sample {
   time: number;
   [name: string]: number | undefined;

@@ -14,22 +14,15 @@ import { useState, type ReactElement } from "react";
 import { usePolled } from "../api/hooks";
 import type { NodeStatus } from "../api/model";
 import { bytes, duration, percent } from "../logic/format";
+import { TIMEFRAMES, type Timeframe } from "../logic/series";
 import { Chart } from "../shared/Chart";
 import { Failure } from "../shared/Failure";
 import { ChoiceField } from "../shared/fields";
 import { Doctor } from "./Doctor";
 
-const FRAMES = [
-  ["hour", "Hour"],
-  ["day", "Day"],
-  ["week", "Week"],
-  ["month", "Month"],
-  ["year", "Year"],
-] as const;
-
 export default function NodeSummary({ node }: { node: string }): ReactElement {
   const status = usePolled("/nodes/{node}/status", { node }, 5);
-  const [frame, setFrame] = useState<(typeof FRAMES)[number][0]>("hour");
+  const [frame, setFrame] = useState<Timeframe>("hour");
   const usage = usePolled("/nodes/{node}/rrddata", { node, timeframe: frame, cf: "AVERAGE" }, 30);
   const samples = usage.data ?? [];
   return (
@@ -38,7 +31,7 @@ export default function NodeSummary({ node }: { node: string }): ReactElement {
       {status.data && <Present status={status.data} />}
       <Doctor key={node} node={node} />
       <div className="q-buttons">
-        <ChoiceField label="Graphs over the last" value={frame} onChange={setFrame} choices={FRAMES} />
+        <ChoiceField label="Graphs over the last" value={frame} onChange={setFrame} choices={TIMEFRAMES} />
       </div>
       <Failure failure={usage.failure} title="The usage could not be read" />
       <div className="q-cards">

@@ -1,0 +1,91 @@
+/* A guest's summary: state, usage, addresses, notes and graphs. */
+
+import { DescriptionList, DescriptionListDescription, DescriptionListGroup, DescriptionListTerm, Progress } from "@patternfly/react-core";
+import type { ReactElement, ReactNode } from "react";
+
+import { useHaStatus } from "../api/haStatus";
+import { usePolled } from "../api/hooks";
+import type { Resource } from "../api/model";
+import { may } from "../api/session";
+import { HaState } from "../ha/HaState";
+import { bytes, duration, percent } from "../logic/format";
+import { isOn } from "../logic/guest";
+import { explain } from "../logic/ha";
+import { formatRoute } from "../logic/route";
+import { Section } from "../shared/Section";
+import { Addresses } from "./summary/Addresses";
+import { Graphs } from "./summary/Graphs";
+import { Notes } from "./summary/Notes";
+import "./summary/summary.css";
+
+const CONFIG_SECONDS = 15;
+
+export default function Summary({ guest }: { guest: Resource }): ReactElement {
+  const node = guest.node ?? "";
+  const vmid = String(guest.vmid);
+  // The node of a guest in an unknown state does not respond
+  const isReadable = guest.type === "qemu" && guest.status !== "unknown";
+  const isTemplate = guest.template === 1;
+  const config = usePolled(isReadable ? "/nodes/{node}/qemu/{vmid}/config" : null, { node, vmid, current: true }, CONFIG_SECONDS);
+  const on = isOn(guest.status);
+  const cpus = `${guest.maxcpu ?? "?"} ${guest.maxcpu === 1 ? "CPU" : "CPUs"}`;
+  return (
+    <>
+      <div className="q-cards q-guest-cards">
+        <Section title="Status">
+          <DescriptionList isHorizontal isCompact className="q-guest-facts">
+            <Fact term="Node">
+              <a href={formatRoute({ place: "node", node, tab: "summary" })}>{node}</a>
+            </Fact>
+            {guest.pool && <Fact term="Pool">{guest.pool}</Fact>}
+            {!isTemplate && <Fact term="Uptime">{duration(guest.uptime || undefined)}</Fact>}
+            {!isTemplate && (
+              <Fact term="HA state">
+                <HighAvailability guest={guest} />
+              </Fact>
+            )}
+            {guest.lock && <Fact term="Lock">{guest.lock}</Fact>}
+            <Fact term="CPU">{on ? <Usage label="CPU usage" share={guest.cpu ?? 0} text={`${percent(guest.cpu)} of ${cpus}`} /> : cpus}</Fact>
+            <Fact term="Memory">
+              {on ? <Usage label="Memory usage" share={(guest.mem ?? 0) / (guest.maxmem || 1)} text={`${bytes(guest.mem)} of ${bytes(guest.maxmem)}`} /> : bytes(guest.maxmem)}
+            </Fact>
+            <Fact term="Boot disk">{bytes(guest.maxdisk || undefined)}</Fact>
+          </DescriptionList>
+        </Section>
+        {isReadable && !isTemplate && <Addresses node={node} vmid={vmid} isRunning={guest.status === "running"} config={config.data} />}
+        {isReadable && <Notes node={node} vmid={vmid} config={config} />}
+      </div>
+      {isReadable && !isTemplate && <Graphs node={node} vmid={vmid} />}
+    </>
+  );
+}
+
+function Fact({ term, children }: { term: string; children: ReactNode }): ReactElement {
+  return (
+    <DescriptionListGroup>
+      <DescriptionListTerm>{term}</DescriptionListTerm>
+      <DescriptionListDescription>{children}</DescriptionListDescription>
+    </DescriptionListGroup>
+  );
+}
+
+function Usage({ label, share, text }: { label: string; share: number; text: string }): ReactElement {
+  return (
+    <>
+      {text}
+      <Progress className="q-guest-usage" aria-label={label} value={Math.min(100, Math.round(100 * share))} size="sm" measureLocation="none" />
+    </>
+  );
+}
+
+function HighAvailability({ guest }: { guest: Resource }): ReactElement {
+  const status = useHaStatus(5, guest.hastate !== undefined && may("dc", "Sys.Audit"));
+  const service = status.data?.find((entry) => entry.sid?.endsWith(`:${guest.vmid ?? ""}`));
+  const state = service?.state ?? guest.hastate;
+  if (state === undefined) return <>not managed</>;
+  return (
+    <>
+      <HaState state={state} /> {service && explain(service)}
+    </>
+  );
+}
