@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
 
-import { editedOptions, editFaults, faultsOf, FIRST, formatOn, lackOf, optionsOf, powerActions, valuesOf } from "../src/logic/guest";
+import { editedOptions, editFaults, formatOn, lackOf, powerActions, valuesOf } from "../src/logic/guest";
 
 const titles = (guest: Parameters<typeof powerActions>[0]): string[] => powerActions(guest).map((action) => action.title);
 
@@ -17,21 +17,8 @@ describe("what a guest can be told", () => {
   });
 });
 
-describe("a new VM", () => {
-  const machine = { ...FIRST, vmid: "100", storage: "local", bridge: "vmbr0" };
-  it("has a disk, a network card and values that fit", () => {
-    expect(faultsOf(machine)).toEqual({});
-    expect(optionsOf(machine)).toMatchObject({ vmid: "100", scsi0: "local:32,discard=on", net0: "virtio,bridge=vmbr0" });
-    expect(optionsOf({ ...machine, bridge: "", storage: "", image: "local:iso/a.iso" })).toMatchObject({ net0: "virtio", ide2: "local:iso/a.iso,media=cdrom" });
-  });
-  it("can have snapshots where its disk is a file", () => {
-    expect([formatOn("dir"), formatOn("nfs"), formatOn("zfspool"), formatOn(undefined)]).toEqual(["qcow2", "qcow2", "", ""]);
-    expect(optionsOf({ ...machine, format: "qcow2" })).toMatchObject({ scsi0: "local:32,discard=on,format=qcow2" });
-  });
-  it("is refused with the reason at the field", () => {
-    expect(Object.keys(faultsOf({ ...machine, vmid: "99", memory: "8", disk: "0", name: "a b" }))).toEqual(["vmid", "name", "memory", "disk"]);
-    expect(faultsOf({ ...machine, storage: "", disk: "" })).toEqual({});
-  });
+it("a new disk can have snapshots where it is a file", () => {
+  expect([formatOn("dir"), formatOn("nfs"), formatOn("zfspool"), formatOn(undefined)]).toEqual(["qcow2", "qcow2", "", ""]);
 });
 
 describe("the form of a VM", () => {

@@ -1,120 +1,94 @@
-/* Create VM: a free ID, storages and bridges that the node has, and values that fit most guests. */
+/* Create VM: one form for Linux, Windows 11 and cloud images, with the defaults of logic/newVm. */
 
 import { useEffect, useState, type ReactElement } from "react";
 
-import { change, get } from "../api/client";
-import { usePolled } from "../api/hooks";
+import { get } from "../api/client";
 import { useLive } from "../api/live";
-import type { ParametersOf } from "../api/operations";
+import { useRights } from "../api/rights";
 import { useTasks } from "../app/tasksContext";
-import { bytes } from "../logic/format";
-import { faultsOf, FIRST, formatOn, optionsOf, type NewMachine } from "../logic/guest";
+import { createOptions, defaultsFor, fieldsByParameter, validate, type Faults, type NewVm } from "../logic/newVm";
 import { CheckField, ChoiceField, TextField } from "../shared/fields";
-import { Failure } from "../shared/Failure";
 import { FormDialog } from "../shared/FormDialog";
+import "./create/create.css";
+import { createVm } from "./create/createVm";
+import { CloudInitFields, HardwareFields, SystemFields, type Update } from "./create/sections";
+import { usePools } from "./create/usePools";
 
-type Options = ParametersOf<"POST", "/nodes/{node}/qemu">;
+interface Props {
+  /** The initial choices. */
+  node: string;
+  pool?: string | undefined;
+  onClose: () => void;
+}
 
-export function CreateDialog({ node: first, onClose }: { node: string; onClose: () => void }): ReactElement {
+export function CreateDialog({ node: initialNode, pool: initialPool, onClose }: Props): ReactElement {
   const tasks = useTasks();
-  const live = useLive();
-  const [node, setNode] = useState(first);
-  const [machine, setMachine] = useState(FIRST);
+  const rights = useRights();
+  const [node, setNode] = useState(initialNode);
+  const nodes = useOnlineNodes();
+  // Only what was entered: the other fields follow the defaults of the chosen system
+  const [entered, setEntered] = useState<Partial<NewVm>>({ pool: initialPool ?? "" });
   const [isTried, setTried] = useState(false);
-  const storages = usePolled("/nodes/{node}/storage", { node, enabled: true });
-  const network = usePolled("/nodes/{node}/network", { node, type: "any_bridge" });
-  const holding = (content: string): { storage: string; type: string; avail?: number }[] =>
-    (storages.data ?? []).filter((row) => row.content.split(",").includes(content));
-  const disks = holding("images");
-  const bridges = (network.data ?? []).map((row) => row.iface);
-  const images = useImages(node, holding("iso").map((row) => row.storage).join(","));
-  const set = <K extends keyof NewMachine>(key: K, value: NewMachine[K]): void => setMachine((old) => ({ ...old, [key]: value }));
+  const update: Update = (values) => setEntered((old) => ({ ...old, ...values }));
   useEffect(() => {
-    // Kept for us for two minutes; whoever takes longer is told when the VM is made
+    // Reserved for two minutes. Without a suggestion, the user enters an ID.
     get("/cluster/nextid", {}).then(
-      (vmid) => setMachine((old) => (old.vmid === "" ? { ...old, vmid } : old)),
+      (vmid) => setEntered((old) => ({ vmid, ...old })),
       () => undefined,
     );
   }, []);
-  const storage = disks.find((row) => row.storage === machine.storage) ?? disks[0];
-  const shown: NewMachine = {
-    ...machine,
-    storage: storage?.storage ?? "",
-    format: formatOn(storage?.type),
-    bridge: bridges.includes(machine.bridge) ? machine.bridge : machine.bridge === "none" ? "" : (bridges[0] ?? ""),
-  };
-  const faults = isTried ? faultsOf(shown) : {};
-  const online = live.members.filter((member) => member.online).map((member) => member.name);
+
+  const form = { ...defaultsFor(entered.system ?? "linux"), ...entered };
+  const path = `/vms/${form.vmid.trim() || "new"}`;
+  const allowedPools = usePools();
+  const pools = allowedPools.length === 0 || rights.on(path, "VM.Allocate") ? ["", ...allowedPools] : allowedPools;
+  const pool = pools.includes(form.pool) ? form.pool : (pools[0] ?? "");
+  const mayStart = rights.on(path, "VM.PowerMgmt") || (pool !== "" && rights.on(`/pool/${pool}`, "VM.PowerMgmt"));
+  const vm = { ...form, pool, start: form.start && mayStart };
+  const fields = fieldsByParameter(vm.system);
   return (
     <FormDialog
       title="Create VM"
       submitLabel="Create"
-      size="medium"
+      size="large"
+      canSubmit={rights.isKnown}
       onSubmit={async () => {
         setTried(true);
-        if (Object.keys(faultsOf(shown)).length > 0) return "stay";
-        tasks.open(await change("POST", "/nodes/{node}/qemu", { node, ...optionsOf(shown) } as Options));
+        if (Object.keys(validate(vm)).length > 0) return "stay";
+        await createVm(node, createOptions(vm), tasks.notify);
         return undefined;
       }}
       onClose={onClose}
-      fields={["vmid", "name", "cores", "memory", "scsi0", "ide2", "net0"]}
+      fields={Object.keys(fields)}
     >
-      {(errors) => (
-        <>
-          <ChoiceField label="Node" value={node} onChange={setNode} choices={(online.length > 0 ? online : [first]).map((name) => [name, name] as const)} />
-          <TextField label="VM ID" value={shown.vmid} onChange={(text) => set("vmid", text)} inputMode="numeric" isRequired fault={faults.vmid ?? errors["vmid"]} />
-          <TextField label="Name" value={shown.name} onChange={(text) => set("name", text)} autoFocus fault={faults.name ?? errors["name"]} />
-          <TextField label="Cores" value={shown.cores} onChange={(text) => set("cores", text)} inputMode="numeric" fault={faults.cores ?? errors["cores"]} />
-          <TextField label="Memory (MiB)" value={shown.memory} onChange={(text) => set("memory", text)} inputMode="numeric" fault={faults.memory ?? errors["memory"]} />
-          <Failure failure={storages.failure} title={`The storages of ${node} could not be read`} />
-          <ChoiceField
-            label="Storage of its disk"
-            value={shown.storage}
-            onChange={(storage) => set("storage", storage)}
-            choices={disks.length > 0 ? disks.map((row) => [row.storage, row.avail ? `${row.storage} (${bytes(row.avail)} free)` : row.storage] as const) : [["", "No disk: no storage here takes any"]]}
-            fault={errors["scsi0"]}
-          />
-          {shown.storage !== "" && (
-            <TextField label="Disk size (GiB)" value={shown.disk} onChange={(text) => set("disk", text)} inputMode="numeric" fault={faults.disk} />
-          )}
-          <ChoiceField
-            label="CD image"
-            value={shown.image}
-            onChange={(image) => set("image", image)}
-            choices={[["", "None"], ...images.map((image) => [image, image] as const)]}
-            fault={errors["ide2"]}
-          />
-          <ChoiceField
-            label="Network"
-            value={shown.bridge === "" ? "none" : shown.bridge}
-            onChange={(bridge) => set("bridge", bridge)}
-            choices={[...bridges.map((name) => [name, `Bridge ${name}`] as const), ["none", "NAT: the guest reaches others, nobody reaches it"]]}
-            fault={errors["net0"]}
-          />
-          <CheckField label="Start after creation" value={shown.start} onChange={(start) => set("start", start)} />
-        </>
-      )}
+      {(errors) => {
+        const refused = Object.fromEntries(Object.entries(fields).map(([parameter, field]) => [field, errors[parameter]]));
+        const faults: Faults = { ...refused, ...(isTried ? validate(vm) : {}) };
+        const section = { node, vm, faults, update, onLeave: onClose };
+        return (
+          <div className="q-create">
+            <TextField label="Name" value={vm.name} onChange={(name) => update({ name })} autoFocus fault={faults.name} />
+            <TextField label="VM ID" value={vm.vmid} onChange={(vmid) => update({ vmid })} inputMode="numeric" isRequired fault={faults.vmid} />
+            <ChoiceField label="Node" value={node} onChange={setNode} choices={nodes.map((name) => [name, name] as const)} />
+            <ChoiceField label="Pool" value={pool} onChange={(name) => update({ pool: name })} choices={pools.map((name) => [name, name || "None"] as const)} fault={faults.pool} />
+            <SystemFields {...section} />
+            <HardwareFields {...section} />
+            {vm.system === "cloud" && <CloudInitFields {...section} />}
+            <div className="q-create-checks">
+              <CheckField label="Guest agent" value={vm.agent} onChange={(agent) => update({ agent })} />
+              <CheckField label="Hardware virtualization (KVM)" value={vm.kvm} onChange={(kvm) => update({ kvm })} />
+              {mayStart && <CheckField label="Start after creation" value={vm.start} onChange={(start) => update({ start })} />}
+            </div>
+          </div>
+        );
+      }}
     </FormDialog>
   );
 }
 
-/** The CD images on these storages, separated by commas. */
-function useImages(node: string, storages: string): string[] {
-  const [images, setImages] = useState<string[]>([]);
-  useEffect(() => {
-    const abort = new AbortController();
-    const read = async (storage: string): Promise<string[]> => {
-      try {
-        const rows = await get("/nodes/{node}/storage/{storage}/content", { node, storage, content: "iso" }, { signal: abort.signal });
-        return rows.map((row) => row.volid);
-      } catch {
-        return []; // a storage that does not answer has no images for now
-      }
-    };
-    void Promise.all(storages === "" ? [] : storages.split(",").map(read)).then((found) => {
-      if (!abort.signal.aborted) setImages(found.flat().sort());
-    });
-    return () => abort.abort();
-  }, [node, storages]);
-  return images;
+function useOnlineNodes(): string[] {
+  const { members, resources } = useLive();
+  if (members.length > 0) return members.filter((member) => member.online).map((member) => member.name);
+  // Users without Sys.Audit cannot read the members
+  return resources.filter((row) => row.type === "node" && row.status !== "offline").map((row) => row.node ?? "");
 }

@@ -86,23 +86,6 @@ export function faultsOf(machine: NewMachine): Partial<Record<keyof NewMachine, 
   return faults;
 }
 
-/** The options that are sent for a new VM: what a present Linux or Windows runs well with. */
-export function optionsOf(machine: NewMachine): Record<string, string | number | boolean> {
-  const options: Record<string, string | number | boolean> = {
-    vmid: machine.vmid.trim(),
-    cores: Number(machine.cores),
-    memory: machine.memory.trim(),
-    ostype: "l26",
-    scsihw: "virtio-scsi-pci",
-  };
-  if (machine.name.trim() !== "") options["name"] = machine.name.trim();
-  if (machine.storage !== "") options["scsi0"] = `${machine.storage}:${machine.disk.trim()},discard=on${machine.format ? `,format=${machine.format}` : ""}`;
-  if (machine.image !== "") options["ide2"] = `${machine.image},media=cdrom`;
-  options["net0"] = machine.bridge === "" ? "virtio" : `virtio,bridge=${machine.bridge}`;
-  if (machine.start) options["start"] = true;
-  return options;
-}
-
 /** Why a node cannot take a VM, in words. */
 export function lackOf(reasons: unknown): string {
   if (typeof reasons !== "object" || reasons === null) return "It cannot take the VM.";
