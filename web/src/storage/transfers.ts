@@ -73,11 +73,11 @@ export function startUpload(parameters: UploadParameters, file: File): void {
 /** Show the progress of a download task. */
 export function followDownload(target: Target, upid: string): void {
   run("Download", target, async (update, loggedOut) => {
-    let isCancelled = false;
+    const stop = { isRequested: false };
     const cancel = (): void => {
-      isCancelled = true;
+      stop.isRequested = true;
       change("DELETE", "/nodes/{node}/tasks/{upid}", { node: target.node, upid }).catch((error: unknown) => {
-        isCancelled = false;
+        stop.isRequested = false;
         update({ problem: `It could not be cancelled: ${asFailure(error).message}` });
       });
     };
@@ -90,7 +90,7 @@ export function followDownload(target: Target, upid: string): void {
         isDecompressing ||= progress === DECOMPRESSING;
       });
     } catch (error) {
-      if (isCancelled && error instanceof TaskFailure) return "cancelled";
+      if (stop.isRequested && error instanceof TaskFailure) return "cancelled";
       throw error;
     }
     return "done";
