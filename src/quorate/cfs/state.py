@@ -62,8 +62,8 @@ class State:
     def guest_name(self, vmid: int) -> str:
         """As configured, else as its node told it, else its number."""
         properties = self.properties.get(vmid, {})
-        told = GUEST.known(self.guest_columns(vmid) or ()).get("name")
-        return properties.get("name") or properties.get("hostname") or told or str(vmid)
+        configured = properties.get("name") or properties.get("hostname")
+        return configured or GUEST.known(self.guest_columns(vmid) or ()).get("name") or str(vmid)
 
     def is_template(self, vmid: int) -> bool:
         """According to its config. The usage data has a column for it too, but lags by up to 10 s."""
@@ -192,6 +192,8 @@ def is_online(settings: Settings, node: str) -> bool:
 
 def number(text: str) -> int | float | None:
     """A column as a number; None for ``U`` and whatever is none."""
+    if text.isdecimal() and len(text) < 16:  # most columns; a float would hold these exactly too
+        return int(text)
     try:
         value = float(text)
     except ValueError:

@@ -252,6 +252,20 @@ def test_permissions(world: AccessWorld) -> None:
     assert "no such token" in _refused(world, "GET /access/permissions", userid="bob@pve!zz")[1]
 
 
+def test_all_paths_lists_pooled_guests_only_where_the_pool_changes_privileges(world: AccessWorld) -> None:
+    (world.settings.mountpoint / "user.cfg").write_text(
+        "user:root@pam:1:0::::::\nuser:bob@pve:1:0::::::\npool:dev::100,101,102::\npool:other::200::\n"
+        "acl:1:/vms:bob@pve:PVEAuditor:\nacl:1:/pool/dev:bob@pve:PVEVMUser:\nacl:1:/vms/100:bob@pve:NoAccess:\n"
+    )
+
+    def may_start(user: str) -> dict[str, bool]:
+        paths: Any = world.call("GET /access/permissions", user, all_paths=True)
+        return {path: "VM.PowerMgmt" in given for path, given in paths.items() if path.startswith("/vms/")}
+
+    assert may_start("bob@pve") == {"/vms/100": False, "/vms/101": True, "/vms/102": True}
+    assert may_start("root@pam") == {"/vms/100": True}
+
+
 def test_realms(world: AccessWorld) -> None:
     world.call("PUT /access/domains/{realm}", realm="pve", comment="Our users", default="1")
     assert world.text("domains.cfg") == (

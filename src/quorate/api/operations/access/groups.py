@@ -9,7 +9,7 @@ from quorate.access.directory import directory_of
 from quorate.access.permissions import DEFAULT_PATHS
 from quorate.access.roles import BUILTIN_ROLES, PRIVILEGES
 from quorate.access.store import change_users
-from quorate.access.users import normalize_path, split_token
+from quorate.access.users import UserConfig, normalize_path, split_token
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.access.rules import check_privileges, failing, looking_up
 from quorate.api.operations.access.users import COMMENT
@@ -185,9 +185,7 @@ def _permissions(
     if path is None:
         paths = [*DEFAULT_PATHS, *config.acl]
         if all_paths:
-            for pool in config.pools.values():
-                paths += [f"/vms/{vmid}" for vmid in pool.vms]
-                paths += [f"/storage/{name}" for name in pool.storage]
+            paths += _pool_member_paths(config, who)
     else:
         normal = normalize_path(path)
         if normal is None:
@@ -195,6 +193,22 @@ def _permissions(
         paths = [normal]
     found = {place: permissions.privileges(config, who, place) for place in sorted({*paths})}
     return {place: dict(sorted(given.items())) for place, given in found.items() if given or all_paths}
+
+
+def _pool_member_paths(config: UserConfig, who: str) -> list[str]:
+    """List the paths of pool members, except guests whose pool changes none of the user's privileges.
+
+    Otherwise an administrator would get all privileges repeated for each of thousands of guests.
+    """
+    inherited = permissions.privileges(config, who, "/vms/0").keys()  # no guest has this VMID
+    paths = []
+    for pool in config.pools.values():
+        # Guests without an ACL of their own all have the same privileges, so one stands for all
+        guests = [path for vmid in pool.vms if (path := f"/vms/{vmid}") not in config.acl]
+        if guests and permissions.privileges(config, who, guests[0]).keys() != inherited:
+            paths += guests
+        paths += [f"/storage/{name}" for name in pool.storage]
+    return paths
 
 
 def _own(rights: Rights, values: Values) -> bool:
@@ -388,7 +402,7 @@ OPERATIONS: Final = [
             "all-paths": Boolean(
                 description=(
                     "Also show paths without privileges, where an ACL removes inherited privileges, and the "
-                    "members of pools. Not available in Proxmox VE."
+                    "pool members whose privileges can differ. Not available in Proxmox VE."
                 ),
                 default=False,
                 optional=True,

@@ -53,6 +53,8 @@ _USED_BY_GUEST: Final = ("uptime", "cpu", "mem", "disk", "netin", "netout", "dis
 LOCAL_NETWORK: Final = "localnetwork"
 """The zone of every node's own bridges; there are no others."""
 
+_ENCODER: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), check_circular=False)
+
 Entry = dict[str, object]
 
 
@@ -172,13 +174,16 @@ def _resource(
 
 
 def _encode(entry: Entry) -> str:
-    return json.dumps(entry, ensure_ascii=False, separators=(",", ":"))
+    return _ENCODER.encode(entry)
 
 
 def _numbers(known: Mapping[str, str], wanted: Mapping[str, str]) -> dict[str, object]:
     """By field what is a number; the others are unknown and left out."""
-    found = {field: number(known.get(column, "")) for field, column in wanted.items()}
-    return {field: value for field, value in found.items() if value is not None}
+    return {
+        field: value
+        for field, column in wanted.items()
+        if column in known and (value := number(known[column])) is not None
+    }
 
 
 # -- lists ----------------------------------------------------------------------------------------------
