@@ -12,12 +12,12 @@ import sys
 import tempfile
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypedDict
+from typing import TYPE_CHECKING, Any, NotRequired, TypedDict
 
 from lab.browser import chromium_in, submit_login
 
 if TYPE_CHECKING:
-    from playwright.sync_api import Browser
+    from playwright.sync_api import Browser, Page
 
 SCREEN = {"width": 1280, "height": 860}
 PATIENCE = 60_000.0
@@ -56,6 +56,18 @@ quiet => new Promise(there => {
 })
 """
 
+WATCH_SEARCH = """
+() => {
+    window.benchSearch = new Promise(done => addEventListener("input", ({ timeStamp }) => {
+        const look = () => document.querySelector('[role="listbox"] [role="option"]')
+            ? setTimeout(() => done(performance.now() - timeStamp))
+            : requestAnimationFrame(look);
+        requestAnimationFrame(look);
+    }, { capture: true, once: true }));
+}
+"""
+"""Measures from the next input event until the first frame with matches has been painted."""
+
 MARKS = "() => ({ begin: window.benchMarks.begin, end: window.benchMarks.end })"
 
 RECEIVED = """
@@ -73,6 +85,7 @@ class Visit(TypedDict):
     all_bytes: int
     """And those that the page loads afterwards, for what the person may open next."""
     files: int
+    search_seconds: NotRequired[list[float]]
 
 
 def visit_of(marks: Mapping[str, float], received: Sequence[Mapping[str, Any]]) -> Visit:
@@ -88,8 +101,8 @@ def visit_of(marks: Mapping[str, float], received: Sequence[Mapping[str, Any]]) 
     }
 
 
-def visit(browser: Browser, url: str, password: str, nodes: Sequence[str]) -> Visit:
-    """Open the page with an empty cache, log in, and wait for the tree."""
+def visit(browser: Browser, url: str, password: str, nodes: Sequence[str], queries: Sequence[str]) -> Visit:
+    """Open the page with an empty cache, log in, wait for the tree, and search for each query."""
     context = browser.new_context(ignore_https_errors=True, viewport=SCREEN)  # type: ignore[arg-type]
     context.set_default_timeout(PATIENCE)
     try:
@@ -102,17 +115,32 @@ def visit(browser: Browser, url: str, password: str, nodes: Sequence[str]) -> Vi
         for name in nodes:  # and a person with a screen reader finds them, too
             page.get_by_role("treeitem", name=re.compile(rf"^{re.escape(name)}\b")).wait_for()
         page.evaluate(LOADED, QUIET_MS)
-        return visit_of(page.evaluate(MARKS), page.evaluate(RECEIVED))
+        result = visit_of(page.evaluate(MARKS), page.evaluate(RECEIVED))
+        result["search_seconds"] = [search_seconds(page, query) for query in queries]
+        return result
     finally:
         context.close()
 
 
+def search_seconds(page: Page, query: str) -> float:
+    """Paste the query into an empty search field, and return how long its matches took to appear."""
+    page.keyboard.press("/")
+    page.locator('[role="combobox"]:focus').wait_for()
+    page.evaluate(WATCH_SEARCH)
+    page.keyboard.insert_text(query)
+    page.locator('[role="listbox"] [role="option"]').first.wait_for()
+    milliseconds: float = page.evaluate("window.benchSearch")
+    page.keyboard.press("Escape")
+    return milliseconds / 1000
+
+
 def main() -> None:
-    """Fields: ``netns``, ``url``, ``password``, ``nodes``, ``rounds``, ``before`` (see `chromium_in`)."""
+    """Fields: ``netns``, ``url``, ``password``, ``nodes``, ``queries``, ``rounds``, and ``before`` (see
+    `chromium_in`)."""
     from playwright.sync_api import Error
 
     request = json.load(sys.stdin)
-    place = (request["url"], request["password"], request["nodes"])
+    place = (request["url"], request["password"], request["nodes"], request["queries"])
     try:
         with (
             tempfile.TemporaryDirectory(prefix="quorate-bench-") as scratch,

@@ -137,6 +137,9 @@ FIRST_LOAD = Line("first load", "kB", Goal(350))
 ALL_PARTS = Line("all parts of the UI", "kB", None)
 LOGIN = Line("login to tree", "s", Goal(1.0), scale=1)
 LOGIN_GUESTS = Line("login, 1,000 guests", "s", Goal(1.0), scale=1)
+MANY_GUESTS = 10_000
+LOGIN_MANY = Line("login, 10,000 guests", "s", Goal(1.0), scale=1)
+SEARCH_MANY = Line("search, 10,000 guests", "ms", Goal(100), scale=1e3)
 
 
 @dataclass(frozen=True)
@@ -231,6 +234,8 @@ ONCE = (
     *GZIP.all,
     LOGIN,
     LOGIN_GUESTS,
+    LOGIN_MANY,
+    SEARCH_MANY,
     FIRST_LOAD,
     ALL_PARTS,
     *(line for group in MIGRATIONS.values() for line in group.all),

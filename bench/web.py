@@ -1,4 +1,4 @@
-"""The part `web`: the API with a thousand guests, and a login to the web interface in a real browser."""
+"""The part `web`: the API with 1,000 guests, and login and search in a real browser with up to 10,000."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from typing import Any
 from bench import lines
 from bench.agents import PROJECT_PYTHON, Agent
 from bench.cluster import QUIET_UNITS
-from bench.lines import GUESTS, Line
+from bench.lines import GUESTS, MANY_GUESTS, Line
 from bench.measure import Figures, Report
 from bench.priorities import FIRST, place, prefer
 from lab import Lab, LabError, Node
@@ -29,6 +29,8 @@ SECONDS = 3.0
 """For each figure of a round: longer than the 2 s for which the server keeps figures."""
 CONNECTIONS = 4
 BROWSER_SECONDS = 300.0
+QUERIES = ("g", "guest-9999", "tag:dns")
+"""These match every guest, one guest, and a quarter of them."""
 NO_HISTORY = "rm -f /usr/lib/*/librrd.so.*"
 """Files of figures over time take 1.3 MB per guest on every node: 4 GB on the one disk of all nodes here."""
 BEFORE_OTHERS = f"echo {FIRST} > /proc/$$/autogroup"
@@ -42,16 +44,14 @@ def web(figures: Figures, lab: Lab, node: Node, rounds: int, report: Report) -> 
         place(lab, apart=False)
         prefer(lab)
         _login_to_tree(figures, lab, node, rounds, lines.LOGIN, report)
-        with _guests(lab, report):
-            place(lab, apart=False)
-            prefer(lab)
-            api.ask(operation="login", address=node.address(), user="root@pam", password=ROOT_PASSWORD)
-            waited = api.ask(operation="wait", guests=GUESTS)["seconds"]
-            report(f"all {GUESTS} guests with their figures after {waited:.1f} s")
+        api.ask(operation="login", address=node.address(), user="root@pam", password=ROOT_PASSWORD)
+        with _guests(lab, api, GUESTS, report):
             for number in range(rounds):
                 report(f"resources, round {number + 1} of {rounds}")
                 resources(figures, api)
             _login_to_tree(figures, lab, node, rounds, lines.LOGIN_GUESTS, report)
+        with _guests(lab, api, MANY_GUESTS, report):
+            _login_to_tree(figures, lab, node, rounds, lines.LOGIN_MANY, report)
 
 
 def resources(figures: Figures, api: Agent) -> None:
@@ -88,16 +88,20 @@ def _serving(lab: Lab) -> Iterator[None]:
 
 
 @contextmanager
-def _guests(lab: Lab, report: Report) -> Iterator[None]:
-    """GUESTS guests on all nodes, with figures that change every 10 s; gone afterwards."""
-    report(f"creating {GUESTS} guests")
+def _guests(lab: Lab, api: Agent, count: int, report: Report) -> Iterator[None]:
+    """``count`` guests on all nodes, with figures that change every 10 s; gone afterwards."""
+    report(f"creating {count} guests")
     for node in lab.nodes:  # all of them before the first figures, which make every daemon load it
         node.run(["sh", "-c", NO_HISTORY])
     with ExitStack() as stack:
-        for node, vmids in zip(lab.nodes, shares(len(lab.nodes)), strict=True):
+        for node, vmids in zip(lab.nodes, shares(len(lab.nodes), count), strict=True):
             agent = stack.enter_context(Agent(node, "node_guests.py", python=PROJECT_PYTHON))
             stack.callback(_remove, agent)
             agent.ask(operation="create", vmids=vmids)
+        place(lab, apart=False)
+        prefer(lab)
+        waited = api.ask(operation="wait", guests=count)["seconds"]
+        report(f"all {count} guests with their figures after {waited:.1f} s")
         yield
 
 
@@ -107,26 +111,29 @@ def _remove(agent: Agent) -> None:
 
 
 def _login_to_tree(figures: Figures, lab: Lab, node: Node, rounds: int, line: Line, report: Report) -> None:
-    """Rounds in a browser; with the first line also how much is loaded. Without a browser the lines say why
-    they have no figures."""
+    """Rounds in a browser; without guests also how much is loaded, with the most guests also the search.
+    Without a browser the lines say why they have no figures."""
     report(f"{line.name}, in a browser")
     chosen = (line, lines.FIRST_LOAD, lines.ALL_PARTS) if line is lines.LOGIN else (line,)
+    queries = QUERIES if line is lines.LOGIN_MANY else ()
     try:
-        visits = _visits(lab, node, rounds)
+        visits = _visits(lab, node, rounds, queries)
     except LabError as error:
         reason = str(error).strip().splitlines()[0]
-        for each in chosen:
+        for each in (line, lines.SEARCH_MANY) if queries else chosen:
             figures.missing[each.name] = reason
         report(f"not measured: {reason}")
         return
     for visit in visits:
         figures.add(line, visit["seconds"])
+        if queries:
+            figures.add(lines.SEARCH_MANY, max(visit["search_seconds"]))
         if line is lines.LOGIN:
             figures.add_value(lines.FIRST_LOAD, visit["first_bytes"] / 1000)
             figures.add_value(lines.ALL_PARTS, visit["all_bytes"] / 1000)
 
 
-def _visits(lab: Lab, node: Node, rounds: int) -> Sequence[dict[str, Any]]:
+def _visits(lab: Lab, node: Node, rounds: int, queries: Sequence[str]) -> Sequence[dict[str, Any]]:
     """As bench.browser gives them. Raises LabError."""
     if not Path(CHROMIUM).exists():
         raise LabError(f"no {CHROMIUM} (apt-get install chromium-headless-shell)")
@@ -136,6 +143,7 @@ def _visits(lab: Lab, node: Node, rounds: int) -> Sequence[dict[str, Any]]:
         "password": ROOT_PASSWORD,
         "nodes": lab.record.node_names(),
         "rounds": rounds,
+        "queries": list(queries),
         "before": BEFORE_OTHERS,
     }
     try:
