@@ -38,20 +38,19 @@ def test_a_person_creates_a_vm_sees_its_screen_and_moves_it(lab: Lab, browser: B
     admin.log_in()
     page = admin.page
 
-    in_the_tree(admin, "n1", "Create VM")
+    page.get_by_role("button", name="Create VM").click()
     dialog = page.get_by_role("dialog", name="Create VM")
     expect(dialog.get_by_label("VM ID")).to_have_value("100")
-    dialog.get_by_label("Name").fill("web")
-    dialog.get_by_label("Memory (MiB)").fill("64")
-    dialog.get_by_label("Disk size (GiB)").fill("1")
+    dialog.get_by_label("Name", exact=True).fill("web")
+    dialog.get_by_role("textbox", name="Memory").fill("64")
+    dialog.get_by_role("textbox", name="Disk size").fill("1")
     dialog.get_by_label("Cores").fill("1")
     dialog.get_by_label("Start after creation").check()
     assert admin.barriers() == []
     admin.picture("30-create-vm")
     dialog.get_by_role("button", name="Create", exact=True).click()
-    task_ends(admin)
     vm = page.get_by_role("treeitem", name=re.compile(r"100 \(web\)"))
-    expect(vm).to_contain_text("running")
+    expect(vm).to_contain_text("running", timeout=TASK_MS)
 
     vm.click()
     page.get_by_role("tab", name="Console").click()
@@ -80,7 +79,7 @@ def test_a_person_creates_a_vm_sees_its_screen_and_moves_it(lab: Lab, browser: B
     screen_is_there(admin, "33-vm-screen-elsewhere")
     in_the_tree(admin, "100 (web)", "Stop")
     page.get_by_role("dialog").get_by_role("button", name="Stop", exact=True).click()
-    task_ends(admin)
+    notice_reports_success(admin, "Stop VM 100")
     expect(vm).to_contain_text("stopped")
     assert admin.faults == []
 
@@ -93,14 +92,14 @@ def take_a_snapshot(admin: Person) -> None:
     dialog.get_by_label("Name").fill("before")
     admin.picture("35-take-snapshot")
     dialog.get_by_role("button", name="Take", exact=True).click()
-    task_ends(admin)
+    notice_reports_success(admin, "Take snapshot of VM 100")
     expect(page.get_by_role("row", name=re.compile("before"))).to_be_visible()
 
 
 def remove_the_snapshot(admin: Person) -> None:
     admin.choose(admin.page.get_by_role("row", name=re.compile("before")), "Remove")
     admin.page.get_by_role("dialog").get_by_role("button", name="Remove", exact=True).click()
-    task_ends(admin)
+    notice_reports_success(admin, "Remove snapshot of VM 100")
     expect(admin.page.get_by_text("There are no snapshots.")).to_be_visible()
 
 
@@ -109,6 +108,12 @@ def in_the_tree(admin: Person, item: str, action: str) -> None:
     row = admin.page.get_by_role("treeitem", name=re.compile(rf"^{re.escape(item)}"))
     row.click(button="right")
     admin.page.get_by_role("menuitem", name=action, exact=True).click()
+
+
+def notice_reports_success(admin: Person, title: str) -> None:
+    expect(admin.page.get_by_role("region", name="Notices")).to_contain_text(
+        f"{title}: done", timeout=TASK_MS
+    )
 
 
 def task_ends(admin: Person) -> None:

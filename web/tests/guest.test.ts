@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
 
-import { editedOptions, editFaults, formatOn, lackOf, powerActions, valuesOf } from "../src/logic/guest";
+import { formatOn, lackOf, powerActions } from "../src/logic/guest";
 
 const titles = (guest: Parameters<typeof powerActions>[0]): string[] => powerActions(guest).map((action) => action.title);
 
@@ -19,20 +19,6 @@ describe("what a guest can be told", () => {
 
 it("a new disk can have snapshots where it is a file", () => {
   expect([formatOn("dir"), formatOn("nfs"), formatOn("zfspool"), formatOn(undefined)]).toEqual(["qcow2", "qcow2", "", ""]);
-});
-
-describe("the form of a VM", () => {
-  const before = valuesOf({ name: "web", memory: "current=1024", onboot: 1, digest: "x", args: "-S" });
-  it("shows what is configured, and what applies where nothing is", () => {
-    expect(before).toEqual({ name: "web", cores: "1", memory: "1024", onboot: true, description: "" });
-  });
-  it("sends what has changed alone", () => {
-    expect(editedOptions(before, before)).toEqual({ set: {}, remove: [] });
-    expect(editedOptions(before, { ...before, name: " ", cores: "4", onboot: false })).toEqual({ set: { cores: 4, onboot: false }, remove: ["name"] });
-  });
-  it("refuses what no VM can have", () => {
-    expect(Object.keys(editFaults({ ...before, cores: "0", memory: "x" }))).toEqual(["cores", "memory"]);
-  });
 });
 
 it("says what a node lacks", () => {

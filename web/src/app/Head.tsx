@@ -1,4 +1,4 @@
-/* The bar at the top: where one is, who one is, dark or light. */
+/* The bar at the top: cluster and node, search, "Create VM", and the user's menu. */
 
 import {
   Dropdown,
@@ -20,6 +20,8 @@ import { Suspense, useState, type ReactElement } from "react";
 import { logOut, type Session } from "../api/session";
 import { Boundary } from "../shared/Boundary";
 import { lazy } from "../shared/lazy";
+import { CreateButton } from "./CreateButton";
+import { Search } from "./Search";
 import { chooseTheme, readTheme, type Theme } from "./theme";
 
 const PasswordDialog = lazy(() => import("../access/PasswordDialog"));
@@ -90,6 +92,8 @@ export function Head({ session, cluster, node, isTreeOpen, onToggle }: Props): R
               </span>
             )}
           </span>
+          <Search />
+          <CreateButton />
           <Dropdown
             isOpen={isOpen}
             onOpenChange={setOpen}
@@ -104,7 +108,7 @@ export function Head({ session, cluster, node, isTreeOpen, onToggle }: Props): R
                 onClick={() => setOpen((open) => !open)}
                 className="q-user"
               >
-                {session.username}
+                <span className="q-user-name">{session.username}</span>
               </MenuToggle>
             )}
           >

@@ -18,6 +18,7 @@ import { useRoute } from "./useRoute";
 const NodePage = lazy(() => import("../node/NodePage"));
 const GuestPage = lazy(() => import("../guest/GuestPage"));
 const StoragePage = lazy(() => import("../storage/StoragePage"));
+const PoolPage = lazy(() => import("../pools/PoolPage"));
 const TaskViewer = lazy(() => import("../tasks/TaskViewer"));
 const BottomPanel = lazy(() => import("../tasks/BottomPanel"));
 
@@ -107,6 +108,7 @@ export function Shell({ session }: { session: Session }): ReactElement {
             <Suspense fallback={<Spinner className="q-waiting" aria-label="Loading the page" />}>
               {route.place === "datacenter" && <DatacenterPage tab={route.tab} live={live} />}
               {route.place === "node" && <NodePage key={route.node} node={route.node} tab={route.tab} live={live} />}
+              {route.place === "pool" && <PoolPage key={route.pool} pool={route.pool} tab={route.tab} live={live} />}
               {route.place === "guest" && <GuestPage key={route.id} id={route.id} tab={route.tab} live={live} />}
               {route.place === "storage" && <StoragePage key={`${route.node}/${route.storage}`} node={route.node} storage={route.storage} tab={route.tab} live={live} />}
             </Suspense>

@@ -24,7 +24,7 @@ const LOOKS: Record<Result, { variant: "info" | "success" | "warning" | "danger"
   unknown: { variant: "warning", outcome: "result unknown" },
 };
 
-export function TaskNotice({ upid, onSuccess, onDone }: Notice & { onDone: (upid: string) => void }): ReactElement | null {
+export function TaskNotice({ upid, title: given, onSuccess, onDone }: Notice & { onDone: (upid: string) => void }): ReactElement | null {
   const tasks = useTasks();
   const task = parseUpid(upid);
   const [exitStatus, setExitStatus] = useState<string>();
@@ -54,7 +54,7 @@ export function TaskNotice({ upid, onSuccess, onDone }: Notice & { onDone: (upid
     if (result === "running" && !failure) setDismissed(true);
     else onDone(upid);
   };
-  const title = taskTitle(task?.type ?? upid, task?.id ?? "");
+  const title = given ?? taskTitle(task?.type ?? upid, task?.id ?? "");
   const { variant, outcome } = LOOKS[failure ? "unknown" : result];
   const detail = failure ? `Cannot read the task's state; retrying. ${failure.message}` : result === "error" && exitStatus;
   return (

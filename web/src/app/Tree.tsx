@@ -12,6 +12,7 @@ import { formatRoute, resourceId } from "../logic/route";
 import { treeItems, visibleItems, type TreeItem } from "../logic/tree";
 import { Boundary } from "../shared/Boundary";
 import { lazy } from "../shared/lazy";
+import { TreeTags } from "../tags/Tags";
 import { ResourceIcon } from "./ResourceIcon";
 import type { Place } from "./TreeMenu";
 import { useRowWindow } from "./useRowWindow";
@@ -148,6 +149,7 @@ export function Tree({ live, route, onChoose }: Props): ReactElement {
                 </span>
                 <ResourceIcon item={item} />
                 <span className="q-tree-label">{item.label}</span>
+                {item.tags && <TreeTags tags={item.tags} />}
                 {item.word !== "" && <span className="q-tree-word">{item.word}</span>}
               </a>
             </li>

@@ -1,10 +1,10 @@
 /* The context menu of the tree: what can be done with the node or guest under the pointer. */
 
 import { Menu, MenuContent, MenuItem, MenuList } from "@patternfly/react-core";
-import { useEffect, useRef, useState, type ReactElement } from "react";
+import { useEffect, useLayoutEffect, useRef, useState, type ReactElement } from "react";
 
 import type { Live } from "../api/live";
-import { useRights } from "../api/rights";
+import { mayCreateGuest, useRights } from "../api/rights";
 import { CreateDialog } from "../guest/CreateDialog";
 import { useGuestActions } from "../guest/useGuestActions";
 import { isRemoved } from "../logic/tree";
@@ -31,7 +31,14 @@ export function TreeMenu({ place, live, onClose }: { place: Place; live: Live; o
   );
   const named = place.id.startsWith("node/") ? place.id.slice("node/".length) : undefined;
   const node = named !== undefined && !isRemoved(named, live.members, live.resources) ? named : undefined;
-  const actions: RowAction[] = node !== undefined && rights.within("/vms", "VM.Allocate") ? [{ title: "Create VM", onClick: () => setCreates(true) }] : ofGuest;
+  const actions: RowAction[] = node !== undefined && mayCreateGuest(rights, live.resources) ? [{ title: "Create VM", onClick: () => setCreates(true) }] : ofGuest;
+  useLayoutEffect(() => {
+    // Near the bottom of the window, move the menu up instead of cutting it off
+    const menu = box.current;
+    if (!menu) return;
+    menu.style.translate = "";
+    menu.style.translate = `0 ${Math.min(0, innerHeight - menu.getBoundingClientRect().bottom)}px`;
+  }, [actions.length]);
   useEffect(() => {
     if (isOpen && rights.isKnown) box.current?.querySelector<HTMLElement>("button:not([disabled])")?.focus();
   }, [isOpen, rights.isKnown]);

@@ -3,6 +3,8 @@
 import { createContext, useContext } from "react";
 
 export interface NoticeOptions {
+  /** What the task does; by default it follows from the task's type. */
+  title?: string;
   /** Called once if the task ends without an error, also after the user has dismissed the notice. */
   onSuccess?: () => void;
 }

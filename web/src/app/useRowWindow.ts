@@ -14,7 +14,7 @@ export function useRowWindow(box: RefObject<HTMLElement | null>, count: number, 
     const measure = (): void => {
       const rowPx = rowRem * parseFloat(getComputedStyle(document.documentElement).fontSize);
       setFirst(Math.floor(element.scrollTop / rowPx));
-      setInView(Math.ceil(element.clientHeight / rowPx));
+      setInView(Math.ceil(Math.min(element.clientHeight, innerHeight) / rowPx));
     };
     const observer = new ResizeObserver(measure);
     observer.observe(element);

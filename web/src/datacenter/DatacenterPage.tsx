@@ -4,6 +4,7 @@ import { Spinner, Tab, Tabs, TabTitleText, Title } from "@patternfly/react-core"
 import { Suspense, type ReactElement } from "react";
 
 import type { Live } from "../api/live";
+import { useRights } from "../api/rights";
 import { may } from "../api/session";
 import { go } from "../app/useRoute";
 import { Boundary } from "../shared/Boundary";
@@ -17,6 +18,7 @@ const HighAvailability = lazy(() => import("../ha/HighAvailability"));
 const Storages = lazy(() => import("../storage/Storages"));
 const Mappings = lazy(() => import("../mappings/Mappings"));
 const Notifications = lazy(() => import("../notifications/Notifications"));
+const Pools = lazy(() => import("../pools/Pools"));
 const Users = lazy(() => import("../access/Users"));
 const Tokens = lazy(() => import("../access/Tokens"));
 const Groups = lazy(() => import("../access/Groups"));
@@ -26,6 +28,7 @@ const TaskList = lazy(() => import("../tasks/TaskList"));
 const ClusterLog = lazy(() => import("../tasks/ClusterLog"));
 
 export function DatacenterPage({ tab, live }: { tab: string; live: Live }): ReactElement {
+  const rights = useRights();
   const audit = may("dc", "Sys.Audit");
   const tabs: [key: string, label: string, show: () => ReactElement][] = [["summary", "Summary", () => <Summary live={live} />]];
   if (audit) {
@@ -40,6 +43,7 @@ export function DatacenterPage({ tab, live }: { tab: string; live: Live }): Reac
     tabs.push(["mappings", "Mappings", () => <Mappings live={live} />]);
     tabs.push(["notifications", "Notifications", () => <Notifications />]);
   }
+  if (rights.within("/pool", "Pool.Audit")) tabs.push(["pools", "Pools", () => <Pools live={live} />]);
   tabs.push(["tasks", "Tasks", () => <TaskList live={live} />]);
   tabs.push(["log", "Cluster log", () => <ClusterLog />]);
   tabs.push(["users", "Users", () => <Users />]);

@@ -5,13 +5,14 @@ import CheckCircleIcon from "@patternfly/react-icons/dist/esm/icons/check-circle
 import ExclamationCircleIcon from "@patternfly/react-icons/dist/esm/icons/exclamation-circle-icon";
 import ExclamationTriangleIcon from "@patternfly/react-icons/dist/esm/icons/exclamation-triangle-icon";
 import QuestionCircleIcon from "@patternfly/react-icons/dist/esm/icons/outlined-question-circle-icon";
-import { memo, useDeferredValue, useMemo, type ReactElement } from "react";
+import { Suspense, useMemo, type ReactElement } from "react";
 
 import { stateOf, type Live } from "../api/live";
 import type { Resource } from "../api/model";
 import { bytes, duration, percent } from "../logic/format";
 import { DataTable } from "../shared/DataTable";
-import { GuestState, NodeState } from "../shared/Status";
+import { lazy } from "../shared/lazy";
+import { NodeState } from "../shared/Status";
 import { go } from "../app/useRoute";
 import { useQuorum } from "./useQuorum";
 
@@ -22,12 +23,10 @@ const ICONS = {
   unknown: QuestionCircleIcon,
 };
 
-const NONE: readonly Resource[] = [];
+const GuestList = lazy(() => import("../guest/bulk/GuestList"));
 
 export function Summary({ live }: { live: Live }): ReactElement {
   const guests = useMemo(() => live.resources.filter((resource) => resource.vmid !== undefined), [live.resources]);
-  // A long table takes a while: the tree and what matters of the cluster do not wait for it
-  const listed = useDeferredValue(guests, NONE);
   return (
     <>
       <div className="q-cards">
@@ -44,8 +43,10 @@ export function Summary({ live }: { live: Live }): ReactElement {
       {guests.length > 0 && (
         <Card isCompact>
           <CardTitle component="h2">Guests</CardTitle>
-          <CardBody>
-            <GuestTable guests={listed.length > 0 ? listed : undefined} />
+          <CardBody className="q-stack">
+            <Suspense fallback={<Spinner size="lg" className="q-waiting" aria-label="Loading the guests" />}>
+              <GuestList guests={guests} live={live} />
+            </Suspense>
           </CardBody>
         </Card>
       )}
@@ -100,7 +101,7 @@ function UsageCard({ live }: { live: Live }): ReactElement {
         {nodes.length === 0 ? (
           <p className="q-subtle">{whyNoUsage(live)}</p>
         ) : (
-          <>
+          <div className="q-stack q-usage">
             <Progress
               title={`CPU: ${percent(busy, cores)} of ${cores} ${cores === 1 ? "core" : "cores"}`}
               value={cores ? (100 * busy) / cores : 0}
@@ -113,7 +114,7 @@ function UsageCard({ live }: { live: Live }): ReactElement {
               measureLocation={ProgressMeasureLocation.none}
               size="sm"
             />
-          </>
+          </div>
         )}
       </CardBody>
     </Card>
@@ -127,6 +128,7 @@ function whyNoUsage({ members, unread }: Live): string {
 
 function GuestsCard({ guests, isUnread }: { guests: readonly Resource[]; isUnread: boolean }): ReactElement {
   const running = guests.filter((guest) => guest.status === "running").length;
+  const templates = guests.filter((guest) => guest.template).length;
   return (
     <Card isCompact>
       <CardTitle component="h2">Guests</CardTitle>
@@ -135,9 +137,10 @@ function GuestsCard({ guests, isUnread }: { guests: readonly Resource[]; isUnrea
           <p className="q-subtle">{isUnread ? "Unknown" : "There are no guests."}</p>
         ) : (
           <p>
-            <strong>{running}</strong> of <strong>{guests.length}</strong> running
+            <strong>{running}</strong> of <strong>{guests.length - templates}</strong> running
           </p>
         )}
+        {templates > 0 && <p className="q-subtle">{templates === 1 ? "1 template" : `${templates} templates`}</p>}
       </CardBody>
     </Card>
   );
@@ -193,28 +196,3 @@ function NodeTable({ live }: { live: Live }): ReactElement {
     />
   );
 }
-
-const GuestTable = memo(function GuestTable({ guests }: { guests: readonly Resource[] | undefined }): ReactElement {
-  return (
-    <DataTable
-      label="Guests"
-      rows={guests}
-      rowKey={(row) => row.id}
-      empty="There are no guests."
-      columns={[
-        {
-          label: "ID",
-          show: (row) => <a href={`#/guest/${row.id}`}>{row.vmid}</a>,
-          by: (row) => row.vmid ?? 0,
-        },
-        { label: "Name", show: (row) => row.name ?? "–", by: (row) => row.name ?? "" },
-        { label: "Kind", show: (row) => (row.type === "lxc" ? "container" : "virtual machine"), by: (row) => row.type },
-        { label: "Node", show: (row) => row.node ?? "–", by: (row) => row.node ?? "" },
-        { label: "State", show: (row) => <GuestState status={row.status} />, by: (row) => row.status ?? "" },
-        { label: "CPU", show: (row) => percent(row.cpu), by: (row) => row.cpu ?? 0 },
-        { label: "Memory", show: (row) => bytes(row.mem), by: (row) => row.mem ?? 0 },
-        { label: "Uptime", show: (row) => duration(row.uptime || undefined), by: (row) => row.uptime ?? 0 },
-      ]}
-    />
-  );
-});

@@ -4,6 +4,8 @@ import { useEffect, useState, type ReactElement } from "react";
 
 import { change, get } from "../api/client";
 import { usePolled } from "../api/hooks";
+import { useLive } from "../api/live";
+import { useRights } from "../api/rights";
 import { useTasks } from "../app/tasksContext";
 import { faultsOf, FIRST } from "../logic/guest";
 import { CheckField, ChoiceField, TextField } from "../shared/fields";
@@ -24,6 +26,11 @@ export function CloneDialog({ node, vmid, label, isTemplate, onClose }: Props): 
   const [name, setName] = useState("");
   const [isLinked, setLinked] = useState(isTemplate);
   const [storage, setStorage] = useState("");
+  const rights = useRights();
+  const pools = useLive().resources.flatMap(({ type, pool }) => (type === "pool" && pool && rights.on(`/pool/${pool}`, "VM.Allocate") ? [pool] : []));
+  const needsPool = pools.length > 0 && !rights.on(`/vms/${newid.trim()}`, "VM.Allocate");
+  const [chosenPool, setPool] = useState("");
+  const pool = chosenPool || (needsPool ? pools[0] : undefined);
   useEffect(() => {
     get("/cluster/nextid", {}).then(
       (free) => setId((old) => old || free),
@@ -40,7 +47,7 @@ export function CloneDialog({ node, vmid, label, isTemplate, onClose }: Props): 
       onSubmit={async () => {
         const place = isLinked || storage === "" ? {} : { storage };
         const more = name.trim() === "" ? {} : { name: name.trim() };
-        tasks.open(await change("POST", "/nodes/{node}/qemu/{vmid}/clone", { node, vmid, newid: newid.trim(), full: !isLinked, ...place, ...more }));
+        tasks.notify(await change("POST", "/nodes/{node}/qemu/{vmid}/clone", { node, vmid, newid: newid.trim(), full: !isLinked, pool, ...place, ...more }));
         return undefined;
       }}
       onClose={onClose}
@@ -50,6 +57,14 @@ export function CloneDialog({ node, vmid, label, isTemplate, onClose }: Props): 
         <>
           <TextField label="ID of the new VM" value={newid} onChange={setId} inputMode="numeric" isRequired fault={faults.vmid ?? errors["newid"]} />
           <TextField label="Name" value={name} onChange={setName} autoFocus fault={faults.name ?? errors["name"]} />
+          {pools.length > 0 && (
+            <ChoiceField
+              label="Pool"
+              value={pool ?? ""}
+              onChange={setPool}
+              choices={[...(needsPool ? [] : [["", "None"] as const]), ...pools.map((name) => [name, name] as const)]}
+            />
+          )}
           {isTemplate && <CheckField label="Share the template's disks, and store only what changes" value={isLinked} onChange={setLinked} />}
           {!isLinked && (
             <ChoiceField

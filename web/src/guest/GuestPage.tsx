@@ -18,6 +18,7 @@ import { GuestState } from "../shared/Status";
 import { TakeOver } from "../shared/TakeOver";
 import { useTabInView } from "../shared/useTabInView";
 import Summary from "./Summary";
+import { GuestTags } from "../tags/GuestTags";
 import { useGuestActions } from "./useGuestActions";
 
 const Console = lazy(() => import("./Console"));
@@ -54,7 +55,8 @@ export default function GuestPage({ id, tab, live }: { id: string; tab: string; 
         <Title headingLevel="h1" size="xl">
           {label} {guest.name && `(${guest.name})`}
         </Title>
-        <GuestState status={guest.status} />
+        <GuestState status={guest.status} template={guest.template} />
+        {!isLeft && <GuestTags guest={guest} />}
         <RowMenu row={label} actions={actions.slice(0, 1)} />
         <RowMenu row={label} actions={actions.slice(1)} />
       </div>

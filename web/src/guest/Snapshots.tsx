@@ -26,6 +26,7 @@ export default function Snapshots({ guest }: { guest: Resource }): ReactElement 
   const [dialog, setDialog] = useState<Dialog>();
   const mayChange = rights.on(`/vms/${guest.vmid}`, "VM.Snapshot");
   const mayReturn = mayChange || rights.on(`/vms/${guest.vmid}`, "VM.Snapshot.Rollback");
+  const reload = { onSuccess: found.reload };
   const close = (): void => setDialog(undefined);
   const actions = (name: string): RowAction[] => [
     ...(mayReturn ? [{ title: "Roll back", onClick: () => setDialog({ kind: "back", name }) }] : []),
@@ -52,15 +53,16 @@ export default function Snapshots({ guest }: { guest: Resource }): ReactElement 
         ]}
         actions={(row) => actions(row.name)}
       />
-      {dialog?.kind === "take" && <TakeDialog {...one} isRunning={guest.status === "running"} onClose={close} />}
+      {dialog?.kind === "take" && <TakeDialog {...one} isRunning={guest.status === "running"} onTaken={found.reload} onClose={close} />}
       {dialog?.kind === "back" && (
         <DeleteDialog
           verb="Roll back to"
+          submitLabel="Roll back"
           what={`the snapshot ${dialog.name}`}
           detail="The VM is stopped, and what it has written since then is lost. If the snapshot has its memory, the VM runs on from there."
           onDelete={async () => {
             const start = guest.status === "running" && rights.on(`/vms/${guest.vmid}`, "VM.PowerMgmt");
-            tasks.open(await change("POST", "/nodes/{node}/qemu/{vmid}/snapshot/{snapname}/rollback", { ...one, snapname: dialog.name, start }));
+            tasks.notify(await change("POST", "/nodes/{node}/qemu/{vmid}/snapshot/{snapname}/rollback", { ...one, snapname: dialog.name, start }), reload);
           }}
           onClose={close}
         />
@@ -70,7 +72,7 @@ export default function Snapshots({ guest }: { guest: Resource }): ReactElement 
           what={`the snapshot ${dialog.name}`}
           detail="The VM stays as it is."
           onDelete={async () =>
-            tasks.open(await change("DELETE", "/nodes/{node}/qemu/{vmid}/snapshot/{snapname}", { ...one, snapname: dialog.name }))
+            tasks.notify(await change("DELETE", "/nodes/{node}/qemu/{vmid}/snapshot/{snapname}", { ...one, snapname: dialog.name }), reload)
           }
           onClose={close}
         />
@@ -79,7 +81,15 @@ export default function Snapshots({ guest }: { guest: Resource }): ReactElement 
   );
 }
 
-function TakeDialog({ node, vmid, isRunning, onClose }: { node: string; vmid: string; isRunning: boolean; onClose: () => void }): ReactElement {
+interface TakeProps {
+  node: string;
+  vmid: string;
+  isRunning: boolean;
+  onTaken: () => void;
+  onClose: () => void;
+}
+
+function TakeDialog({ node, vmid, isRunning, onTaken, onClose }: TakeProps): ReactElement {
   const tasks = useTasks();
   const [name, setName] = useState("");
   const [description, setDescription] = useState("");
@@ -93,7 +103,7 @@ function TakeDialog({ node, vmid, isRunning, onClose }: { node: string; vmid: st
       canSubmit={isRight}
       onSubmit={async () => {
         const notes = description.trim() === "" ? {} : { description: description.trim() };
-        tasks.open(await change("POST", "/nodes/{node}/qemu/{vmid}/snapshot", { node, vmid, snapname: name.trim(), vmstate: withMemory, ...notes }));
+        tasks.notify(await change("POST", "/nodes/{node}/qemu/{vmid}/snapshot", { node, vmid, snapname: name.trim(), vmstate: withMemory, ...notes }), { onSuccess: onTaken });
         return undefined;
       }}
       onClose={onClose}

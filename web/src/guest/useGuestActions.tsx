@@ -4,18 +4,19 @@ import { Suspense, useState, type ReactElement } from "react";
 
 import { change } from "../api/client";
 import type { ApiFailure } from "../api/failure";
+import { useLive } from "../api/live";
 import type { Resource } from "../api/model";
-import { useRights } from "../api/rights";
+import { mayCreateGuest, useRights } from "../api/rights";
 import { useTasks } from "../app/tasksContext";
 import { go } from "../app/useRoute";
-import { isOn, powerActions, type Command } from "../logic/guest";
+import { CONFIRMATIONS, isOn, powerActions, type Command } from "../logic/guest";
+import { parseRoute, resourceId } from "../logic/route";
 import { Boundary } from "../shared/Boundary";
 import { DeleteDialog } from "../shared/DeleteDialog";
 import { lazy } from "../shared/lazy";
 import type { RowAction } from "../shared/RowMenu";
 import { useSubmit } from "../shared/useSubmit";
 import { CloneDialog } from "./CloneDialog";
-import { EditDialog } from "./EditDialog";
 import { MigrateDialog } from "./MigrateDialog";
 
 const ManageGuestDialog = lazy(() => import("../ha/ManageGuestDialog"));
@@ -30,33 +31,34 @@ interface Found {
 export function useGuestActions(guest: Resource | undefined): Found {
   const tasks = useTasks();
   const rights = useRights();
+  const { resources, members } = useLive();
   const submit = useSubmit();
-  const [asked, setAsked] = useState<Command | "edit" | "remove" | "migrate" | "clone" | "template" | "ha">();
+  const [asked, setAsked] = useState<Command | "remove" | "migrate" | "clone" | "template" | "ha">();
   if (guest?.type !== "qemu" || guest.vmid === undefined || !guest.node) return { actions: [], failure: undefined, dialog: null };
   const one = { node: guest.node, vmid: String(guest.vmid) };
   const label = `VM ${guest.vmid}${guest.name ? ` (${guest.name})` : ""}`;
   const may = (privilege: string): boolean => rights.on(`/vms/${guest.vmid}`, privilege);
   const send = async (command: Command): Promise<void> => {
     if (command === "hibernate") {
-      tasks.open(await change("POST", "/nodes/{node}/qemu/{vmid}/status/suspend", { ...one, todisk: true }));
+      tasks.notify(await change("POST", "/nodes/{node}/qemu/{vmid}/status/suspend", { ...one, todisk: true }));
       return;
     }
     // A shutdown that the guest does not react to would hold up its end. HA refuses the parameter.
     const more = command === "stop" && (guest.hastate ?? "ignored") === "ignored" ? { "overrule-shutdown": true } : {};
-    tasks.open(await change("POST", `/nodes/{node}/qemu/{vmid}/status/${command}`, { ...one, ...more }));
+    tasks.notify(await change("POST", `/nodes/{node}/qemu/{vmid}/status/${command}`, { ...one, ...more }));
   };
   const actions: RowAction[] = [];
   if (may("VM.PowerMgmt")) {
-    for (const { command, title, isHard } of powerActions(guest)) {
-      actions.push({ title, onClick: () => (isHard ? setAsked(command) : void submit.run(() => send(command))) });
+    for (const { command, title } of powerActions(guest)) {
+      actions.push({ title, onClick: () => (CONFIRMATIONS[command] ? setAsked(command) : void submit.run(() => send(command))) });
     }
   }
   if (may("VM.Console") && isOn(guest.status)) {
     actions.push({ title: "Console", onClick: () => go({ place: "guest", id: guest.id, tab: "console" }) });
   }
-  if (may("VM.Config.Options")) actions.push({ title: "Edit", onClick: () => setAsked("edit") });
-  if (may("VM.Migrate")) actions.push({ title: "Migrate", onClick: () => setAsked("migrate") });
-  if (may("VM.Clone")) actions.push({ title: "Clone", onClick: () => setAsked("clone") });
+  const hasOtherNodes = members.length > 1 || resources.some(({ type, node }) => type === "node" && node !== guest.node);
+  if (may("VM.Migrate") && hasOtherNodes) actions.push({ title: "Migrate", onClick: () => setAsked("migrate") });
+  if (may("VM.Clone") && mayCreateGuest(rights, resources)) actions.push({ title: "Clone", onClick: () => setAsked("clone") });
   if (rights.on("/", "Sys.Audit") && rights.on("/", "Sys.Console") && guest.template !== 1) {
     actions.push({ title: "Manage HA", onClick: () => setAsked("ha") });
   }
@@ -68,8 +70,6 @@ export function useGuestActions(guest: Resource | undefined): Found {
   let dialog: ReactElement | null = null;
   if (asked === "migrate") {
     dialog = <MigrateDialog {...one} label={label} onClose={close} />;
-  } else if (asked === "edit") {
-    dialog = <EditDialog {...one} label={label} onClose={close} />;
   } else if (asked === "ha") {
     dialog = (
       <Boundary place={guest.id} what="The HA dialog">
@@ -84,9 +84,10 @@ export function useGuestActions(guest: Resource | undefined): Found {
     dialog = (
       <DeleteDialog
         verb="Make a template of"
+        submitLabel="Make template"
         what={label}
         detail="It never runs again: it is there for clones, which share its disks. This cannot be undone."
-        onDelete={async () => tasks.open(await change("POST", "/nodes/{node}/qemu/{vmid}/template", one))}
+        onDelete={async () => tasks.notify(await change("POST", "/nodes/{node}/qemu/{vmid}/template", one))}
         onClose={close}
       />
     );
@@ -95,19 +96,16 @@ export function useGuestActions(guest: Resource | undefined): Found {
       <DeleteDialog
         what={label}
         detail={`Its disks are removed as well${guest.hastate ? ", and so is its place in HA, rules and jobs" : ""}. This cannot be undone.`}
-        onDelete={async () => tasks.open(await change("DELETE", "/nodes/{node}/qemu/{vmid}", { ...one, purge: guest.hastate ? true : undefined }))}
+        onDelete={async () => {
+          tasks.notify(await change("DELETE", "/nodes/{node}/qemu/{vmid}", { ...one, purge: guest.hastate ? true : undefined }));
+          if (resourceId(parseRoute(location.hash)) === guest.id) go({ place: "datacenter", tab: "summary" });
+        }}
         onClose={close}
       />
     );
   } else if (asked !== undefined) {
     dialog = (
-      <DeleteDialog
-        verb={asked === "stop" ? "Stop" : "Reset"}
-        what={label}
-        detail="The guest is not asked: it may lose what it has not written to its disks."
-        onDelete={() => send(asked)}
-        onClose={close}
-      />
+      <DeleteDialog {...CONFIRMATIONS[asked]} what={label} onDelete={() => send(asked)} onClose={close} />
     );
   }
   return { actions, failure: submit.failure, dialog };

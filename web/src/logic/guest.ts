@@ -8,7 +8,7 @@ export type Command = "start" | "shutdown" | "reboot" | "stop" | "suspend" | "hi
 export interface PowerAction {
   command: Command;
   title: string;
-  /** The guest may lose data: asked for before. */
+  /** The guest is not involved, so this also works while it is paused. */
   isHard?: boolean;
 }
 
@@ -20,6 +20,16 @@ const WHILE_RUNNING: readonly PowerAction[] = [
   { command: "stop", title: "Stop", isHard: true },
   { command: "reset", title: "Reset", isHard: true },
 ];
+
+const DATA_LOSS = "The guest is not asked: it may lose what it has not written to its disks.";
+
+/** The commands that end the guest's programs, and so need a confirmation. */
+export const CONFIRMATIONS: Partial<Record<Command, { verb: string; detail: string }>> = {
+  shutdown: { verb: "Shut down", detail: "The guest's operating system is asked to shut down." },
+  reboot: { verb: "Reboot", detail: "The guest shuts down and starts again. Pending changes take effect." },
+  stop: { verb: "Stop", detail: DATA_LOSS },
+  reset: { verb: "Reset", detail: DATA_LOSS },
+};
 
 /** Whether there is a process of the guest. QEMU has many words for one that stands still: paused, io-error ... */
 export function isOn(status: string | undefined): boolean {
@@ -100,47 +110,4 @@ export function lackOf(reasons: unknown): string {
     return what === "unavailable_storages" ? `no storage ${list}` : `${what.replaceAll(/[_-]/g, " ")}: ${list}`;
   });
   return texts.join("; ");
-}
-
-export interface Edited {
-  name: string;
-  cores: string;
-  memory: string;
-  onboot: boolean;
-  description: string;
-}
-
-/** Of a VM's configuration, as its form shows them. */
-export function valuesOf(config: Readonly<Record<string, unknown>>): Edited {
-  const text = (key: string, standard = ""): string => {
-    const value = config[key];
-    return typeof value === "string" || typeof value === "number" ? String(value) : standard;
-  };
-  return {
-    name: text("name"),
-    cores: text("cores", "1"),
-    memory: text("memory", "512").replace("current=", ""),
-    onboot: config["onboot"] === 1,
-    description: text("description"),
-  };
-}
-
-export function editFaults(values: Edited): Partial<Record<keyof Edited, string>> {
-  const { name, cores, memory } = faultsOf({ ...FIRST, ...values, vmid: "100" });
-  return Object.fromEntries(Object.entries({ name, cores, memory }).filter(([, fault]) => fault !== undefined));
-}
-
-/** What has changed, and nothing else: the configuration says more than the form. */
-export function editedOptions(before: Edited, now: Edited): { set: Partial<Record<string, string | number | boolean>>; remove: string[] } {
-  const set: Partial<Record<string, string | number | boolean>> = {};
-  const remove: string[] = [];
-  for (const key of ["name", "memory", "description"] as const) {
-    const text = now[key].trim();
-    if (text === before[key].trim()) continue;
-    if (text === "") remove.push(key);
-    else set[key] = text;
-  }
-  if (now.cores.trim() !== before.cores) set["cores"] = Number(now.cores);
-  if (now.onboot !== before.onboot) set["onboot"] = now.onboot;
-  return { set, remove };
 }

@@ -49,25 +49,14 @@ function itemsOf(members: readonly NodeEntry[], resources: readonly Resource[]):
   for (const name of [...nodes.keys()].sort(byNumber)) {
     const own = guests.get(name) ?? [];
     const ownStorages = storages.get(name) ?? [];
-    const status = nodes.get(name) ?? "unknown";
-    const item: TreeItem = {
-      id: `node/${name}`,
-      kind: "node",
-      level: 2,
-      label: name,
-      state: status === "online" ? "good" : status === "offline" ? "bad" : "unknown",
-      word: status,
-      route: { place: "node", node: name, tab: "summary" },
-    };
+    const item = nodeItem(name, nodes.get(name) ?? "unknown");
     if (own.length + ownStorages.length > 0) item.isOpen = open && own.length <= OPEN_BELOW;
     items.push(item);
     own.sort((one, other) => (one.vmid ?? 0) - (other.vmid ?? 0));
     for (const guest of own) items.push(guestItem(guest));
     for (const storage of ownStorages) items.push(storageItem(name, storage));
   }
-  for (const pool of pools.sort(byNumber)) {
-    items.push({ id: `/pool/${pool}`, kind: "pool", level: 2, label: pool, state: "off", word: "pool", route: { place: "pool", pool, tab: "summary" } });
-  }
+  for (const pool of pools.sort(byNumber)) items.push(poolItem(pool));
   return items;
 }
 
@@ -98,6 +87,35 @@ export function visibleItems(items: readonly TreeItem[], toggled: ReadonlySet<st
     shown.push(next);
   }
   return shown;
+}
+
+/** The row of a node, guest, storage or pool. */
+export function resourceItem(resource: Resource): TreeItem {
+  if (resource.type === "node") return nodeItem(resource.node ?? "", resource.status ?? "unknown");
+  if (resource.type === "storage") return storageItem(resource.node ?? "", resource);
+  return resource.type === "pool" ? poolItem(resource.pool ?? "") : guestItem(resource);
+}
+
+/** Users without Sys.Audit get no members, but see the nodes among the resources. */
+export function onlineNodes(members: readonly NodeEntry[], resources: readonly Resource[]): string[] {
+  if (members.length > 0) return members.filter(({ online }) => online).map(({ name }) => name);
+  return resources.flatMap(({ type, node, status }) => (type === "node" && node && status !== "offline" ? [node] : []));
+}
+
+/** The node that "Create VM" proposes: that of the open page, or else the one that serves the UI, or else any. */
+export function nodeForNewGuest(route: Route, members: readonly NodeEntry[], resources: readonly Resource[]): string | undefined {
+  const online = onlineNodes(members, resources);
+  const shown = "node" in route ? route.node : route.place === "guest" ? resources.find(({ id }) => id === route.id)?.node : undefined;
+  return [shown, members.find(({ local }) => local)?.name].find((name) => name !== undefined && online.includes(name)) ?? online[0];
+}
+
+function nodeItem(node: string, status: string): TreeItem {
+  const state = status === "online" ? "good" : status === "offline" ? "bad" : "unknown";
+  return { id: `node/${node}`, kind: "node", level: 2, label: node, state, word: status, route: { place: "node", node, tab: "summary" } };
+}
+
+function poolItem(pool: string): TreeItem {
+  return { id: `/pool/${pool}`, kind: "pool", level: 2, label: pool, state: "off", word: "pool", route: { place: "pool", pool, tab: "summary" } };
 }
 
 function guestItem(guest: Resource): TreeItem {

@@ -18,6 +18,9 @@ export interface Column<T> {
 /** So many rows are shown at first: a thousand take a browser seconds, each time one of them changes. */
 const STEP = 100;
 
+/** `localeCompare` with options creates a collator for every comparison, which takes seconds for 10,000 rows. */
+const COLLATOR = new Intl.Collator(undefined, { numeric: true });
+
 interface Props<T> {
   label: string;
   columns: readonly Column<T>[];
@@ -27,7 +30,7 @@ interface Props<T> {
   hasFailed?: boolean;
   rowKey: (row: T) => string;
   empty: string;
-  actions?: (row: T) => RowAction[];
+  actions?: ((row: T) => RowAction[]) | undefined;
   /** What a screen reader calls a row; its key unless given. */
   rowName?: (row: T) => string;
   onOpen?: (row: T) => void;
@@ -131,5 +134,5 @@ function sorted<T>(
 
 function compare(one: string | number, other: string | number): number {
   if (typeof one === "number" && typeof other === "number") return one - other;
-  return String(one).localeCompare(String(other), undefined, { numeric: true });
+  return COLLATOR.compare(String(one), String(other));
 }

@@ -9,17 +9,19 @@ interface Props {
   what: string;
   /** What is done to it, if it is not removed. */
   verb?: string;
+  /** The button's text, if the verb cannot stand alone. */
+  submitLabel?: string;
   detail?: string;
   onDelete: () => Promise<unknown>;
   onClose: () => void;
 }
 
-export function DeleteDialog({ what, verb = "Remove", detail, onDelete, onClose }: Props): ReactElement {
+export function DeleteDialog({ what, verb = "Remove", submitLabel = verb, detail, onDelete, onClose }: Props): ReactElement {
   return (
     <FormDialog
       title={`${verb} ${what}?`}
       isDanger
-      submitLabel={verb}
+      submitLabel={submitLabel}
       onSubmit={async () => {
         await onDelete();
         return undefined;

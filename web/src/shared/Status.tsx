@@ -5,6 +5,7 @@ import CheckCircleIcon from "@patternfly/react-icons/dist/esm/icons/check-circle
 import ExclamationCircleIcon from "@patternfly/react-icons/dist/esm/icons/exclamation-circle-icon";
 import ExclamationTriangleIcon from "@patternfly/react-icons/dist/esm/icons/exclamation-triangle-icon";
 import InProgressIcon from "@patternfly/react-icons/dist/esm/icons/in-progress-icon";
+import CopyIcon from "@patternfly/react-icons/dist/esm/icons/outlined-copy-icon";
 import PowerOffIcon from "@patternfly/react-icons/dist/esm/icons/power-off-icon";
 import QuestionCircleIcon from "@patternfly/react-icons/dist/esm/icons/outlined-question-circle-icon";
 import type { ReactElement } from "react";
@@ -17,7 +18,8 @@ export function NodeState({ status }: { status: string | undefined }): ReactElem
   return <Label color="grey" icon={<QuestionCircleIcon />} isCompact>unknown</Label>;
 }
 
-export function GuestState({ status }: { status: string | undefined }): ReactElement {
+export function GuestState({ status, template }: { status: string | undefined; template?: number | undefined }): ReactElement {
+  if (template) return <Label variant="outline" icon={<CopyIcon />} isCompact>template</Label>;
   if (status === "running") return <Label status="success" icon={<CheckCircleIcon />} isCompact>running</Label>;
   if (status === "stopped") return <Label color="grey" icon={<PowerOffIcon />} isCompact>stopped</Label>;
   return <Label color="grey" icon={<QuestionCircleIcon />} isCompact>{status ?? "unknown"}</Label>;
