@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import time
 from collections.abc import Callable, Iterator
 
 import pytest
@@ -11,6 +12,7 @@ import pytest
 from lab import Lab, Node, wait_for
 from lab.cluster import set_token
 from quorate.corosync.conf import node_links, parse
+from quorate.pmxcfs.daemon.corosync_conf_restart import STALLED_SECONDS
 from tests.lab.conftest import Laboratories
 from tests.lab.support_corosync import CONF, running_version, version_of
 from tests.lab.support_fs import LOST_QUORUM, wait_ready
@@ -18,6 +20,7 @@ from tests.lab.support_ledger import writing
 from tests.lab.support_pvecm import wait_members
 from tests.lab.support_warnings import COROSYNC_CONF_CHANGE, MEMBERSHIP_CHANGE
 
+CONFIRMED = "/var/lib/pve-cluster/corosync.conf.confirmed"
 CHANGE_SECONDS = 240
 UNDO_SECONDS = 120
 TOKEN = 3000
@@ -41,6 +44,10 @@ def change(node: Node, edit: Callable[[str], str]) -> str:
     return new
 
 
+def add_unroutable_address(node: Node) -> None:
+    node.run(["ip", "address", "replace", f"10.200.0.{node.address().rpartition('.')[2]}/32", "dev", "lo"])
+
+
 def test_addresses_that_cut_all_nodes_off_are_undone(
     cluster: Lab, allow_warnings: Callable[[str], None]
 ) -> None:
@@ -52,8 +59,10 @@ def test_addresses_that_cut_all_nodes_off_are_undone(
     n1 = cluster.node("n1")
     before = parse(n1.read_file(CONF).encode())
 
+    for node in cluster.nodes:
+        add_unroutable_address(node)
+
     def wrong(text: str) -> str:
-        # Link 0 stays for those who count votes, on addresses that no node has
         text = re.sub(r"ring0_addr: 10\.\d+\.\d+\.(\d+)", r"ring0_addr: 10.200.0.\1", text)
         return text.replace("ring0_addr", "ring5_addr").replace("linknumber: 0", "linknumber: 5")
 
@@ -74,6 +83,86 @@ def test_addresses_that_cut_all_nodes_off_are_undone(
             what=f"corosync on {node.name} with version {after.config_version}",
             seen=lambda node=node: node.journal(None, "-n", "30"),  # type: ignore[misc]
         )
+
+
+def link0_in(network: str) -> Callable[[str], str]:
+    return lambda text: re.sub(r"ring0_addr: \d+\.\d+\.\d+", f"ring0_addr: {network}", text)
+
+
+def wait_until_used(cluster: Lab, network: str) -> None:
+    """Wait until all nodes have confirmed the cluster's file, with link 0 in this network."""
+    wait_for(
+        lambda: all(
+            f"addr\t= {network}." in node.run(["corosync-cfgtool", "-s"], check=False).stdout
+            and node.read_file(CONFIRMED) == "# {}\n" + node.read_file(CONF)
+            for node in cluster.nodes
+        ),
+        timeout=UNDO_SECONDS,
+        what=f"link 0 in {network}.0",
+        seen=lambda: "\n".join(node.journal("pve-cluster", "-n", "15") for node in cluster.nodes),
+    )
+    wait_ready(cluster.nodes)
+
+
+@pytest.mark.long
+def test_separating_the_cluster_network_by_hand(cluster: Lab, allow_warnings: Callable[[str], None]) -> None:
+    """A typo is refused, a slow admin is waited for, and a dead network is rolled back in two minutes."""
+    for pattern in (LOST_QUORUM, MEMBERSHIP_CHANGE, COROSYNC_CONF_CHANGE):
+        allow_warnings(pattern)
+    allow_warnings(r"is undone|has not gone back|corosync-cfgtool|config_version|none of the addresses")
+    n1, n2, n3 = cluster.nodes
+    original = n1.address().rpartition(".")[0]
+
+    def put(network: str) -> None:
+        prompts = [node.journal("pve-cluster").count("does not take this change") for node in cluster.nodes]
+        change(n1, link0_in(network))
+        for node, count in zip(cluster.nodes, prompts, strict=True):
+            wait_for(
+                lambda node=node, count=count: (
+                    node.journal("pve-cluster").count("does not take this change") > count
+                ),
+                timeout=60,
+                what=f"{node.name} to ask for a restart",
+            )
+
+    n1.run(["ip", "address", "add", "10.201.0.1/24", "dev", "eth0"])
+    change(n1, link0_in("10.201.0"))
+    wait_for(
+        lambda: (
+            "node 'n3' has none of the addresses that the file gives it (10.201.0.3)"
+            in n1.run(["pvecm", "status"], check=False).stderr
+        ),
+        timeout=30,
+        what="the reason in 'pvecm status'",
+        seen=lambda: str(n1.run(["pvecm", "status"], check=False)),
+    )
+    for node in cluster.nodes:
+        wait_for(
+            lambda node=node: "10.201.0" not in node.read_file("/etc/corosync/corosync.conf"),
+            timeout=30,
+            what=f"the previous file on {node.name}",
+        )
+
+    n2.run(["ip", "address", "add", "10.201.0.2/24", "dev", "eth0"])
+    n3.run(["ip", "address", "add", "10.201.0.3/24", "dev", "eth0"])
+    put("10.201.0")
+    n1.run(["systemctl", "restart", "corosync"])
+    time.sleep(STALLED_SECONDS + 15)  # the admin's pause is what is tested
+    for node in (n2, n3):
+        node.run(["systemctl", "restart", "corosync"])
+    wait_until_used(cluster, "10.201.0")
+
+    for node in cluster.nodes:
+        add_unroutable_address(node)
+    put("10.200.0")
+    for node in cluster.nodes:
+        node.run(["systemctl", "restart", "corosync"])
+    wait_until_used(cluster, "10.201.0")
+
+    put(original)
+    for node in cluster.nodes:
+        node.run(["systemctl", "restart", "corosync"])
+    wait_until_used(cluster, original)
 
 
 @pytest.mark.long

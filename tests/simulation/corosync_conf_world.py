@@ -16,7 +16,7 @@ from quorate.corosync.conf import config_version, node_links, parse
 from quorate.corosync.conf_changes import mark_of, node_votes
 from quorate.pmxcfs.daemon import corosync_conf_state as change
 from quorate.pmxcfs.daemon.corosync_conf_machine import Machine, Phase
-from quorate.pmxcfs.daemon.corosync_conf_state import Saved, Seen
+from quorate.pmxcfs.daemon.corosync_conf_state import PeerState, Saved, Seen
 from quorate.pmxcfs.daemon.corosync_conf_writer import IDLE_SECONDS
 
 CATCH_UP_SECONDS = 20
@@ -76,6 +76,8 @@ class Node:
     machine: Machine | None = None
     leads: bool = False
     reload_failed: bool = False
+    watchdog: bool = False
+    peers: dict[str, PeerState] | None = None
     told: Report | None = None
     stepped: tuple[int, bytes] | None = None
     """The cluster's file that the machine has seen."""
@@ -242,7 +244,16 @@ class World:
             reports=dict(node.reports),
             refusal="'x' does not resolve" if node.refuses and node.refuses in node.tree[1] else None,
             leads=node.leads,
+            watchdog=node.watchdog,
+            peers=node.peers,
         )
+
+    def query_peers(self, node: Node) -> dict[str, PeerState]:
+        return {
+            name: PeerState(Parsed.of(other.running).version, self.is_quorate(other))
+            for name, other in self.nodes.items()
+            if other.running and name not in node.group and (frozenset({node.name, name}), 9) not in self.cut
+        }
 
     def step(self, node: Node) -> None:
         assert node.machine is not None
@@ -250,7 +261,8 @@ class World:
             if config_version(node.tree[1]) > config_version(node.host):
                 node.host = node.tree[1]
             return
-        for action in node.machine.step(self.seen(node)):
+        seen, node.peers = self.seen(node), None
+        for action in node.machine.step(seen):
             if isinstance(action, change.WriteHost):
                 node.host = action.text
             elif isinstance(action, change.Save):
@@ -262,6 +274,8 @@ class World:
                 if node.running is not None or not node.is_stopped:
                     self.fetch(node)
                     self.start_corosync(node)
+            elif isinstance(action, change.QueryPeers):
+                node.peers = self.query_peers(node)
             elif isinstance(action, change.Publish):
                 if mark_of(node.tree[1]) == action.instead:
                     self.edit(node, action.text)

@@ -226,3 +226,66 @@ def test_mistakes(text: bytes, meanwhile: Callable[[World], None], outcome: str,
         assert node.machine is not None
         assert (node.machine.phase is Phase.REFUSED) == (outcome == "refused" and config_version(text) > 0)
     assert world.without_quorum <= without_quorum, world.story()
+
+
+def separate_network(count: int, *, broken: str = "", ha: str = "") -> World:
+    """Move link 0 to another network, which does not work for the nodes in ``broken``."""
+    world = World(conf(1, addresses(count, 1)), 1)
+    moved = {name: {0: f"10.0.7.{name[1:]}"} for name in world.nodes}
+    for name, node in world.nodes.items():
+        node.watchdog = name in ha
+        if name not in broken:
+            node.addresses.add(moved[name][0])
+    world.run(20)
+    assert world.edit(world.nodes["n1"], conf(2, moved))
+    world.run(30)
+    world.without_quorum = 0
+    return world
+
+
+def link0_networks(world: World) -> set[str]:
+    return {settings(node.running)[0][0][1][0][1].rpartition(".")[0] for node in world.nodes.values()}
+
+
+@pytest.mark.parametrize(("count", "pause"), [(2, 60), (3, 300), (4, 60), (5, 180)])
+def test_slow_restarts_with_correct_addresses_are_confirmed(count: int, pause: int) -> None:
+    world = separate_network(count)
+    for node in world.nodes.values():
+        world.start_corosync(node)
+        world.run(pause)
+    assert world.is_settled(), world.story()
+    assert link0_networks(world) == {"10.0.7"}, world.story()
+
+
+@pytest.mark.parametrize("ssh", [True, False])
+def test_restarts_that_cost_quorum_are_rolled_back_within_two_minutes(ssh: bool) -> None:
+    world = separate_network(3, broken="n2 n3")
+    if not ssh:
+        world.cut = {(frozenset({a, b}), 9) for a in world.nodes for b in world.nodes}
+    for node in world.nodes.values():
+        world.start_corosync(node)
+    world.run(200)
+    assert world.is_settled(), world.story()
+    assert link0_networks(world) == {"10.0.0"}
+    assert world.without_quorum < 120, world.story()
+
+
+def test_restart_that_isolates_one_node_is_rolled_back_although_the_others_have_quorum() -> None:
+    world = separate_network(3, broken="n3")
+    for node in world.nodes.values():
+        world.start_corosync(node)
+    world.run(200)
+    assert link0_networks(world) == {"10.0.0"}, world.story()
+    assert world.without_quorum < 120, world.story()
+
+
+@pytest.mark.parametrize("ha", ["n1", "n3", "n1 n2 n3"])
+@pytest.mark.parametrize(("broken", "restarted"), [("n2 n3", 3), ("n3", 3), ("", 1), ("", 2)])
+def test_restarts_are_rolled_back_before_a_watchdog_expires(ha: str, broken: str, restarted: int) -> None:
+    world = separate_network(3, broken=broken, ha=ha)
+    for node in list(world.nodes.values())[:restarted]:
+        world.start_corosync(node)
+    world.run(200)
+    assert link0_networks(world) == {"10.0.0"}, world.story()
+    assert world.without_quorum < 40, world.story()
+    assert "disarm-ha freeze" in world.story()

@@ -65,7 +65,8 @@ EDGES = frozenset(_EDGES.split())
 """What reaches the world outside, or waits for it."""
 
 _RULES = """
-base.wire daemon.corosync_conf_decision daemon.corosync_conf_machine dcdb.dcdb dcdb.resolve
+base.wire daemon.corosync_conf_decision daemon.corosync_conf_machine
+daemon.corosync_conf_restart dcdb.dcdb dcdb.resolve
 dfsm.deadlines dfsm.handlers dfsm.machine dfsm.member dfsm.queues dfsm.requests dfsm.round
 dfsm.transitions dfsm.verification status.kvstore status.logring store.recovery tree.lock_timers
 tree.send_checks tree.takeover tree.tree tree.vmlist

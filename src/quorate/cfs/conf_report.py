@@ -22,6 +22,8 @@ class Report:
     """Names of the members without which ``has`` is not confirmed."""
     refuses: str = ""
     reason: str = ""
+    watchdog: str = ""
+    """Not empty while a change is tried on a node whose HA watchdog is armed."""
 
     def to_json(self) -> bytes:
         return json.dumps({key: value for key, value in asdict(self).items() if value}).encode()

@@ -9,8 +9,11 @@ from pathlib import Path
 from typing import Final
 
 from quorate.base.commands import CommandError
+from quorate.cfs.client import CfsError
+from quorate.cfs.conf_report import KEY, Report
 from quorate.cluster.newer_conf import removed_text
 from quorate.corosync.conf import config_version
+from quorate.corosync.conf_changes import mark_of
 from quorate.corosync.config_check import NOT_LISTED, refusal
 from quorate.node.host import Host
 
@@ -72,12 +75,15 @@ def gather(host: Host) -> Facts:
     settings = host.settings
     ours, cluster = _read(settings.corosync_conf), _read(settings.cluster_conf)
     host_refusal = refusal(ours, host.run) if ours else None
+    cluster_refusal = host_refusal if ours == cluster else None
+    if cluster and ours != cluster:
+        cluster_refusal = refusal(cluster, host.run) or _members_refusal(host, cluster)
     argv = ["journalctl", "-b", "-u", "corosync", "-n", str(_LOG_LINES), "-o", "cat"]
     return Facts(
         host_conf=ours,
         cluster_conf=cluster,
         host_refusal=host_refusal,
-        cluster_refusal=host_refusal if ours == cluster else refusal(cluster, host.run) if cluster else None,
+        cluster_refusal=cluster_refusal,
         state=host.run(["systemctl", "is-active", "corosync"], check=False).stdout.strip(),
         log=host.run(argv, check=False).stdout,
         running=running_version(host),
@@ -143,6 +149,16 @@ def not_in_force(host: Host, facts: Facts) -> str | None:
             f" {ours}. Raise its config_version above {ours}"
         )
     return None  # on its way to the host
+
+
+def _members_refusal(host: Host, text: bytes) -> str | None:
+    """Return the reasons for which members refuse ``text``; None if no member does."""
+    try:
+        reports = [Report.from_json(value) for _, value in sorted(host.cfs.status_of_all(KEY).items())]
+    except CfsError:
+        return None
+    reasons = [report.reason for report in reports if report and report.refuses == mark_of(text)]
+    return "; ".join(dict.fromkeys(reason for reason in reasons if reason != NOT_LISTED)) or None
 
 
 def _newest(log: str, words: Sequence[str]) -> str:

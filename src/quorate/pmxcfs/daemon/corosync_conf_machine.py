@@ -30,10 +30,17 @@ from quorate.corosync.conf_changes import (
     with_version,
 )
 from quorate.pmxcfs.daemon.corosync_conf_decision import decide
+from quorate.pmxcfs.daemon.corosync_conf_restart import (
+    HA_SECONDS,
+    QUERY_INTERVAL,
+    STALLED_SECONDS,
+    is_progressing,
+)
 from quorate.pmxcfs.daemon.corosync_conf_state import (
     Action,
     Log,
     Publish,
+    QueryPeers,
     Reload,
     Restart,
     Save,
@@ -97,6 +104,9 @@ class Machine:
         self._reloaded_at: float | None = None
         self._restarted = False
         self._wants_restart = False
+        self._queried_at = 0.0
+        self._watchdogs: dict[str, bool] = {}
+        """Whether each node's watchdog was armed when the node was last online."""
         self._published_at: float | None = None
         self._leads = False
         self._only_members = False
@@ -121,11 +131,14 @@ class Machine:
             needed=" ".join(self.saved.needed),
             refuses=self._refuses,
             reason=self._reason,
+            watchdog="armed" if seen.watchdog and self.phase in (Phase.SPREADING, Phase.TRIED) else "",
         )
 
     def step(self, seen: Seen) -> list[Action]:
         """What is to be done now, in this order."""
         self._actions = []
+        self._watchdogs |= {name: bool(report.watchdog) for name, report in self._others(seen)}
+        self._watchdogs[self.node] = seen.watchdog
         if seen.cluster:
             mark = mark_of(seen.cluster)
             if mark != self._target or self._is_accepted_now(seen):
@@ -261,6 +274,11 @@ class Machine:
             "corosync does not take this change while it runs. Run 'systemctl restart corosync' on one node"
             f" after the other: what is not in use everywhere in {RESTART_SECONDS / 60:g} minutes is undone"
         )
+        if self._is_ha_armed():
+            self._log(
+                "HA is armed: run 'ha-manager crm-command disarm-ha freeze' before restarting corosync, or"
+                f" the change is undone as soon as a node is missing for {HA_SECONDS:g} s"
+            )
         self._enter(Phase.TRIED, seen)
 
     def _try(self, seen: Seen, text: bytes) -> None:
@@ -297,11 +315,30 @@ class Machine:
             self._missing_since = None
         elif self._missing_since is None:
             self._missing_since = seen.now
-        elif seen.now - self._missing_since >= LOST_SECONDS and not self._wants_restart:
+        elif self._wants_restart:
+            if failure := self._watch_restarts(seen, self._missing_since):
+                self._undo(seen, text, f"{missing} {failure}")
+                return
+        elif seen.now - self._missing_since >= LOST_SECONDS:
             self._undo(seen, text, f"{missing} since it is loaded")
             return
         if seen.now - self._since >= (RESTART_SECONDS if self._wants_restart else CONFIRM_SECONDS):
             self._undo(seen, text, missing or "not all nodes use it")
+
+    def _watch_restarts(self, seen: Seen, since: float) -> str:
+        """Return why the restarts have failed, or "". ``since``: when they were last known to progress."""
+        if self._is_ha_armed():
+            if seen.now - since < HA_SECONDS:
+                return ""
+            return "and HA would reset nodes (disarm it before restarting corosync)"
+        if seen.peers is not None and is_progressing(seen, set(self.saved.needed) - seen.online):
+            self._missing_since = seen.now
+        elif seen.now - since >= STALLED_SECONDS:
+            return f"for {STALLED_SECONDS:g} s after a restart of corosync"
+        elif seen.now - max(since, self._queried_at) >= QUERY_INTERVAL:
+            self._queried_at = seen.now
+            self._actions.append(QueryPeers())
+        return ""
 
     def _confirm(self, seen: Seen, text: bytes) -> None:
         self._save(Saved(confirmed=text))
@@ -357,6 +394,9 @@ class Machine:
     def _others(self, seen: Seen) -> Iterable[tuple[str, Report]]:
         """Online nodes that tell something."""
         return ((name, seen.reports[name]) for name in sorted(seen.online) if name in seen.reports)
+
+    def _is_ha_armed(self) -> bool:
+        return any(self._watchdogs.get(name) for name in self.saved.needed)
 
     def _silent(self, seen: Seen) -> list[str]:
         return sorted(seen.online - seen.reports.keys() - {self.node})

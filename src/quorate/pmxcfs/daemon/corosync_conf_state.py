@@ -43,6 +43,14 @@ class Saved:
         )
 
 
+@dataclass(frozen=True, slots=True)
+class PeerState:
+    """Corosync on a member outside this node's partition. ``running``: its config_version."""
+
+    running: int
+    quorate: bool
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Seen:
     """``online``: names of the members, this node among them. ``reports``: of the others."""
@@ -62,6 +70,10 @@ class Seen:
     """Why Corosync here would not work with ``cluster``."""
     leads: bool = False
     """This node made the change, and has all load it."""
+    watchdog: bool = False
+    """HA resets this node if it stays without quorum."""
+    peers: Mapping[str, PeerState] | None = None
+    """The members that responded to `QueryPeers`; only set in the step after it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,6 +89,11 @@ class Reload:
 @dataclass(frozen=True, slots=True)
 class Restart:
     """Corosync on this node, unless a person has stopped it."""
+
+
+@dataclass(frozen=True, slots=True)
+class QueryPeers:
+    """Fill `Seen.peers`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,4 +115,4 @@ class Log:
     is_warning: bool = False
 
 
-Action = WriteHost | Reload | Restart | Save | Publish | Log
+Action = WriteHost | Reload | Restart | QueryPeers | Save | Publish | Log

@@ -6,7 +6,9 @@ stays away from the host, or the node's next start would be one without Corosync
 
 from __future__ import annotations
 
+import json
 import logging
+import sys
 import threading
 import time
 from collections.abc import Callable, Sequence
@@ -20,6 +22,7 @@ from quorate.cfs.conf_report import Report
 from quorate.corosync import expected_votes
 from quorate.corosync.conf import config_version
 from quorate.corosync.config_check import NOT_LISTED, refusal
+from quorate.corosync.own_addresses import address_refusal
 from quorate.pmxcfs.daemon.corosync_conf import (
     RELOAD_COMMAND,
     RELOAD_TIMEOUT,
@@ -29,7 +32,9 @@ from quorate.pmxcfs.daemon.corosync_conf import (
 from quorate.pmxcfs.daemon.corosync_conf_machine import Machine
 from quorate.pmxcfs.daemon.corosync_conf_state import (
     Log,
+    PeerState,
     Publish,
+    QueryPeers,
     Reload,
     Restart,
     Save,
@@ -43,6 +48,9 @@ POLL_SECONDS: Final = 0.2
 IDLE_SECONDS: Final = 30.0
 """Between looks at a host's file that a restart of Corosync may have replaced by the members'."""
 RESTART_TIMEOUT: Final = 90.0
+PEERS_COMMAND: Final = (sys.executable, "-m", "quorate.cli.corosync_peers")
+PEERS_TIMEOUT: Final = 14.0
+"""Two batches of members that do not respond."""
 
 RECHECK_SECONDS: Final = 60.0
 """A text that was refused is tried again: a name in it may resolve by now, an interface may be there. After
@@ -96,6 +104,7 @@ class Propagator:
         *,
         node: str = "",
         memory: Path | None = None,
+        watchdog: Path | None = None,
         cluster: Cluster | None = None,
         command: Sequence[str] = RELOAD_COMMAND,
         refusal: Callable[[bytes], str | None] = refusal,
@@ -104,7 +113,9 @@ class Propagator:
         clock: Callable[[], float] = time.monotonic,
         poll: float = POLL_SECONDS,
     ) -> None:
-        """``memory``: where the last confirmed configuration is kept."""
+        """``memory``: where the last confirmed configuration is kept. ``watchdog``: exists while armed."""
+        self._watchdog = watchdog
+        self._peers: dict[str, PeerState] | None = None
         self._path = path
         self._log = log
         self._memory = memory
@@ -190,7 +201,10 @@ class Propagator:
             reports=view.reports,
             refusal=self._judge(text, host),
             leads=self._leads,
+            watchdog=self._watchdog is not None and self._watchdog.exists(),
+            peers=self._peers,
         )
+        self._peers = None
         for action in self._machine.step(seen):
             if isinstance(action, WriteHost):
                 self._write(action.text)
@@ -200,6 +214,8 @@ class Propagator:
                 self._reload_failed = not self._reload(is_running=view.running is not None)
             elif isinstance(action, Restart):
                 self._restart()
+            elif isinstance(action, QueryPeers):
+                self._peers = self._query_peers()
             elif isinstance(action, Publish):
                 self._cluster.publish(action.text, action.instead)
             elif isinstance(action, Log):
@@ -234,7 +250,8 @@ class Propagator:
             return None
         if self._refused is not None and self._refused[0] == text:
             return self._refused[1]
-        before, reason = self._known, self._refusal(text)
+        before = self._known
+        reason = self._refusal(text) or address_refusal(text, host or text, self._machine.node)
         self._known = (text, reason)
         again = before[0] == text
         self._recheck_in = min(2 * self._recheck_in, RECHECK_AT_MOST) if again else self._recheck
@@ -269,6 +286,14 @@ class Propagator:
             self._log.error("cannot keep the confirmed corosync.conf in %s: %s", self._memory, error)
 
     # Corosync
+
+    def _query_peers(self) -> dict[str, PeerState]:
+        try:
+            states = json.loads(self._run(PEERS_COMMAND, timeout=PEERS_TIMEOUT).stdout)
+        except (CommandError, ValueError) as error:
+            self._log.warning("cannot query the other members over SSH: %s", error)
+            return {}
+        return {name: PeerState(*state) for name, state in states.items()}
 
     def _restart(self) -> None:
         """One that a person has stopped stays stopped."""

@@ -291,6 +291,7 @@ class Daemon:
             logs.domain("dcdb"),
             node=nodename,
             memory=self.settings.confirmed_corosync_conf,
+            watchdog=self.settings.watchdog_active,
             cluster=members,
         )
         self._mount = Mount(
