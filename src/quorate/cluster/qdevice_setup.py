@@ -11,7 +11,7 @@ from typing import Final
 
 from quorate.base.commands import CommandError, Result
 from quorate.cfs.client import Members
-from quorate.cluster import conffile, ssh
+from quorate.cluster import conffile, running_name, ssh
 from quorate.cluster.ha_guard import ha_disarmed
 from quorate.cluster.qdevice_files import KEY_FILE, read_answer
 from quorate.cluster.undo import UndoList, taken_back
@@ -66,6 +66,7 @@ def setup(host: Host, address: str, *, force: bool, answer: bytes | None = None)
     _clear_store(host, force=force)
     undo = UndoList()
     with ha_disarmed(host), taken_back(undo, host.out.line, "The QDevice's setup"):
+        running_name.restart_outdated(host, nodes, conf.cluster_name or "")
         undo.add(
             "remove the QDevice's certificates",
             lambda: on_all(host, nodes, FORGET),
