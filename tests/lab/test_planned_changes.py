@@ -10,8 +10,9 @@ import pytest
 from lab import Lab, Node, wait_for
 from lab.cluster import form_cluster, is_writable, wait_api, wait_mounted
 from tests.lab.conftest import Laboratories
+from tests.lab.support_fs import LOST_QUORUM
 from tests.lab.support_pvecm import add, configured, let_in
-from tests.lab.support_warnings import FAILED_JOIN, SERVICE_RESTART
+from tests.lab.support_warnings import COROSYNC_CONF_CHANGE, FAILED_JOIN, MEMBERSHIP_CHANGE, SERVICE_RESTART
 
 SETUP_SECONDS = 240
 VOTES = "Total votes:      {}\n"
@@ -55,6 +56,31 @@ def test_a_qdevice_without_its_server_is_taken_back(lab: Lab, allow_warnings: Ca
     for node in (n1, n2):
         assert node.run(["ls", "/etc/corosync/qdevice"], check=False).returncode != 0
         assert not node.is_active("corosync-qdevice")
+
+
+@pytest.mark.long
+def test_qdevice_setup_after_a_cluster_rename(lab: Lab, allow_warnings: Callable[[str], None]) -> None:
+    for pattern in ("corosync-qdevice", LOST_QUORUM, MEMBERSHIP_CHANGE, COROSYNC_CONF_CHANGE):
+        allow_warnings(pattern)
+    n1, n2, server, _ = lab.nodes
+    server.run(["systemctl", "start", "corosync-qnetd"])
+    n1.run(["pvecm", "cluster", "rename", "prod"], timeout=SETUP_SECONDS)
+    n1.run(["pvecm", "qdevice", "setup", server.address()], timeout=SETUP_SECONDS)
+    wait_votes(n2, "Expected votes:   3\n", VOTES.format(3))
+    assert 'Cluster "prod"' in server.run(["corosync-qnetd-tool", "-l"]).stdout
+    n1.run(["pvecm", "qdevice", "remove"], timeout=SETUP_SECONDS)
+    wait_votes(n2, "Expected votes:   2\n", VOTES.format(2))
+
+
+@pytest.mark.long
+def test_check_with_a_join_token_does_not_use_it_up(lab: Lab) -> None:
+    n1, _, _, n4 = lab.nodes
+    token = n1.run(["pvecm", "token", "create"], timeout=60).stdout
+    wait_api(n1)
+    done = n4.run(["pvecm", "check", "--token", "-"], input=token, check=False, timeout=60)
+    assert done.returncode in (0, 1), done.stdout + done.stderr  # a busy machine has jitter
+    assert f"link0: {n4.address()} to {n1.address()}, UDP 5405, latency" in done.stdout
+    assert "digest" in n1.read_file("/etc/pve/priv/join-tokens.json")
 
 
 @pytest.mark.long

@@ -231,6 +231,11 @@ COMMANDS: Final = (
         parameters={
             "hostname": replace(preflight.CHECK.parameters["hostname"], optional=True),
             "fingerprint": replace(preflight.CHECK.parameters["fingerprint"], optional=True),
+            "token": String(
+                optional=True,
+                description="Join token, given as for 'pvecm add', instead of hostname and password. It is"
+                " not used up, so the checks that need a login are left to the join.",
+            ),
             **cluster_config.LINKS,
         },
         statuses=pvecm_check.STATUSES,

@@ -34,6 +34,8 @@ def check(settings: Settings, params: Mapping[str, Any]) -> int:
     if settings.cluster_conf.exists():
         print("This node is in a cluster: 'pvecm doctor' and 'pvecm links' check it")
         return 0
+    if "token" in params:
+        return _check_by_token(host, params)
     links = resolve_own_links(host, links_of(params))
     joining = check_joinable(host, links)
     if "hostname" in params:
@@ -46,6 +48,30 @@ def check(settings: Settings, params: Mapping[str, Any]) -> int:
         found = [_before_creating(report) for report in joining]
         found += [(report.severity.value, report.text) for report in look_at_own_ports(host, links)]
     return _show(found)
+
+
+def _check_by_token(host: Host, params: Mapping[str, Any]) -> int:
+    """A login would use the token up, so the member is only checked from outside."""
+    from quorate.cli import pvecm_tokens
+    from quorate.cli.commandtree import CommandFailed
+    from quorate.cluster.join_by_token import request_by_token
+    from quorate.cluster.joincheck import check_joinable
+    from quorate.cluster.own_links import resolve_own_links
+    from quorate.cluster.preflight_look import look_at_own_ports, look_without_login
+
+    if "fingerprint" in params:
+        raise CommandFailed("'--fingerprint' does not go with '--token': the token says whom to trust")
+    token = pvecm_tokens.read(params["token"])
+    request, peer = request_by_token(host, token, params, params.get("hostname"))
+    links = resolve_own_links(host, request.links)
+    reports = [*check_joinable(host, links), *look_at_own_ports(host, links)]
+    result = cast(dict[str, Any], preflight.result_of(look_without_login(host, peer, links, token.links)))
+    print(f"Checking the way to cluster '{token.cluster}' through {peer.host}")
+    for link in result["links"]:
+        print(_line_of(link, untried="that needs a login"))
+    print("The token was not used. 'pvecm add' also checks UDP ports, clocks and versions before it joins")
+    found = [(report.severity.value, report.text) for report in reports]
+    return _show(found + [(report["severity"], report["text"]) for report in result["reports"]])
 
 
 def _before_creating(report: Report) -> tuple[str, str]:
@@ -63,12 +89,12 @@ def _look_at_member(host: Host, params: Mapping[str, Any], links: Any) -> dict[s
     return cast(dict[str, Any], preflight.look(host, peer, links))
 
 
-def _line_of(link: Mapping[str, Any]) -> str:
+def _line_of(link: Mapping[str, Any], untried: str = "the member runs a version that can't") -> str:
     times = [
         f"{name} {link[name] / 1000:.1f} ms" for name in ("latency", "jitter") if link.get(name) is not None
     ]
     way = f"{link['address']} to {link['member-address']}, UDP {link['port']}"
-    tried = [] if "open" in link else ["port not tried: the member runs a version that can't"]
+    tried = [] if "open" in link else [f"port not tried: {untried}"]
     return f"link{link['link']}: {', '.join([way, *times, *tried])}"
 
 

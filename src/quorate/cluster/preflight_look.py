@@ -78,6 +78,24 @@ def look_at_member(host: Host, peer: Peer, links: Mapping[int, Link]) -> Facts:
     )
 
 
+def look_without_login(
+    host: Host, peer: Peer, links: Mapping[int, Link], member_links: Mapping[int, str]
+) -> Facts:
+    """Check what needs no login: the SSH port, and pings to a member's address on each link."""
+    own = {number: link.address for number, link in links.items()} or {0: host.local_ip()}
+    theirs = {number: address for number, address in member_links.items() if is_ip(address)}
+    pings = _ping(host, own, theirs)
+    return Facts(
+        member=peer.host,
+        closed=[port for port in TCP_PORTS if not _answers(peer.host, port)],
+        links=[
+            _link(number, address, theirs[number], PORT + number, pings[number], arrived=None)
+            for number, address in own.items()
+            if number in theirs
+        ],
+    )
+
+
 def _used(us: str, nodes: Mapping[str, Section], own: Mapping[int, str]) -> list[str]:
     """What of this node's the cluster has already."""
     found = [

@@ -24,6 +24,7 @@ from quorate.schema import (
 
 if TYPE_CHECKING:
     from quorate.cluster.peer import Peer
+    from quorate.cluster.preflight import Facts
     from quorate.corosync.conf_edit import Link
     from quorate.node.host import Host
 
@@ -46,10 +47,15 @@ def _probe(ctx: Context, mark: str, **links: str) -> list[dict[str, object]]:
 
 def look(host: Host, peer: Peer, links: Mapping[int, Link]) -> dict[str, object]:
     """The result of `CHECK` for a peer that is logged in to."""
-    from quorate.cluster.preflight import judge
     from quorate.cluster.preflight_look import look_at_member
 
-    facts = look_at_member(host, peer, links)
+    return result_of(look_at_member(host, peer, links))
+
+
+def result_of(facts: Facts) -> dict[str, object]:
+    """Return the facts and their findings in the format of `CHECK`."""
+    from quorate.cluster.preflight import judge
+
     return {
         "member": facts.member,
         "links": [
