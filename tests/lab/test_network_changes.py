@@ -225,10 +225,22 @@ def test_a_node_gets_another_address_while_files_are_written(cluster: Lab) -> No
     n3.run(["ip", "address", "add", f"{new}/{device[2]}", "dev", device[1]])
     with writing(cluster, n2):
         shown = n1.run(["pvecm", "node", "readdress", "n3", "--link0", new, "--dry-run"], timeout=60).stdout
-        assert len(shown.splitlines()) == 4
+        assert len(shown.splitlines()) == 5
         said = n1.run(["pvecm", "node", "readdress", "n3", "--link0", new], timeout=CHANGE_SECONDS).stdout
         assert "Remove link 0" in said
     conf = parse(n1.read_file(CONF).encode())
     assert node_links(conf.nodes["n3"]) == {0: new}
     assert "expected_votes" not in conf.quorum
     assert f"addr\t= {new}" in n3.run(["corosync-cfgtool", "-s"]).stdout
+
+    n3.run(["sysctl", "-w", f"net.ipv4.conf.{device[1]}.promote_secondaries=1"])
+    n3.run(["ip", "address", "del", f"{old}/{device[2]}", "dev", device[1]])
+    for node in cluster.nodes:
+        assert json.loads(node.read_file("/etc/pve/.members"))["nodelist"]["n3"]["ip"] == new
+        assert node.run(["ssh", "-o", "BatchMode=yes", "root@n3", "hostname"]).stdout == "n3\n"
+    n1.run(["pvesh", "get", "/nodes/n3/version"], timeout=60)
+    n1.write_file("/etc/pve/nodes/n1/qemu-server/101.conf", "memory: 64\n")
+    n1.run(["qm", "migrate", "101", "n3"], timeout=CHANGE_SECONDS)
+    assert (
+        new in n1.run(["openssl", "x509", "-in", "/etc/pve/nodes/n3/pve-ssl.pem", "-noout", "-text"]).stdout
+    )

@@ -223,6 +223,7 @@ WITHOUT_SUCCESS: Final = {
     "PUT /cluster/config/nodes/{node}": _MEMBERS,
     "PUT /cluster/config/nodes/{node}/name": _MEMBERS,
     "PUT /cluster/config/name": _MEMBERS,
+    "POST /nodes/{node}/readdressed": "would change this machine; test_network_changes.py does it",
     "POST /nodes/{node}/renamed": "would change this machine; test_network_changes.py does it",
     "PUT /cluster/config/qdevice": _MEMBERS,
     "POST /cluster/config/nodes/{node}": _MACHINE,

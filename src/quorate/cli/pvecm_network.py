@@ -16,6 +16,10 @@ if TYPE_CHECKING:
 
 GROUP: Final = 2
 RENAME_SECONDS: Final = 600.0
+KEEP_ALIVE: Final = ("-o", "ConnectTimeout=10", "-o", "ServerAliveInterval=5", "-o", "ServerAliveCountMax=6")
+"""A node that loses power closes no connection; this notices it after 30 s."""
+FAILED: Final = 255
+"""The exit status of a failed pvecm, and of ssh when the connection fails."""
 
 Plan = Callable[["Host", Mapping[str, Any]], "PlannedChange"]
 
@@ -104,11 +108,34 @@ def _changing(settings: Settings, planner: Plan) -> Callable[[dict[str, Any]], i
 
 def _rename_elsewhere(host: Host, params: Mapping[str, Any]) -> int | None:
     """The same command on the node that is to be renamed; None if that is this one."""
+    from quorate.base.commands import CommandError
     from quorate.cluster import node_rename, ssh
+    from quorate.node.host import ClusterError
 
     old, new = params["node"], params["name"]
     if (other := node_rename.other_node(host, old, new)) is None:
         return None
     command = ["pvecm", "node", "rename", old, new, *(["--dry-run"] if params.get("dry-run") else [])]
-    argv = [*ssh.member_command(host, other, host.node_ip(other)), "-n", " ".join(command)]
-    return host.run(argv, timeout=RENAME_SECONDS, check=False, interactive=True).exit_status
+    program, *login = ssh.member_command(host, other, host.node_ip(other))
+    argv = [program, *KEEP_ALIVE, *login, "-n", f"{' '.join(command)} || exit 1"]
+    member = host.cfs.members().nodes.get(other)
+    try:
+        status = host.run(argv, timeout=RENAME_SECONDS, check=False, interactive=True).exit_status
+    except KeyboardInterrupt:
+        problem = f"interrupted, but a rename that has begun continues on '{other}'"
+    except CommandError as e:
+        problem = f"no result from '{other}' ({e.reason}); the rename may still be running there"
+    else:
+        if status != FAILED:
+            return FAILED if status else 0
+        if member is None or not member.online:
+            raise ClusterError(
+                f"'{other}' is offline, and the rename runs there: start it and repeat the command"
+            )
+        problem = f"the SSH connection to '{other}' failed; the rename may be unfinished or still running"
+    if params.get("dry-run"):
+        raise ClusterError(f"no plan was received from '{other}'; nothing was changed")
+    raise ClusterError(
+        f"{problem}.\nOnce it is up and its task has ended, run 'pvecm node rename {old} {new}' there to"
+        f" finish what is left, or 'pvecm node rename {new} {old}' to roll back"
+    )

@@ -2,6 +2,7 @@
 
 Corosync takes over ``cluster_name`` when it starts. The name is not part of what nodes send each other, so
 those that run with the old one and those with the new one work together, and nothing has to be restarted.
+Only a QDevice needs the new name in use; its setup sees to that (`running_name`).
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from quorate.corosync.conf_edit import rename_cluster
 from quorate.node.host import ClusterError, Host
 from quorate.node.locks import config_change_lock
 from quorate.tasks.steps import Steps
+from quorate.tasks.worker import TaskInterrupted
 
 
 def plan(host: Host, name: str) -> PlannedChange:
@@ -48,6 +50,13 @@ def carry_out(host: Host, name: str, steps: type[Steps]) -> None:
         host.out.line(str(step))
     with ha_disarmed(host):
         with config_change_lock(host):
-            written = conffile.activate(host, rename_cluster(conffile.read(host), name))
-        wait_until_confirmed(host, mark_of(to_text(written)))
+            before = conffile.read(host)
+            written = conffile.activate(host, rename_cluster(before, name))
+        try:
+            wait_until_confirmed(host, mark_of(to_text(written)))
+        except TaskInterrupted as e:
+            raise ClusterError(
+                f"{e}\nThe name '{name}' is in corosync.conf, and the nodes confirm it by themselves. To roll"
+                f" back run 'pvecm cluster rename {before.cluster_name}'"
+            ) from e
     record(host.settings, f"renamed the cluster to {name}")

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from quorate.base import findings
 from quorate.ceph.node_changes import readdress_warnings
 from quorate.cfs.client import CfsError
 from quorate.cfs.conf_report import KEY, Report
-from quorate.cluster import conffile
+from quorate.cluster import conffile, node_address
 from quorate.cluster.ha_guard import ha_disarmed
 from quorate.cluster.link_move import under_way
 from quorate.cluster.link_plan import WHY_NOT, Connected, LinkPlan, Step, pairs_without
@@ -23,6 +23,7 @@ from quorate.node.host import ClusterError, Host
 from quorate.node.locks import config_change_lock
 from quorate.schema.formats import is_ip
 from quorate.tasks.steps import Steps
+from quorate.tasks.worker import TaskInterrupted
 
 CONFIRM_SECONDS: Final = 120.0
 """The nodes undo what is not confirmed in less."""
@@ -55,14 +56,14 @@ def make_plan(host: Host, planner: Planner) -> LinkPlan:
     return plan
 
 
-def planned(host: Host, planner: Planner) -> PlannedChange:
-    """Raises ClusterError for a refusal."""
+def planned(host: Host, planner: Planner, name: node_address.AddressChange | None = None) -> PlannedChange:
+    """Raises ClusterError for a refusal. ``name``: a node's name that has to follow its address."""
     plan = make_plan(host, planner)
     dropped = _addresses(conffile.read(host)) - _addresses(plan.steps[-1].conf) if plan.steps else set()
     return PlannedChange(
-        [step.title for step in plan.steps],
-        lambda steps: carry_out(host, plan, steps),
-        readdress_warnings(host, dropped),
+        [step.title for step in plan.steps] + ([name.title] if name else []),
+        lambda steps: carry_out(host, plan, steps, name),
+        [*readdress_warnings(host, dropped), *(node_address.offline_warnings(host, name) if name else ())],
     )
 
 
@@ -72,13 +73,29 @@ def _addresses(conf: CorosyncConf) -> set[str]:
     }
 
 
-def carry_out(host: Host, plan: LinkPlan, steps: type[Steps]) -> None:
+def carry_out(
+    host: Host, plan: LinkPlan, steps: type[Steps], name: node_address.AddressChange | None = None
+) -> None:
     """Raises ClusterError at the first unexpected state; then it tells where the cluster stands."""
     with ha_disarmed(host):
-        _run_steps(host, plan, steps)
+        shown = list(steps)
+        try:
+            _run_steps(host, plan, shown[: len(plan.steps)])
+        except ClusterError as e:
+            if name is None or conffile.read(host).nodes != plan.steps[-1].conf.nodes:
+                raise
+            # Repeating the command would find nothing left to do in corosync.conf
+            raise ClusterError(
+                f"{e}\nThe node is still looked up at {name.old}: before you remove that address, run"
+                f" '{name.command('localhost')}' on every node"
+            ) from e
+        if name is not None:
+            shown[-1].begin()
+            host.out.line(name.title)
+            node_address.apply_everywhere(host, name)
 
 
-def _run_steps(host: Host, plan: LinkPlan, steps: type[Steps]) -> None:
+def _run_steps(host: Host, plan: LinkPlan, steps: Sequence[Steps]) -> None:
     expected = plan.steps[0].conf.digest  # of the file that was planned with
     resumes = under_way(conffile.read(host)) is not None
     for number, (step, shown) in enumerate(zip(plan.steps, steps, strict=True)):
@@ -90,7 +107,9 @@ def _run_steps(host: Host, plan: LinkPlan, steps: type[Steps]) -> None:
             is_written = True
             wait_until_confirmed(host, mark_of(text))
             _wait_until_connected(host, step)
-        except (ClusterError, CfsError) as e:
+        except (ClusterError, CfsError, TaskInterrupted) as e:
+            if isinstance(e, TaskInterrupted):  # possibly right after the file was put in place
+                is_written = conffile.read(host).digest != expected
             stays = is_written and not isinstance(e, UndoneError)
             raise ClusterError(f"{e}\n{_where(plan, number, stays=stays, resumes=resumes)}") from e
         expected = parse(text).digest

@@ -35,6 +35,7 @@ from quorate.rrd import rename as rrd_files
 from quorate.schema.formats import is_ip
 from quorate.tasks import TaskStore
 from quorate.tasks.steps import Steps
+from quorate.tasks.worker import TaskInterrupted
 
 SERVICE_SECONDS: Final = 90.0
 QUORUM_SECONDS: Final = 60.0
@@ -165,6 +166,15 @@ def listed_name(conf: CorosyncConf, old: str, new: str) -> str:
     if new in conf.nodes and old in conf.nodes:
         raise ClusterError(f"'{new}' is another member: choose a name that none has")
     if old in conf.nodes:
+        if new.lower() == "localhost":
+            raise ClusterError(
+                f"'{new}' means the local node in the API and in /etc/hosts: choose another name"
+            )
+        for name in conf.nodes:
+            if name != old and name.lower() == new.lower():
+                raise ClusterError(
+                    f"'{name}' is another member, and host names ignore case: choose another name"
+                )
         return old
     if new in conf.nodes:
         return new
@@ -194,7 +204,7 @@ def _run_parts(host: Host, old: str, new: str, steps: Mapping[Part, Steps]) -> N
         host.out.line(str(step))
         try:
             actions[part]()
-        except (ClusterError, CfsError, CommandError, HostFileError, OSError) as e:
+        except (ClusterError, CfsError, CommandError, HostFileError, OSError, TaskInterrupted) as e:
             raise ClusterError(
                 f"{e}\nTo go on run 'pvecm node rename {old} {new}' on this node again, to go back"
                 f" 'pvecm node rename {new} {old}'"
@@ -204,7 +214,7 @@ def _run_parts(host: Host, old: str, new: str, steps: Mapping[Part, Steps]) -> N
 
 def take_over(host: Host, old: str, new: str) -> None:
     """Another node's new name in this host's own files: /etc/hosts, and the history of its usage."""
-    _change_host_file(host, "/etc/hosts", lambda text: in_hosts(text, old, new))
+    change_host_file(host, "/etc/hosts", lambda text: in_hosts(text, old, new))
     rrd_files.rename_node(host.settings.rrd_dir, host.settings.rrdcached_socket, old, new)
 
 
@@ -290,15 +300,16 @@ def _set_host_name(host: Host, old: str, new: str, full: str, address: str) -> N
         changed = in_hosts(text, old, new)
         return changed if has_host(changed, new) else name_address(changed, new, address)
 
-    _change_host_file(host, "/etc/hosts", hosts)
-    _change_host_file(host, "/etc/mailname", lambda text: in_names(text, old, new))
-    _change_host_file(host, "/etc/postfix/main.cf", lambda text: in_postfix(text, old, new))
+    change_host_file(host, "/etc/hosts", hosts)
+    change_host_file(host, "/etc/mailname", lambda text: in_names(text, old, new))
+    change_host_file(host, "/etc/postfix/main.cf", lambda text: in_postfix(text, old, new))
     with changing(host.settings):
         replace_file(host.settings.at("/etc/hostname"), f"{full}\n".encode())
     host.run(["hostname", full])
 
 
-def _change_host_file(host: Host, path: str, change: Callable[[str], str]) -> None:
+def change_host_file(host: Host, path: str, change: Callable[[str], str]) -> None:
+    """Rewrite one of the host's own files, if it exists. Raises HostFileError."""
     file = host.settings.at(path)
     if not file.exists():
         return

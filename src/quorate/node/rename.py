@@ -19,6 +19,16 @@ def in_hosts(text: str, old: str, new: str) -> str:
     return "".join(lines)
 
 
+def with_address(text: str, name: str, old: str, new: str) -> str:
+    """Return /etc/hosts with ``new`` in place of ``old`` on the lines of ``name`` or ``name.domain``."""
+    lines = []
+    for line in text.splitlines(keepends=True):
+        address, *names = line.partition("#")[0].lower().split() or [""]
+        is_own = address == old.lower() and any(word.partition(".")[0] == name.lower() for word in names)
+        lines.append(re.sub(r"\S+", new, line, count=1) if is_own else line)
+    return "".join(lines)
+
+
 def has_host(text: str, name: str) -> bool:
     """Whether a hosts file gives the name an address."""
     lines = (line.partition("#")[0].lower().split()[1:] for line in text.splitlines())

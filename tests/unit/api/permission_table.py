@@ -435,6 +435,7 @@ EXPECTED: Final[dict[str, Expected]] = {
     "DELETE /cluster/config/nodes/{node}": ROOT,
     "PUT /cluster/config/nodes/{node}/name": ROOT,
     "PUT /cluster/config/name": ROOT,
+    "POST /nodes/{node}/readdressed": ROOT,
     "POST /nodes/{node}/renamed": ROOT,
     "GET /cluster/config/nodes/{node}/traces": AUDIT,
     "POST /cluster/config/nodes/{node}/cleanup": ROOT,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -12,12 +13,14 @@ from quorate.api.operations.cluster import network_changes
 from quorate.base.commands import CommandError, Result
 from quorate.cfs.client import Cfs
 from quorate.cfs.conf_report import Report
+from quorate.cli import pvecm_network
 from quorate.cluster import cluster_rename, link_change
 from quorate.cluster.link_plan import plan_addresses
 from quorate.corosync.conf import node_links, parse
 from quorate.corosync.conf_changes import mark_of, undoing
 from quorate.node.host import ClusterError, Host
 from quorate.schema import ApiError, Context
+from quorate.tasks.worker import TaskInterrupted
 from tests.unit.api.cluster_world import Api
 from tests.unit.cluster.joinstand import Node
 
@@ -123,7 +126,7 @@ def test_each_change_is_planned_before_anything_happens(world: World, api: Api) 
     assert added == {"steps": ["Add link 1"], "warnings": []}
     assert api("PUT", "/cluster/config/links/0", priority="9", **dry)["steps"] == ["Give link 0 priority 9"]
     moved = api("PUT", "/cluster/config/nodes/n1", link0="10.0.0.9", **dry)["steps"]
-    assert [step.split()[0] for step in moved] == ["Add", "Remove", "Add", "Remove"]
+    assert [step.split()[0] for step in moved] == ["Add", "Remove", "Add", "Remove", "Point"]
     with pytest.raises(ApiError, match="link 0 is the only one"):
         api("DELETE", "/cluster/config/links/0", **dry)
     assert world.conf.read_bytes() == CONF
@@ -264,3 +267,80 @@ def test_the_cluster_gets_another_name(world: World) -> None:
     assert world.conf.read_bytes() == CONF.replace(b"version: 4", b"version: 5").replace(
         b"name: lab", b"name: prod"
     )
+
+
+def test_readdress_moves_the_name_only_with_the_address_it_resolves_to(world: World) -> None:
+    hosts = world.node.settings.at("/etc/hosts")
+    hosts.write_bytes(b"10.0.0.1\tN1.lab n1 # rack 2\r\n10.0.0.11 n11\r\n\r\n")
+    plan = network_changes.plan_readdress(world.host, {"node": "n1", "link0": "10.0.0.9"})
+    assert plan.titles[-1].startswith("Point the name 'n1' to 10.0.0.9")
+    plan.carry_out(plan.steps())
+    assert hosts.read_bytes() == b"10.0.0.9\tN1.lab n1 # rack 2\r\n10.0.0.11 n11\r\n\r\n"
+    # The member list still has 10.0.0.1, which is no longer an address of the link
+    plan = network_changes.plan_readdress(world.host, {"node": "n1", "link0": "10.1.0.1"})
+    assert plan.titles[-1] == "Remove link 1"
+
+
+def test_readdress_names_the_command_for_a_member_that_fails(world: World) -> None:
+    def run(argv: Sequence[str], **options: Any) -> Result:
+        if "readdressed" in argv[-1]:
+            raise CommandError(argv, "exit code 255")
+        return world(argv, **options)
+
+    plan = network_changes.plan_readdress(replace(world.host, run=run), {"node": "n1", "link0": "10.0.0.9"})
+    with pytest.raises(ClusterError, match="have run on n1 'pvesh create /nodes/n1/readdressed --member n1"):
+        plan.carry_out(plan.steps())
+
+
+def test_new_address_of_a_member_gets_into_the_hosts_file(world: World, api: Api) -> None:
+    hosts = world.node.settings.at("/etc/hosts")
+    hosts.write_text("10.0.0.1 n1\n10.0.0.2 n2\n")
+    api("POST", "/nodes/n2/readdressed", member="n1", old="10.0.0.1", new="10.0.0.9")
+    with pytest.raises(ApiError, match="'n2' does not have"):
+        api("POST", "/nodes/n2/readdressed", member="n2", old="10.0.0.2", new="10.0.0.8")
+    assert hosts.read_text() == "10.0.0.9 n1\n10.0.0.2 n2\n"
+
+
+def test_interrupted_changes_say_how_to_continue_or_roll_back(world: World) -> None:
+    def interrupt() -> None:
+        if len(world.seen) >= 2:
+            raise TaskInterrupted("received interrupt")
+
+    world.after = interrupt
+    with pytest.raises(
+        ClusterError, match=r"everywhere: Remove link 0\. To go on repeat .* --link0 10\.0\.0\.1"
+    ):
+        readdress(world)
+    plan = cluster_rename.plan(world.host, "prod")
+    with pytest.raises(ClusterError, match="To roll back run 'pvecm cluster rename lab'"):
+        plan.carry_out(plan.steps())
+
+
+@pytest.mark.parametrize(
+    ("outcome", "online", "message"),
+    [
+        (KeyboardInterrupt(), 1, "continues on 'n1'.*'pvecm node rename db n1' to roll back"),
+        (Result(255), 1, "connection to 'n1' failed.*'pvecm node rename n1 db' there"),
+        (Result(255), 0, "'n1' is offline.*start it"),
+    ],
+)
+def test_remote_rename_without_a_result_says_where_it_stands(
+    world: World, outcome: Result | BaseException, online: int, message: str
+) -> None:
+    def run(argv: Sequence[str], **options: Any) -> Result:
+        if "rename" not in argv[-1]:
+            return world(argv, **options)
+        assert "ServerAliveInterval=5" in argv
+        if isinstance(outcome, BaseException):
+            raise outcome
+        return outcome
+
+    (world.conf.parent / ".members").write_text(MEMBERS.replace('"online": 1', f'"online": {online}', 1))
+    with pytest.raises(ClusterError, match=f"(?s){message}"):
+        pvecm_network._rename_elsewhere(replace(world.host, run=run), {"node": "n1", "name": "db"})
+
+
+@pytest.mark.parametrize(("name", "reason"), [("LocalHost", "means the local node"), ("N1", "ignore case")])
+def test_rename_refuses_ambiguous_names(api: Api, name: str, reason: str) -> None:
+    with pytest.raises(ApiError, match=reason):
+        api("PUT", "/cluster/config/nodes/n2/name", name=name, **{"dry-run": "1"})

@@ -72,6 +72,7 @@ def plan_remove(host: Host, params: Mapping[str, Any]) -> PlannedChange:
 
 
 def plan_readdress(host: Host, params: Mapping[str, Any]) -> PlannedChange:
+    from quorate.cluster import conffile, node_address
     from quorate.cluster.link_change import planned
     from quorate.cluster.link_plan import plan_addresses
     from quorate.node.host import ClusterError
@@ -79,7 +80,9 @@ def plan_readdress(host: Host, params: Mapping[str, Any]) -> PlannedChange:
     addresses = {n: params[f"link{n}"] for n in range(LINK_COUNT) if f"link{n}" in params}
     if not addresses:
         raise ClusterError("name the new address, for example with --link0")
-    return planned(host, lambda conf, connected: plan_addresses(conf, params["node"], addresses, connected))
+    node = params["node"]
+    name = node_address.find(host, conffile.read(host), node, addresses)
+    return planned(host, lambda conf, connected: plan_addresses(conf, node, addresses, connected), name)
 
 
 def plan_rename(host: Host, params: Mapping[str, Any]) -> PlannedChange:
@@ -148,6 +151,13 @@ def _take_over(ctx: Context, node: str, old: str, new: str) -> None:
     from quorate.cluster.node_rename import take_over
 
     refusing(take_over, host_of(ctx), old, new)
+
+
+def _take_over_address(ctx: Context, node: str, member: str, old: str, new: str) -> None:
+    from quorate.cluster.node_address import AddressChange, apply
+    from quorate.schema.formats import plain_ip
+
+    refusing(apply, host_of(ctx), AddressChange(member, plain_ip(old), plain_ip(new)))
 
 
 # -- declarations -----------------------------------------------------------------------------------------
@@ -321,5 +331,35 @@ RENAMED: Final = Operation(
     proxyto_node=True,
     handler=_take_over,
 )
+READDRESSED: Final = Operation(
+    method="POST",
+    path="/nodes/{node}/readdressed",
+    name="take_over_address",
+    description=(
+        "Enter a member's new address in this node's /etc/hosts. On that member itself, also restart the "
+        "cluster file system and renew the certificate. Not available in Proxmox VE."
+    ),
+    parameters={
+        "node": NODE,
+        "member": String(format="pve-node", description="The member whose address has changed."),
+        "old": String(format="ip", description="Its old address."),
+        "new": String(format="ip", description="Its new address."),
+    },
+    permission=ROOT_ONLY,
+    protected=True,
+    proxyto_node=True,
+    handler=_take_over_address,
+)
 
-OPERATIONS: Final = (LIST, ADD, SET, REMOVE, READDRESS, UNFINISHED, RENAME, RENAME_CLUSTER, RENAMED)
+OPERATIONS: Final = (
+    LIST,
+    ADD,
+    SET,
+    REMOVE,
+    READDRESS,
+    UNFINISHED,
+    RENAME,
+    RENAME_CLUSTER,
+    RENAMED,
+    READDRESSED,
+)
