@@ -91,7 +91,7 @@ def _ssh(facts: Facts, name: str, node: Other) -> Iterator[Trouble]:
         # If this node rejects its own key too, that key is missing from the shared list: fix that first
         if name == facts.node or not (facts.own and _DENIED in facts.own.refusal):
             yield Trouble(Kind.SSH_REFUSED, f"{name}: {failure.reason if failure else node.refusal}", update)
-    elif node.online and failure and not failure.slow:
+    elif facts.mounted and node.online and failure and not failure.slow:
         commands = _port_commands("ssh", failure.reason, node.member_address)
         yield Trouble(Kind.SSH_REFUSED, f"{name}: {failure.reason}", _on(facts, name, *commands))
     elif node.online and node.answer and not node.answer.key_authorized:

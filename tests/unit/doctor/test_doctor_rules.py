@@ -92,6 +92,14 @@ TABLE = {
         "its pve-cluster is not",
         "n2# systemctl restart pve-cluster",
     ),
+    "pmxcfs is stopped here, so SSH knows no host keys": (
+        with_n2(
+            replace(N2, answer=None, ssh_failure=Failure("Host key verification failed.")), mounted=False
+        ),
+        Kind.FILE_SYSTEM_DOWN,
+        "nothing is mounted",
+        "systemctl restart pve-cluster",
+    ),
     "a member's pveproxy is stopped": (
         with_n2(replace(other(N2, stopped_units={"pveproxy": "inactive"}), api_failure=REFUSED)),
         Kind.SERVICE_DOWN,
