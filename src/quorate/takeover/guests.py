@@ -45,8 +45,8 @@ def local_guests(subject: Subject, kind: str) -> list[int]:
 def check_guests(subject: Subject) -> Iterator[Finding]:
     """Yield the findings of each guest on this node. Raises OSError."""
     for vmid in local_guests(subject, "lxc"):
-        conf = GuestFile(subject.read(path_of(subject.node, "lxc", vmid))).current.values
-        yield blocker(_name("container", vmid, conf.get("hostname")), "containers cannot be started")
+        values = GuestFile(subject.read(path_of(subject.node, "lxc", vmid))).current.values
+        yield blocker(_name("container", vmid, values.get("hostname")), "containers cannot be started")
     models = cpu_models.parse_cpu_models(subject.read(cpu_models.PATH))
     shared = _Shared(
         subject,
@@ -141,7 +141,7 @@ def _saved_states(subject: Subject, name: str, file: GuestFile) -> Iterator[Find
 def _network(shared: _Shared, vmid: int, name: str, conf: Mapping[str, str]) -> Iterator[Finding]:
     is_filtered = shared.has_firewall and is_firewall_enabled(shared.subject.read(f"firewall/{vmid}.fw"))
     for number, nic in nics(conf):
-        if nic.bridge in shared.bridges:
+        if nic.bridge is not None and nic.bridge in shared.bridges:
             yield blocker(name, f"'net{number}' is on the {shared.bridges[nic.bridge]} '{nic.bridge}'")
         if is_filtered and is_true(nic.options.get("firewall")):
             yield blocker(name, f"the firewall would not protect 'net{number}'")
