@@ -19,7 +19,9 @@ PACKAGES = words(
     "systemd systemd-sysv dbus libpam-systemd ifupdown iproute2 iputils-ping procps less netcat-openbsd",
     "curl ca-certificates",
 )
-MIB = 1200
+OFFERED = words("python3-venv git nodejs npm", "qemu-system-x86 qemu-utils bridge-utils")
+"""What `apt` can install besides the package's dependencies: for pip, and for a VM on a bridge."""
+MIB = 1400
 CUSTOMIZE = """set -eu
 root=$1
 env APT_CONFIG="$MMDEBSTRAP_APT_CONFIG" apt-get install --yes --download-only \\
@@ -33,10 +35,10 @@ echo 'root:{password}' | chroot "$root" chpasswd
 
 def ensure_plain_root(suite: str | None = None) -> Path:
     """The root of Debian's release ``suite`` (None: this machine's), made if need be. `apt` finds what the
-    package needs and recommends, and what pip does. Raises LabError.
+    package needs, and `OFFERED`. Raises LabError.
     """
     suite = suite or own_suite()
-    wanted = ["python3-venv", "qemu-system-x86", "qemu-utils", *read_depends()]
+    wanted = [*OFFERED, *read_depends()]
     script = CUSTOMIZE.format(wanted=" ".join(wanted), masked=" ".join(MASKED), password=ROOT_PASSWORD)
     key = hashlib.sha256("\n".join([suite, *PACKAGES, script]).encode()).hexdigest()[:12]
     target = CACHE / f"plain-{suite}-{key}"

@@ -53,6 +53,7 @@ class Command:
     number: int
     fails: bool = False
     expected: list[str] = field(default_factory=list)
+    timeout: float = JOIN_LIMIT
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,7 +172,7 @@ def perform(lab: Lab, guide: Guide) -> Iterator[None]:
 
 def _act(lab: Lab, action: Action, where: str) -> None:
     verb, *words = action.words
-    if verb in ("power_cut", "power_off", "power_on"):
+    if verb in ("power_cut", "power_off", "power_on", "reboot"):
         for name in words:
             getattr(lab.node(name), verb)()
     elif verb in ("cut", "heal"):
@@ -195,7 +196,7 @@ def _run(lab: Lab, command: Command, where: str) -> str:
 
     def attempt() -> bool:
         nonlocal last
-        done = node.run(["bash", "-lc", command.line], check=False, timeout=JOIN_LIMIT)
+        done = node.run(["bash", "-lc", command.line], check=False, timeout=command.timeout)
         last = f"{done.stdout}{done.stderr}(exit status {done.returncode})"
         return (done.returncode != 0) == command.fails and matches(
             command.expected, done.stdout + done.stderr

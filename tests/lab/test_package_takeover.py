@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from lab import wait_for
+from lab import Node, wait_for
 from lab.cluster import wait_writable
 from lab.handmade import wait_quorate
 from lab.package import ensure_package
@@ -63,6 +63,7 @@ TABLE = """CREATE TABLE tree (
   type INTEGER NOT NULL CHECK(typeof(type)=='integer'),
   name TEXT NOT NULL,
   data BLOB)"""
+CONTAINER = "Would not work:\n  container 101 (db)\n"
 DIRECTORY, FILE = 4, 8
 WRITTEN = 1_750_000_000
 ISSUER = "/CN=Proxmox Virtual Environment/OU=0d9e2f7c-51f5-4b9c-8a44-f7b1a8f5f0a7/O=PVE Cluster Manager CA"
@@ -93,7 +94,9 @@ def test_two_hosts_are_still_the_members_of_their_cluster(laboratories: Laborato
             node.run(["sh", "-c", f"install -m 600 {DATA}/config.db* /var/lib/pve-cluster"])
             node.run(["install", "-m", "644", f"{DATA}/corosync.conf", "/etc/corosync"])
             node.run(["install", "-m", "400", f"{DATA}/authkey", "/etc/corosync"])
-        install(lab.nodes, f"{SEEN}/{package.name}")
+        assert_check_runs_without_installing(lab.node("n2"), f"{SEEN}/{package.name}")
+        for output in install(lab.nodes, f"{SEEN}/{package.name}"):
+            assert "'quorate-setup check' lists" in output
         wait_quorate(lab.nodes)
         for node in lab.nodes:
             wait_writable(node)
@@ -106,6 +109,24 @@ def test_two_hosts_are_still_the_members_of_their_cluster(laboratories: Laborato
                 timeout=60,
                 what=f"{node.name} to serve with a certificate of the cluster's own CA",
             )
+        assert CONTAINER in lab.node("n2").run(["quorate-setup", "check"], check=False).stdout
+
+
+def assert_check_runs_without_installing(node: Node, package: str) -> None:
+    """As in the guide. A plain directory stands in for the file system of Proxmox VE's daemon."""
+    install([node], "python3")
+    path = "nodes/n2/lxc/101.conf"
+    node.run(["mkdir", "-p", "/etc/pve/nodes/n2/lxc"])
+    node.write_file(f"/etc/pve/{path}", FILES[path])
+    database = ["sh", "-c", "sha256sum /var/lib/pve-cluster/*"]
+    before = node.run(database).stdout
+    node.run(["dpkg-deb", "--extract", package, "unpacked"], timeout=300)
+    done = node.run(["unpacked/usr/lib/quorate/check"], check=False, timeout=300)
+    assert (done.returncode, done.stderr) == (1, "")
+    assert "for QEMU 7.2" in done.stdout
+    assert CONTAINER in done.stdout
+    assert node.run(database).stdout == before
+    node.run(["rm", "-r", "/etc/pve"])
 
 
 def authority(scratch: Path) -> dict[str, str]:

@@ -1,0 +1,162 @@
+"""The guide from installation to a first VM, on plain hosts: with the package, a wheel and a git URL."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+
+import pytest
+
+from lab import wait_for
+from lab.cluster import wait_api
+from lab.package import ensure_package
+from lab.plain import ensure_plain_root
+from lab.setup import ROOT, VENV
+from tests.lab.guide import PAGES, Action, perform, perform_and_count, read_guide
+from tests.lab.support_package import APT_SECONDS, SEEN, page
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(2400)]
+
+GUIDE = read_guide(PAGES / "first-vm.md")
+MIRROR = "/srv/mirror"
+OFFLINE = f"""
+cat > /etc/apt/apt.conf.d/90test <<END
+APT::Get::Assume-Yes "true";
+DPkg::Options {{ "--force-unsafe-io"; }};
+END
+cat > /etc/apt/preferences.d/cached <<END
+Package: $(ls /var/cache/apt/archives | sed -n 's/_.*//p' | xargs)
+Pin: version *
+Pin-Priority: 500
+
+Package: *
+Pin: release o=Debian
+Pin-Priority: -1
+END
+cat > /etc/profile.d/test.sh <<END
+export DEBIAN_FRONTEND=noninteractive PIP_NO_INDEX=1 PIP_FIND_LINKS={MIRROR}/wheels npm_config_offline=true
+export REPOSITORY=file://{MIRROR}/quorate.git
+END
+"""
+"""The hosts reach no network. `apt` installs recommended packages as usual, as far as its cache has them."""
+COPIED = {
+    "package": f"cp {SEEN}/*.deb /root",
+    "wheel": f"cp {MIRROR}/wheels/quorate-*.whl /root",
+    "git": f"cp -r {MIRROR}/npm /root/.npm",
+}
+CRASH_WITH_HOOK = """
+mkdir -p /srv/hooks/snippets
+printf '#!/bin/sh\\necho $2 >> /root/phases\\n' > /srv/hooks/snippets/hook
+chmod +x /srv/hooks/snippets/hook
+pvesm add dir hooks --path /srv/hooks --content snippets
+qm create 101 --memory 32 --kvm 0 --vga none --hookscript hooks:snippets/hook
+qm start 101
+kill -9 $(cat /run/qemu-server/101.pid)
+"""
+INTERFACES = "/etc/network/interfaces"
+
+
+@pytest.fixture(scope="module")
+def mirror(tmp_path_factory):
+    """What the hosts would download."""
+    directory = tmp_path_factory.mktemp("mirror")
+    directory.chmod(0o755)
+    return directory
+
+
+@pytest.fixture(scope="module")
+def wheels(mirror):
+    argv = [VENV / "bin/pip", "wheel", "--wheel-dir", mirror / "wheels", ROOT, "setuptools"]
+    subprocess.run(argv, check=True)
+
+
+@pytest.fixture(scope="module")
+def repository(mirror, wheels, tmp_path_factory):
+    """The last commit, and npm's cache with what its web interface needs."""
+    clone = ["git", "clone", "--quiet", "--bare", f"file://{ROOT}", mirror / "quorate.git", "--depth=1"]
+    subprocess.run(clone, check=True)
+    project = tmp_path_factory.mktemp("npm")
+    for name in ("package.json", "package-lock.json", ".npmrc"):
+        shutil.copy(ROOT / "web" / name, project)
+    subprocess.run(["npm", "ci", "--cache", mirror / "npm"], cwd=project, check=True)
+
+
+def split_guide():
+    """Return the commands of each way to install, and the steps that follow the installation."""
+    ways, steps = {}, iter(GUIDE.steps)
+    for step in steps:
+        if not isinstance(step, Action):
+            ways[next(reversed(ways))].append(step)
+        elif step.words == ["installed"]:
+            break
+        else:
+            ways[step.words[1]] = []
+    return ways, list(steps)
+
+
+def install(lab, node, way):
+    node.run(["sh", "-ec", f"{OFFLINE}\n{COPIED[way]}"], timeout=APT_SECONDS)
+    steps = [
+        # The lab mounts the clone on /opt/quorate
+        replace(step, node=node.name, line=step.line.replace("/opt/quorate", "/opt/pip"), timeout=APT_SECONDS)
+        for step in split_guide()[0][way]
+    ]
+    list(perform(lab, replace(GUIDE, steps=steps)))
+    wait_api(node)
+    assert "<html" in page(lab, node)
+
+
+def assert_shutdown_waited_for_vm(node):
+    """The guest has no OS and ignores its power button, so it gets its whole timeout."""
+    journal = node.journal(None, "-o", "cat")
+    shutdown = re.search(r"end task UPID:n1:\S+:qmshutdown:100:root@pam: WARNINGS: 1", journal)
+    assert shutdown, journal[-6000:]
+    assert shutdown.end() < journal.rindex("Stopping pve-cluster.service")
+
+
+def assert_exited_vm_is_cleaned_up(node):
+    """qmeventd must find `qm`, wherever it is installed, to run the hook script after a crash."""
+    node.run(["sh", "-ec", CRASH_WITH_HOOK], timeout=300)
+    wait_for(
+        lambda: "post-stop" in node.read_file("/root/phases"),
+        timeout=120,
+        what="qm cleanup",
+        seen=lambda: node.journal("qmeventd"),
+    )
+
+
+def assert_boot_rolls_back_unconfirmed_change(node):
+    before = node.read_file(INTERFACES)
+    node.write_file(f"{INTERFACES}.rollback", before)
+    node.write_file(INTERFACES, before.replace(node.address(), "10.77.0.102"))
+    node.reboot()
+    assert node.read_file(INTERFACES) == before
+    assert f"{node.address()}/" in node.run(["ip", "-brief", "address", "show", "up"]).stdout
+
+
+@pytest.mark.parametrize(
+    "ways", [("package", "package"), ("wheel", "wheel"), ("git", "package")], ids="-".join
+)
+def test_guide_leads_to_a_migrated_vm_and_a_clean_reboot(
+    laboratories, mirror, ways, request, record_property
+):
+    seen = {str(mirror): MIRROR}
+    if "package" in ways:
+        seen[str(ensure_package().parent)] = SEEN
+    if "wheel" in ways:
+        request.getfixturevalue("wheels")
+    if "git" in ways:
+        request.getfixturevalue("repository")
+    with laboratories.lab(nodes=2, root=ensure_plain_root(), seen=seen) as lab:
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(install, [lab, lab], lab.nodes, ways))
+        perform_and_count(lab, replace(GUIDE, steps=split_guide()[1]), record_property)
+        n1, n2 = lab.nodes
+        assert_shutdown_waited_for_vm(n1)
+        assert n1.failed_units() == n2.failed_units() == []
+        assert "Warning" not in n1.run(["pvecm", "doctor"], check=False, timeout=120).stderr  # of Python
+        assert_exited_vm_is_cleaned_up(n1)
+        assert_boot_rolls_back_unconfirmed_change(n2)
