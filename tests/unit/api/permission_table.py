@@ -178,6 +178,7 @@ SAMPLES_OF: Final[dict[str, dict[str, str]]] = {
     "GET /nodes/{node}/scan/iscsi": {"portal": "san.invalid"},
     "GET /nodes/{node}/scan/lvmthin": {"vg": "none"},
     "POST /cluster/ha/groups": {"group": "old", "nodes": "n1"},
+    "POST /nodes/{node}/readdressed": {"member": "n3", "old": "10.0.0.3", "new": "10.0.0.9"},
     "POST /cluster/ha/rules": {"type": "node-affinity", "resources": "vm:100"},
     "PUT /cluster/ha/rules/{rule}": {"type": "node-affinity"},
     "GET /cluster/ha/status/what-if": {"nodes": "n1"},
