@@ -229,7 +229,7 @@ class Process:
 
 @contextmanager
 def _clean_failure(*also: type[Exception]) -> Iterator[None]:
-    errors = (RefusedError, StorageError, BridgeError, *also)
+    errors: tuple[type[Exception], ...] = (RefusedError, StorageError, BridgeError, *also)
     try:
         yield
     except errors as err:
