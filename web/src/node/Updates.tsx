@@ -47,7 +47,7 @@ export default function Updates({ node }: { node: string }): ReactElement {
           { label: "Installed", show: (update) => update.OldVersion ?? "not installed", isLong: true },
           { label: "Available", show: (update) => update.Version, isLong: true },
           { label: "Origin", show: (update) => update.Origin || "–", by: (update) => update.Origin },
-          { label: "Description", show: (update) => update.Title, isLong: true },
+          { label: "Title", show: (update) => update.Title, isLong: true },
         ]}
         actions={(update) => [{ title: "Changelog", onClick: () => setShown(update) }]}
       />
