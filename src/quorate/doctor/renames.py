@@ -15,17 +15,21 @@ def unfinished_renames(pve: Pve, unlisted: Mapping[str, Other]) -> dict[str, str
     ``unlisted``: the nodes that have a directory but are not in corosync.conf, queried with their host key.
     """
     nodes = pve.conf.nodes if pve.conf else {}
+    addresses = {name: {pve.addresses.get(name), *node_links(nodes[name]).values()} for name in nodes}
     renames = {}
     for old, node in unlisted.items():
         if node.answer is not None:
             # Cloned hosts share their host key, so the address that responded takes precedence
+            matches = [name for name in nodes if node.address in addresses[name]]
+        else:
+            # Until a member announces a key under its new name, known_hosts has the key at its address
+            former = set(pve.former_addresses(old))
             matches = [
                 name
-                for name, section in nodes.items()
-                if node.address in (pve.addresses.get(name), *node_links(section).values())
+                for name in nodes
+                if pve.host_keys.get(name) == pve.host_keys[old]
+                or (name not in pve.host_keys and former & addresses[name])
             ]
-        else:
-            matches = [name for name in nodes if pve.host_keys.get(name) == pve.host_keys[old]]
         if len(matches) == 1:
             renames[old] = matches[0]
     return renames

@@ -110,6 +110,9 @@ def test_directory_is_an_unfinished_rename_only_if_its_host_is_a_member():
     pve = replace(pve, host_keys={"n1": "A", "db": "B"})
     assert unfinished_renames(pve, {"db": Other(address="10.0.0.2", answer=Answer())}) == {"db": "n2"}
     assert unfinished_renames(pve, {"db": Other()}) == {}
+    pve = replace(pve, known_hosts="db ssh-rsa B\n10.0.0.2 ssh-rsa B\n")
+    assert unfinished_renames(pve, {"db": Other()}) == {"db": "n2"}  # while SSH to it fails
+    assert unfinished_renames(replace(pve, host_keys={"n2": "C", "db": "B"}), {"db": Other()}) == {}
 
 
 def test_removal_in_corosyncs_log_is_recognized_without_ssh(tmp_path, monkeypatch):
