@@ -42,9 +42,11 @@ def test_a_person_creates_a_vm_sees_its_screen_and_moves_it(lab: Lab, browser: B
     dialog = page.get_by_role("dialog", name="Create VM")
     expect(dialog.get_by_label("VM ID")).to_have_value("100")
     dialog.get_by_label("Name", exact=True).fill("web")
-    dialog.get_by_role("textbox", name="Memory").fill("64")
-    dialog.get_by_role("textbox", name="Disk size").fill("1")
+    dialog.get_by_label("Memory (MiB)").fill("64")
+    dialog.get_by_label("Disk size (GiB)").fill("1")
     dialog.get_by_label("Cores").fill("1")
+    dialog.get_by_label("Guest agent").uncheck()
+    dialog.get_by_label("Hardware virtualization (KVM)").uncheck()
     dialog.get_by_label("Start after creation").check()
     assert admin.barriers() == []
     admin.picture("30-create-vm")
