@@ -288,3 +288,17 @@ def test_a_thousand_clients_at_once(world: World) -> None:
 
     assert inside(world, work) == [1, errno.EAGAIN, MAX_CLIENTS, "999"]
     assert (world.mount / "a").read_text() == "x"
+
+
+def test_usage_data_larger_than_an_ipc_message_is_read_in_full(world: World) -> None:
+    """As with 10,000 guests. The keys are of a kind for which the daemon creates no RRD files."""
+    world.start("-l")
+    settings = Settings(Path("/") / world.root.relative_to("/"))
+    value = b"1800000000:" + b"1" * 240 + b"\0"
+
+    def work() -> int:
+        cfs = Cfs(settings)
+        cfs.status_set_many([(f"rrd/other/{number}", value) for number in range(5000)])
+        return sum(len(columns[1]) for columns in cfs.rrd_dump().values())
+
+    assert inside(world, work) == 5000 * 240

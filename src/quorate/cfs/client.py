@@ -277,9 +277,21 @@ class Cfs:
 
     def rrd_dump(self) -> dict[str, list[str]]:
         """The latest usage data, by key, e.g. ``pve-node-9.0/n1``, and columns (status 3.3, 3.6)."""
-        text = self._ask("read the usage data", lambda daemon: daemon.use(Client.rrd_dump))
+        text = self._ask("read the usage data", self._rrd_text)
         lines = (line.split(":") for line in text.decode("utf-8", "replace").splitlines())
         return {key: columns for key, *columns in lines}
+
+    def _rrd_text(self, daemon: SharedClient) -> bytes:
+        try:
+            return daemon.use(Client.rrd_dump)
+        except IpcError as e:
+            if e.errno != errno.ENOBUFS:
+                raise
+        # With thousands of guests the text exceeds an IPC message. The generated file has no such limit.
+        try:
+            return (self.root / ".rrd").read_bytes()
+        except OSError as e:
+            raise CfsError(f"unable to read '{self.root / '.rrd'}' - {e.strerror}") from e
 
     def counters(self) -> dict[str, Any]:
         """What the daemon counts (``quorate.pmxcfs.daemon.counters``)."""
