@@ -134,6 +134,9 @@ describe("small things", () => {
     const paths = permissionPaths([{ ...guest(100, "n1"), name: "web" }, storage, { ...storage, node: "n2" }, pool]);
     expect(paths.filter(({ value }) => value.split("/").length === 3)).toEqual([
       { value: "/access/groups" },
+      { value: "/mapping/dir" },
+      { value: "/mapping/pci" },
+      { value: "/mapping/usb" },
       { value: "/pool/lab" },
       { value: "/storage/local" },
       { value: "/vms/100", label: "/vms/100 (web)" },
