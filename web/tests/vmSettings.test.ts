@@ -6,7 +6,7 @@ import { mayChange, type Access } from "../src/logic/vm/access";
 import { cloudInitSettings } from "../src/logic/vm/cloudInit";
 import { deviceActions, removalNote } from "../src/logic/vm/deviceActions";
 import { ADDABLE } from "../src/logic/vm/deviceForms";
-import { describeDevice, deviceKeys, storageOf } from "../src/logic/vm/devices";
+import { describeDevice, deviceKeys, isSameDevice, storageOf } from "../src/logic/vm/devices";
 import { BOARD, deviceSettings } from "../src/logic/vm/hardware";
 import { bootOrder, optionSettings } from "../src/logic/vm/options";
 
@@ -90,6 +90,14 @@ describe("adding a device", () => {
   it("fails instead of replacing a device when the bus is full", () => {
     expect(() => add({ ide0: "a", ide1: "a", ide2: "a", ide3: "a" }, "CD/DVD drive", {})).toThrow("All slots");
   });
+});
+
+it("notices that a slot holds another device", () => {
+  const before = { ide2: "none,media=cdrom", unused0: "a:vm-100-disk-0" };
+  expect(isSameDevice("ide2", before, { ide2: "a:iso/b.iso,media=cdrom" })).toBe(true);
+  expect(isSameDevice("ide2", before, { ide2: "a:vm-100-disk-1" })).toBe(false);
+  expect(isSameDevice("unused0", before, { unused0: "a:vm-100-disk-1" })).toBe(false);
+  expect(isSameDevice("unused0", before, {})).toBe(false);
 });
 
 describe("descriptions", () => {

@@ -8,6 +8,7 @@ import { ApiFailure } from "../../api/failure";
 import { renewing, usePolled } from "../../api/hooks";
 import { formChanges, formFaults, initialValues, toConfig, type Config, type Form, type Values } from "../../logic/settings";
 import { permittedForm } from "../../logic/vm/access";
+import { isSameDevice } from "../../logic/vm/devices";
 import { Failure } from "../../shared/Failure";
 import { FormDialog } from "../../shared/FormDialog";
 import { SettingFields } from "../../shared/forms/SettingFields";
@@ -17,7 +18,7 @@ const STALE = "The configuration was changed while this dialog was open. The dia
 
 type Props = Omit<ComponentProps<typeof FormDialog>, "onSubmit" | "children"> & {
   vm: Vm;
-  /** Options that the dialog is about: it refuses to act once one of them is gone. */
+  /** Devices that the dialog is about: it refuses to act once one of them is gone or replaced. */
   requires?: readonly string[];
   /** `config` includes the pending changes, and its `digest`. */
   onSubmit: (config: Config) => Promise<"stay" | undefined>;
@@ -27,7 +28,8 @@ type Props = Omit<ComponentProps<typeof FormDialog>, "onSubmit" | "children"> & 
 export function ConfigDialog({ vm, requires = [], onSubmit, children, canSubmit = true, ...dialog }: Props): ReactElement {
   const read = usePolled("/nodes/{node}/qemu/{vmid}/config", vm.id);
   const config = read.data && toConfig(read.data);
-  const missing = config && requires.find((key) => !(key in config));
+  const [seen] = useState(vm.taken);
+  const missing = config && requires.find((key) => !isSameDevice(key, seen, config));
   const submit = async (): Promise<"stay" | undefined> => {
     try {
       return config ? await renewing(read, () => onSubmit(config)) : "stay";
@@ -41,7 +43,7 @@ export function ConfigDialog({ vm, requires = [], onSubmit, children, canSubmit 
         <>
           <Failure failure={read.failure} title="The configuration could not be read" />
           {!config && !read.failure && <Spinner size="lg" aria-label="Reading the configuration" />}
-          {config && (missing === undefined ? children(config, errors) : <p>The VM no longer has {missing}.</p>)}
+          {config && (missing === undefined ? children(config, errors) : <p>{missing} was removed or replaced meanwhile. Close this dialog and check the list.</p>)}
         </>
       )}
     </FormDialog>

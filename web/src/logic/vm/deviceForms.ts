@@ -148,7 +148,6 @@ function diskFields(key: string): Field[] {
   const discard = subKey(key, "discard");
   const limit = (label: string, name: string, check: Field["check"]): Field => field(label, "number", subKey(key, name), { isAdvanced: true, placeholder: "Unlimited", check });
   return [
-    choice("Cache", CACHES, subKey(key, "cache"), { isAdvanced: true }),
     field("Discard", "switch", { ...discard, write: (draft, value) => discard.write(draft, value === "1" ? "on" : "") }, { initial: "1", hint: "Space that the guest frees returns to the storage." }),
     field("Show as SSD", "switch", subKey(key, "ssd", "0"), { when: onBus("scsi", "sata", "ide") }),
     field("I/O thread", "switch", subKey(key, "iothread", "0"), { when: onBus("scsi", "virtio"), hint: "On SCSI it needs the controller VirtIO SCSI single." }),
@@ -156,7 +155,7 @@ function diskFields(key: string): Field[] {
     limit("Write limit (MiB/s)", "mbps_wr", positive(1e6)),
     limit("Read limit (IOPS)", "iops_rd", integer(1, 1e8)),
     limit("Write limit (IOPS)", "iops_wr", integer(1, 1e8)),
-    field("Include in backups", "switch", subKey(key, "backup", "1"), { isAdvanced: true }),
+    choice("Cache", CACHES, subKey(key, "cache"), { isAdvanced: true }),
     field("Read-only", "switch", subKey(key, "ro", "0"), { isAdvanced: true, when: onBus("scsi", "virtio") }),
   ];
 }

@@ -87,6 +87,14 @@ export function volumeOf(drive: string | undefined): string {
   return values["file"] ?? values["volume"] ?? "";
 }
 
+/** Whether the slot holds the same device in both configs. A disk is identified by its volume. */
+export function isSameDevice(key: string, one: Config, other: Config): boolean {
+  const [before, after] = [one[key], other[key]];
+  if (before === undefined || after === undefined) return false;
+  const kind = deviceKind(key, before) ?? "";
+  return kind === deviceKind(key, after) && (!["disk", "efi", "tpm", "unused"].includes(kind) || volumeOf(before) === volumeOf(after));
+}
+
 /** Undefined for a path of the node and an empty drive. */
 export function storageOf(drive: string | undefined): string | undefined {
   return /^([A-Za-z][\w.-]*):/.exec(volumeOf(drive))?.[1];

@@ -52,7 +52,7 @@ export function bootOrder(config: Config): string[] {
   const first = (...kinds: string[]): string[] => deviceKeys(config).filter((key) => kinds.includes(deviceKind(key, config[key] ?? "") ?? "")).slice(0, 1);
   const { bootdisk = "" } = config;
   const byLetter: Partial<Record<string, string[]>> = { c: bootdisk in config ? [bootdisk] : first("disk"), d: first("cdrom", "cloudinit"), n: first("nic") };
-  return [...legacy].flatMap((letter) => byLetter[letter] ?? []);
+  return Array.from(legacy).flatMap((letter) => byLetter[letter] ?? []);
 }
 
 const BOOT_ORDER: Setting = {
