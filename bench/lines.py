@@ -139,7 +139,7 @@ LOGIN = Line("login to tree", "s", Goal(1.0), scale=1)
 LOGIN_GUESTS = Line("login, 1,000 guests", "s", Goal(1.0), scale=1)
 MANY_GUESTS = 10_000
 LOGIN_MANY = Line("login, 10,000 guests", "s", Goal(1.0), scale=1)
-SEARCH_MANY = Line("search, 10,000 guests", "ms", Goal(100), scale=1e3)
+SEARCH_MANY = Line("search in 10,000", "ms", Goal(100), scale=1e3)
 
 
 @dataclass(frozen=True)
