@@ -7,7 +7,7 @@ import { usePolled } from "../api/hooks";
 import { useLive } from "../api/live";
 import { useRights } from "../api/rights";
 import { useTasks } from "../app/tasksContext";
-import { faultsOf, FIRST } from "../logic/guest";
+import { checkName, checkVmid } from "../logic/newVm";
 import { CheckField, ChoiceField, TextField } from "../shared/fields";
 import { FormDialog } from "../shared/FormDialog";
 
@@ -37,13 +37,13 @@ export function CloneDialog({ node, vmid, label, isTemplate, onClose }: Props): 
       () => undefined,
     );
   }, []);
-  const faults = faultsOf({ ...FIRST, vmid: newid || "100", name });
+  const faults = { vmid: newid === "" ? undefined : checkVmid(newid), name: checkName(name) };
   return (
     <FormDialog
       title={`Clone ${label}`}
       description={isTemplate ? undefined : "It may run while it is copied."}
       submitLabel="Clone"
-      canSubmit={newid !== "" && Object.keys(faults).length === 0}
+      canSubmit={newid !== "" && !faults.vmid && !faults.name}
       onSubmit={async () => {
         const place = isLinked || storage === "" ? {} : { storage };
         const more = name.trim() === "" ? {} : { name: name.trim() };

@@ -1,7 +1,6 @@
-/* A guest's actions and a new VM's options, without a browser. */
+/* A guest's actions and where it can run, without a browser. */
 
 import type { Resource } from "../api/model";
-import { integer, type Check } from "./validation";
 
 export type Command = "start" | "shutdown" | "reboot" | "stop" | "suspend" | "hibernate" | "resume" | "reset";
 
@@ -45,55 +44,9 @@ export function powerActions(guest: Pick<Resource, "status" | "template" | "lock
   return guest.status === "stopped" ? [{ command: "start", title: "Start" }] : [];
 }
 
-export interface NewMachine {
-  vmid: string;
-  name: string;
-  cores: string;
-  memory: string;
-  storage: string;
-  /** Of its disk; empty: as the storage says. */
-  format: string;
-  disk: string;
-  image: string;
-  bridge: string;
-  start: boolean;
-}
-
-export const FIRST: NewMachine = {
-  vmid: "",
-  name: "",
-  cores: "2",
-  memory: "2048",
-  storage: "",
-  format: "",
-  disk: "32",
-  image: "",
-  bridge: "",
-  start: false,
-};
-
 /** On storages that keep disks as files: they can have snapshots then. */
 export function formatOn(type: string | undefined): string {
   return ["dir", "nfs", "cifs", "cephfs", "glusterfs"].includes(type ?? "") ? "qcow2" : "";
-}
-
-const CHECKS: Partial<Record<keyof NewMachine, Check>> = {
-  vmid: (text) => (/^[1-9]\d{2,8}$/.test(text) ? undefined : "A number from 100 to 999999999."),
-  name: (text) => (text === "" || /^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$/i.test(text) ? undefined : "Letters, digits, hyphens and dots."),
-  cores: integer(1, 1024),
-  memory: integer(16, 4_194_304),
-  disk: integer(1, 65_536),
-};
-
-/** What is wrong, per field; the server checks this again. */
-export function faultsOf(machine: NewMachine): Partial<Record<keyof NewMachine, string>> {
-  const faults: Partial<Record<keyof NewMachine, string>> = {};
-  for (const [key, check] of Object.entries(CHECKS) as [keyof NewMachine, Check][]) {
-    if (key === "disk" && machine.storage === "") continue;
-    const fault = check(String(machine[key]).trim());
-    if (fault !== undefined) faults[key] = fault;
-  }
-  return faults;
 }
 
 /** Why a node cannot take a VM, in words. */

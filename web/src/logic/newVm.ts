@@ -54,12 +54,15 @@ export function defaultsFor(system: System): NewVm {
   return { ...empty, ...cloudInit, system, cores: "2", memory: "2048", cpu: DEFAULT_CPU, disk: "32", agent: true, kvm: true, start: false, ...BY_SYSTEM[system] };
 }
 
+export const checkVmid: Check = (text) => (/^[1-9]\d{2,8}$/.test(text.trim()) ? undefined : "A number from 100 to 999999999.");
+export const checkName: Check = (text) => (/^([a-z0-9]([a-z0-9.-]*[a-z0-9])?)?$/i.test(text.trim()) ? undefined : "Letters, digits, hyphens and dots.");
+
 /** Validate the fields that apply to the chosen system. The server validates them again. */
 export function validate(form: NewVm): Faults {
   const vm = trimmed(form);
   const faults: Faults = {
-    vmid: /^[1-9]\d{2,8}$/.test(vm.vmid) ? undefined : "A number from 100 to 999999999.",
-    name: vm.name === "" || /^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$/i.test(vm.name) ? undefined : "Letters, digits, hyphens and dots.",
+    vmid: checkVmid(vm.vmid),
+    name: checkName(vm.name),
     cores: requiredInteger(1, 1024)(vm.cores),
     memory: requiredInteger(16, 4_194_304)(vm.memory),
     storage: vm.storage === "" && vm.system !== "linux" ? "This system needs a storage for its disks." : undefined,
