@@ -35,6 +35,7 @@ def qm(figures: Figures, rounds: int, report: Report) -> None:
         share(release / "src", [node], RELEASE_SOURCES)
         node.run(["ip", "link", "add", "bench0", "up", "type", "bridge"])
         node.run(["qm", "create", VMID, *HARDWARE.split()])
+        node.run(["mkdir", "-p", "/run/qemu-server"])
         _round(Figures(), node)  # fills the caches
         for number in range(1, rounds + 1):
             report(f"qm, round {number}")

@@ -27,7 +27,7 @@ def host():
     (root / "etc/apt/sources.list").write_text(f"deb [trusted=yes] copy:{root}/repo ./\n")
     (root / "var/lib/dpkg/status").write_text(stanza("quorate", "1.0", Status="install ok installed"))
     (root / "repo/changelogs/q/quorate/quorate_2.0").write_text(
-        "quorate (2.0) stable\n\n  * <b>Faster</b>.\n"
+        "quorate (2.0-1) stable\n\n  * <b>Faster</b>.\n"
     )
     publish(host.settings, ("quorate", "2.0", ""))
     environment = {"APT_CONFIG": f"{root}/apt.conf", "DPKG_ADMINDIR": f"{root}/var/lib/dpkg"}
