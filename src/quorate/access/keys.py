@@ -10,14 +10,14 @@ import os
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final, Generic, TypeVar
-
-from cryptography.hazmat.primitives.asymmetric.rsa import RSAPrivateKey, RSAPublicKey
-from cryptography.hazmat.primitives.serialization import load_pem_private_key, load_pem_public_key
+from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
 from quorate.access import tickets
 from quorate.access.tickets import TicketError
 from quorate.base.settings import Settings
+
+if TYPE_CHECKING:  # imported on use: root's commands need no keys, and would start 50 ms later
+    from cryptography.hazmat.primitives.asymmetric.rsa import RSAPrivateKey, RSAPublicKey
 
 HALF_LOGIN: Final = "!tfa!"
 CHALLENGE_SECONDS: Final = 300
@@ -182,6 +182,9 @@ def _console(user: str, path: str, port: int | None) -> str:
 
 
 def _public_key(data: bytes) -> RSAPublicKey:
+    from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
+    from cryptography.hazmat.primitives.serialization import load_pem_public_key
+
     key = load_pem_public_key(data)
     if not isinstance(key, RSAPublicKey):
         raise ValueError("not an RSA key")
@@ -189,6 +192,9 @@ def _public_key(data: bytes) -> RSAPublicKey:
 
 
 def _private_key(data: bytes) -> RSAPrivateKey:
+    from cryptography.hazmat.primitives.asymmetric.rsa import RSAPrivateKey
+    from cryptography.hazmat.primitives.serialization import load_pem_private_key
+
     key = load_pem_private_key(data, password=None)
     if not isinstance(key, RSAPrivateKey):
         raise ValueError("not an RSA key")

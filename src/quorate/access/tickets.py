@@ -10,13 +10,11 @@ import binascii
 import hashlib
 import hmac
 import re
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 from urllib.parse import unquote
 
-from cryptography.exceptions import InvalidSignature
-from cryptography.hazmat.primitives import hashes
-from cryptography.hazmat.primitives.asymmetric import padding
-from cryptography.hazmat.primitives.asymmetric.rsa import RSAPrivateKey, RSAPublicKey
+if TYPE_CHECKING:  # imported on use, as in `keys`
+    from cryptography.hazmat.primitives.asymmetric.rsa import RSAPrivateKey, RSAPublicKey
 
 LOGIN_PREFIX: Final = "PVE"
 CONSOLE_PREFIXES: Final = ("PVEVNC", "PVETUNNEL")
@@ -50,6 +48,9 @@ def assemble(prefix: str, data: str, now: int, key: RSAPrivateKey, secret: str |
     plain = f"{prefix}:{escaped}:{now:08X}" if data else f"{prefix}:{now:08X}"
     signed = plain if secret is None else f"{plain}:{secret}"
     # SHA-1 is what all deployed nodes make and check: a cluster of mixed nodes needs it.
+    from cryptography.hazmat.primitives import hashes
+    from cryptography.hazmat.primitives.asymmetric import padding
+
     signature = key.sign(signed.encode(), padding.PKCS1v15(), hashes.SHA1())
     return f"{plain}::{base64.b64encode(signature).decode()}"
 
@@ -132,6 +133,10 @@ def _unpadded(data: bytes) -> str:
 
 
 def _is_signature(key: RSAPublicKey, signature: bytes, data: bytes) -> bool:
+    from cryptography.exceptions import InvalidSignature
+    from cryptography.hazmat.primitives import hashes
+    from cryptography.hazmat.primitives.asymmetric import padding
+
     for algorithm in (hashes.SHA1(), hashes.SHA256()):
         try:
             key.verify(signature, data, padding.PKCS1v15(), algorithm)

@@ -5,6 +5,8 @@ The entry point. Loading all commands costs more than running most, so frequent 
 
 from __future__ import annotations
 
+import atexit
+import gc
 from collections.abc import Mapping, Sequence
 from typing import Final, NoReturn
 
@@ -15,6 +17,7 @@ from quorate.cli.program import run_command_line
 from quorate.cli.root_commands import run_tree, tree_with_help
 
 PROGRAM: Final = "qm"
+GC_THRESHOLD: Final = 100_000
 POWER_COMMANDS: Final[Mapping[str, Entry]] = {
     name: Entry(f"POST /nodes/{{node}}/qemu/{{vmid}}/status/{name}", ("vmid",))
     for name in ("start", "stop", "shutdown", "reboot", "reset", "suspend", "resume")
@@ -41,6 +44,9 @@ def build_tree(settings: Settings) -> CommandTree:
 
 def entry() -> NoReturn:
     """The console script."""
+    # Importing creates many objects and little garbage: a short command need not collect, nor at its exit.
+    gc.set_threshold(GC_THRESHOLD)
+    atexit.register(gc.freeze)
     run_command_line(PROGRAM, main)
 
 

@@ -23,6 +23,7 @@ def follow(upid: Upid, settings: Settings, stream: TextIO) -> int:
     store = TaskStore(settings)
     log = store.open_log(upid)
     held = b""
+    started = time.monotonic()
     try:
         while True:
             running = upid.is_running()
@@ -34,7 +35,7 @@ def follow(upid: Upid, settings: Settings, stream: TextIO) -> int:
                 stream.flush()
             if not running:
                 break
-            time.sleep(POLL_SECONDS)
+            time.sleep(min(POLL_SECONDS, 0.01 + (time.monotonic() - started) / 50))  # most tasks are short
     except KeyboardInterrupt:
         stop_task(upid, settings)
     finally:

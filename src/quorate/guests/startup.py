@@ -7,7 +7,6 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from quorate.config.ha import managed_resources
 from quorate.schema import TRUE_WORDS
 from quorate.schema.properties import property_parts
 
@@ -75,6 +74,8 @@ def is_true(text: str | None) -> bool:
 
 def parse_managed(text: str, *, started: bool = False) -> set[int]:
     """Guests that the HA stack manages, from its ``resources.cfg``; ``started``: that it would start."""
+    from quorate.config.ha import managed_resources  # every command for guests imports this module
+
     return {
         int(name.partition(":")[2])
         for name, resource in managed_resources(text).items()

@@ -10,13 +10,16 @@ import ipaddress
 import socket
 import sys
 from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
 
 from quorate.base.clock import Clock
 from quorate.base.commands import Runner, run_command
 from quorate.base.nodename import node_name
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, CfsError
-from quorate.corosync.conf_verify import Lookup
+
+if TYPE_CHECKING:
+    from quorate.corosync.conf_verify import Lookup
 
 
 class ClusterError(Exception):

@@ -19,7 +19,6 @@ from quorate.api.operations.nodes.qemu.common import (
     require_privilege,
     run_task,
 )
-from quorate.api.operations.nodes.qemu.rights import require_state_storage
 from quorate.guests import actions
 from quorate.guests.guest import StartOptions
 from quorate.guests.qemu import control
@@ -121,6 +120,8 @@ def _suspend(
 ) -> str:
     if todisk:
         require_privilege(ctx, f"/vms/{vmid}", "VM.Config.Disk")
+        from quorate.api.operations.nodes.qemu.rights import require_state_storage  # slow to import
+
         require_state_storage(ctx, vmid, statestorage)
         if ha_resource(ctx, vmid) is not None:
             raise ApiError(500, "Cannot suspend HA managed VM to disk")
