@@ -123,7 +123,7 @@ for name in ("nas", "old", "open"):
 try:
     said = storages.allocate("locking", 108, 1 << 20, format="qcow2")
 except Exception as err:
-    said = str(err).rpartition(": ")[2]
+    said = str(err).partition(" (command ")[0].rpartition(": ")[2]
 print("RESULT", json.dumps(["locking", said]), flush=True)
 """
 GANESHA = """NFS_CORE_PARAM {{ Protocols = 3, 4; mount_path_pseudo = true; }}
