@@ -174,15 +174,15 @@ def test_a_join_whose_network_is_blocked_says_so_and_a_failed_one_what_to_mend(v
 def test_an_auditor_gets_no_buttons_that_fail(host: ApiHost, visitor: Visitor) -> None:
     page = visitor.page
     visitor.answer("/access/groups", [{"groupid": "staff", "users": ""}])
-    visitor.open("datacenter/summary", host.login("alice@pve", PASSWORDS["alice"]))
+    with page.expect_response("**/access/permissions?*"):  # all views share this response
+        visitor.open("datacenter/summary", host.login("alice@pve", PASSWORDS["alice"]))
     for place, grid, row in (
         ("groups", "Groups", "staff"),
         ("roles", "Roles", "PVEAuditor"),
         ("permissions", "Permissions", "PVEAuditor"),
         ("users", "Users", "bob@pve"),
     ):
-        with page.expect_response("**/access/permissions?*"):
-            visitor.go(f"datacenter/{place}")
+        visitor.go(f"datacenter/{place}")
         table = page.get_by_role("grid", name=grid)
         expect(table.get_by_role("row").filter(has_text=row).first).to_be_visible()
         expect(page.get_by_role("button", name=re.compile("^Add "))).to_have_count(0)
@@ -195,8 +195,7 @@ def test_an_auditor_gets_no_buttons_that_fail(host: ApiHost, visitor: Visitor) -
     expect(page.get_by_role("grid", name="API tokens").get_by_role("row")).to_have_count(3)
     expect(page.get_by_role("button", name=re.compile("^Actions: "))).to_have_count(1)  # for her own
     visitor.answer("/nodes/*/network", [{"iface": "eth0", "type": "eth"}])
-    with page.expect_response("**/access/permissions?*"):
-        visitor.go(f"node/{host.node}/network")
+    visitor.go(f"node/{host.node}/network")
     expect(page.get_by_role("grid", name="Network interfaces")).to_contain_text("eth0")
     expect(page.get_by_role("button", name=re.compile("^(Actions: |Add )"))).to_have_count(0)
     expect(page.get_by_role("tab", name="System Log")).to_have_count(0)
