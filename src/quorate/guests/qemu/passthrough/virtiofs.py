@@ -70,7 +70,7 @@ def start_daemon(host: Host, vmid: int, key: str, share: Virtiofs, directory: st
         with socket.socket(socket.AF_UNIX) as listener:
             os.fchmod(listener.fileno(), 0o600)  # bind gives the file this mode
             path.unlink(missing_ok=True)
-            listener.bind(str(path))
+            listener.bind(str(path.resolve()))  # the address is limited to 107 bytes
             listener.listen()
             subprocess.run(
                 [*scope, "setsid", "--fork", *daemon_command(program, share, directory, listener.fileno())],
@@ -93,5 +93,5 @@ def stop_daemons(host: Host, vmid: int) -> None:
         path = RuntimeFiles(host.settings, vmid).path(f"virtiofs{number}")
         with socket.socket(socket.AF_UNIX) as client, suppress(OSError):  # no such daemon, or it has exited
             client.setblocking(False)
-            client.connect(str(path))
+            client.connect(str(path.resolve()))
         path.unlink(missing_ok=True)
