@@ -65,5 +65,5 @@ def live_blockers(conf: Mapping[str, str], mappings: Mappings) -> list[str]:
 
 
 def unsavable_devices(conf: Mapping[str, str]) -> list[str]:
-    """Return the keys whose state QEMU cannot save with the memory. A USB device is just plugged in anew."""
+    """Return the keys whose state QEMU cannot save with the memory. A USB device is just reconnected."""
     return sorted(key for key in conf if kind_of(key) in (Kind.PCI, Kind.DIRECTORY))
