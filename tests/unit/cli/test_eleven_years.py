@@ -18,9 +18,10 @@ from types import SimpleNamespace
 
 import pytest
 from cryptography import x509
+from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
-from quorate.access import factor_store, keys, rotation
+from quorate.access import factor_store, rotation
 from quorate.access.directory import Directory
 from quorate.access.second_factor import MAX_TOTP_FAILURES, SecondFactorError
 from quorate.access.totp import TotpKey
@@ -325,7 +326,7 @@ def world(monkeypatch):
     time = Time()
     pool = itertools.cycle([rsa.generate_private_key(65537, 2048) for _ in range(3)])
     monkeypatch.setattr(rsa, "generate_private_key", lambda *_, **__: next(pool))
-    for module in (keys, rotation):
+    for module in (serialization, rotation):
         monkeypatch.setattr(module, "load_pem_private_key", cache(module.load_pem_private_key))
     monkeypatch.setattr(x509, "load_pem_x509_certificate", cache(x509.load_pem_x509_certificate))
     monkeypatch.setattr(rrd_writer, "GATHER_SECONDS", 0)
