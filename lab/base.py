@@ -45,6 +45,9 @@ PACKAGES = words(
     "fuse3 python3 python3-venv librrd8",
     # guests
     "lxc lxc-templates uidmap busybox-static qemu-system-x86 qemu-utils ovmf",
+    "lxcfs apparmor acl attr e2fsprogs isc-dhcp-client",
+    # backup and replication; the firewall
+    "zstd lzop python3-libnbd conntrack",
     # power fencing
     "fence-agents ipmitool",
 )
@@ -69,7 +72,7 @@ rm -f "$root"/etc/hostname "$root"/etc/ssh/ssh_host_* "$root"/etc/corosync/coros
 rm -f "$root"/etc/apt/sources.list "$root"/etc/apt/sources.list.d/* "$root"/etc/apt/apt.conf.d/99mmdebstrap
 : > "$root"/etc/machine-id
 for unit in {" ".join(MASKED)}; do ln -sf /dev/null "$root/etc/systemd/system/$unit"; done
-chroot "$root" systemctl disable corosync corosync-qdevice corosync-qnetd >/dev/null 2>&1
+chroot "$root" systemctl disable corosync corosync-qdevice corosync-qnetd lxcfs >/dev/null 2>&1
 chroot "$root" systemctl enable ssh >/dev/null 2>&1
 echo 'root:{ROOT_PASSWORD}' | chroot "$root" chpasswd
 """

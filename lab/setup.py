@@ -78,6 +78,17 @@ TESTS = (
     "qemu-guest-agent",
     "binutils",
     "strace",
+    # backups and replicas; containers' files; the firewall's connection table
+    "lzop",
+    "python3-libnbd",
+    "rsync",
+    "acl",
+    "attr",
+    "uidmap",
+    "busybox-static",
+    "gpg",
+    "gpgv",
+    "conntrack",
     # file servers, and the mount helpers that a test guest borrows
     "samba",
     "smbclient",
