@@ -36,13 +36,16 @@ ceph
 cluster
 doctor
 guests
+guests.replication
 guests.lxc guests.qemu
+guests.replication.bitmaps
+guests.replication.run
 guests.migration
 guests.recovery guests.virtual_machine
 guests.registry
 guests.actions
 guests.node_actions
-replication
+guests.replication.service
 ha
 console statd takeover
 api
@@ -174,7 +177,7 @@ def reached(module: str) -> dict[str, list[str]]:
 def room(module: str) -> str | None:
     """The smallest room that a module stands in; None for the package itself and the released names."""
     parts = module.split(".")[1:]
-    for length in (2, 1):
+    for length in (3, 2, 1):
         if len(parts) >= length and (found := ".".join(parts[:length])) in LINES:
             return found
     return None
