@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
-from typing import Literal, Protocol
+from typing import TYPE_CHECKING, Literal, Protocol
 
-from quorate.tasks import Steps
+if TYPE_CHECKING:
+    from quorate.guests.config_store import ConfigStore
+    from quorate.tasks import Steps
 
 Action = Literal["start", "shutdown", "stop", "migrate"]
 
@@ -38,6 +41,20 @@ class MigrationOptions:
     """The caller may exceed the limits of cluster and storages."""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class GuestVolume:
+    """A storage volume that one section of a guest's config refers to."""
+
+    key: str
+    volid: str
+    in_use: bool
+    """The guest has it open while it runs; False for ``unusedN`` and saved RAM."""
+    backup: bool
+    """Backups include it."""
+    replicate: bool
+    """It is not excluded from replication."""
+
+
 class Guest(Protocol):
     """A guest on this node. The two state queries never block; call the other methods inside a task.
 
@@ -49,6 +66,22 @@ class Guest(Protocol):
     """As in the vmlist: ``qemu`` or ``lxc``."""
     task_types: Mapping[Action, str]
     migration_steps: type[Steps]
+    config: ConfigStore
+
+    def volumes(self, section: Mapping[str, str]) -> list[GuestVolume]:
+        """List the volumes of a config section, without CDs, cloud-init drives and host paths. No I/O."""
+
+    def frozen(self) -> AbstractContextManager[None]:
+        """Keep the guest's file systems flushed and unchanged, if it runs and can be frozen."""
+
+    def snapshot_volumes(self, volumes: Mapping[str, str], name: str) -> None:
+        """Snapshot all of ``volumes`` (IDs by key) at one point in time, or none; the config is not changed.
+
+        A running guest is `frozen` for that.
+        """
+
+    def delete_volume_snapshot(self, volid: str, name: str) -> None:
+        """Delete a snapshot from a volume if it has it, also while the guest uses the volume."""
 
     def is_running(self) -> bool:
         """Return whether the guest runs here, and no interrupted migration has to be resolved first."""

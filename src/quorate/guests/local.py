@@ -12,6 +12,7 @@ from quorate.config.guest import DIRECTORIES, PENDING, GuestFile, path_of
 from quorate.config.ha import RESOURCES_FILE
 from quorate.config.lines import decode, encode
 from quorate.guests.config import current_section
+from quorate.guests.config_store import lock_path
 from quorate.guests.managed import is_suspended
 from quorate.guests.startup import LocalGuest, Startup, StartupError, is_true, parse_managed, parse_startup
 from quorate.node.host import ClusterError, Host
@@ -23,11 +24,6 @@ HA_RESOURCES: Final = RESOURCES_FILE
 BACKUP_LOCK: Final = "/var/run/vzdump.lock"
 """Held by a backup of guests as long as it runs."""
 LOCK_SECONDS: Final = 10.0
-
-_CONFIG_LOCKS: Final = {
-    "qemu": "/var/lock/qemu-server/lock-{}.conf",
-    "lxc": "/run/lock/lxc/pve-config-{}.lock",
-}
 
 _DISK: Final = re.compile(r"(?:ide|scsi|virtio|sata|efidisk|tpmstate|mp)\d+|rootfs")
 """Of VMs and containers."""
@@ -138,8 +134,7 @@ def remove_backup_locks(settings: Settings, cfs: Cfs, node: str, warn: Warn) -> 
     try:
         with local_lock(host, settings.at(BACKUP_LOCK), timeout=LOCK_SECONDS):
             for vmid, kind in locked:
-                config_lock = settings.at(_CONFIG_LOCKS[kind].format(vmid))
-                with local_lock(host, config_lock, timeout=LOCK_SECONDS):
+                with local_lock(host, lock_path(settings, kind, vmid), timeout=LOCK_SECONDS):
                     _unlock(cfs, node, kind, vmid)
                 warn(f"removed left over backup lock from '{vmid}'!")
     except (ClusterError, CfsError, OSError) as err:

@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Final
 
-from quorate.guests.guest import Action, MigrationOptions, StartOptions
+from quorate.guests.config_store import ConfigStore
+from quorate.guests.guest import Action, GuestVolume, MigrationOptions, StartOptions
 from quorate.guests.migration import recovery, task
 from quorate.guests.migration.blockers import node_blockers
 from quorate.guests.migration.disks import storages_of
 from quorate.guests.migration.protocol import MigrationError, Phase
 from quorate.guests.migration.situation import Situation
 from quorate.guests.power import GuestError
-from quorate.guests.qemu import control
+from quorate.guests.qemu import control, snapshots
 from quorate.guests.qemu.configuration import read_config
+from quorate.guests.qemu.drives import guest_volumes
 from quorate.guests.qemu.runtime import running_pid
 from quorate.node.host import Host
 from quorate.tasks import Steps
@@ -49,6 +51,23 @@ class VirtualMachine:
     def __init__(self, host: Host, vmid: int) -> None:
         self._host = host
         self.vmid = vmid
+        self.config = ConfigStore(host, vmid, self.kind)
+
+    def volumes(self, section: Mapping[str, str]) -> list[GuestVolume]:
+        return guest_volumes(section)
+
+    def frozen(self) -> AbstractContextManager[None]:
+        if self.is_stopped():
+            return nullcontext()
+        return snapshots.frozen(self._host, self.vmid, self.config.read().current.values)
+
+    def snapshot_volumes(self, volumes: Mapping[str, str], name: str) -> None:
+        with snapshots.failing():
+            snapshots.snapshot_disks(self._host, self.vmid, self.config.read().current.values, volumes, name)
+
+    def delete_volume_snapshot(self, volid: str, name: str) -> None:
+        with snapshots.failing():
+            snapshots.delete_from_disk(self._host, self.vmid, self.config.read().current.values, volid, name)
 
     def is_running(self) -> bool:
         return not (self.is_stopped() or recovery.is_interrupted(self._host.settings, self.vmid))

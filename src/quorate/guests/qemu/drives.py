@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Final, Self, TypeVar
 
 from quorate.config.guest import DRIVES as DRIVES
+from quorate.guests.guest import GuestVolume
 from quorate.guests.sizes import UNITS
 from quorate.guests.startup import is_true
 from quorate.schema.properties import properties, property_parts
@@ -196,6 +197,22 @@ def volumes(conf: Mapping[str, str]) -> Iterator[tuple[str, str]]:
         # Also of a line that is wrong otherwise: it may be needed
         if key in conf and (volume := Drive(properties(conf[key], "file").get("file", "")).volume):
             yield key, volume
+
+
+def guest_volumes(conf: Mapping[str, str]) -> list[GuestVolume]:
+    """List a section's volumes as `Guest.volumes` describes."""
+    found = []
+    for key, volid in volumes(conf):
+        drive = Drive(volid, properties(conf[key], "file"))
+        if not (drive.is_cdrom or drive.is_cloud_init):
+            backup, replicate = (is_true(drive.options.get(flag, "1")) for flag in ("backup", "replicate"))
+            in_use = key in DISKS
+            found.append(
+                GuestVolume(
+                    key=key, volid=volid, in_use=in_use, backup=in_use and backup, replicate=replicate
+                )
+            )
+    return found
 
 
 def is_own_disk(vmid: int, volid: str) -> bool:

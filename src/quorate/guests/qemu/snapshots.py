@@ -71,7 +71,7 @@ def take(
                 # Of two snapshots with one name, the older one would be rolled back to
                 for _ in range(Storages(host).snapshots(volume).count(name)):
                     host.out.line(f"removing snapshot '{name}' of '{volume}', which the VM does not know")
-                    _delete(host, vmid, current, volume, name)
+                    delete_from_disk(host, vmid, current, volume, name)
         section = file.section(name)
         section.notes = description
         section.values["snapstate"], section.values["snaptime"] = "prepare", str(int(host.clock.now()))
@@ -84,7 +84,7 @@ def take(
                     if with_memory and running_pid(host.settings, vmid) is not None:
                         section.values.update(_with_memory(host, vmid, current, disks, name).values())
                     else:
-                        _make(host, vmid, current, disks, name)
+                        snapshot_disks(host, vmid, current, disks, name)
             except BaseException:
                 file.remove_section(name)
                 raise
@@ -131,7 +131,7 @@ def remove(host: Host, vmid: int, name: str, *, force: bool = False) -> None:
             for key, volume in disks_of(section.values).items():
                 try:
                     with failing():
-                        _delete(host, vmid, file.current.values, volume, name)
+                        delete_from_disk(host, vmid, file.current.values, volume, name)
                 except GuestError as err:
                     if not force:
                         raise
@@ -193,7 +193,9 @@ def _writable_paths(conf: Mapping[str, str]) -> dict[str, str]:
     }
 
 
-def _make(host: Host, vmid: int, conf: Mapping[str, str], disks: Mapping[str, str], name: str) -> None:
+def snapshot_disks(
+    host: Host, vmid: int, conf: Mapping[str, str], disks: Mapping[str, str], name: str
+) -> None:
     """Snapshot all disks, or none."""
     if not disks:
         return
@@ -211,15 +213,15 @@ def _with_memory(
     """Save the memory, and snapshot the disks at the moment at which it is complete."""
     with contextlib.ExitStack() as undo:
 
-        def snapshot_disks(monitor: Monitor) -> None:
+        def while_paused(monitor: Monitor) -> None:
             disk_snapshots.create_while_paused(host, vmid, monitor, disks, name, undo)
 
-        state = save(host, vmid, conf, name, paused=snapshot_disks, keep_running=True)
+        state = save(host, vmid, conf, name, paused=while_paused, keep_running=True)
         undo.pop_all()
     return state
 
 
-def _delete(host: Host, vmid: int, conf: Mapping[str, str], volume: str, name: str) -> None:
+def delete_from_disk(host: Host, vmid: int, conf: Mapping[str, str], volume: str, name: str) -> None:
     """Delete a snapshot from a volume, if the volume has it: an interrupted delete may have finished."""
     keys = {image_id(each): key for key, each in disks_of(conf).items()}
     disk_snapshots.delete(host, vmid, keys.get(image_id(volume)), volume, name)

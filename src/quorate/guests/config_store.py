@@ -1,0 +1,193 @@
+"""A guest's config in the cluster file system: its owner, and reading and changing it under its lock.
+
+The directory that holds the file decides: only that node may start the guest or change its config
+(guests 1.1).
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from quorate.base.lock import LockTimeoutError, try_lock
+from quorate.base.settings import Settings
+from quorate.cfs.client import CfsError, LockError
+from quorate.config.guest import GuestFile, path_of
+from quorate.config.lines import decode, encode
+from quorate.guests.power import GuestError
+from quorate.node.host import ClusterError, Host
+from quorate.node.locks import local_lock
+
+LOCK_SECONDS: Final = 10.0
+LABELS: Final = {"qemu": "VM", "lxc": "CT"}
+TOOLS: Final = {"qemu": "qm", "lxc": "pct"}
+
+_LOCK_FILES: Final = {
+    "qemu": "/var/lock/qemu-server/lock-{}.conf",
+    "lxc": "/run/lock/lxc/pve-config-{}.lock",
+}
+_INCOMPLETE: Final = "what an interrupted task left of it can only be removed: '{tool} destroy'"
+_INTERRUPTED: Final = "if no task of it is running, one was interrupted: '{tool} unlock' removes the lock"
+_ADVICE: Final = {
+    **dict.fromkeys(("create", "clone", "destroyed"), _INCOMPLETE),
+    "migrate": "'{tool} migrate' settles an interrupted migration; if it refuses, '{tool} unlock' removes the"
+    " lock",
+    "suspended": "its memory is on a disk: start it first",
+    "mounted": "'{tool} unmount' removes the lock",
+}
+"""By the value of ``lock``."""
+
+
+@dataclass(frozen=True, slots=True)
+class ConfigStore:
+    """The config of one guest, as seen from ``host``. ``kind``: as in the vmlist. Raises GuestError."""
+
+    host: Host
+    vmid: int
+    kind: str
+
+    @property
+    def label(self) -> str:
+        """``VM`` or ``CT``, for messages."""
+        return LABELS[self.kind]
+
+    @contextmanager
+    def lock(self, seconds: float = LOCK_SECONDS) -> Iterator[None]:
+        """Hold the node-local lock that starting, stopping and changing the guest need."""
+        try:
+            with local_lock(self.host, lock_path(self.host.settings, self.kind, self.vmid), timeout=seconds):
+                yield
+        except ClusterError as err:
+            why = ""
+            if isinstance(err.__cause__, LockTimeoutError):
+                why = (
+                    f": another task of {self.label} {self.vmid} is running. If it waits for the guest to"
+                    f" shut down, this ends both: {TOOLS[self.kind]} stop {self.vmid} --overrule-shutdown 1"
+                )
+            raise GuestError(f"{err}{why}") from err
+
+    @contextmanager
+    def opened(self, *, skiplock: bool = False) -> Iterator[GuestFile]:
+        """Hold `lock` and yield the config, after checking quorum and the ``lock`` key."""
+        with self.lock():
+            try:
+                self.host.cfs.require_quorate()
+            except CfsError as err:
+                raise GuestError(str(err)) from err
+            file = self.read()
+            if not skiplock:
+                self.check_lock(file)
+            yield file
+
+    @contextmanager
+    def locked_as(self, name: str) -> Iterator[GuestFile]:
+        """Keep ``lock: NAME`` in the config during a long operation, without holding `lock`.
+
+        Yields the config as it was written. Fails if the guest already has a ``lock`` key.
+        """
+        with self.opened() as file:
+            file.current.values["lock"] = name
+            self.write(file)
+        try:
+            yield file
+        except BaseException:
+            try:
+                self.remove_lock(name)
+            except GuestError as err:  # must not hide the block's error
+                self.host.out.warning(f"{self.label} {self.vmid} stays locked ({name}): {err}")
+            raise
+        self.remove_lock(name)
+
+    def remove_lock(self, name: str) -> None:
+        """Remove ``lock: NAME``; any other lock stays. Takes `lock`."""
+        with self.lock():
+            file = self.read()
+            if file.current.values.get("lock") == name:
+                del file.current.values["lock"]
+                self.write(file)
+
+    def owner(self) -> str | None:
+        """Return the node that has the config now; None if there is no such guest of this kind."""
+        guest = self.host.cfs.guests_fresh().get(self.vmid)
+        return guest.node if guest is not None and guest.kind == self.kind else None
+
+    def read(self, node: str | None = None) -> GuestFile:
+        """Return the config that ``node`` (None: this one) owns, never a cached one."""
+        return GuestFile(decode(self.read_content(node), errors="surrogateescape"), self.vmid)
+
+    def read_content(self, node: str | None = None) -> bytes:
+        """Return the file's bytes. The error names the owner if the guest is on another node."""
+        path = path_of(node or self.host.node, self.kind, self.vmid)
+        try:
+            content = self.host.cfs.read_fresh(path)
+            if content is not None:
+                return content
+            owner = self.owner()
+        except CfsError as err:
+            raise GuestError(str(err)) from err
+        where = f" - {self.label} {self.vmid} belongs to node '{owner}': do this there, or migrate it first"
+        raise GuestError(f"Configuration file '{path}' does not exist{where if owner else ''}")
+
+    def confirmed(self) -> GuestFile:
+        """Read the config after a change that the whole cluster saw, so that no other node can own it.
+
+        Otherwise a node that was just cut off, and has not noticed, would start what runs elsewhere.
+        """
+        try:
+            self.host.cfs.require_quorate()
+            with self.host.cfs.lock(f"vm-{self.vmid}", waiting=self.host.out.error):
+                return self.read()
+        except LockError as err:
+            text = f"{self.label} {self.vmid} is not started: the cluster does not confirm its owner: {err}"
+            raise GuestError(text) from err
+        except CfsError as err:
+            raise GuestError(str(err)) from err
+
+    def write(self, file: GuestFile) -> None:
+        """Replace the config of a guest of this node; hold `lock`. Fails if another node has the VMID."""
+        try:
+            self.host.cfs.write(path_of(self.host.node, self.kind, self.vmid), encode(file.to_text()))
+        except CfsError as err:
+            if isinstance(err.__cause__, OSError) and err.__cause__.errno == errno.EEXIST:
+                raise GuestError(taken(self.host, self.vmid)) from err
+            raise GuestError(str(err)) from err
+
+    def check_lock(self, file: GuestFile) -> None:
+        """Raise if a running or interrupted operation has set the ``lock`` key."""
+        check_lock(self.kind, file)
+
+
+def lock_path(settings: Settings, kind: str, vmid: int) -> Path:
+    """Return the file behind `ConfigStore.lock`."""
+    return settings.at(_LOCK_FILES[kind].format(vmid))
+
+
+def is_locked(settings: Settings, kind: str, vmid: int) -> bool:
+    """Return whether a task holds `ConfigStore.lock` at this moment."""
+    with suppress(FileNotFoundError):
+        fd = os.open(lock_path(settings, kind, vmid), os.O_RDONLY | os.O_CLOEXEC)
+        try:
+            return not try_lock(fd)
+        finally:
+            os.close(fd)
+    return False
+
+
+def check_lock(kind: str, file: GuestFile) -> None:
+    """Raise GuestError if a running or interrupted operation has set the ``lock`` key."""
+    if lock := file.current.values.get("lock"):
+        advice = _ADVICE.get(lock, _INTERRUPTED).format(tool=TOOLS[kind])
+        raise GuestError(f"{LABELS[kind]} is locked ({lock}) - {advice}")
+
+
+def taken(host: Host, vmid: int) -> str | None:
+    """Return why a new guest cannot have this VMID; None if it can."""
+    guest = host.cfs.guests_fresh().get(vmid)
+    if guest is None:
+        return None
+    return f"{LABELS.get(guest.kind, 'VM')} {vmid} already exists on node '{guest.node}'"
