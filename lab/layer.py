@@ -13,7 +13,7 @@ from lab.errors import LabError
 
 ROOT = Path(__file__).resolve().parent.parent
 INSTALLED = "opt/quorate"
-DAEMONS = ("pve-cluster", "pvedaemon", "pveproxy", "pvestatd", "qmeventd")
+DAEMONS = ("pve-cluster", "pvedaemon", "pveproxy", "pvestatd", "qmeventd", "pvescheduler")
 GUESTS = "pve-guests"
 HA_DAEMONS = ("pve-ha-crm", "pve-ha-lrm")
 ENABLED = (*DAEMONS, *HA_DAEMONS, GUESTS, "watchdog-report", "corosync")

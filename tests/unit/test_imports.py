@@ -46,7 +46,8 @@ guests.registry
 guests.actions
 guests.node_actions
 guests.replication.service
-ha
+backup
+scheduler ha
 console statd takeover
 api
 api.http
@@ -80,6 +81,7 @@ PURE = [
     "quorate.storage.sparse_stream",
     "quorate.schema.permissions",
     "quorate.schema",
+    "quorate.schema.calendar",
     "quorate.doctor.member_rules",
     "quorate.doctor.rules",
     "quorate.config.fence",

@@ -133,6 +133,15 @@ def _gateway(version: int) -> Callable[[str], None]:
     return check
 
 
+def _calendar_event(value: str) -> None:
+    from quorate.schema.calendar import CalendarError, parse_schedule  # most programs never need it
+
+    try:
+        parse_schedule(value)
+    except CalendarError as err:
+        raise FormatError(str(err)) from err
+
+
 def _user_id(value: str) -> None:
     parse_user_id(value)
 
@@ -187,6 +196,7 @@ FORMATS: Final[dict[str, Callable[[str], None]]] = {
     "pve-token-name": _by_pattern(
         REALM_PATTERN, "a token ID is a letter followed by one or more letters, digits, '.', '-' or '_'"
     ),
+    "pve-calendar-event": _calendar_event,
     "pve-userid": _user_id,
     "pve-tokenid": _token_id,
     "pve-user-or-token": _user_or_token,

@@ -1,0 +1,1 @@
+"""``pvescheduler``: starts backup and replication jobs when they are due."""
