@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from quorate.firewall.ports import protect_port
 from quorate.guests.power import GuestError
 from quorate.guests.qemu.drives import Nic, nics
 from quorate.guests.qemu.hardware.nics import tap_name
@@ -33,6 +34,7 @@ def connect_tap(host: Host, vmid: int, number: int, nic: Nic) -> None:
         return
     try:
         port = Port.of(tap_name(vmid, number), nic.options)
+        protect_port(host, port.name, nic.options, nic.mac)
         attach(host, port)
     except BridgeError as err:
         raise GuestError(f"'net{number}': {err}") from err

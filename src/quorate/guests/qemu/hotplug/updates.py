@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.base.commands import CommandError
+from quorate.firewall.ports import protect_port
 from quorate.guests.config import MIB
 from quorate.guests.qemu.command import memory_of
 from quorate.guests.qemu.drives import DRIVES, NICS, Drive, Nic
@@ -47,6 +48,7 @@ def _update_nic(host: Host, vmid: int, monitor: KeptMonitor, step: Step) -> None
         tap = tap_name(vmid, NICS.index(step.key))
         before, after = Port.of(tap, old.options), Port.of(tap, new.options)
         is_moved = (before.bridge, before.tag) != (after.bridge, after.tag)
+        protect_port(host, tap, new.options, new.mac)
         if is_moved:  # tells the guest that it is on another network
             monitor.execute("set_link", {"name": step.key, "up": False})
         if is_moved or before.trunks != after.trunks:
