@@ -1,0 +1,37 @@
+"""Who may read a backup archive: shared by restore, verification and ``extractconfig``."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from quorate.api.dispatch.caller import Caller
+from quorate.api.operations.nodes.storage_access import authorize
+from quorate.node.host import Host
+from quorate.schema import ApiError, Context
+from quorate.schema.permissions import ROOT
+from quorate.storage.access import Access
+from quorate.storage.names import parse_name, parse_volume_id
+from quorate.storage.storages import Storages
+
+
+def resolve_archive(ctx: Context, archive: str, vmid: int | None = None) -> Path | None:
+    """Authorize the caller for a volume ID or a path, and return the file; None for ``-`` (standard input).
+
+    With VM.Backup on ``vmid``, a guest's own archives need no privilege on their storage. Raises ApiError,
+    StorageError.
+    """
+    if archive == "-" or ":" not in archive.partition("/")[0]:
+        authorize(ctx, archive, Access.HOST)
+        return None if archive == "-" else Path(archive).absolute()
+    storage, name = parse_volume_id(archive)
+    volume = parse_name(name) if name.startswith("backup/") else None
+    is_own = volume is not None and vmid is not None and volume.owner == vmid
+    if ctx.user != ROOT and not (is_own and Caller.of(ctx).may(f"/vms/{vmid}", "VM.Backup")):
+        authorize(ctx, archive, Access.READ)
+    if volume is None:
+        raise ApiError(
+            500, f"volume '{archive}' is not a backup: see 'pvesm list {storage} --content backup'"
+        )
+    storages = Storages(Host(settings=ctx.settings, node=ctx.node))
+    storages.info(archive)
+    return Path(storages.path(archive))
