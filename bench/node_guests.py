@@ -2,7 +2,8 @@
 
 The guests are configuration files; the status daemon's own round tells of them every 10 s, with a reader that
 makes up what a running guest takes, so that all figures change. Prints {} when it is ready, then answers one
-request per line on standard input: {"operation": "create", "vmids": [...]}, {"operation": "remove"}.
+request per line on standard input: {"operation": "create", "vmids": [...]}, {"operation": "pause"} (send no more
+figures), {"operation": "remove"}.
 """
 
 from __future__ import annotations
@@ -111,10 +112,13 @@ class World:
             self._files.append(path)
         self._teller.start()
 
-    def remove(self) -> None:
+    def pause(self) -> None:
         self._stop.set()
         if self._teller.is_alive():
             self._teller.join()
+
+    def remove(self) -> None:
+        self.pause()
         self._prober.close()
         self._daemon.close()
         for path in self._files:
@@ -132,6 +136,8 @@ def main() -> None:
         try:
             if request["operation"] == "create":
                 world.create(request["vmids"])
+            elif request["operation"] == "pause":
+                world.pause()
             else:
                 world.remove()
         except OSError as error:

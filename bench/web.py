@@ -50,7 +50,7 @@ def web(figures: Figures, lab: Lab, node: Node, rounds: int, report: Report) -> 
                 report(f"resources, round {number + 1} of {rounds}")
                 resources(figures, api)
             _login_to_tree(figures, lab, node, rounds, lines.LOGIN_GUESTS, report)
-        with _guests(lab, api, MANY_GUESTS, report):
+        with _guests(lab, api, MANY_GUESTS, report, changing=False):
             _login_to_tree(figures, lab, node, rounds, lines.LOGIN_MANY, report)
 
 
@@ -88,20 +88,28 @@ def _serving(lab: Lab) -> Iterator[None]:
 
 
 @contextmanager
-def _guests(lab: Lab, api: Agent, count: int, report: Report) -> Iterator[None]:
-    """``count`` guests on all nodes, with figures that change every 10 s; gone afterwards."""
+def _guests(lab: Lab, api: Agent, count: int, report: Report, *, changing: bool = True) -> Iterator[None]:
+    """``count`` guests on all nodes, with figures that change every 10 s; gone afterwards.
+
+    Without ``changing`` the figures are sent once. Three nodes that exchange those of 10,000 guests keep
+    two processors busy, and the browser would measure its wait for them.
+    """
     report(f"creating {count} guests")
     for node in lab.nodes:  # all of them before the first figures, which make every daemon load it
         node.run(["sh", "-c", NO_HISTORY])
+    agents = []
     with ExitStack() as stack:
         for node, vmids in zip(lab.nodes, shares(len(lab.nodes), count), strict=True):
             agent = stack.enter_context(Agent(node, "node_guests.py", python=PROJECT_PYTHON))
             stack.callback(_remove, agent)
             agent.ask(operation="create", vmids=vmids)
+            agents.append(agent)
         place(lab, apart=False)
         prefer(lab)
         waited = api.ask(operation="wait", guests=count)["seconds"]
         report(f"all {count} guests with their figures after {waited:.1f} s")
+        for agent in [] if changing else agents:
+            agent.ask(operation="pause")
         yield
 
 
