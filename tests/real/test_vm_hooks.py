@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from quorate.guests.qemu import control, exit_watch, hooks
+from quorate.guests import hook_scripts
+from quorate.guests.qemu import control, exit_watch
 from quorate.guests.qemu.configuration import write_config
 from quorate.guests.qemu.events import EventServer
 from quorate.guests.qemu.release import vms_with_records
@@ -146,7 +147,7 @@ def test_later_phases_only_warn(vm, capsys):
 
 
 def test_hanging_script_is_killed_with_its_children(vm, monkeypatch):
-    monkeypatch.setattr(hooks, "TIMEOUT", 1)
+    monkeypatch.setattr(hook_scripts, "TIMEOUT", 1)
     attach(vm, "#!/bin/sh\nsleep 600 & echo $! > /run/child; wait\n")
     with pytest.raises(ApiError, match="was killed after 1 s"):
         vm.call("POST", "status/start")

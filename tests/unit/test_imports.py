@@ -99,6 +99,7 @@ PURE = [
     "quorate.notify.matchers",
     "quorate.notify.templates",
     "quorate.ha.watchdog.protocol",
+    "quorate.guests.lxc.catalog",
     "quorate.guests.qemu.agent_protocol",
     "quorate.guests.qemu.agent_sync",
     "quorate.guests.qemu.balloon",

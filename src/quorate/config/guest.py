@@ -40,7 +40,7 @@ GRAMMAR: Final = Grammar(
     old_names={"cdrom": "ide2", "smp": "sockets"},
 )
 _QUOTED: Final = re.compile(r'"(.*)"')
-_FREE: Final = frozenset(("args", "cipassword"))
+_FREE: Final = frozenset(("args", "cipassword", "entrypoint"))
 """Whose values may have anything in them."""
 _WORDS: Final = frozenset(("bios", "citype", "ostype", "scsihw"))
 """Whose values are words of a list: in capitals they mean the same."""
@@ -119,10 +119,10 @@ def unquoted(value: str) -> str:
 
 
 def _meaning(vmid: int | None, line: Line) -> str:
-    """Without a comment behind it, and without quotes, which count in ``args`` alone. Old versions had a key
+    """Without a comment behind it, and without quotes, which count in command lines. Old versions had a key
     for the CD, and named files of the storage ``local`` without it."""
     value = line.value if line.key in _FREE else re.sub(r"\s+#.*", "", line.value)
-    value = value if line.key == "args" else unquoted(value)
+    value = value if line.key in ("args", "entrypoint") else unquoted(value)
     value = value.lower() if line.key in _WORDS else value
     if line.key not in DRIVES:
         return value

@@ -34,6 +34,7 @@ _COUNTS: Final = {
 }
 _NUMBERS: Final = {"qemu": {"cpulimit", "migrate_downtime"}, "lxc": {"cpulimit"}}
 _RAW: Final = re.compile(r"(lxc\.[\w.-]+)\s*[:=]\s*(.*?)\s*")
+_ENVIRONMENT: Final = "lxc.environment.runtime"
 _HISTORY: Final = ("parent", "snapstate")
 CURRENT: Final = "current"
 """Stands in the list of snapshots for the guest as it is now."""
@@ -88,8 +89,11 @@ def shown_section(section: KeyValues, kind: str) -> dict[str, object]:
     if section.notes:
         found["description"] = section.notes.rstrip()
     raw = [match.groups() for line in section.lines if (match := _RAW.fullmatch(line.text.strip()))]
-    if kind == "lxc" and raw:
-        found["lxc"] = [list(pair) for pair in raw]
+    if kind == "lxc":
+        if others := [list(pair) for pair in raw if pair[0] != _ENVIRONMENT]:
+            found["lxc"] = others
+        if variables := [value for key, value in raw if key == _ENVIRONMENT and value]:
+            found["env"] = "\0".join(variables)
     return found
 
 

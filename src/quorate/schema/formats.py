@@ -177,6 +177,8 @@ FORMATS: Final[dict[str, Callable[[str], None]]] = {
     "CIDR": _cidr,
     "pve-ipv4-config": _guest_address(4, "dhcp"),
     "pve-ipv6-config": _guest_address(6, "dhcp", "auto"),
+    "lxc-ipv4-config": _guest_address(4, "dhcp", "manual"),
+    "lxc-ipv6-config": _guest_address(6, "dhcp", "auto", "manual"),
     "ipv4": _gateway(4),
     "ipv6": _gateway(6),
     "pve-vmid": _by_pattern(r"[1-9][0-9]{2,8}", "value does not look like a valid VM ID"),

@@ -7,21 +7,18 @@ one gets it. Everything raises GuestError; then nothing is left over.
 from __future__ import annotations
 
 import os
-import secrets
 import uuid
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, ExitStack, nullcontext
 from typing import Final
 
 from quorate.cfs.client import CfsError
-from quorate.config import datacenter
 from quorate.config.guest import GuestFile, path_of
-from quorate.config.lines import decode
+from quorate.guests.cluster_defaults import new_mac as new_mac
 from quorate.guests.power import GuestError
 from quorate.guests.qemu import cloud_drive, tpm
 from quorate.guests.qemu.configuration import check_lock, config_lock, read_config, taken, write_config
 from quorate.guests.qemu.drives import (
-    DEFAULT_MAC_PREFIX,
     DISKS,
     DRIVES,
     NICS,
@@ -227,18 +224,6 @@ def check_removable(host: Host, vmid: int, file: GuestFile) -> None:
             continue  # its storage may be gone for good; that is told when the volume is to be freed
         if is_open:
             raise GuestError(f"can't remove VM {vmid} - another VM or program uses its volume '{volume}'")
-
-
-def new_mac(host: Host) -> str:
-    """A random address behind the cluster's prefix."""
-    prefix = DEFAULT_MAC_PREFIX
-    try:
-        options, _ = datacenter.parse(decode(host.cfs.read(datacenter.FILE)))
-        prefix = str(options.get("mac_prefix", prefix))
-    except FileNotFoundError:
-        pass
-    given = prefix.upper().split(":")
-    return ":".join([*given, *(f"{secrets.randbelow(256):02X}" for _ in range(6 - len(given)))])
 
 
 def take_number(host: Host, vmid: int, lock: str = "create") -> None:

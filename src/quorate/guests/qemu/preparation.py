@@ -8,9 +8,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
-from quorate.config import datacenter
 from quorate.config.guest import GuestFile
-from quorate.config.lines import decode
+from quorate.guests.cluster_defaults import styled_tags
 from quorate.guests.power import GuestError
 from quorate.guests.qemu.boot_order import default_boot, updated_boot
 from quorate.guests.qemu.changes import FORCED, coming, put_pending
@@ -26,7 +25,6 @@ from quorate.guests.qemu.hardware.machine_type import (
 from quorate.guests.qemu.host_cpu import with_cpu_facts
 from quorate.guests.qemu.installed import qemu_version
 from quorate.guests.qemu.node_checks import check_on_node
-from quorate.guests.qemu.options.text import styled_tags
 from quorate.guests.qemu.passthrough.mobility import mapped_resources, mapping_blockers
 from quorate.guests.qemu.validation import check_values, missing_boot_devices
 from quorate.node.host import Host
@@ -127,8 +125,4 @@ def _styled(host: Host, values: Mapping[str, str]) -> dict[str, str]:
     """Return the values with the tags in the datacenter's style."""
     if "tags" not in values:
         return dict(values)
-    try:
-        style = datacenter.parse(decode(host.cfs.read(datacenter.FILE)))[0].get("tag-style")
-    except FileNotFoundError:
-        style = None
-    return {**values, "tags": styled_tags(values["tags"], style if isinstance(style, dict) else {})}
+    return {**values, "tags": styled_tags(host, values["tags"])}

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import select
 import signal
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -12,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from quorate.base.settings import Settings
+from quorate.guests.processes import wait_for_end as wait_for_end
 from quorate.guests.qemu.paths import DIRECTORY as DIRECTORY
 from quorate.guests.usage import is_machine
 
@@ -110,19 +110,6 @@ def running_machines(settings: Settings) -> Iterator[tuple[int, int]]:
         for path in sorted(settings.at(DIRECTORY).glob("*.pid")):
             if path.stem.isdecimal() and (pid := running_pid(settings, int(path.stem))) is not None:
                 yield int(path.stem), pid
-
-
-def wait_for_end(pid: int, seconds: float) -> bool:
-    """Whether a process has ended within so many seconds."""
-    try:
-        process = os.pidfd_open(pid)
-    except ProcessLookupError:
-        return True
-    try:
-        ended, _, _ = select.select([process], [], [], seconds)
-    finally:
-        os.close(process)
-    return bool(ended)
 
 
 def send_signal(settings: Settings, vmid: int, number: signal.Signals) -> None:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+from quorate.guests.option_fields import OptionString, amount, count, switch, text, word
 from quorate.guests.qemu.drives import DRIVES, UNUSED
-from quorate.guests.qemu.options.fields import OptionString, amount, count, switch, text, word
 from quorate.schema import String
 from quorate.schema.parameters import Parameters
 

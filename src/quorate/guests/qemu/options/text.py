@@ -67,12 +67,6 @@ def to_text(key: str, value: object) -> str:
     return str(value) if key in ("description", "cipassword") else str(value).strip()
 
 
-def styled_tags(tags: str, style: Mapping[str, object]) -> str:
-    """Return the tags without duplicates, in the case and order of the datacenter's ``tag-style``."""
-    unique = dict.fromkeys(split_list(tags if style.get("case-sensitive") else tags.lower()))
-    return ";".join(unique if style.get("ordering") == "config" else sorted(unique))
-
-
 def _property_text(key: str, declared: PropertyString, text: str) -> str:
     if key in NICS:
         nic = Nic.parse(text)

@@ -1,4 +1,4 @@
-"""Building blocks for the declarations of VM options. Every option is optional. Pure."""
+"""Building blocks for the declarations of guest options. Every option is optional. Pure."""
 
 from __future__ import annotations
 

@@ -1,0 +1,44 @@
+"""Where a container's files are on its node, and the names of its unit and interfaces."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+from quorate.base.settings import Settings
+
+LXC_PATH: Final = "/var/lib/lxc"
+"""LXC's default, so that ``lxc-attach -n ID`` works without options."""
+RUN_PATH: Final = "/run/pve/lxc"
+
+
+def directory(settings: Settings, vmid: int) -> Path:
+    """Return LXC's directory of the container: the generated config and the root's mount point."""
+    return settings.at(f"{LXC_PATH}/{vmid}")
+
+
+def lxc_config(settings: Settings, vmid: int) -> Path:
+    return directory(settings, vmid) / "config"
+
+
+def rootfs(settings: Settings, vmid: int) -> Path:
+    """Return the directory on which the container's volumes are mounted."""
+    return directory(settings, vmid) / "rootfs"
+
+
+def run_directory(settings: Settings, vmid: int) -> Path:
+    """Return the directory for the state of one run: markers, logs and device nodes."""
+    return settings.at(f"{RUN_PATH}/{vmid}")
+
+
+def lock_file(settings: Settings, vmid: int) -> Path:
+    return settings.at(f"/run/lock/lxc/pve-config-{vmid}.lock")
+
+
+def unit(vmid: int) -> str:
+    return f"pve-container@{vmid}.service"
+
+
+def veth(vmid: int, index: int) -> str:
+    """Return the node's end of the NIC ``net<index>``."""
+    return f"veth{vmid}i{index}"
