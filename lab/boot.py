@@ -4,6 +4,7 @@ only; nothing is run here.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -26,7 +27,10 @@ DEVICES = {
     "tty": (5, 0),
     "fuse": (10, 229),
     "net/tun": (10, 200),
+    "loop-control": (10, 237),
 }
+LOOP_DEVICES = 512
+"""All nodes share the machine's loop devices, and a node's /dev does not follow the kernel's."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +53,8 @@ def boot_script(plan: RootPlan) -> str:
     nodes = "\n".join(
         f"mknod -m 666 dev/{name} c {major} {minor}" for name, (major, minor) in DEVICES.items()
     )
+    loops = f"import os; [os.mknod(f'dev/loop{{n}}', 0o60660, os.makedev(7, n)) for n in range({LOOP_DEVICES})]"
+    nodes += f'\n{sys.executable} -IS -c "{loops}"'
     binds = "\n".join(
         f"mkdir -p .{target}; mount --bind {source} .{target}; mount -o remount,bind,ro .{target}"
         for source, target in plan.binds.items()

@@ -15,9 +15,9 @@ from lab.shared import share
 def mount_btrfs(node: Node, place: str, gib: int = 1) -> None:
     """Mount a new, sparse file system at ``place`` until the node is powered off. Raises LabError.
 
-    A node in namespaces has neither loop devices nor btrfs-progs, so it gets both from the machine.
+    A node in namespaces has no btrfs-progs, so it gets the file system and the tool from the machine.
     """
-    if node.run(["test", "-e", "/dev/loop-control"], check=False).returncode == 0:
+    if node.run(["sh", "-c", "command -v mkfs.btrfs"], check=False).returncode == 0:
         script = f"truncate -s {gib}G /srv/btrfs.img; mkfs.btrfs -q /srv/btrfs.img; mkdir -p {place}"
         node.run(["sh", "-ec", f"{script}; mount -o loop /srv/btrfs.img {place}"])
         return

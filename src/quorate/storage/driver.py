@@ -130,6 +130,14 @@ class Driver(ABC):
         """Return the formats in which disks can be allocated, the default first."""
         return disk_formats(self.storage.kind)
 
+    def container_format(self, size: int) -> str:
+        """Return the format of a container's new volume: ``raw``, or ``subvol`` for a directory tree."""
+        return "subvol" if size == 0 and "subvol" in self.formats() else "raw"
+
+    def snapshot_file_system(self, volume: VolumeName, snapshot: str) -> tuple[str, str] | None:
+        """Return type and source with which to mount a snapshot that `map_volume` cannot provide."""
+        return None
+
     @abstractmethod
     def parse_name(self, name: str) -> VolumeName:
         """Parse the part of a volume ID after the storage.
@@ -201,9 +209,9 @@ class Driver(ABC):
         """Make the volume's location usable on this node. Idempotent."""
         return self.location(volume, snapshot)
 
-    def map_volume(self, volume: VolumeName) -> Path:
+    def map_volume(self, volume: VolumeName, snapshot: str | None = None) -> Path:
         """Activate the volume for a program other than QEMU, and return its path on this node."""
-        path = local_path(self.activate_volume(volume))
+        path = local_path(self.activate_volume(volume, snapshot))
         if path is None:
             raise self.unsupported(volume, "opened by a path")
         return path

@@ -198,10 +198,15 @@ class Storages:
         driver, volume = self._ready(volid)
         return driver.activate_volume(volume, snapshot)
 
-    def map_volume(self, volid: str) -> Path:
+    def map_volume(self, volid: str, snapshot: str | None = None) -> Path:
         """Like `activate_volume`, for a program other than QEMU: return a path on this node."""
         driver, volume = self._ready(volid)
-        return driver.map_volume(volume)
+        return driver.map_volume(volume, snapshot)
+
+    def snapshot_file_system(self, volid: str, snapshot: str) -> tuple[str, str] | None:
+        """Return type and source with which to mount a snapshot that `map_volume` cannot provide."""
+        driver, volume = self._ready(volid)
+        return driver.snapshot_file_system(volume, snapshot)
 
     def deactivate_volume(self, volid: str, snapshot: str | None = None) -> None:
         """Release a volume on this node. Idempotent; raises VolumeInUseError if it is still open.

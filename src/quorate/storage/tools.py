@@ -40,7 +40,7 @@ _TOOLS: Final = {
     "ceph-osd": "ceph-osd ceph-volume",
     "dmsetup": "dmsetup",
     "cifs-utils": "mount.cifs",
-    "e2fsprogs": "chattr mkfs.ext4",
+    "e2fsprogs": "chattr e2fsck mkfs.ext4 resize2fs tune2fs",
     "fdisk": "sfdisk",
     "kmod": "modprobe",
     "lvm2": "lvchange lvconvert lvcreate lvextend lvm lvmconfig lvremove lvrename lvs pvcreate pvremove pvs"
@@ -48,6 +48,7 @@ _TOOLS: Final = {
     "nfs-common": "mount.nfs showmount",
     "open-iscsi": "iscsiadm",
     "qemu-utils": "qemu-img qemu-io qemu-nbd",
+    "rsync": "rsync",
     "smartmontools": "smartctl",
     "smbclient": "smbclient",
     "thin-provisioning-tools": "thin_check thin_dump",

@@ -164,9 +164,9 @@ class RbdDriver(BlockDriver):
             _require_qemu_module(f"unable to activate volume '{self.volid(volume)}'")
         return self.location(volume, snapshot)
 
-    def map_volume(self, volume: VolumeName) -> Path:
-        self.size_at(volume, None)
-        return self._kernel(volume).map(rxbounce=self._krbd)
+    def map_volume(self, volume: VolumeName, snapshot: str | None = None) -> Path:
+        self.size_at(volume, snapshot)
+        return self._kernel(volume, snapshot).map(rxbounce=self._krbd)
 
     def deactivate_volume(self, volume: VolumeName, snapshot: str | None = None) -> None:
         self._kernel(volume, snapshot).unmap()

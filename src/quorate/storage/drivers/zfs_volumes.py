@@ -89,6 +89,14 @@ class ZfsVolumes(BlockDriver):
             stem = re.sub(r"^base-", "basevol-", re.sub(r"^vm-", "subvol-", stem))
         return super().volume_name(vmid, stem, form)
 
+    def container_format(self, size: int) -> str:
+        return "subvol"
+
+    def snapshot_file_system(self, volume: VolumeName, snapshot: str) -> tuple[str, str] | None:
+        if volume.format != "subvol":
+            return None
+        return "zfs", zfs.snapshot_path(self._dataset(volume), snapshot)
+
     def features(self, volume: VolumeName, snapshot: str | None = None) -> frozenset[Feature]:
         features = {Feature.DIRECT_IO, Feature.IO_URING, Feature.SNAPSHOT}
         if snapshot is None:
