@@ -53,7 +53,9 @@ def boot_script(plan: RootPlan) -> str:
     nodes = "\n".join(
         f"mknod -m 666 dev/{name} c {major} {minor}" for name, (major, minor) in DEVICES.items()
     )
-    loops = f"import os; [os.mknod(f'dev/loop{{n}}', 0o60660, os.makedev(7, n)) for n in range({LOOP_DEVICES})]"
+    loops = (
+        f"import os; [os.mknod(f'dev/loop{{n}}', 0o60660, os.makedev(7, n)) for n in range({LOOP_DEVICES})]"
+    )
     nodes += f'\n{sys.executable} -IS -c "{loops}"'
     binds = "\n".join(
         f"mkdir -p .{target}; mount --bind {source} .{target}; mount -o remount,bind,ro .{target}"

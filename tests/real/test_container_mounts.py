@@ -75,7 +75,9 @@ def test_idmap_shows_other_owners_and_leaves_the_disk(node):
         mp1="disks:0.02,mp=/pass,idmap=passthrough",
         mp2="disks:0,mp=/pass/below",
     )
-    with mounts.open_mount(node.host, 100, volumes.MountPoint.parse("mp1", node.values()["mp1"]), None) as raw:
+    with mounts.open_mount(
+        node.host, 100, volumes.MountPoint.parse("mp1", node.values()["mp1"]), None
+    ) as raw:
         os.chown(raw.path, 0, 0)
     owners = node.inside("stat -c %u:%g srv/a srv/b pass pass/below").split()
     assert owners == ["100033:100034", "100005:100005", "100000:100000", "100000:100000"]
