@@ -25,6 +25,7 @@ from quorate.guests.qemu.command import (
     uses_kvm,
     without_locking,
 )
+from quorate.guests.qemu.disk_view.locks import invalidate_stopped_views
 from quorate.guests.qemu.drives import DISKS, drive_of, nics
 from quorate.guests.qemu.firmware import KEY, firmware_of, missing_file_error
 from quorate.guests.qemu.hardware.context import Layout
@@ -106,6 +107,7 @@ def launch(
     """
     if running_pid(host.settings, vmid) is not None:
         raise GuestError(f"VM {vmid} already running")
+    invalidate_stopped_views(host.settings, vmid)
     activate_volumes(host, vmid, conf)
     with ExitStack() as undo:
         undo.callback(release_node, host, vmid)

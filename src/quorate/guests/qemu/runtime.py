@@ -28,6 +28,7 @@ _ENDED: Final = (
     "saved",
     "standby",
     "hotplug",
+    "view-nbd",
 )
 """What is left in the directory after a kill."""
 

@@ -61,8 +61,13 @@ def block_device(host: Host, vmid: int) -> Iterator[Path]:
     if mountpoint.stat().st_size < tpm.SIZE:  # converted from a raw file, which swtpm grows on demand
         os.truncate(mountpoint, tpm.SIZE)
     with attached(mountpoint) as device:
-        RuntimeFiles(host.settings, vmid).path(_DEVICE).symlink_to(device)
+        device_link(host, vmid).symlink_to(device)
         yield device
+
+
+def device_link(host: Host, vmid: int) -> Path:
+    """Return a symlink to the loop device that swtpm uses."""
+    return RuntimeFiles(host.settings, vmid).path(_DEVICE)
 
 
 def holding_open(device: Path) -> list[str]:
@@ -112,7 +117,7 @@ def allocate_clusters(host: Host, vmid: int) -> None:
     # Through the daemon's root: it may have been started in another mount namespace
     exported = Path(f"/proc/{pid}/root{_mountpoint(host, vmid)}")
     try:
-        with RuntimeFiles(host.settings, vmid).path(_DEVICE).open("r+b") as device:
+        with device_link(host, vmid).open("r+b") as device:
             if not is_backed_by(device.fileno(), exported):
                 raise ValueError("swtpm has exited")
             with mmap.mmap(device.fileno(), device.seek(0, os.SEEK_END)) as state:
