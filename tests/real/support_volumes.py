@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 from contextlib import ExitStack
 from pathlib import Path
@@ -125,7 +124,7 @@ def node(api, monkeypatch):
     (settings.mountpoint / "storage.cfg").write_text(STORAGES)
     for name in ("n1", "n2"):
         (settings.mountpoint / "nodes" / name / "lxc").mkdir(exist_ok=True)
-    os.symlink("/proc", settings.at("/proc"))
+    settings.at("/proc").symlink_to("/proc")
     with private_mounts():
         for name in ("disks", "spare"):
             settings.at(f"/{name}").mkdir()
