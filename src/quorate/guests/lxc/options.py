@@ -78,6 +78,10 @@ class MountPoint:
         """Return a copy with another volume or sub-keys; None removes a sub-key."""
         return replace(self, volume=volume or self.volume, options=_merged(self.options, options))
 
+    def plain(self) -> Self:
+        """Return it without the options that only concern the container's own view of the files."""
+        return self.with_options(mountoptions=None, idmap=None, acl=None, quota=None)
+
     @property
     def type(self) -> MountType:
         if not self.volume.startswith("/"):

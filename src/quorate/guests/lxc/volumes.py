@@ -129,6 +129,11 @@ def guest_volumes(conf: Mapping[str, str]) -> list[GuestVolume]:
     return found
 
 
+def attached_volumes(conf: Mapping[str, str]) -> dict[str, str]:
+    """Return the IDs of the volumes that a section mounts, by key."""
+    return {volume.key: volume.volid for volume in guest_volumes(conf) if volume.in_use}
+
+
 def is_tree(host: Host, volid: str) -> bool:
     """Return whether a volume is a directory tree rather than a raw image or device. No I/O."""
     with failing():

@@ -8,40 +8,35 @@ from __future__ import annotations
 
 import contextlib
 import uuid
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from typing import Final
 
 from quorate.config.guest import GuestFile
-from quorate.config.keyvalue import KeyValues
+from quorate.guests.config_store import ConfigStore
 from quorate.guests.power import GuestError
 from quorate.guests.qemu import disk_snapshots, hooks
 from quorate.guests.qemu.agent_channel import AgentChannel
 from quorate.guests.qemu.agent_protocol import AgentError, AgentRefusedError
-from quorate.guests.qemu.changes import SECTION
-from quorate.guests.qemu.configuration import write_config
 from quorate.guests.qemu.control import end_process, free_volumes
-from quorate.guests.qemu.drives import DRIVES, UNUSED, VOLUMES, Drive, free_unused, image_id, volumes
+from quorate.guests.qemu.drives import DRIVES, UNUSED, VOLUMES, Drive, image_id, volumes
 from quorate.guests.qemu.guest_agent import freezes_file_systems
 from quorate.guests.qemu.hotplug.live import require_agreement
 from quorate.guests.qemu.monitor import Monitor, MonitorError, state_of
 from quorate.guests.qemu.reconfigure import opened
 from quorate.guests.qemu.runtime import running_pid
 from quorate.guests.qemu.saved_state import KEYS as STATE, SavedState, save
-from quorate.guests.shown_config import CURRENT, snapshots
+from quorate.guests.snapshots import MAX_NAME as MAX_NAME, History
 from quorate.guests.startup import is_true
 from quorate.node.host import Host
-from quorate.storage.names import StorageError, guest_of
+from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 
-MAX_NAME: Final = 40
 PING_SECONDS: Final = 10.0
 """For the agent of a busy guest to respond at all."""
 FREEZE_SECONDS: Final = 3600.0
 """For a guest to flush its file systems. A freeze cannot be cancelled: giving up would leave it frozen."""
 THAW_SECONDS: Final = 180.0
 """Thawing is quick, but the agent may first have to finish an interrupted freeze."""
-_OWN: Final = ("lock", "parent", "snapstate", "snaptime", *STATE)
-"""Keys that say something of a snapshot itself, or of what is going on."""
 
 
 def take(
@@ -49,11 +44,8 @@ def take(
 ) -> None:
     """Make a snapshot, also while the VM runs. ``with_memory``: with that, if it runs."""
     with opened(host, vmid, None, skiplock=False) as file:
-        current = file.current.values
-        if is_true(current.get("template")):
-            raise GuestError("you can't take a snapshot if it's a template")
-        if name in file or name == CURRENT or name.lower() == SECTION:
-            raise GuestError(f"snapshot name '{name}' already used")
+        history, current = _history(host, vmid, file), file.current.values
+        history.check_new(name)
         if with_memory:
             require_agreement(host, vmid, file)
         disks = disks_of(current)
@@ -72,24 +64,11 @@ def take(
                 for _ in range(Storages(host).snapshots(volume).count(name)):
                     host.out.line(f"removing snapshot '{name}' of '{volume}', which the VM does not know")
                     delete_from_disk(host, vmid, current, volume, name)
-        section = file.section(name)
-        section.notes = description
-        section.values["snapstate"], section.values["snaptime"] = "prepare", str(int(host.clock.now()))
-        for key, value in current.items():
-            if key not in (*UNUSED, *STATE):
-                section.values[key] = value
-        with _locked(host, vmid, file, "snapshot"):
-            try:
-                with failing():
-                    if with_memory and running_pid(host.settings, vmid) is not None:
-                        section.values.update(_with_memory(host, vmid, current, disks, name).values())
-                    else:
-                        snapshot_disks(host, vmid, current, disks, name)
-            except BaseException:
-                file.remove_section(name)
-                raise
-            del section.values["snapstate"]
-            current["parent"] = name
+        with history.adding(name, description) as section, failing():
+            if with_memory and running_pid(host.settings, vmid) is not None:
+                section.values.update(_with_memory(host, vmid, current, disks, name).values())
+            else:
+                snapshot_disks(host, vmid, current, disks, name)
 
 
 def roll_back(host: Host, vmid: int, name: str) -> SavedState | None:
@@ -98,64 +77,41 @@ def roll_back(host: Host, vmid: int, name: str) -> SavedState | None:
     Returns the memory that the snapshot has: start the VM with it.
     """
     with opened(host, vmid, None, skiplock=False) as file:
-        section = _existing(file, name)
-        if state := section.values.get("snapstate"):
-            raise GuestError(f"unable to rollback to incomplete snapshot (snapstate = {state})")
+        history = _history(host, vmid, file)
+        section = history.complete(name)
         disks = disks_of(section.values)
+        history.check_rollback(disks, name)
         with failing():
-            for key, volume in disks.items():
-                if name not in Storages(host).snapshots(volume):
-                    raise GuestError(f"'{key}' has no snapshot '{name}' ('{volume}'): nothing was changed")
-                Storages(host).check_rollback(volume, name)
             if "vmstate" in section.values:
                 Storages(host).info(section.values["vmstate"])
             for key, path in _writable_paths(section.values).items():
                 host.out.warning(f"{key}: '{path}' is not part of the snapshot and keeps its current content")
         hooks.pre_stop(host, vmid, file.current.values)
         end_process(host, vmid)
-        # If it fails between two disks, the VM stays locked: they do not fit together
-        with _locked(host, vmid, file, "rollback", after_error=True), failing():
-            for key, volume in disks.items():
-                host.out.line(f"{key}: rolling back '{volume}'")
-                Storages(host).snapshot(volume, "roll back to", name)
-            _restore(file, vmid, name)
+        # A new generation ID tells the guest that it has gone back in time
+        history.roll_back(disks, name, {"vmgenid": str(uuid.uuid4())})
         return SavedState.of(section.values)
 
 
 def remove(host: Host, vmid: int, name: str, *, force: bool = False) -> None:
     """Delete a snapshot; an interrupted delete can be repeated. ``force``: also if that fails on a disk."""
     with opened(host, vmid, None, skiplock=False) as file:
-        section = _existing(file, name)
-        section.values["snapstate"] = "delete"
-        with _locked(host, vmid, file, "snapshot-delete"):
-            for key, volume in disks_of(section.values).items():
-                try:
-                    with failing():
-                        delete_from_disk(host, vmid, file.current.values, volume, name)
-                except GuestError as err:
-                    if not force:
-                        raise
-                    host.out.warning(str(err))
-                del section.values[key]
-                _keep(file, vmid, [volume])
-                write_config(host, vmid, file)  # if it breaks off, it goes on with the other disks
+        history = _history(host, vmid, file)
+        section = history.existing(name)
+
+        def delete(volume: str) -> None:
+            with failing():
+                delete_from_disk(host, vmid, file.current.values, volume, name)
+
+        with history.removing(name, disks_of(section.values), delete, force=force):
             if (state := section.values.pop("vmstate", None)) is not None:
                 free_volumes(host, [state])
-            file.remove_section(name)
-            for other in (file.current, *(file[each] for each in snapshots(file))):
-                if other.values.get("parent") == name:
-                    if "parent" in section.values:
-                        other.values["parent"] = section.values["parent"]
-                    else:
-                        del other.values["parent"]
-            _keep(file, vmid, _volumes_of([section]))
 
 
 def describe(host: Host, vmid: int, name: str, description: str) -> None:
     """Change what a snapshot says of itself."""
     with opened(host, vmid, None, skiplock=False) as file:
-        _existing(file, name).notes = description
-        write_config(host, vmid, file)
+        _history(host, vmid, file).describe(name, description)
 
 
 def disks_of(conf: Mapping[str, str]) -> dict[str, str]:
@@ -176,10 +132,8 @@ def failing() -> Iterator[None]:
         raise GuestError(str(err)) from err
 
 
-def _existing(file: GuestFile, name: str) -> KeyValues:
-    if name not in snapshots(file):
-        raise GuestError(f"snapshot '{name}' does not exist")
-    return file[name]
+def _history(host: Host, vmid: int, file: GuestFile) -> History:
+    return History(ConfigStore(host, vmid, "qemu"), file, volumes, STATE)
 
 
 def _writable_paths(conf: Mapping[str, str]) -> dict[str, str]:
@@ -254,48 +208,3 @@ def _thaw(host: Host, vmid: int, *, may_refuse: bool = False) -> None:
     except AgentError as err:
         if not (may_refuse and isinstance(err, AgentRefusedError)):
             host.out.warning(f"the guest may still be frozen, try 'qm guest cmd {vmid} fsfreeze-thaw': {err}")
-
-
-def _restore(file: GuestFile, vmid: int, name: str) -> None:
-    """Make the snapshot's configuration the current one."""
-    section, current = file[name].values, file.current.values
-    before = [GuestFile(file.to_text(), vmid).current, *([file[SECTION]] if SECTION in file else [])]
-    for key in [key for key in current if key != "lock"]:
-        del current[key]
-    for key, value in section.items():
-        if key not in _OWN:
-            current[key] = value
-    current["parent"] = name
-    if "vmgenid" in current:
-        current["vmgenid"] = str(uuid.uuid4())  # tells the guest that it has gone back in time
-    file.remove_section(SECTION)
-    _keep(file, vmid, _volumes_of(before))
-
-
-def _keep(file: GuestFile, vmid: int, gone: Iterable[str]) -> None:
-    """Volumes of the VM that nothing in its file names any more become unused ones."""
-    named = _volumes_of([file.current, *(file[each] for each in file)])
-    for volume in gone:
-        if volume not in named and guest_of(volume) == vmid:
-            file.current.values[free_unused(file.current.values)] = volume
-
-
-def _volumes_of(parts: Iterable[KeyValues]) -> list[str]:
-    return [*dict.fromkeys(volume for part in parts for _, volume in volumes(part.values))]
-
-
-@contextlib.contextmanager
-def _locked(
-    host: Host, vmid: int, file: GuestFile, lock: str, *, after_error: bool = False
-) -> Iterator[None]:
-    """The file says what goes on, as long as it does; ``after_error``: also when it has failed."""
-    file.current.values["lock"] = lock
-    write_config(host, vmid, file)
-    done = False
-    try:
-        yield
-        done = True
-    finally:
-        if done or not after_error:
-            del file.current.values["lock"]
-            write_config(host, vmid, file)
