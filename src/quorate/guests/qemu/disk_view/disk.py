@@ -12,8 +12,8 @@ import os
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final, NamedTuple, Protocol
 
-from quorate.guests.qemu.disk_view.libnbd import READS_AS_ZERO, NbdClient, NbdError
 from quorate.guests.qemu.disk_view.locks import ViewError
+from quorate.storage.libnbd import READS_AS_ZERO, NbdClient, NbdError
 
 CLUSTER: Final = 64 << 10
 """The unit of copy-before-write, of dirty bitmaps and of archives."""
@@ -84,7 +84,7 @@ class NbdDisk:
             self._trim(*done)
         except NbdError as err:
             self._check(err)  # it may know the cause
-            raise
+            raise ViewError(str(err)) from err
 
     def keep_only(self, ranges: Iterable[Range]) -> None:
         position = 0

@@ -15,7 +15,6 @@ from quorate.guests.qemu.disk_view.disk import CLUSTER, Disk, MemoryDisk, NbdDis
 from quorate.guests.qemu.disk_view.graph import DriveNode, Role, name_of
 from quorate.guests.qemu.disk_view.guardian import guarded
 from quorate.guests.qemu.disk_view.leftovers import remove_views
-from quorate.guests.qemu.disk_view.libnbd import DIRTY, NbdClient, NbdError
 from quorate.guests.qemu.disk_view.locks import Purpose, ViewError, graph_lock, socket_path
 from quorate.guests.qemu.disk_view.tpm_state import read_tpm_state
 from quorate.guests.qemu.drives import Drive
@@ -24,6 +23,7 @@ from quorate.guests.qemu.monitor import MonitorError
 from quorate.guests.qemu.run_state import reactivate_disks
 from quorate.guests.qemu.runtime import running_pid
 from quorate.node.host import Host
+from quorate.storage.libnbd import DIRTY, NbdClient, NbdError
 
 
 class RunningView:

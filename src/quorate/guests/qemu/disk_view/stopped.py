@@ -9,7 +9,6 @@ from quorate.guests.qemu import firmware
 from quorate.guests.qemu.configuration import is_locked
 from quorate.guests.qemu.disk_view.disk import Disk, NbdDisk
 from quorate.guests.qemu.disk_view.locks import Purpose, ViewError, open_purposes, stopped_marker
-from quorate.guests.qemu.disk_view.server import served
 from quorate.guests.qemu.drives import Drive, drive_of
 from quorate.guests.qemu.runtime import running_pid
 from quorate.guests.qemu.volumes import activate_volume, activated_template, deactivate_volumes
@@ -17,6 +16,7 @@ from quorate.guests.startup import is_true
 from quorate.node.host import Host
 from quorate.storage.location import BlockDevice, filename
 from quorate.storage.names import StorageError, parse_volume_id
+from quorate.storage.qemu_nbd import served
 from quorate.storage.storages import Storages
 
 

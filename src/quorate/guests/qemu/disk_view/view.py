@@ -18,12 +18,13 @@ from typing import Final, Protocol
 
 from quorate.guests.qemu.disk_view.disk import Disk, Range
 from quorate.guests.qemu.disk_view.graph import DriveNode
-from quorate.guests.qemu.disk_view.locks import Purpose, purpose_lock
+from quorate.guests.qemu.disk_view.locks import Purpose, ViewError, purpose_lock
 from quorate.guests.qemu.disk_view.running import RunningView
 from quorate.guests.qemu.disk_view.stopped import stopped_disks
 from quorate.guests.qemu.kept_monitor import KeptMonitor
 from quorate.guests.qemu.runtime import running_pid
 from quorate.node.host import Host
+from quorate.storage.libnbd import NbdError
 
 SCRATCH_DIRECTORY: Final = "/var/tmp"
 LOCK_TIMEOUT: Final = 90.0
@@ -62,7 +63,7 @@ def open_view(
     the guest from running until the view is closed, or only reads bitmaps, so no filters are needed.
     ``monitor``: the caller's connection, if it holds one; else QMP is free except during the view's methods.
     """
-    with ExitStack() as stack:
+    with _nbd_errors(), ExitStack() as stack:
         lock = stack.enter_context(purpose_lock(host.settings, vmid, purpose, LOCK_TIMEOUT))
         if running_pid(host.settings, vmid) is None:
             yield _StoppedView(stack.enter_context(stopped_disks(host, vmid, conf, keys, purpose)))
@@ -70,6 +71,14 @@ def open_view(
         view = RunningView(host, vmid, purpose, stack, monitor)
         view.prepare(conf, keys, lock, None if is_paused else scratch or _default_scratch(host))
         yield view
+
+
+@contextmanager
+def _nbd_errors() -> Iterator[None]:
+    try:
+        yield
+    except NbdError as err:
+        raise ViewError(str(err)) from err
 
 
 class _StoppedView:

@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Final
 
 from quorate.base.commands import CommandError, start
-from quorate.guests.qemu.disk_view.libnbd import NbdClient, NbdError
-from quorate.guests.qemu.disk_view.locks import ViewError
+from quorate.storage.libnbd import NbdClient, NbdError
+from quorate.storage.names import StorageError
 from quorate.storage.stall import has_exited, kill_process
 
 START_TIMEOUT: Final = 60.0
@@ -22,7 +22,7 @@ MAX_MESSAGE: Final = 4096
 
 @contextmanager
 def served(image: str, form: str, label: str, options: Sequence[str]) -> Iterator[NbdClient]:
-    """Serve an active image to one client, and close it in an orderly way afterwards. Raises ViewError.
+    """Serve an active image to one client, and close it in an orderly way afterwards. Raises StorageError.
 
     ``image``: as `location.filename` returns it. ``label``: names it in messages. ``options``: of
     ``qemu-nbd``, such as ``--read-only``. A writer must call `NbdClient.flush` itself.
@@ -30,10 +30,10 @@ def served(image: str, form: str, label: str, options: Sequence[str]) -> Iterato
     with ExitStack() as stack:
         errors = stack.enter_context(tempfile.TemporaryFile())
 
-        def failure(action: str, fallback: object) -> ViewError:
+        def failure(action: str, fallback: object) -> StorageError:
             errors.seek(0)
             reason = errors.read(MAX_MESSAGE).decode(errors="replace").strip()
-            return ViewError(f"unable to {action} {label}: {reason or fallback}")
+            return StorageError(f"unable to {action} {label}: {reason or fallback}")
 
         with tempfile.TemporaryDirectory(prefix="quorate-nbd-") as directory:
             path = Path(directory, "socket")

@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from quorate.base.foreign import Declarations
-from quorate.guests.qemu.disk_view.locks import ViewError
 from quorate.storage import stall
+from quorate.storage.names import StorageError
 
 SONAME: Final = "libnbd.so.0"
 ALLOCATION: Final = "base:allocation"
@@ -61,7 +61,7 @@ int64_t nbd_aio_block_status(struct nbd_handle *, uint64_t, uint64_t, extent_cal
 )
 
 
-class NbdError(ViewError):
+class NbdError(StorageError):
     """A request failed, or the connection was lost. ``errno``: as the server or libnbd reports it."""
 
     def __init__(self, text: str, number: int) -> None:
