@@ -25,11 +25,11 @@ def size_text(size: int) -> str:
     return str(size)
 
 
-def render_bytes(number: float) -> str:
-    """With one decimal, never rounded up to the next unit."""
+def render_bytes(number: float, decimals: int = 1) -> str:
+    """In powers of 1024, never rounded up to the next unit."""
     units = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
     place = 0
     while number >= 1024 and place < len(units) - 1:
         number /= 1024
         place += 1
-    return f"{number:.1f} {units[place]}"
+    return f"{number:.{decimals}f} {units[place]}"

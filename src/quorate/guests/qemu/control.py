@@ -88,12 +88,14 @@ def start(
     cpu: str | None = None,
     state: SavedState | None = None,
     unattended: bool = False,
+    paused: bool = False,
 ) -> None:
     """Start a VM with the changes that wait for it, or let it go on where it was suspended to disk.
 
     ``seconds``: how long QEMU may take; ``machine``, ``cpu``: others than its configuration says, this time;
     ``state``: with this memory, which a snapshot has; ``unattended``: for HA, which accepts a VM that is
-    running already, and prefers a start without ISO images or pending changes to none.
+    running already, and prefers a start without ISO images or pending changes to none;
+    ``paused``: the guest boots only after `resume`.
     """
     with config_lock(host, vmid):
         if unattended and vmid in active_vms(host.settings):
@@ -115,7 +117,7 @@ def start(
             if file.current.values.get("vmgenid") == "1":  # "generate one", as older versions stored it
                 file.current.values["vmgenid"] = str(uuid.uuid4())
                 write_config(host, vmid, file)
-        conf: Mapping[str, str] = file.current.values
+        conf: Mapping[str, str] = {**file.current.values, **({"freeze": "1"} if paused else {})}
         with hooks.starting(host, vmid, conf):
             if unattended and state is None:
                 conf = without_missing_isos(host, conf)
@@ -128,7 +130,7 @@ def start(
             else:
                 cloud_drive.write_if_missing(host, vmid, conf)
                 pid = _load(host, vmid, file, state)
-            announce(host, vmid, conf, "running")
+            announce(host, vmid, conf, "prelaunch" if paused else "running")
     syslog.syslog(syslog.LOG_INFO, f"VM {vmid} started with PID {pid}.")
 
 

@@ -188,20 +188,21 @@ def frozen(host: Host, vmid: int, conf: Mapping[str, str]) -> Iterator[None]:
         if freezes_file_systems(conf):
             try:
                 with AgentChannel(host.settings, vmid, connect_seconds=PING_SECONDS) as agent:
-                    stack.callback(_thaw, host, vmid)  # also if the freeze is interrupted
+                    stack.callback(thaw, host, vmid)  # also if the freeze is interrupted
                     agent.execute("guest-fsfreeze-freeze", seconds=FREEZE_SECONDS)
             except AgentRefusedError as err:
                 host.out.warning(f"the guest's file systems are not frozen: {err.reason}")
                 stack.pop_all()
                 # The agent also refuses while a killed task has left the guest frozen.
-                stack.callback(_thaw, host, vmid, may_refuse=True)
+                stack.callback(thaw, host, vmid, may_refuse=True)
             except AgentError as err:
                 text = "the guest's file systems are not frozen, its agent does not respond"
                 host.out.warning(f"{text}: {err}")
         yield
 
 
-def _thaw(host: Host, vmid: int, *, may_refuse: bool = False) -> None:
+def thaw(host: Host, vmid: int, *, may_refuse: bool = False) -> None:
+    """Thaw the guest's file systems; a failure is a warning. ``may_refuse``: they may not be frozen."""
     try:
         with AgentChannel(host.settings, vmid, connect_seconds=THAW_SECONDS) as agent:
             agent.execute("guest-fsfreeze-thaw", seconds=THAW_SECONDS)

@@ -1,0 +1,125 @@
+"""Freezes, pauses or restarts a VM for the cut of a backup, and undoes that even after a kill.
+
+Each step is recorded in a runtime file before it is taken.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from enum import StrEnum
+from typing import Final
+
+from quorate.backup.source import BackupError, Log
+from quorate.guests.qemu import control
+from quorate.guests.qemu.guest_agent import freezes_file_systems
+from quorate.guests.qemu.monitor import FLUSH_SECONDS, state_of
+from quorate.guests.qemu.runtime import RuntimeFiles, running_pid, wait_for_end
+from quorate.guests.qemu.snapshots import FREEZE_SECONDS, frozen, thaw
+from quorate.node.host import Host
+
+RECORD: Final = "backup"
+"""Suffix of the runtime file."""
+VERSION: Final = 1
+GRACE: Final = 2 * FLUSH_SECONDS
+"""Seconds after a step's own timeout. Later, the administrator may have chosen the VM's run state."""
+
+
+class Step(StrEnum):
+    FREEZE = "freeze"
+    PAUSE = "pause"
+    RESTART = "restart"
+
+
+class RunState:
+    """Of one VM. Methods raise GuestError, MonitorError or BackupError."""
+
+    def __init__(self, host: Host, vmid: int, log: Log) -> None:
+        self._host, self._vmid, self._log = host, vmid, log
+        self._files = RuntimeFiles(host.settings, vmid)
+
+    @contextmanager
+    def frozen(self, conf: Mapping[str, str]) -> Iterator[None]:
+        """Keep the guest's file systems frozen, if it has an agent. A failure is a warning."""
+        if not freezes_file_systems(conf):
+            yield
+            return
+        self._record(Step.FREEZE, FREEZE_SECONDS)
+        try:
+            self._log.info("issuing guest-agent 'fs-freeze' command")
+            with frozen(self._host, self._vmid, conf):
+                yield
+            self._log.info("issuing guest-agent 'fs-thaw' command")  # a slow log must not delay it
+        finally:
+            self._files.path(RECORD).unlink(missing_ok=True)
+
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        """Keep the guest paused."""
+        self._log.info("suspending guest")
+        with self._undoing(Step.PAUSE, FLUSH_SECONDS):
+            control.suspend(self._host, self._vmid, skiplock=True)
+            yield
+
+    @contextmanager
+    def restarted(self, timeout: int) -> Iterator[None]:
+        """Shut the guest down, and keep it from booting in its new QEMU until the block ends."""
+        self._log.info("stopping virtual guest")
+        with self._undoing(Step.RESTART, timeout):
+            control.shut_down(self._host, self._vmid, seconds=timeout, skiplock=True)
+            control.start(self._host, self._vmid, skiplock=True, paused=True)
+            yield
+
+    def undo(self) -> None:
+        """Let the guest run again if a step is recorded. Idempotent."""
+        try:
+            record = json.loads(self._files.path(RECORD).read_text())
+        except FileNotFoundError:
+            return
+        remaining = record["deadline"] - self._host.clock.monotonic()
+        try:
+            if record["version"] == VERSION and remaining > -GRACE:
+                self._undo(Step(record["step"]), record["pid"], max(remaining, 0))
+        finally:
+            self._files.path(RECORD).unlink(missing_ok=True)
+
+    def _undo(self, step: Step, old_pid: int, timeout: float) -> None:
+        host, vmid = self._host, self._vmid
+        is_same = running_pid(host.settings, vmid) == old_pid
+        if step is Step.FREEZE:
+            if is_same:
+                thaw(host, vmid, may_refuse=True)
+        elif step is Step.PAUSE:
+            if is_same and state_of(host.settings, vmid) == "paused":
+                control.resume(host, vmid, skiplock=True)
+        else:
+            if is_same and not wait_for_end(old_pid, timeout):
+                if state_of(host.settings, vmid) != "shutdown":
+                    self._log.warning(f"if VM {vmid} still shuts down, it stays off: start it then")
+                    return
+                control.stop(host, vmid, skiplock=True)
+            if running_pid(host.settings, vmid) is None:
+                control.start(host, vmid, skiplock=True)
+            elif state_of(host.settings, vmid) == "prelaunch":
+                control.resume(host, vmid, skiplock=True)
+
+    @contextmanager
+    def _undoing(self, step: Step, timeout: float) -> Iterator[None]:
+        started = self._host.clock.monotonic()
+        self._record(step, timeout)
+        try:
+            yield
+        finally:
+            self.undo()
+        self._log.info(f"guest is online again after {self._host.clock.monotonic() - started:.0f} seconds")
+
+    def _record(self, step: Step, timeout: float) -> None:
+        pid, deadline = running_pid(self._host.settings, self._vmid), self._host.clock.monotonic() + timeout
+        if pid is None:
+            raise BackupError(f"VM {self._vmid} was stopped meanwhile")
+        record = {"version": VERSION, "step": step, "pid": pid, "deadline": deadline}
+        try:
+            self._files.write(RECORD, json.dumps(record))
+        except OSError as err:
+            raise BackupError(f"unable to write '{self._files.path(RECORD)}': {err.strerror}") from err
