@@ -34,7 +34,9 @@ def host(api, monkeypatch):
     (api.settings.mountpoint / "storage.cfg").write_text(STORAGES)
     members = {name: Member(number, online=True) for number, name in enumerate(("n1", "n2", "n3"), 1)}
     monkeypatch.setattr(Cfs, "members", lambda _: Members("n1", 1, members, "lab", quorate=True))
-    monkeypatch.setattr(source, "Tunnel", lambda *_: pytest.fail("contacted another node"))
+    for module in ("source", "outgoing"):
+        tunnel = f"quorate.guests.migration.{module}.Tunnel"
+        monkeypatch.setattr(tunnel, lambda *_, **__: pytest.fail("contacted another node"))
     return Host(settings=api.settings, node="n1", clock=passing())
 
 

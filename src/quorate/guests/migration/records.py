@@ -21,6 +21,8 @@ class Record:
     """Kept on the node's own disk, in one file a guest."""
 
     vmid: int
+    kind: str = "qemu"
+    """Of the guest. Records without it are from versions that migrated only VMs."""
 
     @classmethod
     def path(cls, settings: Settings, vmid: int) -> Path:
@@ -87,6 +89,8 @@ class Outgoing(Record):
     local: list[str] = field(default_factory=list)
     """Volumes that are freed here once the guest is gone."""
     may_have_moved: bool = False
+    original_text: str | None = None
+    """Of a container: its config before it got the names of the target's volumes."""
 
 
 @dataclass(kw_only=True)
@@ -99,6 +103,8 @@ class Arriving(Record):
     stage: int = Stage.NONE
     before: list[str] = field(default_factory=list)
     """Volumes with the guest's number that were here already."""
+    is_sealed: bool = False
+    """Of a container: its volumes are complete, flushed and unmounted."""
 
 
 def recorded(kind: type[Record], settings: Settings) -> list[int]:

@@ -2,37 +2,36 @@
 
 from __future__ import annotations
 
-import errno
-from collections.abc import Callable
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any
 
-from quorate.cfs.client import CfsError
-from quorate.config.guest import path_of
-from quorate.guests import recovery_notes
 from quorate.guests.migration.copy import copy_disk
 from quorate.guests.migration.disks import Plan, entries_of, rename_volumes, restore_entries, target_of
 from quorate.guests.migration.edges import KeptMonitor, failing, nbd_socket, release_volumes, remove_sockets
 from quorate.guests.migration.hardware import Hardware, check_hardware, check_layout
 from quorate.guests.migration.memory import Limits
+from quorate.guests.migration.outgoing import (
+    DECISION_SECONDS as DECISION_SECONDS,
+    STORAGE_SECONDS,
+    OutgoingMigration,
+    RemoteTarget,
+    Say,
+    SourceNode,
+)
 from quorate.guests.migration.preflight import VolumePlan
 from quorate.guests.migration.processors import own_flags, refusal, with_flags
 from quorate.guests.migration.protocol import (
-    Answer,
-    CleanupError,
     MigrationError,
     Place,
-    UndecidedError,
-    UnreachableError,
 )
 from quorate.guests.migration.records import Outgoing
 from quorate.guests.migration.shared_copies import free_shared_copies
 from quorate.guests.migration.target import EXTENSIONS, Start
 from quorate.guests.migration.tls import add_credentials, client_options
 from quorate.guests.migration.transfer import cancel, mirror, proceed, send_memory, wait_until_cancelled
-from quorate.guests.migration.tunnel import ANSWER_SECONDS, Tunnel
-from quorate.guests.qemu.configuration import check_lock, config_lock, owner_of, read_config, write_config
+from quorate.guests.migration.tunnel import Tunnel
+from quorate.guests.qemu.configuration import config_lock, read_config, write_config
 from quorate.guests.qemu.control import end_process
 from quorate.guests.qemu.hardware.nics import RUNNING_MTUS
 from quorate.guests.qemu.image_locks import inherited_locks
@@ -44,16 +43,6 @@ from quorate.node.host import ClusterError, Host
 from quorate.storage.directory import BLOCK
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
-
-DECISION_SECONDS: Final = 600.0
-"""How long it may take to find out whose the guest is: both copies stand still meanwhile."""
-POLL_SECONDS: Final = 0.5
-STORAGE_SECONDS: Final = 360.0
-"""How long the target may be silent while it allocates or flushes disks; its own limit is shorter."""
-UNTOUCHED: Final = (errno.EACCES, errno.EROFS, errno.ENOENT)
-"""Of a move: the file system refused it before it asked the cluster."""
-
-Say = Callable[[str], None]
 
 
 @dataclass(kw_only=True)
@@ -75,66 +64,30 @@ class Way:
     """Of a running guest."""
 
 
-class Journey:
+class Journey(OutgoingMigration):
     """One migration as its source sees it: this node (`Source`) and the target (`Target`)."""
 
     def __init__(
         self, host: Host, record: Outgoing, way: Way, say: Say, patience: float = DECISION_SECONDS
     ) -> None:
-        """``patience``: seconds that the decision about the guest's place may take."""
-        self.patience = patience
-        self.host, self.record, self.way, self.say = host, record, way, say
-        self.may_have_moved = record.may_have_moved
-        """The guest's file, by this process or by the one that left the record."""
-        self.shielded = False
-        self.tunnel: Tunnel | None = None
+        super().__init__(host, record, say, patience)
+        self.way = way
         self.renamed: dict[str, str] = {}
         self.sizes: dict[str, int] = {}
         """Of the volumes on the target, by their names here."""
-        self.is_dropped = False
-        """The target has confirmed that it no longer uses its copies."""
         self.features: list[str] = []
         """Extensions of the protocol that the target knows."""
         self.started: dict[str, Any] = {}
-        self.deadline: float | None = None
-        self.arrived: float | None = None
-        """When the target had all of the memory."""
-
-    def check(self) -> None:
-        """Raises UnreachableError when the target is gone."""
-        if self.tunnel is not None:
-            self.tunnel.check()
-
-    def wait(self, for_what: str) -> None:
-        """A moment, as long as the decision may take. Raises UndecidedError."""
-        now = self.host.clock.monotonic()
-        self.deadline = self.deadline or now + self.patience
-        if now >= self.deadline:
-            vmid, target = self.record.vmid, self.record.target
-            raise UndecidedError(
-                f"{for_what} for {self.patience:g} s: VM {vmid} belongs to the node in whose directory"
-                f" /etc/pve has its file, and stands still until '{target}' and this node see it. Both settle"
-                " it by themselves at their next start, or with 'qm migrate' of it"
-            )
-        self.host.clock.sleep(POLL_SECONDS)
 
 
-class Here:
+class Here(SourceNode):
     """This node, for `migrate` and `settle`."""
 
-    def __init__(self, journey: Journey) -> None:
-        self._journey = journey
-        self._host, self._vmid = journey.host, journey.record.vmid
-        self._qmp = KeptMonitor(self._host, self._vmid)
+    _journey: Journey
 
-    def lock(self) -> None:
-        journey = self._journey
-        with failing(), config_lock(self._host, self._vmid):
-            file = read_config(self._host, self._vmid)
-            check_lock(file)
-            journey.record.save(self._host.settings)
-            file.current.values["lock"] = "migrate"
-            write_config(self._host, self._vmid, file)
+    def __init__(self, journey: Journey) -> None:
+        super().__init__(journey)
+        self._qmp = KeptMonitor(self._host, self._vmid)
 
     def copy_disks(self) -> None:
         journey = self._journey
@@ -205,44 +158,6 @@ class Here:
             )
         journey.arrived = self._host.clock.monotonic()
 
-    def shield(self) -> None:
-        self._journey.shielded = True
-
-    def move_file(self) -> None:
-        journey, record = self._journey, self._journey.record
-        self._expect_move()
-        journey.may_have_moved = True
-        root = self._host.cfs.root
-        source, target = (path_of(node, "qemu", self._vmid) for node in (self._host.node, record.target))
-        try:
-            if record.running:
-                RuntimeFiles(self._host.settings, self._vmid).standby.touch()
-            (root / source).rename(root / target)
-        except OSError as err:
-            if err.errno in UNTOUCHED:
-                journey.may_have_moved = record.may_have_moved = False
-                record.save(self._host.settings)
-            raise MigrationError(
-                f"failed to move config file to node '{record.target}': {err.strerror}"
-            ) from err
-
-    def has_not_moved(self) -> bool:
-        return not self._journey.may_have_moved
-
-    def place(self) -> Place:
-        while True:
-            if self._host.cfs.quorate():
-                with suppress(CfsError):
-                    owner = owner_of(self._host, self._vmid)
-                    # After the owner, since a recovery writes its note first. The guest may have run on
-                    # the target, even if its config is here again.
-                    if recovery_notes.is_outdated(self._host.cfs, self._vmid, self._host.node):
-                        return Place.OTHER
-                    if owner == self._host.node:
-                        return Place.SOURCE
-                    return Place.TARGET if owner == self._journey.record.target else Place.OTHER
-            self._journey.wait("this node has had no quorum")
-
     def cancel(self) -> None:
         if self._is_running():
             try:
@@ -269,8 +184,7 @@ class Here:
 
     def unlock(self) -> None:
         self._qmp.close()
-        while not self._host.cfs.quorate():
-            self._journey.wait("the guest runs on here, but stays locked: this node has had no quorum")
+        self._wait_for_quorum()
         with failing(), config_lock(self._host, self._vmid):
             file = read_config(self._host, self._vmid)
             if file.current.values.get("lock") == "migrate":
@@ -311,12 +225,9 @@ class Here:
         """Leave the monitor to others."""
         self._qmp.close()
 
-    def _expect_move(self) -> None:
-        """Whoever finds the record from now on has to look where the guest's file is."""
-        record = self._journey.record
-        if not record.may_have_moved:
-            record.may_have_moved = True
-            record.save(self._host.settings)
+    def _before_move(self) -> None:
+        if self._journey.record.running:
+            RuntimeFiles(self._host.settings, self._vmid).standby.touch()
 
     def _copies(self) -> set[str]:
         """Return the volumes that were created for the target."""
@@ -346,11 +257,10 @@ class Here:
         return running_pid(self._host.settings, self._vmid) is not None
 
 
-class There:
+class There(RemoteTarget):
     """The target, through a tunnel that is opened again for what must be said."""
 
-    def __init__(self, journey: Journey) -> None:
-        self._journey = journey
+    _journey: Journey
 
     def receive(self) -> None:
         journey, record = self._journey, self._journey.record
@@ -460,67 +370,6 @@ class There:
             if name not in EXTENSIONS or name in journey.features
         }
         journey.started = self._ask("start", seconds=STORAGE_SECONDS, wanted=values)
-
-    def hold(self) -> None:
-        self._ask("hold")
-
-    def resume(self) -> Answer:
-        while True:
-            try:
-                found = self._ask("resume", again=True)
-                answer = Answer(found["answer"])
-                if answer is Answer.NOT_MINE:
-                    self._journey.wait("the target has not seen the guest's file")
-                elif self._journey.arrived is not None and found["ago"] is not None:
-                    took = self._journey.host.clock.monotonic() - self._journey.arrived - found["ago"]
-                    self._journey.say(f"switch-over after the memory's arrival: {took * 1000:.0f} ms")
-                return answer
-            except UnreachableError:
-                self._journey.wait(f"node '{self._journey.record.target}' has not answered")
-                if self._has_lost_guest():
-                    return Answer.NOT_MINE
-
-    def _has_lost_guest(self) -> bool:
-        """Return whether the config has left the target, as when HA recovers the guest from it."""
-        record = self._journey.record
-        try:
-            return owner_of(self._journey.host, record.vmid) != record.target
-        except CfsError:
-            return False
-
-    def drop(self) -> None:
-        left = self._ask("drop", again=True)
-        if left is not None:
-            target = self._journey.record.target
-            self._journey.host.out.warning(
-                f"node '{target}' has not removed its copy yet, and retries: {left}"
-            )
-            raise CleanupError(left)
-        self._journey.is_dropped = True
-
-    def close(self) -> None:
-        if self._journey.tunnel is not None:
-            self._journey.tunnel.close()
-            self._journey.tunnel = None
-
-    def _ask(
-        self, order: str, *, again: bool = False, seconds: float = ANSWER_SECONDS, **values: object
-    ) -> Any:
-        """``again``: over a new connection, if the old one is broken."""
-        journey = self._journey
-        try:
-            if journey.tunnel is not None:
-                return journey.tunnel.ask(order, values, seconds)
-        except UnreachableError:
-            self.close()
-            if not again:
-                raise
-        if not again:
-            raise UnreachableError("the connection to the target was lost")
-        journey.tunnel = Tunnel(
-            journey.host, journey.record.target, journey.record.address, journey.record.vmid
-        )
-        return journey.tunnel.ask(order, values, seconds)
 
 
 def vars_of(wanted: Start) -> dict[str, object]:

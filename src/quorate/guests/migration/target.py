@@ -9,21 +9,18 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from quorate.cfs.client import CfsError
-from quorate.config.guest import path_of
 from quorate.guests import recovery_notes
-from quorate.guests.migration.disks import disks_of, local_storages, storages_of
+from quorate.guests.migration.arrival import TargetNode
+from quorate.guests.migration.disks import disks_of, storages_of
 from quorate.guests.migration.edges import KeptMonitor, failing, release_volumes, remove_sockets
 from quorate.guests.migration.exports import NO_PORT, PORTS as PORTS, Exports, block_nodes as block_nodes
-from quorate.guests.migration.incoming import Stage
 from quorate.guests.migration.memory import capabilities, parameters_of_target
-from quorate.guests.migration.protocol import MigrationError, Place
-from quorate.guests.migration.records import Arriving, Outgoing
+from quorate.guests.migration.protocol import MigrationError
+from quorate.guests.migration.records import Outgoing
 from quorate.guests.migration.tls import add_credentials
-from quorate.guests.power import GuestError
 from quorate.guests.qemu import firmware, hooks
 from quorate.guests.qemu.announce import announce
-from quorate.guests.qemu.configuration import config_lock, owner_of, read_config, write_config
+from quorate.guests.qemu.configuration import config_lock, read_config, write_config
 from quorate.guests.qemu.drives import Drive
 from quorate.guests.qemu.launch import launch
 from quorate.guests.qemu.mirror_target import close_targets, size_limit_arguments
@@ -32,7 +29,7 @@ from quorate.guests.qemu.runtime import RuntimeFiles, running_pid, send_signal, 
 from quorate.guests.qemu.volumes import free_volumes
 from quorate.guests.qemu.whereabouts import tell
 from quorate.node.host import Host
-from quorate.storage.names import StorageError, guest_of
+from quorate.storage.names import guest_of
 from quorate.storage.storages import Storages
 
 LOADED_SECONDS: Final = 60.0
@@ -67,51 +64,22 @@ class Start:
     """By key: what the guest sees of a volume that is larger. A target that lists it has storage drivers."""
 
 
-class Destination:
+class Destination(TargetNode):
     """This node, for `Incoming`. Everything raises MigrationError."""
 
+    kind = "qemu"
+
     def __init__(self, host: Host, vmid: int) -> None:
-        self._host = host
-        self._vmid = vmid
+        super().__init__(host, vmid)
         self._qmp = KeptMonitor(host, vmid)
         self._exports = Exports(host, vmid, self._qmp)
-        self._record = Arriving.load(host.settings, vmid)
         self._capabilities: list[str] = []
         self.wanted: Start | None = None
         self.started: dict[str, Any] = {}
         """What the source needs to know once the process waits."""
-        self.resumed: float | None = None
-        """When the guest went on here."""
 
-    @property
-    def running(self) -> bool:
-        return self._record is not None and self._record.running
-
-    @property
-    def source(self) -> str | None:
-        return self._record.source if self._record is not None else None
-
-    def expect(self, source: str, *, running: bool, was_paused: bool) -> None:
-        """Who comes; written down with the first stage."""
-        if running_pid(self._host.settings, self._vmid) is not None:
-            raise MigrationError(f"VM {self._vmid} already running")
-        if self._record is None:
-            self._record = Arriving(vmid=self._vmid, source=source, running=running, was_paused=was_paused)
-
-    def stage(self) -> Stage:
-        return Stage(self._record.stage) if self._record is not None else Stage.NONE
-
-    def record(self, stage: Stage, *, durable: bool = True) -> None:
-        record = self._known
-        if stage is Stage.RECEIVING:
-            record.before = self._disks()
-        record.stage = stage
-        record.update(self._host.settings, durable=durable)
-
-    def forget(self) -> None:
-        if self._record is not None:
-            self._record.remove(self._host.settings)
-        self._record = None
+    def has_process(self) -> bool:
+        return running_pid(self._host.settings, self._vmid) is not None
 
     def start(self) -> None:
         host, vmid, wanted = self._host, self._vmid, self.wanted
@@ -155,37 +123,6 @@ class Destination:
                 return state in ARRIVED
             self._host.clock.sleep(POLL_SECONDS)
         return False
-
-    def place(self) -> Place | None:
-        if not self._host.cfs.quorate():
-            return None
-        try:
-            owner = owner_of(self._host, self._vmid)
-        except CfsError:
-            return None
-        if owner == self._host.node:
-            return Place.TARGET
-        return Place.SOURCE if owner is not None and owner == self.source else Place.OTHER
-
-    def is_locked(self) -> bool:
-        with failing():
-            file = read_config(self._host, self._vmid, self._known.source)
-        return file.current.values.get("lock") == "migrate"
-
-    def is_taken_over(self) -> bool:
-        try:
-            file = read_config(self._host, self._vmid)
-        except GuestError:
-            return False
-        return file.current.values.get("lock") != "migrate"
-
-    def give_back(self) -> None:
-        root = self._host.cfs.root
-        here, there = (path_of(node, "qemu", self._vmid) for node in (self._host.node, self._known.source))
-        try:
-            (root / here).rename(root / there)
-        except OSError as err:
-            raise MigrationError(f"failed to move config file back: {err.strerror}") from err
 
     def cont(self) -> bool:
         if running_pid(self._host.settings, self._vmid) is None:
@@ -246,49 +183,8 @@ class Destination:
     def check_disks(self) -> None:
         with failing():
             file = read_config(self._host, self._vmid)
-        storages, missing = Storages(self._host), []
-        for disk in disks_of(file, storages_of(self._host)):
-            if not disk.shared and guest_of(disk.file) == self._vmid:
-                try:
-                    storages.info(disk.file)
-                except StorageError:
-                    missing.append(disk.file)
-        if missing:
-            raise MigrationError(
-                f"VM {self._vmid} did not arrive on node '{self._host.node}': its file was moved there by"
-                f" hand, without {', '.join(missing)}. Move it back to the node that has these disks"
-            )
-
-    def free_disks(self) -> None:
-        storages, before = Storages(self._host), self._known.before
-        with failing():
-            for volume in self._disks():
-                storage, _, name = volume.partition(":")
-                if volume in before or f"{storage}:" in before:
-                    continue  # of a storage that was not there, nobody knows what it had
-                if name:
-                    storages.free(volume)
-                else:
-                    storages.activate(storage)  # says why it cannot be used any more
-
-    @property
-    def _known(self) -> Arriving:
-        if self._record is None:
-            raise MigrationError("there is no migration to this node")
-        return self._record
-
-    def _disks(self) -> list[str]:
-        """The guest's on storages that are this node's alone; ``NAME:`` for one that cannot be used now."""
-        storages, found = Storages(self._host), []
-        with failing():
-            names = local_storages(self._host)
-        for name in names:
-            try:
-                volumes = storages.volumes(name, content="images", vmid=self._vmid)
-                found += [str(volume["volid"]) for volume in volumes]
-            except StorageError:
-                found.append(f"{name}:")
-        return found
+        local = (disk.file for disk in disks_of(file, storages_of(self._host)) if not disk.shared)
+        self._require_volumes(volume for volume in local if guest_of(volume) == self._vmid)
 
     def _launch(self, conf: dict[str, str], wanted: Start) -> None:
         """Start QEMU so that the guest sees the same disk sizes as on the source."""

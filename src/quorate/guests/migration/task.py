@@ -22,6 +22,7 @@ from quorate.guests.migration.edges import failing
 from quorate.guests.migration.hardware import running_hardware
 from quorate.guests.migration.leftovers import discard_outdated
 from quorate.guests.migration.memory import allowed_speed, limits
+from quorate.guests.migration.outgoing import OutgoingMigration, Say
 from quorate.guests.migration.preflight import plan_volumes
 from quorate.guests.migration.processors import running_model
 from quorate.guests.migration.protocol import MigrationError, Phase, Place, migrate, settle
@@ -46,6 +47,7 @@ SLICE: Final = 0.5
 """A request to stop is heard after this at the latest."""
 
 Begin = Callable[[Phase], None]
+Supervise = Callable[[OutgoingMigration], AbstractContextManager[None]]
 
 
 Wishes = MigrationOptions
@@ -53,32 +55,52 @@ Wishes = MigrationOptions
 
 
 def run(host: Host, vmid: int, wishes: Wishes, begin: Begin) -> None:
-    """Migrate, and say how it went. Raises MigrationError with the task's last line."""
-    started = host.clock.monotonic()
-    interrupts = _Interrupts()
-    host = replace(host, clock=replace(host.clock, sleep=interrupts.sleeper(host.clock.sleep)))
-    say = _Log(host).line
-    try:
-        with migration_lock(host, vmid), interrupts.heard():
-            settle_record(host, vmid, say)
+    """Migrate a VM, and log how it went. Raises MigrationError with the task's last line."""
+    with logged(host) as say:
+        with supervised(host, vmid, say) as (host, supervise):
             journey = _prepare(host, vmid, wishes, say)
-            interrupts.journey = journey
             with failing():
                 trim = journey.way.plan.mirrored and trims_copied_disks(
                     read_config(host, vmid).current.values
                 )
-            with _watched(host, vmid, say):
+            with supervise(journey):
                 _go(journey, begin)
+        if trim:
+            record = journey.record
+            trim_there(host, vmid, record.target, record.address, paused=record.was_paused, log=say)
+
+
+@contextmanager
+def logged(host: Host) -> Iterator[Say]:
+    """Yield the function that logs a migration's lines, and end the log with its result and duration."""
+    started, say = host.clock.monotonic(), _Log(host).line
+    try:
+        yield say
     except MigrationError as err:
         for text in str(err).splitlines():
             say(f"ERROR: {text}")
         lasted = _duration(host.clock.monotonic() - started)
         say(f"ERROR: migration aborted (duration {lasted}): {str(err).splitlines()[-1]}")
         raise MigrationError(f"migration aborted: {str(err).splitlines()[0]}") from err
-    if trim:
-        record = journey.record
-        trim_there(host, vmid, record.target, record.address, paused=record.was_paused, log=say)
     say(f"migration finished successfully (duration {_duration(host.clock.monotonic() - started)})")
+
+
+@contextmanager
+def supervised(host: Host, vmid: int, say: Say) -> Iterator[tuple[Host, Supervise]]:
+    """Hold the migration lock, and resolve an earlier migration of the guest first.
+
+    Yields a host whose waits notice a request to stop, and the context in which to run the protocol.
+    """
+    interrupts = _Interrupts()
+    host = replace(host, clock=replace(host.clock, sleep=interrupts.sleeper(host.clock.sleep)))
+
+    def supervise(journey: OutgoingMigration) -> AbstractContextManager[None]:
+        interrupts.journey = journey
+        return _watched(host, vmid, say)
+
+    with migration_lock(host, vmid), interrupts.heard():
+        settle_record(host, vmid, say)
+        yield host, supervise
 
 
 def settle_record(
@@ -215,7 +237,7 @@ class _Interrupts:
     """Requests to stop, which are heard where we wait, until it is too late for them."""
 
     def __init__(self) -> None:
-        self.journey: Journey | None = None
+        self.journey: OutgoingMigration | None = None
         self._came = False
 
     @contextmanager

@@ -44,15 +44,22 @@ class Tunnel:
     """One connection. Everything raises UnreachableError when it breaks."""
 
     def __init__(
-        self, host: Host, node: str, address: str, vmid: int, forwards: Sequence[tuple[str, str]] = ()
+        self,
+        host: Host,
+        node: str,
+        address: str,
+        vmid: int,
+        forwards: Sequence[tuple[str, str]] = (),
+        *,
+        tool: str = "qm",
     ) -> None:
-        """``forwards``: sockets here that lead to sockets there."""
+        """``forwards``: sockets here that lead to sockets there. ``tool``: serves the other end."""
         self._host, self._node = host, node
         command = member_command(host, node, address)
         options = [*ALIVE, "-o", "ExitOnForwardFailure=yes", "-o", "StreamLocalBindUnlink=yes"]
         for local, remote in forwards:
             options += ["-L", f"{local}:{remote}"]
-        words = [*WITH_US, *command[:-1], *options, command[-1], "qm", "mtunnel", str(vmid)]
+        words = [*WITH_US, *command[:-1], *options, command[-1], tool, "mtunnel", str(vmid)]
         self._errors: deque[str] = deque(maxlen=MAX_NOISE)
         try:
             self._process = start(
