@@ -6,7 +6,8 @@ from quorate.cfs.client import Cfs, Member, Members
 from quorate.config.guest import GuestFile
 from quorate.config.storage import parse_storages
 from quorate.guests import recovery_notes
-from quorate.guests.migration import leftovers, server, source
+from quorate.guests.migration import leftovers, source
+from quorate.guests.migration.agent import Agent
 from quorate.guests.migration.blockers import node_blockers
 from quorate.guests.migration.incoming import Incoming, Stage
 from quorate.guests.migration.protocol import Answer, Place
@@ -158,7 +159,7 @@ def test_incoming_migration_discards_an_old_record_first(host):
     put(host, "n2", "lock: migrate\n")
     disk = local_disk(host)
     outgoing(host, may_have_moved=True)
-    server._Agent(host, 100).receive("n2", running=True, was_paused=False)
+    Agent(host, 100, Destination(host, 100)).receive("n2", running=True, was_paused=False)
     assert Outgoing.load(host.settings, 100) is None
     assert (disk.exists(), Arriving.load(host.settings, 100).before) == (True, [LOCAL])
 
