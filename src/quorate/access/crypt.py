@@ -20,10 +20,10 @@ class CryptError(Exception):
     """The system's crypt(3) is missing or refused the hash; the text never holds a password."""
 
 
-def hash_password(password: str) -> str:
-    """SHA-256 crypt with a fresh salt of 8 characters."""
+def hash_password(password: str, *, sha512: bool = False) -> str:
+    """SHA-256 or SHA-512 crypt with a fresh salt of 8 characters."""
     salt = "".join(secrets.choice(_SALT_CHARACTERS) for _ in range(_SALT_LENGTH))
-    return _crypt(password, f"$5${salt}$")
+    return _crypt(password, f"${6 if sha512 else 5}${salt}$")
 
 
 def check_password(password: str, stored: str) -> bool:

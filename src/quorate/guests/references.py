@@ -17,7 +17,7 @@ from quorate.schema.formats import split_list
 _HA_TYPES: Final = ("vm", "ct")
 
 
-def check_unreferenced(host: Host, vmid: int) -> None:
+def check_unreferenced(host: Host, vmid: int, label: str = "VM") -> None:
     """Raises GuestError for what would go on looking for the guest."""
     for section in _sections(host, replication.FILE):
         if section.partition("-")[0] == str(vmid):
@@ -25,12 +25,14 @@ def check_unreferenced(host: Host, vmid: int) -> None:
                 f"There is a replication job '{section}' for guest '{vmid}' - Please remove that first."
             )
     if _is_managed(host, vmid):
-        raise GuestError(f"unable to remove VM {vmid} - used in HA resources and purge parameter not set.")
+        raise GuestError(
+            f"unable to remove {label} {vmid} - used in HA resources and purge parameter not set."
+        )
 
 
-def purge(host: Host, vmid: int) -> None:
+def purge(host: Host, vmid: int, label: str = "VM") -> None:
     """Take the guest out of all of them. Raises CfsError or HaError."""
-    host.out.line(f"purging VM {vmid} from related configurations..")
+    host.out.line(f"purging {label} {vmid} from related configurations..")
     _change(host, replication.FILE, lambda file: _remove_jobs(file, vmid))
     if host.cfs.exists(ha.RESOURCES_FILE) or host.cfs.exists(ha.RULES_FILE):
         for kind in _HA_TYPES:

@@ -5,28 +5,21 @@ No message quotes a key or a password.
 
 from __future__ import annotations
 
-import base64
 import re
 from collections.abc import Iterator, Mapping
 from typing import Final
 
 from quorate.guests.qemu.cloud_init import PASSWORD_HASH, is_windows, kind_of, ssh_keys
+from quorate.guests.ssh_keys import PRIVATE_KEY, check_public_keys
 
 CHECKED_KEYS: Final = ("citype", "sshkeys")
 PRIVATE_KEY_STORED: Final = "a private key is stored: set the public key instead, and replace that key pair"
-
-_KEY_TYPE: Final = r"(?:ssh|ecdsa|sk)-[\w@.-]+"
-_KEY_OPTIONS: Final = r'(?:[^\s"]|"(?:[^"\\]|\\.)*+")++'
-_PUBLIC_KEY: Final = re.compile(
-    rf"(?:{_KEY_OPTIONS}[ \t]+)??(?P<type>{_KEY_TYPE})[ \t]+(?P<blob>[A-Za-z0-9+/=]+)(?:[ \t].*)?"
-)
-_PRIVATE_KEY: Final = re.compile(r"PRIVATE KEY( BLOCK)?-----|SSH2 ENCRYPTED PRIVATE KEY|PuTTY-User-Key-File")
 
 
 def check_value(key: str, value: str) -> None:
     """Raise ValueError if the stored form of a cloud-init option cannot work."""
     if key == "sshkeys":
-        _check_ssh_keys(ssh_keys({key: value}))
+        check_public_keys(ssh_keys({key: value}))
     elif key == "citype":
         kind_of({key: value})
 
@@ -52,37 +45,4 @@ def stored_problems(conf: Mapping[str, str]) -> Iterator[str]:
 
 def has_private_key(conf: Mapping[str, str]) -> bool:
     """Return whether ``sshkeys`` contains a private key."""
-    return any(_PRIVATE_KEY.search(line) for line in ssh_keys(conf))
-
-
-def _check_ssh_keys(lines: list[str]) -> None:
-    if any(_PRIVATE_KEY.search(line) for line in lines):
-        raise ValueError("this is a private key: give the public key, which is in the file ending in .pub")
-    if any("PUBLIC KEY" in line and line.startswith("----") for line in lines):
-        raise ValueError("the key is not in OpenSSH's format: convert it with 'ssh-keygen -i -f FILE'")
-    for number, line in enumerate((line for line in lines if not line.startswith("#")), 1):
-        match = _PUBLIC_KEY.fullmatch(line)
-        if match is None:
-            raise ValueError(
-                f"key {number} is not an OpenSSH public key: expected one line per key, such as"
-                " 'ssh-ed25519 AAAA... comment'"
-            )
-        if not _is_complete(match["type"], match["blob"]):
-            raise ValueError(f"key {number} is damaged: check that it is complete and on a single line")
-
-
-def _is_complete(key_type: str, blob: str) -> bool:
-    """A key is a sequence of strings, each after its length; the first is the type (RFC 4253, 6.6)."""
-    try:
-        data = base64.b64decode(blob, validate=True)
-    except ValueError:
-        return False
-    if not data.startswith(len(key_type).to_bytes(4) + key_type.encode()):
-        return False
-    if "-cert-" in key_type:  # certificates also have fields without a length
-        return True
-    position = fields = 0
-    while position < len(data):
-        position += 4 + int.from_bytes(data[position : position + 4])
-        fields += 1
-    return position == len(data) and fields > 1
+    return any(PRIVATE_KEY.search(line) for line in ssh_keys(conf))

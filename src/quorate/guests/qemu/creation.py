@@ -12,17 +12,17 @@ from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, ExitStack, nullcontext
 from typing import Final
 
-from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile, path_of
+from quorate.guests import lifecycle
 from quorate.guests.cluster_defaults import new_mac as new_mac
+from quorate.guests.config_store import ConfigStore
 from quorate.guests.power import GuestError
 from quorate.guests.qemu import cloud_drive, tpm
-from quorate.guests.qemu.configuration import check_lock, config_lock, read_config, taken, write_config
+from quorate.guests.qemu.configuration import check_lock, config_lock, read_config, write_config
 from quorate.guests.qemu.drives import (
     DISKS,
     DRIVES,
     NICS,
-    UNUSED,
     Drive,
     Nic,
     format_problem,
@@ -35,16 +35,13 @@ from quorate.guests.qemu.preparation import prepare_new, warn_about_start
 from quorate.guests.qemu.runtime import RuntimeFiles, running_pid
 from quorate.guests.qemu.volumes import deactivate_volumes, free_volumes
 from quorate.guests.sizes import size_text
-from quorate.guests.startup import is_true
-from quorate.guests.volume_use import may_be_in_use
 from quorate.node.host import Host
 from quorate.schema.properties import properties
-from quorate.storage.names import StorageError, VolumeInUseError
+from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 
-NUMBER_SECONDS: Final = 5.0
-INTERRUPTED: Final = ("create", "clone", "destroyed")
-"""Locks of VMs that are not complete: nothing but removing them makes sense."""
+NUMBER_SECONDS: Final = lifecycle.VMID_TIMEOUT
+INTERRUPTED: Final = lifecycle.INTERRUPTED
 
 
 Imports = Callable[[Mapping[str, str]], AbstractContextManager[Mapping[str, str]]]
@@ -194,17 +191,16 @@ def destroy(
         if not (skiplock or file.current.values.get("lock") in INTERRUPTED):
             check_lock(file)
         check_removable(host, vmid, file)
-        owned = _owned_volumes(host, vmid, file, unreferenced=unreferenced)
-        # Shrunk first and removed last: nobody gets the number while something of the VM is left.
-        rest = GuestFile("lock: destroyed\n")
-        rest.current.values.update(zip(UNUSED, owned, strict=False))
-        write_config(host, vmid, rest)
-        deactivate_volumes(host, vmid, {})  # after a crash, also those that stay
-        free_volumes(host, owned)
-        RuntimeFiles(host.settings, vmid).remove()
-        host.cfs.remove(f"firewall/{vmid}.fw")
-        forget()
-        host.cfs.remove(path_of(host.node, "qemu", vmid))
+        config, owned = ConfigStore(host, vmid, "qemu"), _owned_volumes(vmid, file)
+        if unreferenced:
+            owned = lifecycle.with_unreferenced(config, "images", owned)
+
+        def free() -> None:
+            deactivate_volumes(host, vmid, {})  # after a crash, also those that stay
+            free_volumes(host, owned)
+            RuntimeFiles(host.settings, vmid).remove()
+
+        lifecycle.remove_guest(config, owned, free=free, forget=forget)
 
 
 def check_removable(host: Host, vmid: int, file: GuestFile) -> None:
@@ -212,29 +208,12 @@ def check_removable(host: Host, vmid: int, file: GuestFile) -> None:
     or a VM of which another one has a disk at the moment."""
     if running_pid(host.settings, vmid) is not None:
         raise GuestError(f"VM {vmid} is running - destroy failed")
-    if is_true(file.current.values.get("protection")):
-        raise GuestError(f"can't remove VM {vmid} - protection mode enabled")
-    for volume in _owned_volumes(host, vmid, file, unreferenced=False):
-        try:
-            Storages(host).check_unused(volume)
-            is_open = may_be_in_use(host, volume)
-        except VolumeInUseError as err:
-            raise GuestError(f"can't remove VM {vmid} - {err}") from err
-        except StorageError:
-            continue  # its storage may be gone for good; that is told when the volume is to be freed
-        if is_open:
-            raise GuestError(f"can't remove VM {vmid} - another VM or program uses its volume '{volume}'")
+    lifecycle.check_unneeded(ConfigStore(host, vmid, "qemu"), file, _owned_volumes(vmid, file))
 
 
 def take_number(host: Host, vmid: int, lock: str = "create") -> None:
     """Make the file of a new VM, which says only its ``lock``; hold the VM's lock. Raises GuestError."""
-    try:
-        host.cfs.require_quorate()
-        if (why := taken(host, vmid)) is not None:
-            raise GuestError(why)
-        write_config(host, vmid, GuestFile(f"lock: {lock}\n"))
-    except (CfsError, GuestError) as err:
-        raise GuestError(f"unable to create VM {vmid} - {err}") from err
+    lifecycle.reserve_vmid(ConfigStore(host, vmid, "qemu"), lock)
 
 
 def identity(host: Host, source: Mapping[str, str] | None = None) -> dict[str, str]:
@@ -255,18 +234,8 @@ def identity(host: Host, source: Mapping[str, str] | None = None) -> dict[str, s
     }
 
 
-def _owned_volumes(host: Host, vmid: int, file: GuestFile, *, unreferenced: bool) -> list[str]:
+def _owned_volumes(vmid: int, file: GuestFile) -> list[str]:
     """Volumes whose name says that they are the VM's, snapshots' included."""
     sections = (file.current, *(file[name] for name in file))
     named = {volume for section in sections for _, volume in volumes(section.values)}
-    found = [volume for volume in sorted(named) if is_own_disk(vmid, volume)]
-    if unreferenced:
-        storages = Storages(host)
-        for name in storages.names():
-            try:
-                entries = storages.volumes(name, content="images", vmid=vmid)
-            except StorageError as err:
-                host.out.warning(str(err))
-                continue
-            found += [volume for entry in entries if (volume := str(entry["volid"])) not in found]
-    return found
+    return [volume for volume in sorted(named) if is_own_disk(vmid, volume)]

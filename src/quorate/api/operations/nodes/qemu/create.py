@@ -5,10 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from quorate.access import changes as access_changes
-from quorate.access.directory import directory_of
-from quorate.access.store import change_users
-from quorate.api.dispatch.caller import Caller
+from quorate.api.operations.nodes.guest_creation import forget_guest, may_create, require_extras
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.api.operations.nodes.qemu.cloudinit import texts_of
 from quorate.api.operations.nodes.qemu.common import (
@@ -21,8 +18,6 @@ from quorate.api.operations.nodes.qemu.common import (
     add_to_pool,
     bandwidth_limit,
     host_of,
-    require_pool,
-    require_privilege,
     run_task,
 )
 from quorate.api.operations.nodes.qemu.rights import require_options
@@ -39,7 +34,6 @@ from quorate.guests.qemu.importing.grow import grow_imported
 from quorate.guests.qemu.options import OPTIONS
 from quorate.node.host import Host
 from quorate.schema import ApiError, Boolean, Check, Context, Integer, Named, Operation, String
-from quorate.schema.permissions import Rights, Values
 
 
 def _create(
@@ -67,12 +61,7 @@ def _create(
     if errors := {name: why for name, why in refused.items() if why}:
         raise ApiError(400, "Parameter verification failed.", errors)
     values = {key: value for key, value in texts_of(options).items() if value}
-    if ha_managed:
-        require_privilege(ctx, "/", "Sys.Console")
-    if pool is not None:
-        require_pool(ctx, pool)
-    if start and not (pool is not None and Caller.of(ctx).may(f"/pool/{pool}", "VM.PowerMgmt")):
-        require_privilege(ctx, f"/vms/{vmid}", "VM.PowerMgmt")
+    require_extras(ctx, vmid, pool=pool, start=start, ha_managed=ha_managed)
     require_options(ctx, vmid, values, storage=storage, pool=pool)
     refuse_bad_values(values, {})
     if is_template := values.get("template") == "1":
@@ -124,28 +113,13 @@ def _destroy(
         def forget() -> None:
             if purge:
                 references.purge(host, number)
-            _forget(ctx, vmid)
+            forget_guest(ctx, vmid)
 
         creation.destroy(
             host, number, skiplock=skiplock, unreferenced=destroy_unreferenced_disks, forget=forget
         )
 
     return run_task(ctx, "qmdestroy", vmid, work)
-
-
-def _forget(ctx: Context, vmid: str) -> None:
-    """Its number may be given to another guest, which must not inherit rights or a pool."""
-    config = directory_of(ctx.settings).users
-    if f"/vms/{vmid}" in config.acl or any(vmid in pool.vms for pool in config.pools.values()):
-        with change_users(ctx.settings) as (config, _):
-            access_changes.forget_guest(config, vmid)
-
-
-def _may_create(rights: Rights, values: Values) -> bool:
-    pool = values.get("pool")
-    return rights.may(f"/vms/{values['vmid']}", "VM.Allocate") or (
-        pool is not None and rights.may(f"/pool/{pool}", "VM.Allocate")
-    )
 
 
 # -- declarations ---------------------------------------------------------------------------------------
@@ -185,7 +159,7 @@ OPERATIONS: Final = [
         permission=Named(
             "/vms/{vmid}, VM.Allocate",
             "VM.Allocate on /vms/ID or on the pool; options, storages and bridges need their own",
-            _may_create,
+            may_create,
             frozenset({"vmid", "pool"}),
         ),
         protected=True,

@@ -1,0 +1,37 @@
+"""The permissions and pool memberships that creating and destroying VMs and containers share."""
+
+from __future__ import annotations
+
+from quorate.access import changes as access_changes
+from quorate.access.directory import directory_of
+from quorate.access.store import change_users
+from quorate.api.dispatch.caller import Caller
+from quorate.api.operations.nodes.qemu.common import require_pool, require_privilege
+from quorate.schema import Context
+from quorate.schema.permissions import Rights, Values
+
+
+def may_create(rights: Rights, values: Values) -> bool:
+    """Return whether the caller has VM.Allocate on the VMID or on the pool."""
+    pool = values.get("pool")
+    return rights.may(f"/vms/{values['vmid']}", "VM.Allocate") or (
+        pool is not None and rights.may(f"/pool/{pool}", "VM.Allocate")
+    )
+
+
+def require_extras(ctx: Context, vmid: str, *, pool: str | None, start: bool, ha_managed: bool) -> None:
+    """Authorize adding a new guest to a pool and to HA, and starting it. Raises ApiError."""
+    if ha_managed:
+        require_privilege(ctx, "/", "Sys.Console")
+    if pool is not None:
+        require_pool(ctx, pool)
+    if start and not (pool is not None and Caller.of(ctx).may(f"/pool/{pool}", "VM.PowerMgmt")):
+        require_privilege(ctx, f"/vms/{vmid}", "VM.PowerMgmt")
+
+
+def forget_guest(ctx: Context, vmid: str) -> None:
+    """Remove a guest's ACLs and pool membership, which the next guest with its VMID must not inherit."""
+    config = directory_of(ctx.settings).users
+    if f"/vms/{vmid}" in config.acl or any(vmid in pool.vms for pool in config.pools.values()):
+        with change_users(ctx.settings) as (config, _):
+            access_changes.forget_guest(config, vmid)

@@ -1,0 +1,93 @@
+"""The first and last steps in the life of any guest: reserving its VMID, and removing it with its volumes.
+
+Hold the guest's `ConfigStore.lock` for those that write. All raise GuestError.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Final
+
+from quorate.cfs.client import CfsError
+from quorate.config.guest import GuestFile, path_of
+from quorate.guests.config_store import ConfigStore, taken
+from quorate.guests.power import GuestError
+from quorate.guests.startup import is_true
+from quorate.guests.volume_use import may_be_in_use
+from quorate.storage.names import StorageError, VolumeInUseError
+from quorate.storage.storages import Storages
+
+VMID_TIMEOUT: Final = 5.0
+"""Seconds to wait for the lock of a new VMID; who holds it is about to use that VMID."""
+INTERRUPTED: Final = ("create", "clone", "destroyed")
+"""Locks of guests that are incomplete, and can only be destroyed."""
+
+_UNUSED: Final = tuple(f"unused{number}" for number in range(256))
+
+
+def reserve_vmid(config: ConfigStore, lock: str = "create") -> None:
+    """Write a config that has only ``lock``. Of several creations in the cluster, one succeeds."""
+    try:
+        config.host.cfs.require_quorate()
+        if (why := taken(config.host, config.vmid)) is not None:
+            raise GuestError(why)
+        config.write(GuestFile(f"lock: {lock}\n"))
+    except (CfsError, GuestError) as err:
+        raise GuestError(f"unable to create {config.label} {config.vmid} - {err}") from err
+
+
+def write_placeholder(config: ConfigStore, lock: str, volids: Iterable[str]) -> None:
+    """Write the config of an incomplete guest, with the volumes that a destroy has to free."""
+    file = GuestFile(f"lock: {lock}\n")
+    file.current.values.update(zip(_UNUSED, volids, strict=False))
+    config.write(file)
+
+
+def remove_config(config: ConfigStore) -> None:
+    """Release the VMID."""
+    config.host.cfs.remove(path_of(config.host.node, config.kind, config.vmid))
+
+
+def remove_guest(
+    config: ConfigStore, owned: list[str], *, free: Callable[[], None], forget: Callable[[], None]
+) -> None:
+    """``free`` deletes the ``owned`` volumes; ``forget`` removes the guest from other config files.
+
+    The config is shrunk first and removed last, so an interrupted run can be repeated, and no other guest
+    gets the VMID while something of this one is left.
+    """
+    write_placeholder(config, "destroyed", owned)
+    free()
+    config.host.cfs.remove(f"firewall/{config.vmid}.fw")
+    forget()
+    remove_config(config)
+
+
+def check_unneeded(config: ConfigStore, file: GuestFile, owned: Iterable[str]) -> None:
+    """Refuse a protected guest, and one whose volumes a linked clone or a running guest needs."""
+    refusal = f"can't remove {config.label} {config.vmid}"
+    if is_true(file.current.values.get("protection")):
+        raise GuestError(f"{refusal} - protection mode enabled")
+    for volume in owned:
+        try:
+            Storages(config.host).check_unused(volume)
+            is_open = may_be_in_use(config.host, volume)
+        except VolumeInUseError as err:
+            raise GuestError(f"{refusal} - {err}") from err
+        except StorageError:
+            continue  # its storage may be gone for good, which is reported when the volume is freed
+        if is_open:
+            raise GuestError(f"{refusal} - another VM or program uses its volume '{volume}'")
+
+
+def with_unreferenced(config: ConfigStore, content: str, owned: list[str]) -> list[str]:
+    """Add the other volumes with the guest's VMID, from all storages that have this content type."""
+    storages, volids = Storages(config.host), list(owned)
+    for name in storages.names():
+        try:
+            entries = storages.volumes(name, content=content, vmid=config.vmid)
+        except StorageError as err:
+            config.host.out.warning(str(err))
+            continue
+        volids += [volid for entry in entries if (volid := str(entry["volid"])) not in volids]
+    return volids
