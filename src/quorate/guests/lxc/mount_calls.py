@@ -65,14 +65,15 @@ def mount_file_system(kind: str, source: str, options: Iterable[str] = ()) -> in
         os.close(context)
 
 
-def clone_mount(directory: int) -> int:
-    """Return a detached bind mount of an open directory or file, without the mounts below it.
+def clone_mount(directory: int, *, recursive: bool = False) -> int:
+    """Return a detached bind mount of an open directory or file, with the mounts below it if ``recursive``.
 
     What is later mounted into it does not propagate to the source.
     """
-    mount = _call(_OPEN_TREE, directory, b"", _CLONE | os.O_CLOEXEC | _AT_EMPTY_PATH)
+    depth = _AT_RECURSIVE if recursive else 0
+    mount = _call(_OPEN_TREE, directory, b"", _CLONE | os.O_CLOEXEC | _AT_EMPTY_PATH | depth)
     try:
-        _set(mount, 0, 0, _SLAVE, 0)
+        _set(mount, 0, 0, _SLAVE, 0, depth)
     except OSError:
         os.close(mount)
         raise

@@ -1,0 +1,73 @@
+"""Which steps of the setup run at create, restore, clone, start and hotplug (containers 6). Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from enum import Enum, auto
+from functools import partial
+
+from quorate.guests.lxc.options import tty_directory
+from quorate.guests.lxc.setup import identity, names
+from quorate.guests.lxc.setup.detect import Detected
+from quorate.guests.lxc.setup.distributions import DISTRIBUTIONS, Distribution
+from quorate.guests.lxc.setup.files import SetupError, Tree
+from quorate.guests.lxc.setup.inputs import Identity, Inputs
+
+
+class Occasion(Enum):
+    CREATE = auto()
+    RESTORE = auto()
+    CLONE = auto()
+    START = auto()
+    HOTPLUG = auto()
+
+
+def apply(tree: Tree, detected: Detected, inputs: Inputs, occasion: Occasion, own: Identity) -> None:
+    """Run the occasion's steps. Raises SetupError, except at a start or restore, which only warn.
+
+    A container with a full or read-only root must still start, and a backup is restored as it is.
+    """
+    directory = tty_directory({"ostype": detected.ostype, "unprivileged": "0" if inputs.privileged else "1"})
+    distribution = DISTRIBUTIONS[detected.ostype](
+        tree, inputs, detected.version, directory and f"{directory}/"
+    )
+    for step in _steps(distribution, occasion, own):
+        try:
+            step()
+        except SetupError as err:
+            if occasion not in (Occasion.START, Occasion.RESTORE):
+                raise
+            tree.warnings.append(str(err))
+
+
+def _steps(distribution: Distribution, occasion: Occasion, own: Identity) -> list[Callable[[], None]]:
+    tree, inputs = distribution.tree, distribution.inputs
+    configure: list[Callable[[], None]] = [
+        distribution.set_preset,
+        distribution.set_gettys,
+        distribution.set_network,
+        distribution.set_hostname,
+        partial(names.set_hosts, tree, inputs),
+        partial(names.set_dns, tree, inputs),
+        distribution.set_timezone,
+    ]
+    match occasion:
+        case Occasion.CREATE:
+            return [
+                distribution.fix_template,
+                distribution.renew_secrets,
+                partial(identity.clear_machine_id, tree, clone=False),
+                partial(identity.set_root_password, tree, own),
+                partial(identity.authorize_keys, tree, own),
+                partial(identity.replace_host_keys, tree, own),
+                partial(identity.spread_cron_jobs, tree, own),
+                *configure,
+            ]
+        case Occasion.RESTORE:
+            return [distribution.fix_template]
+        case Occasion.CLONE:
+            return [partial(identity.clear_machine_id, tree, clone=True)]
+        case Occasion.START:
+            return [*configure, partial(tree.write, "/fastboot", "")]
+        case Occasion.HOTPLUG:
+            return [distribution.set_network]
