@@ -242,6 +242,8 @@ WITHOUT_SUCCESS: Final = {
     "PUT /access/tfa/{userid}/{id}": "recovery keys cannot be described; test_api_access.py changes others",
     "POST /nodes/{node}/storage/{storage}/upload": "needs a file; test_api_proxmoxer.py sends one",
     "POST /nodes/{node}/storage/{storage}/download-url": "needs a server; test_storage_download.py has one",
+    "POST /nodes/{node}/lxc": "needs a template; test_container_create.py has some",
+    "DELETE /nodes/{node}/lxc/{vmid}": "would remove the container; test_container_create.py does it",
     "GET /nodes/{node}/storage/{storage}/import-metadata": "needs an OVA; test_vm_import_ovf.py has one",
     f"POST {_CONTENT}/{{volume}}": "needs a disk; test_storage_copy.py has one",
     "POST /nodes/{node}/qemu/{vmid}/move_disk": "needs a disk; test_vm_disks.py has one",

@@ -94,6 +94,7 @@ SAMPLES: Final[dict[str, str]] = {
     "data": "127.0.0.1 localhost",
     "disk": "scsi0",
     "ds": "cpu",
+    "ostemplate": "local:vztmpl/any.tar.zst",
     "dev": "/dev/none",
     "feature": "snapshot",
     "flag": "noout",
@@ -337,6 +338,8 @@ EXPECTED: Final[dict[str, Expected]] = {
     "GET /nodes/{node}/lxc/{vmid}/interfaces": needs("/vms/100", "VM.Audit"),
     "POST /nodes/{node}/qemu": VM_ALLOCATE,  # or on the pool; the handler: options, storages, bridges
     "DELETE /nodes/{node}/qemu/{vmid}": VM_ALLOCATE,
+    "POST /nodes/{node}/lxc": VM_ALLOCATE,  # or on the pool; the handler: template, options, storages
+    "DELETE /nodes/{node}/lxc/{vmid}": VM_ALLOCATE,
     "PUT /nodes/{node}/qemu/{vmid}/config": VM_CONFIG,  # the handler: each option
     "POST /nodes/{node}/qemu/{vmid}/config": VM_CONFIG,
     "GET /nodes/{node}/qemu/{vmid}/cloudinit": needs("/vms/100", "VM.Audit"),

@@ -49,6 +49,7 @@ _MODULES: Final = {
     "nodes.ceph_pools": "nodes/*/ceph",
     "nodes.certificates": "nodes/*/certificates",
     "nodes.config": "nodes/*/config",
+    "nodes.lxc.create": "nodes/*/lxc",
     "nodes.guests": "nodes/*/startall nodes/*/stopall",
     "nodes.console": "nodes/*/termproxy nodes/*/vncshell nodes/*/vncwebsocket",
     "nodes.disks": "nodes/*/disks",

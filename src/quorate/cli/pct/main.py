@@ -22,6 +22,7 @@ PROGRAM: Final = "pct"
 GC_THRESHOLD: Final = 100_000
 MODULES: Final = {
     # Listing and creating
+    "create": "create destroy",
     # Configuration
     "locks": "unlock",
     # Power

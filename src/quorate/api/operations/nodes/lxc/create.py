@@ -1,0 +1,227 @@
+"""Creating and destroying containers (containers 4, guests 7.5)."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Final
+
+from quorate.api.operations.nodes.guest_creation import forget_guest, may_create, require_extras
+from quorate.api.operations.nodes.lxc.common import ONE, PATH, VMID, checked_host, run_task
+from quorate.api.operations.nodes.lxc.rights import require_new
+from quorate.api.operations.nodes.nodes import NODE
+from quorate.api.operations.nodes.qemu.common import UPID, add_to_pool, refusing
+from quorate.api.operations.nodes.storage_access import authorize
+from quorate.guests import actions, references
+from quorate.guests.config_store import ConfigStore, taken
+from quorate.guests.lxc import create, credentials, destroy
+from quorate.guests.lxc.catalog import OPTIONS, config_values
+from quorate.guests.lxc.destroy import is_running
+from quorate.guests.lxc.options import MOUNT_POINTS, ROOTFS, UNUSED
+from quorate.guests.managed import add_to_ha
+from quorate.guests.registry import load_guest
+from quorate.node.host import Host
+from quorate.schema import (
+    VERIFICATION_FAILED,
+    ApiError,
+    Boolean,
+    Check,
+    Context,
+    Named,
+    Number,
+    Operation,
+    String,
+)
+from quorate.storage.access import Access
+
+
+def _create(
+    ctx: Context,
+    node: str,
+    vmid: str,
+    ostemplate: str,
+    storage: str = create.DEFAULT_STORAGE,
+    pool: str | None = None,
+    password: str | None = None,
+    ssh_public_keys: str | None = None,
+    start: bool = False,
+    ha_managed: bool = False,
+    ignore_unpack_errors: bool = False,
+    restore: bool = False,
+    force: bool = False,
+    unique: bool = False,
+    bwlimit: float | None = None,
+    **options: object,
+) -> str:
+    given = {key: value for key, value in config_values(options).items() if value and key not in UNUSED}
+    is_template = given.get("template") == "1"
+    refused = {
+        "template": "create the container first, then convert it" if is_template else None,
+        "start": "a template cannot be started" if start and is_template else None,
+        "ha-managed": "HA cannot manage a template" if ha_managed and is_template else None,
+    }
+    if ROOTFS not in given and not given.keys().isdisjoint(MOUNT_POINTS):
+        refused[ROOTFS] = "mount points are given, so this is needed too, for example local:4"
+    if errors := {name: why for name, why in refused.items() if why}:
+        raise ApiError(400, VERIFICATION_FAILED, errors)
+    require_extras(ctx, vmid, pool=pool, start=start, ha_managed=ha_managed)
+
+    def finish(host: Host, number: int) -> None:
+        if pool is not None:
+            add_to_pool(ctx, pool, vmid)
+        if ha_managed:
+            add_to_ha(host, "lxc", number)
+        if start:
+            actions.start_in_task(host, number)
+
+    if restore:
+        raise ApiError(
+            400, VERIFICATION_FAILED, {"restore": "backups cannot be restored"}
+        )  # the restore's place
+    logins = _logins(password, ssh_public_keys)
+    values = {"unprivileged": "1", ROOTFS: f"{storage}:{create.DEFAULT_SIZE}", **given}
+    authorize(ctx, ostemplate, Access.READ)
+    require_new(ctx, vmid, values, storage=storage, pool=pool)
+    values.pop("template", None)  # set when the volumes are converted
+    with refusing():
+        if (why := taken(checked_host(ctx, vmid, quorum=True, exists=False), int(vmid))) is not None:
+            raise ApiError(500, f"unable to create CT {vmid} - {why}")
+
+    def work(host: Host, number: int) -> None:
+        conf = {**create.DEFAULTS, **values}
+        create.create(
+            host, number, ostemplate, conf, storage=storage, logins=logins, ignore_errors=ignore_unpack_errors
+        )
+        finish(host, number)
+
+    return run_task(ctx, "vzcreate", vmid, work, exists=False)
+
+
+def _logins(password: str | None, keys: str | None) -> credentials.Logins:
+    try:
+        hashed = credentials.password_hash(password)
+    except ValueError as err:
+        raise ApiError(400, VERIFICATION_FAILED, {"password": str(err)}) from err
+    try:
+        return credentials.Logins(hashed, credentials.public_keys(keys))
+    except ValueError as err:
+        raise ApiError(400, VERIFICATION_FAILED, {"ssh-public-keys": str(err)}) from err
+
+
+def _destroy(
+    ctx: Context,
+    node: str,
+    vmid: str,
+    force: bool = False,
+    purge: bool = False,
+    destroy_unreferenced_disks: bool = False,
+) -> str:
+    config = ConfigStore(checked_host(ctx, vmid, quorum=True), int(vmid), "lxc")
+
+    def check() -> None:
+        destroy.check_removable(config, config.read(), may_run=force)
+        if not purge:
+            references.check_unreferenced(config.host, config.vmid, config.label)
+
+    with refusing():
+        check()
+
+    def work(host: Host, number: int) -> None:
+        def forget() -> None:
+            if purge:
+                references.purge(host, number, config.label)
+            forget_guest(ctx, vmid)
+
+        if force and is_running(host.settings, number):
+            host.out.line(f"stopping CT {vmid}")
+            if purge:  # or HA would start it again
+                references.purge(host, number, config.label)
+            load_guest(host, number).stop(timeout=None, skiplock=False, owner=None)
+        destroy.destroy(host, number, unreferenced=destroy_unreferenced_disks, forget=forget)
+
+    return run_task(ctx, "vzdestroy", vmid, work)
+
+
+OPERATIONS: Final = [
+    Operation(
+        method="POST",
+        path="/nodes/{node}/lxc",
+        name="create_container",
+        description="Create a container from a template. New volumes are written as STORAGE:GIB.",
+        handler=_create,
+        parameters={
+            "node": NODE,
+            "vmid": VMID,
+            "ostemplate": String(
+                description="The template, such as local:vztmpl/NAME.tar.zst; a path only for root@pam.",
+                max_length=255,
+            ),
+            "storage": String(
+                description="For new volumes that name no storage.",
+                format="pve-storage-id",
+                default=create.DEFAULT_STORAGE,
+                optional=True,
+            ),
+            "pool": String(description="Add the container to this pool.", format="pve-poolid", optional=True),
+            "password": String(
+                description="Password of root in the container, or its hash.", min_length=5, optional=True
+            ),
+            "ssh-public-keys": String(
+                description="Public keys for root in the container, one per line.",
+                max_length=1 << 16,
+                optional=True,
+            ),
+            "start": Boolean(description="Start the container.", default=False, optional=True),
+            "ha-managed": Boolean(
+                description="Add the container to HA. Needs Sys.Console on /.", default=False, optional=True
+            ),
+            "ignore-unpack-errors": Boolean(
+                description="Skip files of the archive that cannot be created, such as device nodes.",
+                optional=True,
+            ),
+            "restore": Boolean(description="'ostemplate' is a backup to restore.", optional=True),
+            "force": Boolean(description="With 'restore': replace an existing container.", optional=True),
+            "unique": Boolean(description="With 'restore': generate new MAC addresses.", optional=True),
+            "bwlimit": Number(description="With 'restore': limit in KiB/s.", minimum=0, optional=True),
+            **OPTIONS,
+            "unprivileged": replace(
+                OPTIONS["unprivileged"],
+                description="Run in a user namespace, unless this is 0, which needs Sys.Modify on /.",
+            ),
+        },
+        returns=UPID,
+        permission=Named(
+            "/vms/{vmid}, VM.Allocate",
+            "VM.Allocate on /vms/ID or on the pool; options, template, storages and bridges need their own",
+            may_create,
+            frozenset({"vmid", "pool"}),
+        ),
+        protected=True,
+        proxyto_node=True,
+    ),
+    Operation(
+        method="DELETE",
+        path=PATH,
+        name="destroy_container",
+        description="Destroy a container and its volumes.",
+        handler=_destroy,
+        parameters={
+            **ONE,
+            "force": Boolean(
+                description="Stop the container if it is running.", default=False, optional=True
+            ),
+            "purge": Boolean(
+                description="Also remove the container from backup jobs, replication jobs and HA.",
+                default=False,
+                optional=True,
+            ),
+            "destroy-unreferenced-disks": Boolean(
+                description="Also remove volumes with its ID that the configuration does not name.",
+                optional=True,
+            ),
+        },
+        returns=UPID,
+        permission=Check("/vms/{vmid}", ("VM.Allocate",)),
+        protected=True,
+        proxyto_node=True,
+    ),
+]

@@ -1,0 +1,31 @@
+"""``pct create`` and ``pct destroy``."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Any
+
+from quorate.api.operations.nodes.lxc.create import OPERATIONS
+from quorate.base.settings import Settings
+from quorate.cli.commandtree import Command
+from quorate.cli.operation_commands import Entry
+from quorate.cli.pct.declare import CT, api_commands
+
+
+def commands(settings: Settings) -> Iterator[Command]:
+    entries = {
+        "create": Entry("POST /nodes/{node}/lxc", ("vmid", "ostemplate"), files=("ssh-public-keys",)),
+        "destroy": Entry(f"DELETE {CT}", ("vmid",)),
+    }
+    create, destroy = api_commands(settings, entries, OPERATIONS)
+
+    def run(params: dict[str, Any]) -> int:
+        template = params["ostemplate"]
+        if ":" not in template and template != "-":
+            params["ostemplate"] = os.path.abspath(template)  # noqa: PTH100 - also removes '..'
+        return create.run(params)
+
+    yield replace(create, run=run, new_names=frozenset({"vmid"}))
+    yield destroy
