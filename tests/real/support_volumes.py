@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from quorate.api.operations.nodes.lxc import common
+from quorate.api.operations.nodes.qemu import common as vm_common
 from quorate.cfs.client import Cfs, Guest
 from quorate.guests.config_store import ConfigStore
 from quorate.guests.lxc import mounts, volumes
@@ -120,6 +122,7 @@ def node(api, monkeypatch):
 
     monkeypatch.setattr(Cfs, "guests_fresh", guests)
     monkeypatch.setattr(Cfs, "guests", guests)
+    monkeypatch.setattr(common, "start_worker", vm_common.start_worker)
     settings = api.settings
     (settings.mountpoint / "storage.cfg").write_text(STORAGES)
     for name in ("n1", "n2"):
