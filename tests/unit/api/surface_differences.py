@@ -65,6 +65,7 @@ _because(
     "GET /access/permissions: permission: narrower",
     "POST /nodes/{node}/migrateall: permission: narrower",
     "POST /nodes/{node}/qemu: permission: narrower",
+    "POST /nodes/{node}/lxc: permission: narrower",
     "POST /nodes/{node}/startall: permission: narrower",
     "POST /nodes/{node}/stopall: permission: narrower",
 )
