@@ -38,6 +38,7 @@ from quorate.storage.names import (
 )
 from quorate.storage.ova import find_member, member_format
 from quorate.storage.raw_streams import Pieces
+from quorate.storage.replicas.guard import ReplicaGuard
 from quorate.storage.streams import check_import, enlarge_pipe, naming_errors
 from quorate.storage.usage import Directory, local_storages
 from quorate.storage.volumes import KINDS, place_of
@@ -50,6 +51,7 @@ class Storages:
         """``known``: others than those of storage.cfg."""
         self._host = host
         self._known = known
+        self._replicas = ReplicaGuard(host, self.driver)
 
     def storage(self, name: str, node: str | None = None) -> Storage:
         """One that ``node`` (None: this one) may use."""
@@ -191,16 +193,23 @@ class Storages:
         if stem is not None:
             given = driver.volume_name(vmid, stem, form)
         driver.activate()
-        return driver.volid(driver.allocate(vmid, size, form, given, thin=thin))
+        return self._replicas.forget(driver.volid(driver.allocate(vmid, size, form, given, thin=thin)))
 
-    def activate_volume(self, volid: str, snapshot: str | None = None) -> Location:
-        """Make a volume usable on this node, until `deactivate_volume`. Idempotent."""
+    def activate_volume(
+        self, volid: str, snapshot: str | None = None, *, read_only: bool = False
+    ) -> Location:
+        """Make a volume usable on this node, until `deactivate_volume`. Idempotent.
+
+        ``read_only``: the caller will not write to it, so that its replication can stay incremental.
+        """
         driver, volume = self._ready(volid)
+        self._replicas.before_use(volid, writes=not read_only and snapshot is None)
         return driver.activate_volume(volume, snapshot)
 
     def map_volume(self, volid: str, snapshot: str | None = None) -> Path:
         """Like `activate_volume`, for a program other than QEMU: return a path on this node."""
         driver, volume = self._ready(volid)
+        self._replicas.before_use(volid, writes=snapshot is None)
         return driver.map_volume(volume, snapshot)
 
     def snapshot_file_system(self, volid: str, snapshot: str) -> tuple[str, str] | None:
@@ -219,10 +228,15 @@ class Storages:
         driver.deactivate_volume(driver.parse_name(found.name), snapshot)
 
     @contextmanager
-    def activated(self, volid: str, snapshot: str | None = None) -> Iterator[Location]:
+    def activated(
+        self, volid: str, snapshot: str | None = None, *, read_only: bool = False
+    ) -> Iterator[Location]:
         """Activate a volume for the block, and deactivate it afterwards unless it was active before."""
         driver, volume = self._ready(volid)
-        with driver.activated(volume, snapshot) as location:
+        with (
+            self._replicas.using(volid, writes=not read_only and snapshot is None),
+            driver.activated(volume, snapshot) as location,
+        ):
             yield location
 
     def flush(self, volid: str) -> None:
@@ -236,7 +250,9 @@ class Storages:
     def free(self, volid: str) -> bool:
         """Delete a volume with its snapshots; return whether it existed."""
         driver, volume = self._ready(volid)
-        return driver.free(volume)
+        existed = driver.free(volume)
+        self._replicas.forget(volid)
+        return existed
 
     def check_unused(self, volid: str) -> None:
         """Raise VolumeInUseError if linked clones depend on the volume."""
@@ -273,7 +289,8 @@ class Storages:
         driver, volume = self._ready(volid)
         if Feature.RESIZE not in driver.features(volume):
             raise driver.unsupported(volume, "resized")
-        driver.resize(volume, size)
+        with self._replicas.preserving(volid):
+            driver.resize(volume, size)
 
     def reassigned_id(self, volid: str, vmid: int) -> str:
         """Return a volume ID that is free now, and that makes guest ``vmid`` the owner after `rename`."""
@@ -292,7 +309,10 @@ class Storages:
         driver.info(volume)
         if driver.is_open(volume):
             raise VolumeInUseError(f"unable to rename volume '{volid}': it is in use")
+        self._replicas.before_use(volid, writes=True)
         driver.rename(volume, target)
+        self._replicas.forget(volid)
+        self._replicas.forget(new)
 
     def volumes(self, name: str, *, content: str | None = None, vmid: int | None = None) -> list[Volume]:
         """List the content of a storage, as the API returns it."""
@@ -345,6 +365,7 @@ class Storages:
         with (
             self._source(source, format, snapshot, verify=True) as (name, info, options),
             self._sparse_source(source, snapshot, info.size) as view,
+            self._replicas.using(target, writes=True),
             driver.activated(volume) as location,
             qemu_img.explaining(f"unable to copy '{source}'"),
         ):
@@ -382,7 +403,9 @@ class Storages:
             "roll back to": driver.rollback,
             "delete": driver.delete_snapshot,
         }
-        actions[action](volume, name)
+        is_write = action == "roll back to"
+        with self._replicas.using(volid, writes=True) if is_write else self._replicas.preserving(volid):
+            actions[action](volume, name)
 
     def check_rollback(self, volid: str, name: str) -> None:
         """Raise if a rollback would be refused. Check all disks of a guest before changing the first."""
@@ -395,7 +418,10 @@ class Storages:
         driver, volume = self._ready(volid)
         if Feature.TEMPLATE not in driver.features(volume):
             raise StorageError(f"volume '{volid}' cannot become a template's")
-        return driver.volid(driver.make_base(volume))
+        self._replicas.before_use(volid, writes=True)
+        base = driver.volid(driver.make_base(volume))
+        self._replicas.forget(volid)
+        return base
 
     def clone(self, volid: str, vmid: int, snapshot: str | None = None) -> str:
         """Create a linked clone of a template's disk or of a snapshot for another guest; return its ID."""
@@ -405,7 +431,8 @@ class Storages:
                 raise StorageError(f"volume '{volid}' is not a template's: only those have linked clones")
             raise driver.unsupported(volume, "cloned without a copy")
         driver.activate()
-        return driver.volid(driver.clone(volume, vmid, snapshot))
+        self._replicas.before_use(volid, writes=False)
+        return self._replicas.forget(driver.volid(driver.clone(volume, vmid, snapshot)))
 
     # Streams
 
@@ -446,6 +473,7 @@ class Storages:
         possible = driver.export_formats(volume, transfer)
         if form not in possible:
             raise _wrong_format(volid, "exported in", form, transfer, possible)
+        self._replicas.before_use(volid, writes=False)
         enlarge_pipe(out)
         driver.export_volume(volume, form, out, transfer)
 
@@ -471,18 +499,21 @@ class Storages:
         driver.check_content(volume.content)
         driver.activate()
         enlarge_pipe(source)
-        return driver.volid(driver.import_volume(volume, form, source, transfer, allow_rename=allow_rename))
+        if base is not None:
+            self._replicas.before_use(volid, writes=True)
+        imported = driver.import_volume(volume, form, source, transfer, allow_rename=allow_rename)
+        return self._replicas.forget(driver.volid(imported))
 
     def read_pieces(self, volid: str) -> Generator[tuple[int, bytes], None, None]:
         """Yield the content of a disk that is not a file, as `raw_streams` describes."""
         driver, volume = self._block_volume(volid)
-        with naming_errors(volid):
+        with self._replicas.using(volid, writes=False), naming_errors(volid):
             yield from driver.read_pieces(volume, None, driver.size_at(volume, None))
 
     def write_pieces(self, volid: str, pieces: Pieces) -> None:
         """Fill and flush a new disk that is not a file."""
         driver, volume = self._block_volume(volid)
-        with naming_errors(volid):
+        with self._replicas.using(volid, writes=True), naming_errors(volid):
             driver.write_pieces(volume, pieces)
 
     def _block_volume(self, volid: str) -> tuple[BlockDriver, VolumeName]:
@@ -526,6 +557,7 @@ class Storages:
             form = form or self._format_by_name(path)
         else:
             driver, volume = self._ready(source)
+            self._replicas.before_use(source, writes=False)
             form = volume.format
             size = 0 if form.startswith("ova+") else _size_of(driver, volume)
             if Feature.COPY not in driver.features(volume, snapshot):

@@ -18,6 +18,7 @@ from typing import Any, Final
 
 from qemu.qmp import EventListener, QMPClient, QMPError, Runstate
 
+from quorate.base.commands import CommandError
 from quorate.base.notification import tell_ready
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, CfsError
@@ -27,10 +28,11 @@ from quorate.guests.power import GuestError
 from quorate.guests.qemu.announce import announce
 from quorate.guests.qemu.command import EVENT_SOCKET
 from quorate.guests.qemu.configuration import read_config
-from quorate.guests.qemu.exit_watch import ExitWatch
+from quorate.guests.qemu.exit_watch import ExitWatch, run_qm
 from quorate.guests.qemu.hotplug.watch import HotplugWatch
 from quorate.guests.qemu.whereabouts import tell
 from quorate.node.host import Host
+from quorate.storage.replicas.paths import is_tracked
 
 QUIT_SECONDS: Final = 60.0
 """For the last writes to its disks."""
@@ -108,6 +110,9 @@ class EventServer:
 
     async def _quit(self, client: QMPClient, vmid: int, pid: int) -> None:
         _log.info("VM %d has powered off", vmid)
+        if is_tracked(self._settings, vmid):  # its dirty bitmaps would be lost
+            with contextlib.suppress(CommandError):
+                await run_qm(Host(settings=self._settings, node=self._node), "cleanup", vmid, "1", "1")
         with contextlib.suppress(QMPError, EOFError):  # it may end by itself
             await client.execute("quit")
         try:

@@ -43,6 +43,7 @@ from quorate.guests.qemu.tpm_process import release_tpm, start_tpm, stop_tpm
 from quorate.guests.qemu.volume_access import Protocol, VolumeAccess
 from quorate.guests.qemu.volumes import activate_volumes
 from quorate.guests.qemu.whereabouts import tell
+from quorate.guests.qemu.write_tracking.hooks import tracked_start
 from quorate.node.bridge_ports import BridgeError, bridge_mtu
 from quorate.node.host import Host
 from quorate.storage.driver import Feature
@@ -108,12 +109,13 @@ def launch(
     if running_pid(host.settings, vmid) is not None:
         raise GuestError(f"VM {vmid} already running")
     invalidate_stopped_views(host.settings, vmid)
-    activate_volumes(host, vmid, conf)
-    with ExitStack() as undo:
+    is_held = incoming is not None
+    with tracked_start(host, vmid, conf, is_held=is_held, standby=standby) as pause, ExitStack() as undo:
+        activate_volumes(host, vmid, conf)
         undo.callback(release_node, host, vmid)
         offered = replace(machine_of(host, machine=machine, cpu=cpu), resumes=incoming is not None)
         offered = prepare_resources(host, vmid, conf, offered)
-        pid = _start(host, vmid, conf, offered, incoming, seconds, unlocked if standby else None)
+        pid = _start(host, vmid, conf, offered, incoming, seconds, unlocked if standby else None, pause)
         undo.pop_all()
     return pid
 
@@ -126,6 +128,7 @@ def _start(
     incoming: str | None,
     seconds: float | None,
     unlocked: Collection[str] | None,
+    more_arguments: Sequence[str],
 ) -> int:
     """``unlocked``: None unless the process is the target of a migration."""
     try:
@@ -146,6 +149,7 @@ def _start(
     check_taps(host, vmid, conf)
     _check_firmware(host, conf)
     words = without_locking(command.argv, excused_locks(host, vmid, conf) if unlocked is None else unlocked)
+    words = [*words, *more_arguments]
     _arm_shutdown(host)
     stop_tpm(host, vmid)  # of a start that was killed
     RuntimeFiles(host.settings, vmid).remove()

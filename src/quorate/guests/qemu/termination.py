@@ -6,6 +6,7 @@ Hold the VM's lock, except for `clean_up`. Everything raises GuestError.
 from __future__ import annotations
 
 import signal
+from contextlib import suppress
 from typing import Final
 
 from quorate.cfs.client import CfsError
@@ -14,12 +15,14 @@ from quorate.guests.power import GuestError
 from quorate.guests.qemu.announce import announce
 from quorate.guests.qemu.changes import apply_pending
 from quorate.guests.qemu.configuration import config_lock, owner_of, read_config, write_config
-from quorate.guests.qemu.monitor import MonitorError, ask
+from quorate.guests.qemu.monitor import MonitorError, ask, state_of
 from quorate.guests.qemu.release import release_node
 from quorate.guests.qemu.runtime import RuntimeFiles, running_pid, send_signal, wait_for_end
 from quorate.guests.qemu.volumes import free_volumes
 from quorate.guests.qemu.whereabouts import tell
+from quorate.guests.qemu.write_tracking.hooks import quit_tracked
 from quorate.node.host import Host
+from quorate.storage.replicas.paths import is_tracked
 
 SHUTDOWN_SECONDS: Final = 60
 TERM_SECONDS: Final = 10.0
@@ -37,8 +40,9 @@ def end_process(host: Host, vmid: int, seconds: float = SHUTDOWN_SECONDS) -> Non
         return
     deadline = host.clock.monotonic() + seconds
     try:
-        ask(host.settings, vmid, "quit")
-        if not wait_for_end(pid, seconds):
+        if not quit_tracked(host, vmid, seconds):
+            ask(host.settings, vmid, "quit")
+        if not wait_for_end(pid, max(0.0, deadline - host.clock.monotonic())):
             host.out.warning("VM still running - terminating now with SIGTERM")
     except MonitorError as err:
         if running_pid(host.settings, vmid) is not None:
@@ -52,12 +56,21 @@ def end_process(host: Host, vmid: int, seconds: float = SHUTDOWN_SECONDS) -> Non
 
 def clean_up(host: Host, vmid: int) -> None:
     """Wait for the VM's process to exit, then release its resources and apply its pending changes."""
+    if is_tracked(host.settings, vmid):
+        _end_if_powered_off(host, vmid)
     if (pid := running_pid(host.settings, vmid)) is not None:
         wait_for_end(pid, CLEAN_UP_SECONDS)  # without the lock: this may be the process of a new start
     with config_lock(host, vmid):
         if running_pid(host.settings, vmid) is not None:
             raise GuestError(f"VM {vmid} still running")
         after_exit(host, vmid)
+
+
+def _end_if_powered_off(host: Host, vmid: int) -> None:
+    """qmeventd leaves the QEMU of a replicated VM to us, since its dirty bitmaps must be saved first."""
+    with config_lock(host, vmid), suppress(MonitorError):
+        if running_pid(host.settings, vmid) is not None and state_of(host.settings, vmid) == "shutdown":
+            end_process(host, vmid)
 
 
 def kill_process(host: Host, vmid: int, pid: int, term_timeout: float = TERM_SECONDS) -> None:

@@ -45,19 +45,25 @@ def activate_volumes(host: Host, vmid: int, conf: Mapping[str, str]) -> None:
         raise
 
 
-def activate_volume(host: Host, vmid: int, volid: str, *, mapped: bool = False) -> Location:
+def activate_volume(
+    host: Host, vmid: int, volid: str, *, mapped: bool = False, read_only: bool = False
+) -> Location:
     """Activate a volume until the VM exits or `deactivate_volume` is called. Raises StorageError.
 
-    ``mapped``: a program other than QEMU opens it, so it needs a path.
+    ``mapped``: a program other than QEMU opens it, so it needs a path. ``read_only``: nothing writes to it.
     """
     storages = Storages(host)
     location = storages.location(volid)
     if isinstance(location, Directory):
         raise StorageError(f"volume '{volid}' is a container's directory tree, which a VM cannot use")
     if isinstance(location, File):
-        return storages.activate_volume(volid)
+        return storages.activate_volume(volid, read_only=read_only)
     _write_record(host.settings, vmid, [*recorded_volumes(host.settings, vmid), volid])
-    location = BlockDevice(storages.map_volume(volid)) if mapped else storages.activate_volume(volid)
+    location = (
+        BlockDevice(storages.map_volume(volid))
+        if mapped
+        else storages.activate_volume(volid, read_only=read_only)
+    )
     if isinstance(location, BlockDevice):
         _drop_page_cache(volid, location.path)
     return location
@@ -107,7 +113,7 @@ def activated_template(host: Host, vmid: int, volids: Iterable[str]) -> Iterator
         fcntl.flock(readers, fcntl.LOCK_SH)  # waits only for another copy's deactivation, which is bounded
         try:
             for volid in mapped:
-                storages.activate_volume(volid)
+                storages.activate_volume(volid, read_only=True)
             yield
         finally:
             fcntl.flock(readers, fcntl.LOCK_UN)

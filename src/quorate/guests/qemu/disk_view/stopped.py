@@ -43,7 +43,7 @@ def stopped_disks(
             else:
                 stack.callback(_deactivate, host, vmid, purpose)
                 for volume in volumes:
-                    activate_volume(host, vmid, volume)
+                    activate_volume(host, vmid, volume, read_only=True)
             disks: dict[str, Disk] = {}
             for key, drive in drives.items():
                 image, form = _image(host, drive, stack, find_holes=purpose is Purpose.BACKUP)
@@ -62,7 +62,7 @@ def _image(host: Host, drive: Drive, stack: ExitStack, *, find_holes: bool) -> t
             raise ValueError(f"'{drive.file}' is neither a volume nor an absolute path")
         return drive.file, drive.format
     storages = Storages(host)
-    location = storages.activate_volume(drive.volume)
+    location = storages.activate_volume(drive.volume, read_only=True)
     if find_holes and isinstance(location, BlockDevice) and drive.format == "raw":
         storage, name = parse_volume_id(drive.volume)
         driver, size = storages.driver(storage), storages.info(drive.volume).size

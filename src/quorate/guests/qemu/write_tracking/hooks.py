@@ -1,0 +1,53 @@
+"""What starting and stopping any VM calls. For one that is not replicated, it loads and does nothing more."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+
+from quorate.guests.power import GuestError
+from quorate.guests.qemu.monitor import MonitorError, ask
+from quorate.guests.qemu.runtime import running_pid
+from quorate.guests.startup import is_true
+from quorate.node.host import Host
+from quorate.storage.replicas.paths import has_record, is_tracked
+
+
+@contextmanager
+def tracked_start(
+    host: Host, vmid: int, conf: Mapping[str, str], *, is_held: bool, standby: bool
+) -> Iterator[list[str]]:
+    """Wrap the start of QEMU; yield further arguments for it. Hold the VM's lock. Raises GuestError.
+
+    ``is_held``: QEMU waits for saved or migrated RAM. ``standby``: for a migration, which goes on updating
+    the replica and claims it again before the switch-over.
+    """
+    if not has_record(host.settings, vmid):
+        yield []
+        return
+    from quorate.guests.qemu.write_tracking import lifecycle
+
+    claimed = lifecycle.claim(host, vmid, conf)
+    is_held = is_held or is_true(conf.get("freeze")) or "-S" in conf.get("args", "").split()
+    must_pause = not is_held and any(entry.states for entry in claimed.values())
+    try:
+        yield ["-S"] if must_pause else []
+    except GuestError:
+        if running_pid(host.settings, vmid) is None and (is_held or must_pause):
+            lifecycle.restore(host, vmid, claimed)
+        raise
+    (lifecycle.restore if standby else lifecycle.attach)(host, vmid, claimed)
+    if must_pause:
+        try:
+            ask(host.settings, vmid, "cont")
+        except MonitorError as err:
+            raise GuestError(f"VM {vmid} was started, but is still paused: {err}") from err
+
+
+def quit_tracked(host: Host, vmid: int, timeout: float) -> bool:
+    """Quit a QEMU that has dirty bitmaps, saving them; return False if the caller has to quit it."""
+    if not is_tracked(host.settings, vmid):
+        return False
+    from quorate.guests.qemu.write_tracking import lifecycle
+
+    return lifecycle.quit_and_save(host, vmid, timeout)

@@ -1,0 +1,120 @@
+"""The replication method for VMs whose storage cannot send snapshots."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Final
+
+from quorate.guests.qemu.monitor import MonitorError
+from quorate.guests.qemu.write_tracking.bitmaps import store_of, tracking
+from quorate.guests.replication.bitmaps import sender
+from quorate.guests.replication.bitmaps.remote import RemoteTarget
+from quorate.guests.replication.bitmaps.source import VmSource
+from quorate.guests.replication.method import Peer, ReplicationError, Run
+from quorate.guests.replication.throttle import Throttle
+from quorate.guests.sizes import render_bytes
+from quorate.node.host import Host
+from quorate.storage.replicas.paths import has_record
+from quorate.storage.replicas.record import job_of, state_name
+
+REPORT_INTERVAL: Final = 30.0
+"""Seconds between lines of progress, which also tell the target that the source is alive."""
+
+
+class BitmapMethod:
+    """See `method.Method`. An instance serves one job."""
+
+    def __init__(self, host: Host, *, is_migrating: bool = False) -> None:
+        """``is_migrating``: the target may have a QEMU that waits for the guest."""
+        self._host, self._is_migrating = host, is_migrating
+        self._target: RemoteTarget | None = None
+
+    def replicate(self, run: Run) -> int:
+        result = self.send(run)
+        for volid in run.volumes:
+            sent, zeroed = render_bytes(result.sent[volid]), render_bytes(result.zeroed[volid])
+            run.log(
+                f"sent {sent} of '{volid}'" + (f", and {zeroed} of zeros" if result.zeroed[volid] else "")
+            )
+        return sum(result.sent.values())
+
+    def send(
+        self, run: Run, *, partial: bool = False, is_paused: bool = False, timeout: float | None = None
+    ) -> sender.Result:
+        """Make one run.
+
+        ``partial``: the target keeps its other volumes. ``is_paused``: the caller keeps the guest from
+        running. ``timeout``: seconds that the target may be silent, instead of the usual.
+        """
+        with self._connected(run.vmid, run.peer) as target:
+            target.log, target.throttle = run.log, Throttle(run.rate).wait
+            if timeout is not None:
+                target.channel.timeout = timeout
+            progress = self._reporter(run, target)
+            source = VmSource(
+                self._host, run.vmid, run.volumes, frozen=run.frozen, is_paused=is_paused, progress=progress
+            )
+            return sender.replicate(
+                source, target, new_state(run.job), log=run.log, compare=run.compare, partial=partial
+            )
+
+    def remove(self, job: str, vmid: int, volumes: Sequence[str], peer: Peer | None) -> None:
+        if peer is not None:
+            with self._connected(vmid, peer) as target:
+                target.remove()
+        if not has_record(self._host.settings, vmid):
+            return
+        store = store_of(self._host, vmid)
+        with _as_replication_error(), tracking(self._host, vmid, store) as (tracker, _):
+            for volid in [volid for volid, entry in store.record.volumes.items() if entry.complete]:
+                tracker.prune(volid, lambda state: job_of(state) != job)
+                if not tracker.states(volid):
+                    store.update({volid: None})
+
+    def close(self) -> None:
+        target, self._target = self._target, None
+        if target is not None:
+            target.close()
+
+    @contextmanager
+    def _connected(self, vmid: int, peer: Peer) -> Iterator[RemoteTarget]:
+        if self._target is not None and (self._target.peer != peer or not self._target.is_alive()):
+            self.close()
+        if self._target is None:
+            self._target = RemoteTarget(self._host, vmid, peer)
+            self._target.is_migrating = self._is_migrating
+        try:
+            with _as_replication_error():
+                yield self._target
+        except BaseException:
+            self.close()  # makes the target give the run up
+            raise
+
+    def _reporter(self, run: Run, target: RemoteTarget) -> Callable[[int], None]:
+        clock = self._host.clock
+        done, due = 0, clock.monotonic() + REPORT_INTERVAL
+
+        def report(length: int) -> None:
+            nonlocal done, due
+            done += length
+            clock.sleep(0)  # where a migration notices a request to stop
+            if clock.monotonic() >= due:
+                due = clock.monotonic() + REPORT_INTERVAL
+                run.log(f"read {render_bytes(done)}")
+                target.ping()
+
+        return report
+
+
+def new_state(job: str) -> str:
+    return state_name(job, secrets.token_hex(16))
+
+
+@contextmanager
+def _as_replication_error() -> Iterator[None]:
+    try:
+        yield
+    except MonitorError as err:
+        raise ReplicationError(str(err)) from err

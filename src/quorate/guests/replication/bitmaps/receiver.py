@@ -1,0 +1,179 @@
+"""The target's half of a replication run. No I/O: the node's `Store` is passed in.
+
+Changes to a usable volume go into the journal, and reach the volume only after the commit. A volume that
+nothing can use yet is written directly, so a first copy needs no journal and resumes after an interruption.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack, closing
+from dataclasses import dataclass, field, replace
+
+from quorate.guests.replication.bitmaps.sender import Offer, Outcome, checksum
+from quorate.storage.names import StorageError
+from quorate.storage.replicas.clusters import Ranges
+from quorate.storage.replicas.journal import Change, encode_change, encode_end, encode_start
+from quorate.storage.replicas.record import Entry, Pending, States
+from quorate.storage.replicas.store import JOURNAL, Image, Output, Store
+
+
+@dataclass(kw_only=True)
+class _Run:
+    offer: Offer
+    entries: dict[str, Entry]
+    """As they were at the start."""
+    new: set[str]
+    resources: ExitStack = field(default_factory=ExitStack)
+    images: dict[str, Image] = field(default_factory=dict)
+    journal: Output | None = None
+    journaled: list[str] = field(default_factory=list)
+    changes: int = 0
+
+
+class Receiver:
+    """Receives one run after the other. Only one may exist per VM. Methods raise StorageError.
+
+    ``check_sender`` raises unless the sender owns the guest and this node does not use it. ``lost_name``:
+    for the snapshot that keeps data which exists only here.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        *,
+        check_sender: Callable[[], None],
+        lost_name: str,
+        log: Callable[[str], None],
+    ) -> None:
+        self._store, self._volumes = store, store.volumes
+        self._check_sender, self._lost_name, self._log = check_sender, lost_name, log
+        self._active: _Run | None = None
+
+    def prepare(self, offer: Offer) -> dict[str, States]:
+        self.abort()
+        with self._store.locked():
+            self._check_sender()
+            self._store.directory.remove(JOURNAL)
+            new = {volid for volid in offer.sizes if not self._store.exists(volid)}
+            entries = {
+                volid: Entry(complete=False, written=False) if volid in new else self._existing(volid)
+                for volid in offer.sizes
+            }
+            self._store.update(entries)
+            self._active = _Run(offer=offer, entries=entries, new=new)
+        for volid, size in offer.sizes.items():
+            if volid in new:
+                self._volumes.allocate(volid, size)
+            elif not entries[volid].complete:
+                self._store.grow(volid, size)
+        return {volid: entry.states for volid, entry in entries.items()}
+
+    def data(self, volid: str) -> Ranges:
+        return () if volid in self._run.new else self._image(volid).data()
+
+    def checksums(self, volid: str, ranges: Ranges) -> Callable[[], bytes]:
+        return lambda: b"".join(map(checksum, self._image(volid).read(ranges)))
+
+    def write(self, volid: str, offset: int, data: bytes) -> None:
+        if self._run.entries[volid].complete:
+            self._append(volid, offset, len(data), data)
+        else:
+            self._image(volid).write(offset, data)
+
+    def zero(self, volid: str, offset: int, length: int) -> None:
+        if self._run.entries[volid].complete:
+            self._append(volid, offset, length, None)
+        else:
+            self._image(volid).zero(offset, length)
+
+    def commit(self, outcomes: Mapping[str, Outcome]) -> None:
+        run, pending = self._run, None
+        if run.journal is not None:
+            run.journal.write(encode_end(run.changes))
+            run.journal.sync()
+            pending = Pending(state=run.offer.state, volumes=tuple(run.journaled))
+        run.resources.close()
+        # Taking the lock also makes the journal's name durable.
+        with self._store.locked():
+            self._check_sender()
+            for volid, entry in run.entries.items():
+                if self._store.entry(volid) != entry:
+                    raise StorageError(f"volume '{volid}' was changed on the target during the run")
+            entries = {}
+            for volid in run.entries:
+                if volid in run.journaled:
+                    self._keep_lost_data(volid, outcomes[volid].base)
+                self._store.grow(volid, run.offer.sizes[volid])
+                entries[volid] = Entry(states={**outcomes[volid].others, run.offer.state: ()}, written=False)
+            self._active = None
+            self._store.commit(self._store.flushed(entries), pending)
+            if not run.offer.partial:
+                free_replicas(self._store, lambda volid: volid not in entries, self._log)
+
+    def abort(self) -> None:
+        """Give up the current run, if there is one. The replica keeps its previous state."""
+        run, self._active = self._active, None
+        if run is not None:
+            try:
+                run.resources.close()
+            finally:
+                self._store.directory.remove(JOURNAL)
+
+    @property
+    def _run(self) -> _Run:
+        if self._active is None:
+            raise StorageError("no replication run has been started")
+        return self._active
+
+    def _existing(self, volid: str) -> Entry:
+        entry = self._store.entry(volid)
+        if entry is None and not self._volumes.can_snapshot(volid):
+            raise StorageError(
+                f"volume '{volid}' exists on the target, but was never replicated: if its data is not needed,"
+                f" delete it there with 'pvesm free {volid}'"
+            )
+        return entry or Entry()
+
+    def _image(self, volid: str) -> Image:
+        run = self._run
+        if volid not in run.images:
+            opened = self._volumes.open(volid, writable=not run.entries[volid].complete)
+            run.images[volid] = run.resources.enter_context(opened)
+        return run.images[volid]
+
+    def _append(self, volid: str, offset: int, length: int, data: bytes | None) -> None:
+        run = self._run
+        if run.journal is None:
+            run.journal = run.resources.enter_context(closing(self._store.directory.create(JOURNAL)))
+            run.journal.write(encode_start(run.offer.state))
+        if volid not in run.journaled:
+            run.journaled.append(volid)
+        run.journal.write(encode_change(Change(run.journaled.index(volid), offset, length, data)))
+        run.changes += 1
+
+    def _keep_lost_data(self, volid: str, base: str | None) -> None:
+        """Take a snapshot of a volume whose last writes on this node were never replicated."""
+        entry = self._run.entries[volid]
+        is_replicated = base is not None and not entry.states[base]
+        if not entry.written or is_replicated or "-cloudinit" in volid:
+            return
+        if self._volumes.can_snapshot(volid):
+            name = self._lost_name
+            self._volumes.snapshot(volid, name)
+            self._log(f"'{volid}' has changes that were never replicated: keeping them in snapshot '{name}'")
+        else:
+            self._log(f"overwriting changes to '{volid}' that were never replicated: it has no snapshots")
+
+
+def free_replicas(store: Store, is_stale: Callable[[str], bool], log: Callable[[str], None]) -> None:
+    """Delete the stale volumes that are mere copies. Hold the store's lock."""
+    for volid, entry in [*store.record.volumes.items()]:
+        if is_stale(volid) and not entry.written:
+            try:
+                store.update({volid: replace(entry, states={}, complete=False)})
+                store.volumes.free(volid)
+                store.update({volid: None})
+                log(f"delete stale volume '{volid}'")
+            except StorageError as err:
+                log(f"unable to delete stale volume '{volid}': {err}")

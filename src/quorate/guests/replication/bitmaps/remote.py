@@ -1,0 +1,150 @@
+"""The source's connection to the receiver on the target: one SSH session for any number of runs."""
+
+from __future__ import annotations
+
+import subprocess
+import tempfile
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
+from typing import Any, Final
+
+from quorate.base.commands import CommandError, start
+from quorate.guests.replication.bitmaps import wire
+from quorate.guests.replication.bitmaps.channel import Channel
+from quorate.guests.replication.bitmaps.sender import Offer, Outcome
+from quorate.guests.replication.method import Peer, ReplicationError
+from quorate.node.host import Host
+from quorate.storage.replicas.clusters import Ranges, decode_ranges, encode_ranges
+from quorate.storage.replicas.record import States, decode_states, encode_states
+from quorate.storage.stall import has_exited, kill_process
+
+GREETING_TIMEOUT: Final = 60.0
+RESPONSE_TIMEOUT: Final = 3600.0
+"""Seconds; applying a journal takes its time. SSH notices a dead node, and the target a dead storage."""
+EXIT_TIMEOUT: Final = 5.0
+MAX_NOISE: Final = 1 << 16
+"""Bytes that the target's shell may print before the greeting."""
+MAX_MESSAGE: Final = 2000
+
+
+class RemoteTarget:
+    """See `sender.Target`. Methods raise ReplicationError; after that only `close` may be called."""
+
+    def __init__(self, host: Host, vmid: int, peer: Peer) -> None:
+        self.peer, self._source_node = peer, host.node
+        self.log: Callable[[str], None] = print
+        self.throttle: Callable[[int], None] = lambda _: None
+        self.is_migrating = False
+        with ExitStack() as stack:
+            self._errors = stack.enter_context(tempfile.TemporaryFile())
+            argv, pipe = peer.command(host, "pvesr", "receive-disks", str(vmid)), subprocess.PIPE
+            try:
+                self._process = start(argv, stdin=pipe, stdout=pipe, stderr=self._errors, own_session=True)
+            except CommandError as err:
+                raise ReplicationError(f"unable to connect to node '{peer.node}': {err.reason}") from err
+            stack.callback(self._end_process)
+            assert self._process.stdin is not None
+            assert self._process.stdout is not None
+            source, sink = self._process.stdout.fileno(), self._process.stdin.fileno()
+            self.channel = Channel(source, sink, host.clock, GREETING_TIMEOUT)
+            self._greet()
+            self.channel.timeout = RESPONSE_TIMEOUT
+            self._resources = stack.pop_all()
+
+    def is_alive(self) -> bool:
+        return self._process.poll() is None
+
+    def close(self) -> None:
+        self._resources.close()
+
+    def prepare(self, offer: Offer) -> dict[str, States]:
+        fields = {"state": offer.state, "sizes": offer.sizes, "partial": offer.partial}
+        self._send("prepare", source=self._source_node, migrating=self.is_migrating, **fields)
+        with self._talking():
+            states = self._receive()[0]["states"]
+            return {volid: decode_states(states[volid]) for volid in offer.sizes}
+
+    def data(self, volid: str) -> Ranges:
+        self._send("data", volume=volid)
+        with self._talking():
+            return decode_ranges(self._receive()[0]["clusters"])
+
+    def checksums(self, volid: str, ranges: Ranges) -> Callable[[], bytes]:
+        self._send("checksums", volume=volid, clusters=encode_ranges(ranges))
+        return lambda: self._receive()[1]
+
+    def write(self, volid: str, offset: int, data: bytes) -> None:
+        self.throttle(len(data))
+        self._send("write", data, volume=volid, offset=offset)
+
+    def zero(self, volid: str, offset: int, length: int) -> None:
+        self._send("zero", volume=volid, offset=offset, length=length)
+
+    def commit(self, outcomes: Mapping[str, Outcome]) -> None:
+        volumes = {
+            volid: {"base": outcome.base, "others": encode_states(outcome.others)}
+            for volid, outcome in outcomes.items()
+        }
+        self._send("commit", volumes=volumes)
+        self._receive()
+
+    def ping(self) -> None:
+        """Tell the target that the run goes on, although there is nothing to send."""
+        self._send("ping")
+
+    def remove(self) -> None:
+        """Delete the replica."""
+        self._send("remove", source=self._source_node)
+        self._receive()
+
+    def _send(self, request: str, payload: bytes = b"", **fields: object) -> None:
+        with self._talking():
+            try:
+                self.channel.write(wire.encode_message({"request": request, **fields}, payload))
+            except BrokenPipeError:
+                self._receive()  # its last message says why
+                raise
+
+    def _receive(self) -> tuple[dict[str, Any], bytes]:
+        with self._talking():
+            while True:
+                fields, payload = wire.decode_message(self.channel.read)
+                if "error" in fields:
+                    raise ReplicationError(f"node '{self.peer.node}': {fields['error']}")
+                if "log" not in fields:
+                    return fields, payload
+                self.log(f"({self.peer.node}) {fields['log']}")
+
+    def _greet(self) -> None:
+        seen = bytearray()
+        with self._talking():
+            while not (seen.endswith(b"\n") and wire.GREETING in seen):
+                if len(seen) > MAX_NOISE:
+                    raise ValueError("its shell prints too much at its start")
+                seen += self.channel.read(1)
+        if (version := seen.partition(wire.GREETING)[2].strip()) != str(wire.VERSION).encode():
+            raise ReplicationError(
+                f"node '{self.peer.node}' speaks version {version.decode(errors='replace')} of the"
+                f" replication protocol, this node version {wire.VERSION}: upgrade the older one"
+            )
+
+    @contextmanager
+    def _talking(self) -> Iterator[None]:
+        try:
+            yield
+        except (EOFError, OSError) as err:
+            if not isinstance(err, TimeoutError):
+                has_exited(self._process, EXIT_TIMEOUT)
+            self._errors.seek(0)
+            reason = " ".join(self._errors.read().decode(errors="replace").split())[-MAX_MESSAGE:]
+            raise ReplicationError(f"connection to node '{self.peer.node}' failed: {reason or err}") from err
+        except (ValueError, KeyError, TypeError, AttributeError) as err:
+            raise ReplicationError(f"unexpected response from node '{self.peer.node}': {err}") from err
+
+    def _end_process(self) -> None:
+        for pipe in (self._process.stdin, self._process.stdout):
+            if pipe is not None:
+                with suppress(OSError):
+                    pipe.close()
+        if not has_exited(self._process, EXIT_TIMEOUT):
+            kill_process(self._process)

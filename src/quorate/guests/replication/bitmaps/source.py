@@ -1,0 +1,231 @@
+"""A VM's disks as the source of a run: through a view where its QEMU writes them, else from their volumes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+from quorate.guests.qemu import tpm
+from quorate.guests.qemu.configuration import config_lock, read_config
+from quorate.guests.qemu.disk_view.disk import Disk
+from quorate.guests.qemu.disk_view.locks import Purpose
+from quorate.guests.qemu.disk_view.tpm_state import SECTOR
+from quorate.guests.qemu.disk_view.view import open_view
+from quorate.guests.qemu.drives import DISKS, Drive, volumes
+from quorate.guests.qemu.runtime import running_pid
+from quorate.guests.qemu.write_tracking.bitmaps import QemuBitmaps, store_of, tracking
+from quorate.guests.qemu.write_tracking.tracker import Tracker
+from quorate.guests.replication.bitmaps.sender import View
+from quorate.guests.replication.method import ReplicationError
+from quorate.guests.startup import is_true
+from quorate.node.host import Host
+from quorate.storage.replicas import clusters
+from quorate.storage.replicas.clusters import CLUSTER, ZEROS, Ranges
+from quorate.storage.replicas.record import Entry, States
+from quorate.storage.replicas.store import Image
+
+CONFIG_LOCK_TIMEOUT: Final = 200.0
+"""Seconds to wait for a start or a shutdown of the VM."""
+REWRITING_LOCKS: Final = ("create", "rollback")
+"""While a config has one of these, its disks are no state of the guest."""
+
+
+class VmSource:
+    """See `sender.Source`. Methods raise ReplicationError, GuestError, MonitorError and StorageError."""
+
+    def __init__(
+        self,
+        host: Host,
+        vmid: int,
+        volids: Sequence[str],
+        *,
+        frozen: Callable[[], AbstractContextManager[None]] = nullcontext,
+        is_paused: bool = False,
+        progress: Callable[[int], None] = lambda _: None,
+    ) -> None:
+        """``is_paused``: the caller keeps the guest from running. ``progress``: told of bytes read."""
+        self._host, self._vmid, self._volids = host, vmid, volids
+        self._frozen, self._is_paused, self._progress = frozen, is_paused, progress
+        self._store = store_of(host, vmid)
+        self._sizes: dict[str, int] = {}
+        self._states: dict[str, list[str]] = {}
+
+    def sizes(self) -> Mapping[str, int]:
+        with self._tracking() as (tracker, _):
+            self._store.require_complete(self._volids)
+            self._sizes = {volid: self._store.size(volid) for volid in self._volids}
+            self._states = {volid: tracker.states(volid) for volid in self._volids}
+        return self._sizes
+
+    def states(self, volid: str) -> list[str]:
+        return self._states[volid]
+
+    def prune(self, keep: Callable[[str, str], bool]) -> None:
+        if all(keep(volid, state) for volid, states in self._states.items() for state in states):
+            return
+        with self._tracking() as (tracker, _):
+            for volid in self._volids:
+                tracker.prune(volid, partial(keep, volid))
+
+    def begin(self, state: str) -> tuple[Mapping[str, str], dict[str, str]]:
+        """Start to track a state; return the config, and the key of each volume that the VM writes now."""
+        # Under the config lock, no start or hotplug is between activating a volume and opening it.
+        with config_lock(self._host, self._vmid, CONFIG_LOCK_TIMEOUT), self._tracking() as (tracker, bitmaps):
+            conf = read_config(self._host, self._vmid).current.values
+            if conf.get("lock") in REWRITING_LOCKS:
+                raise ReplicationError(f"VM {self._vmid} is locked ({conf['lock']})")
+            keys = {} if bitmaps is None else self._written_keys(conf, bitmaps)
+            tracked = [volid for volid in self._volids if keys.get(volid) != tpm.KEY]
+            self._store.update({volid: Entry() for volid in self._volids if volid not in tracked})
+            tracker.begin(state, tracked)
+            self._states = {volid: tracker.states(volid) for volid in self._volids}
+        return conf, keys
+
+    @contextmanager
+    def cut(self, state: str) -> Iterator[Mapping[str, View]]:
+        pid = running_pid(self._host.settings, self._vmid)
+        conf, keys = self.begin(state)
+        idle = [volid for volid in self._volids if volid not in keys]
+        with ExitStack() as stack:
+            disks: Mapping[str, Disk] = {}
+            if keys:
+                opened = open_view(
+                    self._host,
+                    self._vmid,
+                    conf,
+                    keys.values(),
+                    Purpose.REPLICATION,
+                    is_paused=self._is_paused,
+                )
+                view = stack.enter_context(opened)
+                with self._frozen():
+                    disks = view.cut()
+            with self._tracking() as (tracker, _):
+                # A disk that was replaced or unplugged since `begin` has lost the new bitmap.
+                if running_pid(self._host.settings, self._vmid) != pid or any(
+                    key != tpm.KEY and state not in tracker.states(volid) for volid, key in keys.items()
+                ):
+                    raise ReplicationError(f"VM {self._vmid} was started, stopped or changed during the run")
+                changes = {
+                    volid: tracker.changes(volid, lambda name: name != state) for volid in self._volids
+                }
+            views: dict[str, View] = {}
+            for volid, size in self._sizes.items():
+                reader: _Reader
+                if volid in idle:
+                    opening = self._store.volumes.open(volid, writable=False)
+                    reader = _IdleReader(partial(stack.enter_context, opening))
+                elif disks[keys[volid]].size >= size + SECTOR:
+                    raise ReplicationError(f"volume '{volid}' was resized during the run")
+                elif keys[volid] == tpm.KEY:
+                    reader = _LiveReader(disks[tpm.KEY], partial(clusters.whole, size))
+                else:
+                    reader = _LiveReader(disks[keys[volid]], partial(self._data, volid, state))
+                views[volid] = _View(size, changes[volid], reader, self._progress)
+            yield views
+        if idle:
+            with self._store.locked():
+                if changed := [volid for volid in idle if not self._store.equals(volid, state)]:
+                    raise ReplicationError(f"volume '{changed[0]}' was used or changed during the run")
+
+    def _tracking(self) -> AbstractContextManager[tuple[Tracker, QemuBitmaps | None]]:
+        return tracking(self._host, self._vmid, self._store)
+
+    def _written_keys(self, conf: Mapping[str, str], bitmaps: QemuBitmaps) -> dict[str, str]:
+        keys = {volid: key for volid in self._volids if (key := bitmaps.key_of(volid)) is not None}
+        for key, volid in volumes(conf):
+            if volid not in self._volids or key not in DISKS or volid in keys:
+                continue
+            drive = Drive.parse(conf[key])
+            if key == tpm.KEY:
+                keys[volid] = key
+            elif not (drive.is_cdrom or any(is_true(drive.options.get(flag)) for flag in ("ro", "snapshot"))):
+                raise ReplicationError(
+                    f"the running VM {self._vmid} does not use '{volid}' as '{key}': restart the VM"
+                )
+        return keys
+
+    def _data(self, volid: str, state: str) -> Ranges:
+        """What had data at the cut has data now, or was discarded since and is in the new bitmap."""
+        mapped = self._store.volumes.mapped(volid, self._sizes[volid])
+        with self._tracking() as (_, bitmaps):
+            if bitmaps is None or state not in (bitmaps.states(volid) or ()):
+                raise ReplicationError(f"VM {self._vmid} was stopped during the run")
+            now = clusters.intersection(mapped, bitmaps.allocated(volid))
+            bitmaps.drain()
+            return clusters.union(now, bitmaps.read(volid, state))
+
+
+class _LiveReader:
+    """Reads a disk of a running VM."""
+
+    def __init__(self, disk: Disk, data: Callable[[], Ranges]) -> None:
+        self._disk, self.data = disk, data
+
+    def read(self, ranges: Ranges) -> Iterator[bytes]:
+        inside = self._clip(ranges)
+        for chunk in self._disk.read(inside, release=False):
+            for at in range(0, chunk.length, CLUSTER):
+                yield (
+                    ZEROS
+                    if chunk.data is None
+                    else bytes(chunk.data[at : at + CLUSTER]).ljust(CLUSTER, b"\0")
+                )
+        for _ in clusters.offsets(clusters.difference(ranges, clusters.whole(self._disk.size))):
+            yield ZEROS
+
+    def release(self, ranges: Ranges) -> None:
+        self._disk.keep_only(self._clip(clusters.difference(clusters.whole(self._disk.size), ranges)))
+
+    def _clip(self, ranges: Ranges) -> list[tuple[int, int]]:
+        size = self._disk.size
+        return [(start, min(end, size)) for start, end in ranges if start < size]
+
+
+class _IdleReader:
+    """Reads a volume that nothing writes to. It is opened only if it has changed."""
+
+    def __init__(self, open_image: Callable[[], Image]) -> None:
+        self._open = open_image
+        self._image: Image | None = None
+
+    def data(self) -> Ranges:
+        return self._opened().data()
+
+    def read(self, ranges: Ranges) -> Iterator[bytes]:
+        return self._opened().read(ranges)
+
+    def release(self, ranges: Ranges) -> None:
+        """Nothing is preserved for it."""
+
+    def _opened(self) -> Image:
+        if self._image is None:
+            self._image = self._open()
+        return self._image
+
+
+_Reader = _LiveReader | _IdleReader
+
+
+@dataclass(frozen=True, slots=True)
+class _View:
+    size: int
+    _changes: States
+    _reader: _Reader
+    _progress: Callable[[int], None]
+
+    def changes(self) -> States:
+        return self._changes
+
+    def data(self) -> Ranges:
+        return self._reader.data()
+
+    def read(self, ranges: Ranges) -> Iterator[bytes]:
+        yield from self._reader.read(ranges)
+        self._progress(clusters.total(ranges))
+
+    def release(self, ranges: Ranges) -> None:
+        self._reader.release(ranges)

@@ -1,0 +1,176 @@
+"""``pvesr receive-disks``: serves a `Receiver` on standard input and output, started through SSH."""
+
+from __future__ import annotations
+
+import os
+import signal
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
+from typing import Any, Final
+
+from quorate.base.lock import lock_within, try_lock
+from quorate.cfs.client import CfsError
+from quorate.guests.power import GuestError
+from quorate.guests.qemu.configuration import owner_of
+from quorate.guests.qemu.runtime import RuntimeFiles, running_pid
+from quorate.guests.qemu.write_tracking.bitmaps import store_of
+from quorate.guests.replication.bitmaps import wire
+from quorate.guests.replication.bitmaps.channel import Channel
+from quorate.guests.replication.bitmaps.receiver import Receiver, free_replicas
+from quorate.guests.replication.bitmaps.sender import Offer, Outcome
+from quorate.node.host import Host
+from quorate.storage.names import StorageError
+from quorate.storage.replicas.clusters import decode_ranges, encode_ranges
+from quorate.storage.replicas.paths import runtime_directory
+from quorate.storage.replicas.record import decode_states, encode_states, job_of
+
+SILENCE_TIMEOUT: Final = 1800.0
+"""Seconds. SSH's server would wait for hours for a source that has lost its power."""
+TAKEOVER_TIMEOUT: Final = 60.0
+"""Seconds for the receiver of a dead source to exit once it was killed."""
+
+
+def serve(host: Host, vmid: int) -> int:
+    """Receive runs until the source disconnects; return the exit status."""
+    sink = os.dup(1)
+    os.dup2(2, 1)  # whatever a storage driver prints must not corrupt the stream
+    channel = Channel(0, sink, host.clock, SILENCE_TIMEOUT)
+    session = _Session(host, vmid, channel)
+    try:
+        channel.write(wire.GREETING + f"{wire.VERSION}\n".encode())
+        try:
+            while True:
+                session.handle(*wire.decode_message(channel.read))
+        except (StorageError, GuestError, CfsError) as err:
+            problem = str(err)
+        except (ValueError, KeyError, TypeError, AttributeError) as err:
+            problem = f"invalid request ({err!r}): do both nodes run the same version?"
+        finally:
+            with suppress(StorageError):
+                session.end_run()
+        channel.write(wire.encode_message({"error": problem}))
+    except (EOFError, TimeoutError, BrokenPipeError):
+        return 0
+    return 1
+
+
+class _Session:
+    def __init__(self, host: Host, vmid: int, channel: Channel) -> None:
+        self._host, self._vmid, self._channel = host, vmid, channel
+        self._resources = ExitStack()
+        self._receiver: Receiver | None = None
+        self._source, self._is_migrating = "", False
+
+    def handle(self, fields: Mapping[str, Any], payload: bytes) -> None:
+        match fields["request"]:
+            case "prepare":
+                self._respond(self._prepare(fields))
+            case "data":
+                self._respond({"clusters": encode_ranges(self._active.data(fields["volume"]))})
+            case "checksums":
+                self._respond(
+                    {}, self._active.checksums(fields["volume"], decode_ranges(fields["clusters"]))()
+                )
+            case "write":
+                self._active.write(fields["volume"], _natural(fields["offset"]), payload)
+            case "zero":
+                self._active.zero(fields["volume"], _natural(fields["offset"]), _natural(fields["length"]))
+            case "commit":
+                outcomes = {
+                    volid: Outcome(base=outcome["base"], others=decode_states(outcome["others"]))
+                    for volid, outcome in fields["volumes"].items()
+                }
+                self._active.commit(outcomes)
+                self.end_run()
+                self._respond({})
+            case "remove":
+                self._remove(fields)
+                self._respond({})
+            case "ping":
+                pass
+            case request:
+                raise ValueError(f"unknown request '{request}'")
+
+    def end_run(self) -> None:
+        self._receiver = None
+        self._resources.close()
+
+    @property
+    def _active(self) -> Receiver:
+        if self._receiver is None:
+            raise ValueError("no run has been started")
+        return self._receiver
+
+    def _prepare(self, fields: Mapping[str, Any]) -> dict[str, object]:
+        self._begin(fields)
+        sizes = {volid: _natural(size) for volid, size in fields["sizes"].items()}
+        offer = Offer(state=str(fields["state"]), sizes=sizes, partial=bool(fields["partial"]))
+        lost = f"__lost_{job_of(offer.state)}_{int(self._host.clock.now())}__"
+        self._receiver = Receiver(
+            store_of(self._host, self._vmid), check_sender=self._check_sender, lost_name=lost, log=self._log
+        )
+        self._resources.callback(self._receiver.abort)
+        states = self._receiver.prepare(offer)
+        return {"states": {volid: encode_states(known) for volid, known in states.items()}}
+
+    def _remove(self, fields: Mapping[str, Any]) -> None:
+        self._begin(fields)
+        store = store_of(self._host, self._vmid)
+        with store.locked(recover=False) as record:
+            self._check_sender()
+            free_replicas(store, lambda _: True, self._log)
+            for volid in [volid for volid, entry in record.volumes.items() if entry.written]:
+                self._log(f"keeping '{volid}', which has changes that were never replicated")
+                store.update({volid: None})
+            if record.volumes:
+                raise StorageError(f"unable to delete {', '.join(record.volumes)}")
+        self.end_run()
+
+    def _begin(self, fields: Mapping[str, Any]) -> None:
+        self.end_run()
+        self._source, self._is_migrating = str(fields["source"]), bool(fields.get("migrating"))
+        self._check_sender()
+        self._resources.enter_context(self._exclusive())
+
+    def _check_sender(self) -> None:
+        """Only the owner may write, so a node that returns from the dead cannot bring old data back."""
+        host, vmid = self._host, self._vmid
+        host.cfs.require_quorate()
+        owner = owner_of(host, vmid)
+        is_awaited = self._is_migrating and RuntimeFiles(host.settings, vmid).standby.exists()
+        if owner == host.node or (running_pid(host.settings, vmid) is not None and not is_awaited):
+            raise GuestError(f"guest '{vmid}' is on local node")
+        if owner != self._source:
+            raise GuestError(f"guest '{vmid}' does not belong to node '{self._source}' any more")
+
+    @contextmanager
+    def _exclusive(self) -> Iterator[None]:
+        """The owner runs one job at a time, so another receiver has lost its source. Killing it is safe."""
+        path = runtime_directory(self._host.settings, self._vmid) / "receiver"
+        with ExitStack() as stack:
+            try:
+                path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+                fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+                stack.callback(os.close, fd)
+                if not try_lock(fd):
+                    with suppress(ValueError, ProcessLookupError):
+                        os.kill(int(os.pread(fd, 32, 0)), signal.SIGKILL)
+                    if not lock_within(fd, TAKEOVER_TIMEOUT):
+                        raise StorageError("the previous run is still blocked: check the storage")
+                os.pwrite(fd, f"{os.getpid():<16}".encode(), 0)
+                stack.callback(os.ftruncate, fd, 0)
+            except OSError as err:
+                raise StorageError(f"unable to lock '{path}': {err.strerror}") from err
+            yield
+
+    def _respond(self, fields: Mapping[str, object], payload: bytes = b"") -> None:
+        self._channel.write(wire.encode_message(fields, payload))
+
+    def _log(self, text: str) -> None:
+        self._respond({"log": text})
+
+
+def _natural(value: object) -> int:
+    if type(value) is not int or not 0 <= value < 1 << 63:
+        raise ValueError(f"'{value}' is not a size")
+    return value

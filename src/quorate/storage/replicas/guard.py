@@ -1,0 +1,78 @@
+"""Keeps replication records true whatever is done with a volume. `Storages` calls it for every access.
+
+For a volume of a guest that has no record on this node, each call costs one ``stat``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
+
+from quorate.node.host import Host
+from quorate.storage.driver import Driver
+from quorate.storage.names import guest_of
+from quorate.storage.replicas.paths import has_record
+
+if TYPE_CHECKING:
+    from quorate.storage.replicas.store import Store
+
+
+class ReplicaGuard:
+    """Methods raise StorageError."""
+
+    def __init__(self, host: Host, driver_of: Callable[[str], Driver]) -> None:
+        self._host, self._driver_of = host, driver_of
+
+    def before_use(self, volid: str, *, writes: bool) -> None:
+        """Finish an interrupted update of the guest's replica, and refuse an unfinished first copy."""
+        with self._locked(volid) as (store, names):
+            if store is not None:
+                (store.claim if writes else store.require_complete)(names)
+
+    @contextmanager
+    def using(self, volid: str, *, writes: bool) -> Iterator[None]:
+        """Like `before_use`; a replication run that overlaps the writes is not trusted afterwards."""
+        self.before_use(volid, writes=writes)
+        try:
+            yield
+        finally:
+            if writes:
+                self.before_use(volid, writes=True)
+
+    @contextmanager
+    def preserving(self, volid: str) -> Iterator[None]:
+        """Wrap what changes an image's file but not its content, such as growing it or taking a snapshot."""
+        with self._locked(volid) as (store, names):
+            if store is None:
+                yield
+                return
+            store.require_complete(names)
+            entries = {name: entry for name in names if (entry := store.entry(name)) and entry.states}
+            yield
+            store.update(store.flushed(entries))
+
+    def forget(self, volid: str) -> str:
+        """Remove the entry of a volume that was deleted or has just been created; return ``volid``."""
+        with self._locked(volid, recover=False) as (store, names):
+            if store is not None:
+                store.update(dict.fromkeys(names))
+        return volid
+
+    @contextmanager
+    def _locked(self, volid: str, *, recover: bool = True) -> Iterator[tuple[Store | None, list[str]]]:
+        """Yield the guest's store and the record's names for the volume, with or without a base image."""
+        vmid = guest_of(volid)
+        if vmid is None or not has_record(self._host.settings, vmid):
+            yield None, []
+            return
+        from quorate.storage.replicas.local import open_store  # loads libnbd's declarations
+
+        store = open_store(self._host, vmid, self._driver_of)
+        with store.locked(recover=recover) as record:
+            yield store, [name for name in record.volumes if _image(name) == _image(volid)]
+
+
+def _image(volid: str) -> tuple[str, str]:
+    storage, _, name = volid.partition(":")
+    return storage, name.rpartition("/")[2]
