@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from quorate.guests import volume_stream
 from quorate.guests.migration import copy
 from quorate.guests.migration.protocol import MigrationError
 from quorate.node.host import Host
@@ -19,7 +20,9 @@ VOLUME = "local:106/vm-106-disk-0.raw"
 
 
 def pipe(send, receive, speed=0, say=print):
-    return copy._pipe(["sh", "-c", send], ["sh", "-c", receive], speed, copy._Meter(VOLUME, say))
+    return volume_stream.pipe(
+        ["sh", "-c", send], ["sh", "-c", receive], speed, volume_stream.Meter(VOLUME, say)
+    )
 
 
 @SPEEDS
@@ -29,10 +32,10 @@ def test_every_byte_arrives(speed):
 
 @SPEEDS
 def test_either_end_can_fail(speed):
-    with pytest.raises(MigrationError, match=r"^no such volume$"):
+    with pytest.raises(volume_stream.StreamError, match=r"^no such volume$"):
         pipe("echo no such volume >&2; exit 1", "cat", speed)
     for send in ("exec cat /dev/zero", "exec sleep 600"):
-        with pytest.raises(MigrationError, match=r"^no space left"):
+        with pytest.raises(volume_stream.StreamError, match=r"^no space left"):
             pipe(send, "echo no space left >&2; exit 1", speed)
 
 
@@ -45,7 +48,7 @@ def test_a_lot_of_messages_stops_neither_end(speed, stream):
 
 
 def test_failure_is_reported_with_its_last_lines():
-    with pytest.raises(MigrationError, match=r"too much\nno space left$") as caught:
+    with pytest.raises(volume_stream.StreamError, match=r"too much\nno space left$") as caught:
         pipe("yes too much | head -c 198000 >&2; echo no space left >&2; exit 1", "cat")
     assert len(str(caught.value)) < 5000
 
@@ -55,8 +58,8 @@ def test_sender_may_exit_after_the_receiver():
 
 
 def test_program_that_cannot_be_started_fails_the_migration(monkeypatch):
-    monkeypatch.setattr(copy, "WITH_US", ("/nowhere/setpriv", "--"))
-    with pytest.raises(MigrationError, match="No such file or directory"):
+    monkeypatch.setattr(volume_stream, "WITH_US", ("/nowhere/setpriv", "--"))
+    with pytest.raises(volume_stream.StreamError, match="No such file or directory"):
         pipe(SEND, "cat")
 
 
@@ -76,16 +79,18 @@ def test_stalled_end_times_out(monkeypatch, send, receive, message):
 
 def test_slow_transfer_outlasts_the_stall_timeout_and_logs_progress(monkeypatch):
     monkeypatch.setattr(stall, "STALL_TIMEOUT", 1.5)
-    monkeypatch.setattr(copy, "REPORT_INTERVAL", 0.2)
+    monkeypatch.setattr(volume_stream, "REPORT_INTERVAL", 0.2)
     log = []
     assert pipe(SEND, "wc -c", 150_000, log.append) == "300000\n"
     assert log[0].startswith(f"'{VOLUME}': transferred ")
 
 
 def test_interruption_stops_both_ends(monkeypatch):
-    started, start = [], copy._start
-    monkeypatch.setattr(copy, "_start", lambda *arguments: started.append(start(*arguments)) or started[-1])
-    monkeypatch.setattr(copy, "REPORT_INTERVAL", 0.2)
+    started, start = [], volume_stream._start
+    monkeypatch.setattr(
+        volume_stream, "_start", lambda *arguments: started.append(start(*arguments)) or started[-1]
+    )
+    monkeypatch.setattr(volume_stream, "REPORT_INTERVAL", 0.2)
     # Not by a real SIGINT, which a test run in the background ignores
     with pytest.raises(KeyboardInterrupt):
         pipe(
