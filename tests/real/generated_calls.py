@@ -200,6 +200,7 @@ _SYSTEMD: Final = "needs systemd; the lab's tests do it"
 _NETWORK: Final = "would change this machine; test_api_node_changes.py does it with a stand-in for ifreload"
 _CONSOLE: Final = "starts a shell on this machine; the tests of consoles do it"
 _NO_ENTRY: Final = "needs an entry in the cluster's files; test_what_clients_read.py does it"
+_REPLICATION: Final = "needs a second node and a guest; test_replication_api.py does it"
 _FENCING: Final = "needs a fence agent; test_ha_fencing.py has one, and test_ha_power_fencing.py a BMC"
 _REFUSED: Final = "always refused: not supported"
 _MEMBERS: Final = "needs several members; tests with a stand-in for Corosync do it"
@@ -320,6 +321,10 @@ WITHOUT_SUCCESS: Final = {
     "GET /cluster/ha/rules/{rule}": _NO_ENTRY,
     "GET /nodes/{node}/replication/{id}": _NO_ENTRY,
     "GET /nodes/{node}/replication/{id}/status": _NO_ENTRY,
+    "GET /nodes/{node}/replication/{id}/log": _REPLICATION,
+    "POST /nodes/{node}/replication/{id}/schedule_now": _REPLICATION,
+    "POST /cluster/replication": _REPLICATION,
+    **{f"{method} /cluster/replication/{{id}}": _REPLICATION for method in ("GET", "PUT", "DELETE")},
     "GET /nodes/{node}/services": _SYSTEMD,
     "GET /nodes/{node}/services/{service}/state": _SYSTEMD,
     "POST /nodes/{node}/services/{service}/start": _MACHINE,

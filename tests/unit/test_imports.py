@@ -36,7 +36,6 @@ ceph
 cluster
 doctor
 guests
-guests.replication
 guests.lxc guests.qemu
 guests.replication.bitmaps
 guests.replication.run
@@ -89,6 +88,9 @@ PURE = [
     "quorate.doctor.member_rules",
     "quorate.doctor.rules",
     "quorate.config.fence",
+    "quorate.guests.replication.plan",
+    "quorate.guests.replication.snapshots.receiver",
+    "quorate.guests.replication.snapshots.sender",
     "quorate.ha.engine.crm",
     "quorate.ha.engine.lrm",
     "quorate.ha.engine.fencer",

@@ -151,6 +151,7 @@ def _own_commands(settings: Settings) -> Iterator[Command]:
         "snapshot": String(
             description="The newest snapshot in the stream.", pattern=_SNAPSHOT_NAME, optional=True
         ),
+        "replica": Boolean(description="Internal: the stream belongs to a replication run.", optional=True),
         "delete-snapshot": String(
             description="Delete this snapshot after the import.", pattern=_SNAPSHOT_NAME, optional=True
         ),
@@ -290,7 +291,7 @@ def _import(settings: Settings, params: dict[str, Any]) -> int:
     storages = _storages(settings)
     # Older nodes allow it for every volume, but only its name makes a volume a cloud-init drive.
     allow_rename = bool(params.get("allow-rename")) and not Drive(params["volume"]).is_cloud_init
-    with _source(params["filename"]) as source:
+    with _replica_guard(settings, params), _source(params["filename"]) as source:
         volid = storages.receive(
             params["volume"],
             params["format"],
@@ -307,6 +308,24 @@ def _import(settings: Settings, params: dict[str, Any]) -> int:
             print(f"warning: {err}", file=sys.stderr)
     print(f"successfully imported '{volid}'")
     return 0
+
+
+@contextmanager
+def _replica_guard(settings: Settings, params: dict[str, Any]) -> Iterator[None]:
+    """Let the stream of a replication run change a volume only while that is a replica."""
+    from quorate.guests.replication.snapshots.model import REPLICATION_PREFIX
+
+    if not (params.get("replica") or params.get("snapshot", "").startswith(REPLICATION_PREFIX)):
+        yield
+        return
+    from quorate.guests.replication.errors import ReplicationError
+    from quorate.guests.replication.snapshots.target import importing
+
+    try:
+        with importing(Host(settings=settings), params["volume"], params.get("base")):
+            yield
+    except ReplicationError as err:
+        raise StorageError(str(err)) from err
 
 
 @contextmanager

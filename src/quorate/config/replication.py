@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import re
-from typing import Final
-from urllib.parse import unquote
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, Final
+from urllib.parse import quote, unquote
 
 from quorate.config.complaints import complain
 from quorate.config.sections import SectionFile, SectionType, check_sections
@@ -27,6 +29,62 @@ _LOCAL: Final = SectionType(
     }
 )
 
+_KEY_ORDER: Final = ("comment", "disable", "target", "rate", "remove_job", "schedule", "source")
+_UNQUOTED: Final = "".join(chr(code) for code in range(0x20, 0x7F) if chr(code) not in ":%")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Job:
+    """``source``: the node that owned the guest when the job last ran."""
+
+    id: str
+    guest: int
+    target: str
+    source: str | None = None
+    schedule: str = DEFAULT_SCHEDULE
+    rate: float | None = None
+    """In 1,000,000 bytes per second."""
+    disable: bool = False
+    remove_job: str | None = None
+    """Marked for removal: ``full`` with the replica, ``local`` without."""
+
+
+def load_jobs(text: str) -> list[Job]:
+    """Return the valid jobs, ordered by guest and number."""
+    jobs: Mapping[str, Mapping[str, Any]] = parse_jobs(text)
+    return [Job(**{key: job[key] for key in Job.__slots__ if key in job}) for job in jobs.values()]
+
+
+def normalize_id(name: str) -> str | None:
+    """Return a job ID without leading zeros; None if it is invalid."""
+    return None if _problem(name) else "{}-{}".format(*_numbers(name))
+
+
+def set_job(file: SectionFile, job: str, values: Mapping[str, object]) -> None:
+    """Change a job's keys, or add the job. None and False remove a key; other lines stay as they are."""
+    names = _section_names(file, job)
+    section = file[names[-1]] if names else file.add("local", job, {})
+    for key in sorted(values, key=_KEY_ORDER.index):
+        value = values[key]
+        if value is None or value is False or value == "":
+            section.values.pop(key, None)
+        elif key == "comment":
+            section.values[key] = quote(str(value).strip(), safe=_UNQUOTED, errors="replace")
+        elif isinstance(value, float):
+            section.values[key] = str(value).removesuffix(".0")
+        else:
+            section.values[key] = "" if value is True else " ".join(str(value).split())
+
+
+def remove_job(file: SectionFile, job: str) -> None:
+    for name in dict.fromkeys(_section_names(file, job)):
+        file.remove(name)
+
+
+def has_section(file: SectionFile, job: str) -> bool:
+    """Return whether the file has the job, even if it is invalid."""
+    return bool(_section_names(file, job))
+
 
 def parse_jobs(text: str) -> dict[str, dict[str, object]]:
     """By id, e.g. ``100-0``: the file's values with ``id``, ``type``, ``guest``, ``jobnum``. Of several jobs
@@ -45,6 +103,10 @@ def parse_jobs(text: str) -> dict[str, dict[str, object]]:
             targets.add((guest, job["target"]))
             found[f"{guest}-{number}"] = job
     return found
+
+
+def _section_names(file: SectionFile, job: str) -> list[str]:
+    return [section.name for section in file if normalize_id(section.name) == job]
 
 
 def _numbers(name: str) -> tuple[int, int]:

@@ -44,4 +44,10 @@ class JobKind:
     """Takes the time at which the scheduler started."""
 
 
-KINDS: Final[tuple[JobKind, ...]] = ()
+def _replication(settings: Settings, _started: float) -> Planner:
+    from quorate.scheduler.replication import ReplicationPlanner
+
+    return ReplicationPlanner(settings)
+
+
+KINDS: Final[tuple[JobKind, ...]] = (JobKind("replication", ("replication.cfg",), _replication),)

@@ -80,6 +80,15 @@ class Transfer:
     """The snapshots to include, oldest first, for storages that do not record their order."""
 
 
+@dataclass(frozen=True, slots=True)
+class SnapshotIdentity:
+    """``id`` stays the same when the snapshot is sent to another node. ``timestamp``: Unix time."""
+
+    name: str
+    id: str
+    timestamp: int
+
+
 class Driver(ABC):
     """One storage on this node. Constructing it does no I/O.
 
@@ -267,6 +276,24 @@ class Driver(ABC):
     def rollback(self, volume: VolumeName, name: str) -> None:
         """Return a volume that no guest uses to a snapshot, which stays."""
         raise self.unsupported(volume, "rolled back")
+
+    # Replication by snapshots
+
+    def replication_format(self, volume: VolumeName) -> str | None:
+        """Return the stream format for the changes between two snapshots, if there is one. No I/O."""
+        return None
+
+    def identify_snapshots(self, volume: VolumeName) -> list[SnapshotIdentity]:
+        """List the snapshots, oldest first."""
+        raise self.unsupported(volume, "replicated")
+
+    def is_modified(self, volume: VolumeName) -> bool:
+        """Return whether the volume may hold data that none of its snapshots has."""
+        raise self.unsupported(volume, "replicated")
+
+    def revert(self, volume: VolumeName, name: str) -> None:
+        """Like `rollback`, but delete the later snapshots that would prevent it."""
+        self.rollback(volume, name)
 
     # Templates
 

@@ -160,6 +160,10 @@ SAMPLES_OF: Final[dict[str, dict[str, str]]] = {
     "PUT /nodes/{node}/network/{iface}": {"type": "bridge"},
     "GET /nodes/{node}/replication/{id}": {"id": "100-0"},
     "GET /nodes/{node}/replication/{id}/status": {"id": "100-0"},
+    "GET /nodes/{node}/replication/{id}/log": {"id": "100-0"},
+    "POST /nodes/{node}/replication/{id}/schedule_now": {"id": "100-0"},
+    "POST /cluster/replication": {"id": "100-0", "target": "n2", "type": "local"},
+    **{f"{method} /cluster/replication/{{id}}": {"id": "100-0"} for method in ("GET", "PUT", "DELETE")},
     "POST /nodes/{node}/qemu/{vmid}/monitor": {"command": "info status"},
     "POST /nodes/{node}/qemu/{vmid}/agent": {"command": "ping"},
     "GET /nodes/{node}/qemu/{vmid}/agent/exec-status": {"pid": "7"},
@@ -300,6 +304,13 @@ EXPECTED: Final[dict[str, Expected]] = {
     "DELETE /storage/{storage}": needs("/storage", "Datastore.Allocate"),
     "GET /nodes/{node}/replication": LOGGED_IN,  # the handler: guests
     "GET /nodes/{node}/replication/{id}": LOGGED_IN,
+    "GET /nodes/{node}/replication/{id}/log": LOGGED_IN,  # the handler: the job's guest, or the node
+    "POST /nodes/{node}/replication/{id}/schedule_now": LOGGED_IN,  # the handler: the job's guest
+    "GET /cluster/replication": LOGGED_IN,  # the handler: guests
+    "POST /cluster/replication": LOGGED_IN,  # the handler: the job's guest
+    "GET /cluster/replication/{id}": LOGGED_IN,  # the handler: the job's guest
+    "PUT /cluster/replication/{id}": LOGGED_IN,  # the handler: the job's guest
+    "DELETE /cluster/replication/{id}": LOGGED_IN,  # the handler: the job's guest
     "GET /nodes/{node}/replication/{id}/status": LOGGED_IN,  # the handler: guests
     "GET /nodes/{node}/storage/{storage}": LOGGED_IN,
     "GET /nodes/{node}/qemu": LOGGED_IN,  # the handler: guests

@@ -318,6 +318,7 @@ def test_backup_jobs(api):
 def test_replication_of_the_nodes_guests(api):
     assert api("GET", "/nodes/n1/replication") == []
     _write(api, "replication.cfg", JOBS)
+    _write(api, ".members", '{"nodename": "n1", "version": 0}')
     state = api.settings.at("/var/lib/pve-manager/pve-replication-state.json")
     state.parent.mkdir(parents=True)
     state.write_text('{"100":{"local/n2":{"last_sync":7,"last_try":9,"fail_count":1,"error":"no route"}}}')
@@ -329,6 +330,7 @@ def test_replication_of_the_nodes_guests(api):
             "jobnum": 0,
             "vmtype": "qemu",
             "target": "n2",
+            "source": "n1",
             "schedule": "*/15",
             "rate": 10,
             "comment": "a:b",
@@ -339,7 +341,9 @@ def test_replication_of_the_nodes_guests(api):
             "error": "no route",
         }
     ]
-    assert api("GET", "/nodes/n1/replication/100-0") == [{"subdir": "status"}]
+    assert api("GET", "/nodes/n1/replication/100-0") == [
+        {"subdir": name} for name in ("log", "schedule_now", "status")
+    ]
     assert api("GET", "/nodes/n1/replication/100-0/status")["error"] == "no route"
     assert api("GET", "/nodes/n1/replication", "eve@pve") == []
     with pytest.raises(ApiError, match="no such replication job '100-0'"):

@@ -27,6 +27,7 @@ _MODULES: Final = {
     "cluster.notifications": "cluster/notifications",
     "cluster.options": "cluster/options",
     "cluster.qdevice": "cluster/config",
+    "cluster.replication": "cluster/replication",
     "cluster.resources": "cluster/resources",
     "cluster.tasks": "cluster/log cluster/tasks",
     "cluster.quorum_and_links": "cluster/quorum nodes/*/corosync",

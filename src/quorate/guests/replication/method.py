@@ -12,16 +12,13 @@ from dataclasses import dataclass
 from typing import Final, Literal, Protocol
 
 from quorate.cluster.ssh import member_command
+from quorate.guests.replication.errors import ReplicationError as ReplicationError
 from quorate.node.host import Host
 
 MethodName = Literal["snapshot", "bitmap"]
 
 KEEPALIVE: Final = ("-o", "ServerAliveInterval=15", "-o", "ServerAliveCountMax=4", "-o", "ConnectTimeout=10")
 """A dead target ends a run after a minute. Transfers have no other time limit."""
-
-
-class ReplicationError(Exception):
-    """A replication job could not be run or changed; the text says why and what to do."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -26,8 +26,8 @@ _STAGING: Final = ".staging-"
 _SUPER_MAGIC: Final = 0x9123683E
 _ROOT_INODE: Final = 256
 _GET_SUBVOL_INFO: Final = 0x81F8943C
-_SUBVOL_INFO: Final = struct.Struct("=Q280xQ16s16x16s160x")
-"""ID, flags, UUID, received UUID."""
+_SUBVOL_INFO: Final = struct.Struct("=Q280xQ16s16x16sQ40xq104x")
+"""ID, flags, UUID, received UUID, transaction of the last change, time of creation."""
 _READ_ONLY: Final = 1
 _GET_FLAGS, _SET_FLAGS, _NOCOW = 0x80086601, 0x40086602, 0x00800000
 _AT_FDCWD, _RENAME_NOREPLACE, _RENAME_EXCHANGE = -100, 1, 2
@@ -41,6 +41,9 @@ class Subvolume(NamedTuple):
     uuid: bytes
     received_uuid: bytes
     """Zeros unless it was received completely."""
+    changed: int
+    """The transaction that last changed a file. A snapshot starts with that of its source."""
+    created: int
 
 
 def is_btrfs(path: Path) -> bool:
@@ -57,10 +60,10 @@ def is_subvolume(path: Path) -> bool:
 def describe(path: Path) -> Subvolume:
     """Raises OSError."""
     with _opened(path) as fd:
-        number, flags, uuid, received = _SUBVOL_INFO.unpack(
+        number, flags, uuid, received, changed, created = _SUBVOL_INFO.unpack(
             fcntl.ioctl(fd, _GET_SUBVOL_INFO, bytes(_SUBVOL_INFO.size))
         )
-    return Subvolume(number, bool(flags & _READ_ONLY), uuid, received)
+    return Subvolume(number, bool(flags & _READ_ONLY), uuid, received, changed, created)
 
 
 def create(path: Path, what: str) -> None:

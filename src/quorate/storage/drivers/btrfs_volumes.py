@@ -11,9 +11,9 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from quorate.storage.driver import Feature
+from quorate.storage.driver import Feature, SnapshotIdentity
 from quorate.storage.drivers import btrfs_subvolumes as subvolumes
-from quorate.storage.drivers.btrfs_streams import CURRENT_STATE, SNAPSHOT_NAME
+from quorate.storage.drivers.btrfs_streams import CURRENT_STATE, FORMAT, SNAPSHOT_NAME
 from quorate.storage.drivers.directory import DirectoryDriver
 from quorate.storage.flushing import flush_directory
 from quorate.storage.location import Directory, File, Location
@@ -144,6 +144,26 @@ class BtrfsVolumes(DirectoryDriver):
         with self._staging(what) as staging:
             subvolumes.snapshot(self._existing(volume, name), staging / "new", what, read_only=False)
             self._replace(volume, staging / "new", what)
+
+    def replication_format(self, volume: VolumeName) -> str | None:
+        return FORMAT if in_subvolume(volume) and not volume.is_base else None
+
+    def identify_snapshots(self, volume: VolumeName) -> list[SnapshotIdentity]:
+        identities = []
+        with _failing(f"unable to list the snapshots of volume '{self.volid(volume)}'"):
+            for name in self.list_snapshots(volume):
+                subvolume = subvolumes.describe(self._subvolume(volume, name))
+                uuid = subvolume.received_uuid if any(subvolume.received_uuid) else subvolume.uuid
+                identities.append(SnapshotIdentity(name, uuid.hex(), subvolume.created))
+        return identities
+
+    def is_modified(self, volume: VolumeName) -> bool:
+        names = self.list_snapshots(volume)
+        with _failing(f"unable to read volume '{self.volid(volume)}'"):
+            changed = subvolumes.describe(self._subvolume(volume)).changed
+            return all(
+                subvolumes.describe(self._subvolume(volume, name)).changed != changed for name in names
+            )
 
     def make_base(self, volume: VolumeName) -> VolumeName:
         if not in_subvolume(volume):

@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 
 from quorate.base.lock import file_lock, try_lock
 from quorate.node.host import Host
+from quorate.storage.driver import SnapshotIdentity
 from quorate.storage.names import StorageError, VolumeExistsError, VolumeInUseError, VolumeMissingError
 from quorate.storage.tools import TIMEOUT, ToolError, run_tool
 
@@ -70,6 +71,13 @@ def list_snapshots(dataset: str, what: str) -> dict[str, list[str]]:
     options = ["-d", "1", "-t", "snapshot", "-s", "createtxg", "-o", "name,clones"]
     rows = (line.split("\t") for line in _run(["list", "-Hp", *options, dataset], what, TIMEOUT).splitlines())
     return {name.partition("@")[2]: [] if clones in ("", "-") else clones.split(",") for name, clones in rows}
+
+
+def identify_snapshots(dataset: str, what: str) -> list[SnapshotIdentity]:
+    """List the snapshots with their GUIDs, oldest first."""
+    options = ["-d", "1", "-t", "snapshot", "-s", "createtxg", "-o", "name,guid,creation"]
+    rows = (line.split("\t") for line in _run(["list", "-Hp", *options, dataset], what, TIMEOUT).splitlines())
+    return [SnapshotIdentity(name.partition("@")[2], guid, int(created)) for name, guid, created in rows]
 
 
 def properties(dataset: str, names: str, what: str) -> dict[str, str]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorate.storage.driver import Transfer
+from quorate.storage.driver import SnapshotIdentity, Transfer
 from quorate.storage.drivers import zfs_datasets as zfs, zfs_streams
 from quorate.storage.drivers.zfs_volumes import ZfsVolumes, as_base
 from quorate.storage.names import (
@@ -60,6 +60,26 @@ class ZfsPoolDriver(ZfsVolumes):
             text = f"volume '{self.volid(volume)}' already exists - importing with a different name"
             self.host.out.error(text)
         return self._volume_of(dataset._replace(name=self._dataset(target))) or target
+
+    def replication_format(self, volume: VolumeName) -> str | None:
+        return zfs_streams.FORMAT if volume.base is None else None
+
+    def identify_snapshots(self, volume: VolumeName) -> list[SnapshotIdentity]:
+        snapshots = zfs.identify_snapshots(self._dataset(volume), self._reading(volume))
+        return [snapshot for snapshot in snapshots if not zfs.is_temporary(snapshot.name)]
+
+    def is_modified(self, volume: VolumeName) -> bool:
+        return zfs.properties(self._dataset(volume), "written", self._reading(volume))["written"] != "0"
+
+    def revert(self, volume: VolumeName, name: str) -> None:
+        what = f"unable to roll back to snapshot '{name}' of volume '{self.volid(volume)}'"
+        dataset = self._dataset(volume)
+        if list(zfs.list_snapshots(dataset, what))[-1:] == [name] and not self.is_modified(volume):
+            return
+        self._check_closed(volume, what)
+        if volume.format == "subvol" and self.is_active(volume):  # also fails if a container uses it
+            zfs.change_when_idle(self.host, ["unmount", dataset], what)
+        zfs.change_when_idle(self.host, ["rollback", "-r", zfs.snapshot_path(dataset, name)], what)
 
     def _import_name(self, volume: VolumeName, allow_rename: bool) -> VolumeName:
         assert volume.owner is not None

@@ -1,95 +1,114 @@
-"""``/nodes/{node}/replication``: jobs that copy this node's guests, and how they went (guests 6.1)."""
+"""``/nodes/{node}/replication``: status and logs of the jobs of this node's guests."""
 
 from __future__ import annotations
 
-import json
-from typing import Any, Final
+from typing import Final
 
 from quorate.api.dispatch.caller import Caller
+from quorate.api.http.results import Page
+from quorate.api.operations.cluster.replication import (
+    JOB_FIELDS,
+    JOB_ID,
+    NEEDS_REPLICATE,
+    checked_id,
+    host_of,
+)
 from quorate.api.operations.files import read_text
 from quorate.api.operations.nodes.nodes import NODE
-from quorate.cfs.client import Cfs, CfsError
-from quorate.config.replication import DEFAULT_SCHEDULE, FILE, parse_jobs
-from quorate.schema import All, AnyValue, ApiError, Array, Context, Integer, Number, Object, Operation, String
+from quorate.config.replication import FILE, normalize_id, parse_jobs
+from quorate.guests.replication.job_log import log_path
+from quorate.guests.replication.replicas import read_replica
+from quorate.guests.replication.status import read_status
+from quorate.schema import All, ApiError, Array, Context, Integer, Null, Number, Object, Operation, String
 
-STATE_FILE: Final = "/var/lib/pve-manager/pve-replication-state.json"
-_COUNTS: Final = ("last_sync", "last_try", "fail_count")
-_WHERE_PRESENT: Final = ("error", "duration", "pid")
+DEFAULT_LINES: Final = 50
 
 
 def _jobs(ctx: Context, node: str, guest: str | None = None) -> list[dict[str, object]]:
-    jobs = parse_jobs(read_text(ctx, FILE))
-    try:
-        guests = Cfs(ctx.settings).guests() if jobs else {}
-    except CfsError as err:
-        raise ApiError(500, str(err)) from err
-    states = _states(ctx) if jobs else {}
-    caller = Caller.of(ctx)
-    found = []
-    for job in jobs.values():
-        vmid = int(str(job["guest"]))
-        owned = vmid in guests and guests[vmid].node == ctx.node
-        if owned and guest in (None, str(vmid)) and caller.may(f"/vms/{vmid}", "VM.Audit"):
-            state = states.get(str(vmid), {}).get(f"local/{job['target']}", {})
-            entry: dict[str, object] = {"schedule": DEFAULT_SCHEDULE, **job}
-            entry |= {"vmtype": guests[vmid].kind, "next_sync": 0}
-            entry |= {key: state.get(key, 0) for key in _COUNTS}
-            found.append(entry | {key: state[key] for key in _WHERE_PRESENT if key in state})
-    return found
+    host, caller, values = host_of(ctx), Caller.of(ctx), parse_jobs(read_text(ctx, FILE))
+    guests = host.cfs.guests() if values else {}
+    entries = []
+    for status in read_status(host):
+        job, state = status.job, status.state
+        is_known = job.id in values and job.guest in guests  # unless it was created just now
+        if is_known and guest in (None, str(job.guest)) and caller.may(f"/vms/{job.guest}", "VM.Audit"):
+            replica = read_replica(host.cfs, job)
+            entry = {
+                **values[job.id],
+                "target": job.target,
+                "source": job.source,
+                "schedule": job.schedule,
+                "vmtype": guests[job.guest].kind,
+                "next_sync": status.next_sync,
+                "replica_time": replica.time if replica else None,
+                **{key: getattr(state, key) for key in _STATE},
+            }
+            entries.append({key: value for key, value in entry.items() if value is not None})
+    return entries
 
 
 def _job(ctx: Context, node: str, id: str) -> dict[str, object]:  # noqa: A002
-    """As the list has it: what the caller may not see is not there."""
-    for job in _jobs(ctx, node):
-        if job["id"] == id:
+    """A job that the caller may not see does not exist."""
+    for job in _jobs(ctx, node, id.partition("-")[0]):
+        if job["id"] == normalize_id(id):
             return job
     raise ApiError(500, f"no such replication job '{id}'")
 
 
-def _states(ctx: Context) -> dict[str, dict[str, dict[str, Any]]]:
-    path = ctx.settings.at(STATE_FILE)
+def _log(ctx: Context, node: str, id: str, start: int = 0, limit: int = DEFAULT_LINES) -> Page:  # noqa: A002
+    if not Caller.of(ctx).may(f"/nodes/{node}", "Sys.Audit"):
+        checked_id(ctx, id, "VM.Audit")
+    job = normalize_id(id)
+    if job is None or job not in parse_jobs(read_text(ctx, FILE)):
+        raise ApiError(500, f"no such replication job '{id}'")
     try:
-        found: dict[str, dict[str, dict[str, Any]]] = json.loads(path.read_text("utf-8") or "{}")
+        lines = log_path(ctx.settings, job).read_text("utf-8", "replace").splitlines()
     except FileNotFoundError:
-        return {}
-    except ValueError as err:
-        raise ApiError(500, f"invalid json data in '{path}'") from err
-    return found
+        lines = []
+    shown = lines[start : start + limit] if limit else lines[start:]
+    return Page([{"n": number, "t": text} for number, text in enumerate(shown, start + 1)], len(lines))
 
 
+def _schedule_now(ctx: Context, node: str, id: str) -> None:  # noqa: A002
+    from quorate.guests.replication.editing import schedule_now
+
+    schedule_now(host_of(ctx), checked_id(ctx, id, "VM.Replicate"))
+
+
+_STATE: Final = {
+    "last_sync": Integer(description="Start of the last successful run; 0 if none.", unit="epoch"),
+    "last_try": Integer(description="Start of the last run; 0 if none.", unit="epoch"),
+    "fail_count": Integer(description="Failed runs since the last successful one."),
+    "error": String(description="Error of the last run.", optional=True),
+    "duration": Number(description="Duration of the last run in seconds.", unit="seconds", optional=True),
+    "pid": Integer(description="Process ID, while the job is running.", optional=True),
+    "method": String(description="How changes are found: 'snapshot' or 'bitmap'.", optional=True),
+    "sent": Integer(description="Bytes that the last successful run sent.", unit="bytes", optional=True),
+}
 _JOB: Final = Object(
     properties={
-        "id": String(description="GUEST-NUMBER."),
-        "type": String(description="Always local.", enum=("local",)),
-        "guest": Integer(description="ID of the guest."),
-        "jobnum": Integer(description="Number of the guest's job."),
+        **JOB_FIELDS,
+        "schedule": String(description="When the job runs."),
         "vmtype": String(description="Type of the guest.", enum=("qemu", "lxc")),
-        "target": String(description="Target node."),
-        "schedule": String(description="Schedule."),
-        "next_sync": Integer(description="Next run; 0 if none is scheduled.", unit="epoch"),
-        "last_sync": Integer(description="Last successful run; 0 if none.", unit="epoch"),
-        "last_try": Integer(description="Last run; 0 if none.", unit="epoch"),
-        "fail_count": Integer(description="Failed runs since the last successful one."),
-        "error": String(description="Error of the last run.", optional=True),
-        "duration": Number(description="Duration of the last run in seconds.", unit="seconds", optional=True),
-        "pid": Integer(description="Process ID, while the job is running.", optional=True),
-    },
-    additional=AnyValue(description="Other options of the job."),
+        "next_sync": Integer(description="Next run, in the past if it is due; 0 for none.", unit="epoch"),
+        **_STATE,
+    }
 )
+_VISIBLE: Final = All(note="Only jobs of guests with VM.Audit on /vms/ID are shown.")
 
 OPERATIONS: Final = [
     Operation(
         method="GET",
         path="/nodes/{node}/replication",
         name="status",
-        description="Replication jobs of the node's guests. This version does not run them.",
+        description="List the replication jobs of the node's guests, with their status.",
         handler=_jobs,
         parameters={
             "node": NODE,
             "guest": String(description="Only show jobs of this guest.", format="pve-vmid", optional=True),
         },
         returns=Array(items=_JOB, link="{id}"),
-        permission=All(note="Only jobs of guests with VM.Audit on /vms/ID are shown."),
+        permission=_VISIBLE,
         protected=True,
         proxyto_node=True,
     ),
@@ -97,14 +116,46 @@ OPERATIONS: Final = [
         method="GET",
         path="/nodes/{node}/replication/{id}/status",
         name="job_status",
-        description="Get a single entry.",
+        description="Get the status of a replication job.",
         handler=_job,
+        parameters={"node": NODE, "id": JOB_ID},
+        returns=_JOB,
+        permission=_VISIBLE,
+        protected=True,
+        proxyto_node=True,
+    ),
+    Operation(
+        method="GET",
+        path="/nodes/{node}/replication/{id}/log",
+        name="read_job_log",
+        description="Read the log of a replication job's last run.",
+        handler=_log,
         parameters={
             "node": NODE,
-            "id": String(description="GUEST-NUMBER.", pattern=r"[1-9][0-9]{2,8}-\d{1,9}"),
+            "id": JOB_ID,
+            "start": Integer(description="Lines to skip.", minimum=0, optional=True),
+            "limit": Integer(
+                description=f"Lines to return; 0 for all. Default: {DEFAULT_LINES}.", minimum=0, optional=True
+            ),
         },
-        returns=_JOB,
-        permission=All(note="Only jobs of guests with VM.Audit on /vms/ID are shown."),
+        returns=Array(
+            items=Object(
+                properties={"n": Integer(description="Line number."), "t": String(description="Text.")}
+            )
+        ),
+        permission=All(note="Needs VM.Audit on /vms/ID of the job's guest, or Sys.Audit on /nodes/NODE."),
+        protected=True,
+        proxyto_node=True,
+    ),
+    Operation(
+        method="POST",
+        path="/nodes/{node}/replication/{id}/schedule_now",
+        name="schedule_now",
+        description="Run a replication job as soon as possible.",
+        handler=_schedule_now,
+        parameters={"node": NODE, "id": JOB_ID},
+        returns=Null(),
+        permission=NEEDS_REPLICATE,
         protected=True,
         proxyto_node=True,
     ),

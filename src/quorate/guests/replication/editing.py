@@ -1,0 +1,115 @@
+"""Creates, changes and deletes replication jobs. Functions raise ReplicationError or CfsError."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Final
+
+from quorate.config.lines import encode
+from quorate.config.replication import Job, has_section, load_jobs, remove_job, set_job
+from quorate.config.sections import SectionFile
+from quorate.guests.replication import plan
+from quorate.guests.replication.errors import ReplicationError
+from quorate.guests.replication.jobs import editing
+from quorate.guests.replication.replicas import forget_replica
+from quorate.guests.replication.state import update_state
+from quorate.guests.replication.status import read_status
+from quorate.guests.replication.volumes import replicated_volumes
+from quorate.node.files import check_digest
+from quorate.node.host import Host
+from quorate.storage.storages import Storages
+
+DELETABLE: Final = ("comment", "disable", "rate", "schedule", "source", "remove_job")
+
+
+def create_job(host: Host, job_id: str, target: str, values: Mapping[str, object]) -> None:
+    """Add a job. Also raises StorageError if the target cannot use one of the guest's storages."""
+    vmid = int(job_id.partition("-")[0])
+    with editing(host) as file:
+        guest = host.cfs.guests_fresh().get(vmid)
+        if guest is None:
+            raise ReplicationError(f"Guest '{vmid}' does not exist.")
+        if target not in {*host.cfs.members().nodes, host.node}:
+            raise ReplicationError(f"Target '{target}' does not exist.")
+        _check_source(values.get("source"), vmid, guest.node)
+        if target == guest.node:
+            raise ReplicationError("Source and target must not be identical")
+        volumes = replicated_volumes(host, vmid).volumes
+        if not volumes:
+            raise ReplicationError("No replicatable volumes found")
+        if has_section(file, job_id):
+            raise ReplicationError(f"replication job '{job_id}' already exists")
+        others = plan.after_move((job for job in load_jobs(file.to_text()) if job.guest == vmid), guest.node)
+        if any(job.target == target for job in others):
+            raise ReplicationError(
+                f"replication job for guest '{vmid}' to target 'local/{target}' already exists"
+            )
+        for volume in volumes:
+            Storages(host).storage(volume.partition(":")[0], target)
+        forget_replica(host.cfs, vmid, target)
+        set_job(file, job_id, {**values, "target": target, "source": guest.node})
+
+
+def update_job(
+    host: Host, job_id: str, values: Mapping[str, object], delete: Sequence[str], digest: str | None
+) -> None:
+    for key in delete:
+        if key not in DELETABLE:
+            raise ReplicationError(
+                f"unable to delete option '{key}': only {', '.join(DELETABLE)} can be deleted"
+            )
+        if key in values:
+            raise ReplicationError(f"cannot set and delete option '{key}' at the same time")
+    with editing(host) as file:
+        check_digest(encode(file.to_text()), digest)
+        job = _existing(file, job_id)
+        guest = host.cfs.guests_fresh().get(job.guest)
+        changes = {**dict.fromkeys(delete), **values}
+        if guest is not None and changes.get("source", job.source) != job.source:
+            # A wrong source would make the next run take the guest for one that failed over
+            _check_source(changes["source"], job.guest, guest.node)
+            if job.target == guest.node:
+                raise ReplicationError(
+                    f"job '{job_id}' has not followed its guest yet: try again in a minute"
+                )
+        set_job(file, job_id, changes)
+
+
+def delete_job(host: Host, job_id: str, *, keep: bool, force: bool) -> bool:
+    """Mark a job for removal by its guest's node; return False if it was removed at once instead."""
+    with editing(host) as file:
+        job = next((job for job in load_jobs(file.to_text()) if job.id == job_id), None)
+        if job is None and not has_section(file, job_id):
+            raise ReplicationError(f"no such job '{job_id}'")
+        guest = host.cfs.guests_fresh().get(job.guest) if job is not None else None
+        has_owner = guest is not None and guest.node in {*host.cfs.members().nodes, host.node}
+        if has_owner and not force:
+            set_job(file, job_id, {"remove_job": "local" if keep else "full"})
+            return True
+        if job is not None:
+            forget_replica(host.cfs, job.guest, job.target)
+        remove_job(file, job_id)
+        return False
+
+
+def schedule_now(host: Host, job_id: str) -> None:
+    """Make a job of this node due."""
+    job = next((status.job for status in read_status(host) if status.job.id == job_id), None)
+    if job is None:
+        raise ReplicationError(f"no such replication job '{job_id}' on node '{host.node}'")
+    if not plan.is_active(job):
+        raise ReplicationError(f"job '{job_id}' is disabled")
+    update_state(host.settings, job, lambda state: replace(state, last_try=0))
+
+
+def _existing(file: SectionFile, job_id: str) -> Job:
+    for job in load_jobs(file.to_text()):
+        if job.id == job_id:
+            return job
+    raise ReplicationError(f"no such job '{job_id}'")
+
+
+def _check_source(source: object, vmid: int, owner: str) -> None:
+    if source not in (None, owner):
+        raise ReplicationError(f"Source '{source}' does not match current node of guest '{vmid}' ({owner})")

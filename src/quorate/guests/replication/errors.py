@@ -1,0 +1,11 @@
+"""The errors of replication."""
+
+from __future__ import annotations
+
+
+class ReplicationError(Exception):
+    """A replication job could not be run or changed; the text says why and what to do."""
+
+
+class BusyError(ReplicationError):
+    """Another task has the guest. That is no failure of the job."""

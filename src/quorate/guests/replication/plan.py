@@ -1,0 +1,110 @@
+"""Decides when a job runs, in which direction, and when a failure is reported. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
+from typing import Final
+
+from quorate.config.replication import Job
+from quorate.schema.calendar import CalendarError, parse_schedule
+
+NEVER: Final = 0
+AT_ONCE: Final = 1
+RETRY_DELAYS: Final = (300, 600, 900, 1800)
+"""Seconds after the first, second, third and any later failure."""
+FAST_RETRY_DELAYS: Final = (5, 10, 20, 40, 60)
+"""The same for a job that runs more than once a minute."""
+REMOVAL_RETRY_DELAY: Final = 60
+DAY: Final = 86400
+COMPARE_INTERVAL: Final = 30 * DAY
+"""Dirty bitmaps miss writes by other programs, so the content is compared this often."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class JobState:
+    """What the guest's node remembers of a job. Times are Unix times, 0 for never."""
+
+    last_sync: int = 0
+    """The start of the last successful run."""
+    last_try: int = 0
+    last_iteration: int = 0
+    last_node: str | None = None
+    duration: float | None = None
+    fail_count: int = 0
+    error: str | None = None
+    storeid_list: tuple[str, ...] = ()
+    pid: int | None = None
+    ptime: int | None = None
+    """The start time of the process ``pid``."""
+    job: str | None = None
+    method: str | None = None
+    sent: int | None = None
+    """Bytes that the last successful run sent."""
+    last_compare: int = 0
+    last_notice: int = 0
+
+
+def next_sync(job: Job, state: JobState, *, target_online: bool) -> int:
+    """Return when the job is due, which may be in the past; `NEVER` if it is not."""
+    if job.remove_job:
+        return state.last_try + REMOVAL_RETRY_DELAY if state.fail_count else AT_ONCE
+    if state.fail_count:
+        if not target_online:
+            return NEVER
+        if not state.last_try:  # schedule-now
+            return AT_ONCE
+        delays = FAST_RETRY_DELAYS if is_fast(job) else RETRY_DELAYS
+        return state.last_try + delays[min(state.fail_count, len(delays)) - 1]
+    try:
+        return parse_schedule(job.schedule).next_after(state.last_try) or NEVER
+    except CalendarError:
+        return NEVER
+
+
+def schedule_problem(job: Job) -> str | None:
+    """Return why the job's schedule, which may have been edited by hand, is invalid."""
+    try:
+        parse_schedule(job.schedule)
+    except CalendarError as err:
+        return str(err)
+    return None
+
+
+def is_fast(job: Job) -> bool:
+    """Return whether the job can run more than once a minute. Such a job has its own worker."""
+    try:
+        return not job.remove_job and len(parse_schedule(job.schedule).seconds) > 1
+    except CalendarError:
+        return False
+
+
+def is_active(job: Job) -> bool:
+    """Return whether the scheduler runs the job."""
+    return bool(job.remove_job) or not job.disable
+
+
+def after_move(jobs: Iterable[Job], owner: str) -> list[Job]:
+    """Return a guest's jobs as they must be once it is on ``owner``: a job to that node is reversed."""
+    moved = []
+    for job in jobs:
+        is_reversed = job.target == owner and job.source not in (None, owner)
+        moved.append(replace(job, source=owner, target=str(job.source) if is_reversed else job.target))
+    return moved
+
+
+def should_notify(state: JobState, now: int) -> bool:
+    """Return whether the failure that ``state`` has just counted is reported: the first three, then daily."""
+    return state.fail_count <= 3 or now - state.last_notice >= DAY
+
+
+def should_compare(state: JobState, now: int) -> bool:
+    return bool(state.last_compare) and now - state.last_compare >= COMPARE_INTERVAL
+
+
+def age_text(seconds: float) -> str:
+    """Return a replica's age in its largest unit that gives at least 2, such as ``90 s`` or ``3 h``."""
+    size, unit = next(
+        (each for each in ((DAY, "d"), (3600, "h"), (60, "min")) if seconds >= 2 * each[0]), (1, "s")
+    )
+    return f"{max(0, int(seconds // size))} {unit}"

@@ -1,0 +1,270 @@
+"""One run of a replication job, or its removal: state, log, choice of method, and the replica's record."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from contextlib import nullcontext
+from dataclasses import replace
+from typing import Final
+
+from quorate.base.commands import CommandError
+from quorate.cfs.client import CfsError
+from quorate.config.replication import Job, remove_job
+from quorate.guests.guest import Guest
+from quorate.guests.power import GuestError
+from quorate.guests.qemu.monitor import MonitorError
+from quorate.guests.replication import plan
+from quorate.guests.replication.errors import BusyError, ReplicationError
+from quorate.guests.replication.job_log import JobLog, log_path
+from quorate.guests.replication.jobs import editing, find_job
+from quorate.guests.replication.method import Method, MethodName, Peer, Run
+from quorate.guests.replication.network import find_peer, replication_network
+from quorate.guests.replication.plan import JobState
+from quorate.guests.replication.replicas import Replica, forget_replica, record_replica
+from quorate.guests.replication.snapshots.marker import marker_path, recover_replica
+from quorate.guests.replication.snapshots.source import SnapshotMethod
+from quorate.guests.replication.snapshots.target import after_direct_writes
+from quorate.guests.replication.state import States, forget_job, update_state
+from quorate.guests.replication.volumes import Selection, select_volumes
+from quorate.node.host import ClusterError, Host
+from quorate.storage.names import StorageError
+from quorate.storage.storages import Storages
+from quorate.tasks import TaskInterrupted
+from quorate.tasks.upid import process_start_time
+
+FAILURES: Final = (
+    ReplicationError,
+    GuestError,
+    StorageError,
+    MonitorError,
+    CfsError,
+    ClusterError,
+    CommandError,
+    OSError,
+)
+"""What a run can raise without being a bug."""
+MAX_ERROR: Final = 2000
+"""Characters of an error that the state file keeps; the log has all of it."""
+HARMLESS_LOCKS: Final = frozenset({"backup", "migrate", "suspended"})
+"""With any other ``lock`` in the config, the volumes may be changing, or not fit together."""
+
+
+class Runner:
+    """Runs one job of a guest of this node, any number of times. Hold the guest's migration lock.
+
+    ``method``: used instead of a new one if the guest needs dirty bitmaps; it is not closed.
+    """
+
+    def __init__(self, host: Host, guest: Guest, method: Method | None = None) -> None:
+        self._host, self._guest = host, guest
+        self._bitmaps, self._owns_method = method, method is None
+        self._peer: tuple[str | None, Peer] | None = None
+
+    def run(
+        self, job: Job, *, log: Callable[[str], None] | None = None, compare: bool = False, iteration: int = 0
+    ) -> None:
+        """Replicate, or remove a job that is marked for that. ``log`` gets a copy of the job's log.
+
+        Raises ReplicationError, which the state records as a failure unless it is a BusyError.
+        """
+        settings, clock = self._host.settings, self._host.clock
+        self._check_unlocked(job)
+        if States(settings).of(job).last_sync == int(clock.now()):  # snapshot names have whole seconds
+            clock.sleep(1 - clock.now() % 1)
+        started, begin = int(clock.now()), clock.monotonic()
+        host = replace(self._host, out=JobLog(settings, job.id, log))
+        pid, ptime = os.getpid(), process_start_time(os.getpid())
+        state = update_state(
+            settings,
+            job,
+            lambda old: replace(
+                old,
+                last_try=started,
+                last_iteration=iteration or started,
+                last_node=host.node,
+                pid=pid,
+                ptime=ptime,
+            ),
+        )
+        host.out.line("start replication job")
+        try:
+            if job.remove_job:
+                self._remove(host, job, state)
+                return
+            self._replicate(host, job, state, compare)
+        except (*FAILURES, TaskInterrupted, KeyboardInterrupt) as err:
+            self.close()
+            text = str(err).strip() or "interrupted"
+            host.out.line(f"end replication job with error: {text}")
+            self._finish(
+                job, begin, text, counts=isinstance(err, FAILURES) and not isinstance(err, BusyError)
+            )
+            if isinstance(err, ReplicationError) or not isinstance(err, FAILURES):
+                raise
+            raise ReplicationError(text) from err
+        host.out.line("end replication job")
+        self._finish(job, begin, None, counts=False)
+
+    def remove_data(self, host: Host, job_id: str, method: str | None, peer: Peer | None) -> None:
+        """Delete a job's snapshots or bitmaps, and with ``peer`` its replica. ``method``: of its last run."""
+        try:
+            selection = self._select(host)
+        except (ReplicationError, StorageError):  # what keeps a job from running must not keep it from going
+            selection = Selection(volumes=(), method="snapshot", in_use={})
+        self._method(host, "snapshot").remove(job_id, self._guest.vmid, selection.volumes, peer)
+        if "bitmap" in (selection.method, method):
+            self._method(host, "bitmap").remove(job_id, self._guest.vmid, selection.volumes, peer)
+
+    def close(self) -> None:
+        self._peer = None
+        if self._bitmaps is not None and self._owns_method:
+            self._bitmaps.close()
+
+    def _check_unlocked(self, job: Job) -> None:
+        try:
+            lock = self._guest.config.read().current.values.get("lock")
+        except GuestError as err:  # it has just left this node
+            raise BusyError(str(err)) from err
+        if lock is not None and lock not in HARMLESS_LOCKS and not job.remove_job:
+            raise BusyError(
+                f"{self._guest.config.label} {job.guest} is locked ({lock}): try again afterwards"
+            )
+
+    def _finish(self, job: Job, begin: float, error: str | None, *, counts: bool) -> None:
+        duration = round(self._host.clock.monotonic() - begin, 6)
+
+        def finish(state: JobState) -> JobState:
+            state = replace(state, pid=None, ptime=None, duration=duration)
+            if error is None:
+                return replace(state, fail_count=0, error=None)
+            if counts:
+                return replace(state, fail_count=state.fail_count + 1, error=error[:MAX_ERROR])
+            return replace(state, last_try=0)  # still due
+
+        update_state(self._host.settings, job, finish)
+
+    def _replicate(self, host: Host, job: Job, state: JobState, compare: bool) -> None:
+        guest, started, log = self._guest, state.last_try, host.out.line
+        if started <= state.last_sync:
+            raise ReplicationError(
+                f"start time before last sync ({started} <= {state.last_sync}) - abort sync"
+            )
+        host.cfs.require_quorate()
+        settle_replica(host, guest)
+        selection = self._select(host)
+        if not selection.volumes:
+            raise ReplicationError("No replicatable volumes found")
+        log(f"guest => {guest.config.label} {guest.vmid}, running => {int(not guest.is_stopped())}")
+        log(f"volumes => {','.join(selection.volumes)}")
+        network, peer = self._connect(host, job)
+        limit = f"{job.rate:g} MByte/s" if job.rate else "none"
+        log(f"using secure transmission{f' over {network}' if network else ''}, rate limit: {limit}")
+        if state.method in ("snapshot", "bitmap") and state.method != selection.method:
+            log(f"the guest's disks now need the {selection.method} method: replacing the replica")
+            forget_replica(host.cfs, job.guest, job.target)
+            previous: MethodName = "bitmap" if selection.method == "snapshot" else "snapshot"
+            self._method(host, previous).remove(job.id, job.guest, selection.volumes, peer)
+            state = replace(state, last_sync=0)
+        if state.method != selection.method:
+            update_state(
+                host.settings,
+                job,
+                lambda old: replace(old, method=selection.method, last_sync=state.last_sync),
+            )
+        compare = compare or plan.should_compare(state, started)
+        run = Run(
+            job=job.id,
+            vmid=job.guest,
+            peer=peer,
+            volumes=selection.volumes,
+            started=started,
+            last_sync=state.last_sync,
+            rate=int((job.rate or 0) * 1_000_000),
+            compare=compare,
+            frozen=nullcontext if plan.is_fast(job) else guest.frozen,
+            log=log,
+        )
+        sent = self._method(host, selection.method).replicate(run)
+        storages = tuple(sorted({volume.partition(":")[0] for volume in run.volumes}))
+        compared = started if compare or not state.last_compare else state.last_compare
+        update_state(
+            host.settings,
+            job,
+            lambda old: replace(
+                old, last_sync=started, storeid_list=storages, sent=sent, last_compare=compared
+            ),
+        )
+        if guest.config.owner() != host.node:
+            raise BusyError(f"guest '{job.guest}' is not on local node")
+        record_replica(
+            host.cfs, job.guest, Replica(node=job.target, job=job.id, time=started, volumes=run.volumes)
+        )
+
+    def _remove(self, host: Host, job: Job, state: JobState) -> None:
+        host.out.line(f"start job removal - mode '{job.remove_job}'")
+        peer = None
+        if job.remove_job == "full" and job.target != host.node:
+            if job.target in host.cfs.members().nodes:
+                peer = self._connect(host, job)[1]
+            else:
+                host.out.line(f"node '{job.target}' has left the cluster: its copy is not deleted")
+        forget_replica(host.cfs, job.guest, job.target)
+        self.remove_data(host, job.id, state.method, peer)
+        with editing(host) as file:
+            current = find_job(host.cfs, job.id)
+            if current is not None and current.remove_job:
+                remove_job(file, job.id)
+        forget_job(host.settings, job)
+        host.out.line("job removed")
+        log_path(host.settings, job.id).unlink(missing_ok=True)
+
+    def _select(self, host: Host) -> Selection:
+        return select_volumes(Storages(host), self._guest.config.read(), self._guest.kind, host.node)
+
+    def _connect(self, host: Host, job: Job) -> tuple[str | None, Peer]:
+        """Finding an address in a network costs a connection, so it is kept until a run fails."""
+        network = replication_network(host)
+        if (
+            network is None
+            or self._peer is None
+            or (self._peer[0], self._peer[1].node) != (network, job.target)
+        ):
+            self._peer = network, find_peer(host, job.target, network)
+        return self._peer
+
+    def _method(self, host: Host, name: MethodName) -> Method:
+        if name == "snapshot":
+            return SnapshotMethod(host, self._guest)
+        if self._bitmaps is None:
+            from quorate.guests.replication.bitmaps.method import BitmapMethod
+
+            self._bitmaps = BitmapMethod(self._host)
+        return self._bitmaps
+
+
+def run_locked(
+    host: Host,
+    guest: Guest,
+    job: Job,
+    *,
+    method: Method | None = None,
+    log: Callable[[str], None] | None = None,
+) -> None:
+    """Run a job once; see `Runner`."""
+    runner = Runner(host, guest, method)
+    try:
+        runner.run(job, log=log)
+    finally:
+        runner.close()
+
+
+def settle_replica(host: Host, guest: Guest) -> None:
+    """Resolve a run to this node that was unfinished when the guest arrived. Raises GuestError."""
+    if marker_path(host.settings, guest.vmid).exists():
+        with guest.config.lock():
+            file = guest.config.read()
+            if guest.is_stopped():
+                recover_replica(host, guest.vmid, file)
+            else:
+                after_direct_writes(host, guest.vmid)

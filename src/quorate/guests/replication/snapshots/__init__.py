@@ -1,0 +1,1 @@
+"""Replication by storage snapshots, for ZFS and btrfs."""

@@ -1,0 +1,174 @@
+"""The target's side of a run, and the recovery of a replica that a run left unfinished. No I/O.
+
+Volumes arrive one after the other. A durable marker is set before the first one changes and removed after the
+last: without it the volumes are one state, and with it they are reverted to a snapshot that all of them have.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass, replace
+from typing import Protocol
+
+from quorate.guests.replication.errors import ReplicationError
+from quorate.guests.replication.snapshots.model import (
+    KEEP_ALL,
+    LOST_PREFIX,
+    Snapshots,
+    Volumes,
+    of_job,
+    snapshot_name,
+    stale_snapshots,
+)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Marker:
+    """A run has begun and not finished."""
+
+    job: str
+    volumes: tuple[str, ...]
+    incomplete: tuple[str, ...] = ()
+    """Volumes that the job is creating or deleting. They are its own even without one of its snapshots."""
+    is_torn: bool = False
+    """The volumes may be at different states."""
+
+
+class MarkerStore(Protocol):
+    def read(self) -> Marker | None: ...
+
+    def write(self, marker: Marker | None) -> None:
+        """Replace or delete the marker, atomically and durably."""
+
+
+class Receiver:
+    """One guest's replica. The caller serializes all calls. Methods raise ReplicationError."""
+
+    def __init__(self, volumes: Volumes, markers: MarkerStore, log: Callable[[str], None]) -> None:
+        self._volumes, self._markers, self._log = volumes, markers, log
+
+    def prepare(
+        self, job: str, wanted: Sequence[str], existing: Collection[str], *, last_sync: int, now: int
+    ) -> dict[str, Snapshots]:
+        """Clean up after earlier runs, and return the snapshots of the ``wanted`` volumes that exist.
+
+        Without any ``wanted`` volume, the job is being removed and its replica is deleted.
+        """
+        before = self._markers.read() or Marker(job=job, volumes=())
+        snapshots = {volume: self._volumes.snapshots(volume) for volume in sorted(existing)}
+        stale = [
+            volume
+            for volume, names in snapshots.items()
+            if self._is_stale(job, volume, names, wanted, before)
+        ]
+        found = [volume for volume in wanted if volume in snapshots and volume not in stale]
+        incomplete = tuple(sorted({*stale, *wanted} - {*found}))
+        marker = Marker(job=job, volumes=tuple(wanted), incomplete=incomplete, is_torn=before.is_torn)
+        self._markers.write(marker)
+        for volume in stale:
+            self._log(f"{job}: delete stale volume '{volume}'")
+            self._volumes.free(volume)
+        for volume in found:
+            self._delete_snapshots(volume, stale_snapshots(job, snapshots[volume], last_sync), "stale")
+            if last_sync == KEEP_ALL and not before.is_torn:
+                self._keep_unreplicated(job, volume, now)
+        if not wanted:
+            self._markers.write(None)
+        return {volume: self._volumes.snapshots(volume) for volume in found}
+
+    def begin_import(self, volume: str, base: str | None) -> None:
+        """Allow a volume to be changed, and discard what it has beyond ``base``."""
+        marker = self._expecting(volume)
+        if not marker.is_torn:
+            self._markers.write(replace(marker, is_torn=True))
+        if base is not None and self._volumes.is_linear(volume):
+            self._volumes.revert(volume, base)
+
+    def delete(self, volume: str, snapshots: Sequence[str] | None) -> None:
+        """Delete snapshots that the source no longer has; with None, the volume."""
+        if snapshots is not None:
+            self._delete_snapshots(volume, snapshots, "obsolete")
+            return
+        marker = self._expecting(volume)
+        self._markers.write(replace(marker, incomplete=(*marker.incomplete, volume)))
+        self._volumes.free(volume)
+
+    def finalize(self, job: str, volumes: Sequence[str], last_sync: int) -> None:
+        """End a run whose snapshot has arrived on all volumes."""
+        name = snapshot_name(job, last_sync)
+        snapshots = {volume: self._volumes.snapshots(volume) for volume in volumes}
+        for volume, names in snapshots.items():
+            if name not in names:
+                raise ReplicationError(f"volume '{volume}' has no snapshot '{name}'")
+        self._markers.write(None)
+        for volume, names in snapshots.items():
+            self._delete_snapshots(volume, stale_snapshots(job, names, last_sync), "stale")
+
+    def recover(self, in_use: Collection[str], existing: Collection[str]) -> None:
+        """Make the volumes one state again, before the guest first uses them on this node. Repeatable."""
+        marker = self._markers.read()
+        if marker is None:
+            return
+        snapshots = {
+            volume: self._volumes.snapshots(volume) for volume in marker.volumes if volume in existing
+        }
+        needed = {volume: names for volume, names in snapshots.items() if volume in in_use}
+        if marker.is_torn and needed and (name := _complete_state(marker.job, needed)) is not None:
+            self._log(f"replication job {marker.job} was interrupted: reverting the volumes to '{name}'")
+            for volume, names in snapshots.items():
+                if name in names:
+                    self._volumes.revert(volume, name)
+        self._markers.write(None)
+
+    def _is_stale(
+        self, job: str, volume: str, names: Snapshots, wanted: Sequence[str], before: Marker
+    ) -> bool:
+        has_copy = bool(of_job(job, names))
+        if volume in before.incomplete and (volume not in wanted or not has_copy):
+            return True
+        if volume in wanted or not has_copy:
+            return False
+        has_lost = any(name.startswith(LOST_PREFIX) for name in names)
+        if wanted and (has_lost or (volume not in before.volumes and self._volumes.is_modified(volume))):
+            self._log(
+                f"{job}: keeping '{volume}', which has data that was never replicated: see 'pvesm free'"
+            )
+            return False
+        return True
+
+    def _keep_unreplicated(self, job: str, volume: str, now: int) -> None:
+        """This node may be the former source, with writes that the failover lost."""
+        if not self._volumes.is_modified(volume):
+            return
+        if self._volumes.is_linear(volume):
+            self._log(f"'{volume}' has changes that were never replicated: the run discards them")
+            return
+        name = f"{LOST_PREFIX}{job}_{now}__"
+        self._volumes.create_snapshot(volume, name)
+        self._log(f"'{volume}' has changes that were never replicated: keeping them in snapshot '{name}'")
+
+    def _delete_snapshots(self, volume: str, names: Sequence[str], kind: str) -> None:
+        for name in names:
+            self._log(f"delete {kind} replication snapshot '{name}' on {volume}")
+            self._volumes.delete_snapshot(volume, name)
+
+    def _expecting(self, volume: str) -> Marker:
+        marker = self._markers.read()
+        if marker is None or volume not in marker.volumes:
+            raise ReplicationError(f"no replication run was prepared for volume '{volume}'")
+        return marker
+
+
+def _complete_state(job: str, volumes: dict[str, Snapshots]) -> str | None:
+    """Return the newest snapshot that all volumes have; None if the job has not written to any of them."""
+    first = next(iter(volumes.values()))
+    common = [name for name in first if all(name in names for names in volumes.values())]
+    common = [name for name in common if not name.startswith(LOST_PREFIX)]
+    if candidates := of_job(job, common) or common:
+        return candidates[-1]
+    if not any(of_job(job, names) for names in volumes.values()):
+        return None
+    raise ReplicationError(
+        f"replication job {job} was interrupted while it copied a new disk, so {', '.join(volumes)} have no"
+        " common state: detach the disk that was added last, and try again"
+    )

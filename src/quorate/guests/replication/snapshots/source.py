@@ -1,0 +1,193 @@
+"""The snapshot method on the guest's node. For ZFS it uses the commands and streams of Proxmox VE."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import replace
+from typing import Final
+
+from quorate.base.commands import CommandError, own_command
+from quorate.config.guest import PENDING
+from quorate.guests.guest import Guest
+from quorate.guests.replication.errors import BusyError, ReplicationError
+from quorate.guests.replication.jobs import find_job
+from quorate.guests.replication.method import Peer, Run
+from quorate.guests.replication.replicas import forget_replica, replicas_of
+from quorate.guests.replication.snapshots import sender
+from quorate.guests.replication.snapshots.local_volumes import LocalVolumes
+from quorate.guests.replication.snapshots.model import DELETE_ALL, Snapshot, Snapshots, of_job
+from quorate.guests.replication.state import update_state
+from quorate.guests.replication.volumes import select_volumes
+from quorate.guests.volume_stream import Meter, StreamError, pipe
+from quorate.node.host import Host
+from quorate.storage.stall import StalledError
+from quorate.storage.storages import Storages
+
+COMMAND_TIMEOUT: Final = 1800.0
+"""Seconds for a command on the target, which may have to delete volumes on a busy pool."""
+FINISH_TIMEOUT: Final = 1800.0
+"""Seconds after a stream's last byte, while the target commits it."""
+
+
+class SnapshotMethod:
+    """Implements `Method`."""
+
+    def __init__(self, host: Host, guest: Guest) -> None:
+        self._host, self._guest = host, guest
+        self._volumes = LocalVolumes(host, guest.vmid)
+
+    def replicate(self, run: Run) -> int | None:
+        host, file = self._host, self._guest.config.read()
+        selection = select_volumes(Storages(host), file, self._guest.kind, host.node)
+        excluded = list(filter(self._volumes.is_capable, selection.excluded))
+        self._delete_snapshots(
+            run.job, [each for each in self._volumes.existing(excluded) if each in excluded]
+        )
+        request = sender.Request(
+            job=run.job,
+            volumes=run.volumes,
+            started=run.started,
+            last_sync=run.last_sync,
+            parent=file.current.values.get("parent"),
+            guest_snapshots=[name for name in file if name not in PENDING.values()],
+            other_replicas=[
+                (each.job, each.time) for each in replicas_of(host.cfs, run.vmid) if each.job != run.job
+            ],
+        )
+        link = _Link(host, self._guest, run, self._volumes, request.parent)
+        sender.replicate(request, self._volumes, link, run.log)
+        return link.sent
+
+    def remove(self, job: str, vmid: int, volumes: Sequence[str], peer: Peer | None) -> None:
+        storages = self._volumes.capable_storages()
+        if peer is not None and storages:
+            argv = [job, "--scan", ",".join(storages), "--last_sync", str(DELETE_ALL), "--force"]
+            _call(self._host, peer, "prepare-local-job", argv, self._host.out.line)
+        self._delete_snapshots(job, self._volumes.existing((), storages))
+
+    def close(self) -> None:
+        """Each step has its own connection."""
+
+    def _delete_snapshots(self, job: str, volumes: Sequence[str]) -> None:
+        """A volume with a snapshot of the job would be taken for its replica once the guest has left."""
+        for volume in volumes:
+            for name in of_job(job, self._volumes.snapshots(volume)):
+                self._host.out.line(f"delete stale replication snapshot '{name}' on {volume}")
+                self._volumes.delete_snapshot(volume, name)
+
+
+class _Link:
+    """Implements `sender.Link`."""
+
+    def __init__(self, host: Host, guest: Guest, run: Run, volumes: LocalVolumes, parent: str | None) -> None:
+        self.sent = 0
+        self._host, self._guest, self._run, self._volumes, self._parent = host, guest, run, volumes, parent
+
+    def prepare(self) -> Mapping[str, Snapshots]:
+        run = self._run
+        argv = [run.job, "--scan", ",".join(self._volumes.capable_storages()), *run.volumes]
+        argv += [
+            "--last_sync",
+            str(run.last_sync),
+            *(["--parent_snapname", self._parent] if self._parent else []),
+        ]
+        output = _call(self._host, run.peer, "prepare-local-job", argv, run.log)
+        try:
+            result = json.loads([line for line in output.splitlines() if line.startswith("{")][-1])
+            return {
+                volume: {
+                    name: Snapshot(str(each["id"]), int(each["timestamp"])) for name, each in names.items()
+                }
+                for volume, names in result.items()
+                if volume in run.volumes
+            }
+        except (ValueError, LookupError, TypeError, AttributeError) as err:
+            raise ReplicationError("prepare remote node failed - no result") from err
+
+    def withdraw(self, volumes: Collection[str]) -> None:
+        run, cfs = self._run, self._host.cfs
+        for replica in replicas_of(cfs, run.vmid) if volumes else ():
+            if replica.job == run.job and not set(volumes).isdisjoint(replica.volumes):
+                forget_replica(cfs, run.vmid, replica.node)
+
+    def delete(self, volume: str, snapshots: Sequence[str] | None) -> None:
+        what = ["--whole", "1"] if snapshots is None else ["--snapshots", ",".join(snapshots)]
+        _call(self._host, self._run.peer, "prune-local-job", [self._run.job, volume, *what], self._run.log)
+
+    def snapshot(self, name: str) -> None:
+        guest, run = self._guest, self._run
+        with guest.config.lock():  # nothing starts the guest or swaps a disk meanwhile
+            selection = select_volumes(Storages(self._host), guest.config.read(), guest.kind, self._host.node)
+            if selection.volumes != run.volumes:
+                raise BusyError(f"the disks of guest {run.vmid} changed during the run: try again")
+            idle = [volume for volume in run.volumes if volume not in selection.in_use.values()]
+            for volume in run.volumes:
+                run.log(f"create snapshot '{name}' on {volume}")
+            try:
+                for volume in idle:
+                    self._volumes.create_snapshot(volume, name)
+                guest.snapshot_volumes(selection.in_use, name)
+            except BaseException:
+                for volume in idle:
+                    guest.delete_volume_snapshot(volume, name)
+                raise
+
+    def send(self, volume: str, snapshot: str, base: str | None) -> None:
+        host, run = self._host, self._run
+        is_linear = self._volumes.is_linear(volume)
+        stream = [volume, self._volumes.stream_format(volume), "-", "-with-snapshots", str(int(is_linear))]
+        stream += ["-snapshot", snapshot]
+        since = ["-base", base] if base else []
+        receive = [
+            "pvesm",
+            "import",
+            *stream,
+            "-allow-rename",
+            "0",
+            *since,
+            *([] if is_linear else ["-replica", "1"]),
+        ]
+        meter = Meter(volume, run.log)
+        try:
+            output = pipe(
+                [*own_command("pvesm"), "export", *stream, *since],
+                run.peer.command(host, *map(shlex.quote, receive)),
+                run.rate,
+                meter,
+                FINISH_TIMEOUT,
+            )
+        except (StreamError, StalledError) as err:
+            raise ReplicationError(f"unable to send '{volume}' to node '{run.peer.node}': {err}") from err
+        if f"successfully imported '{volume}'" not in output:
+            raise ReplicationError(f"node '{run.peer.node}' did not confirm the import of '{volume}'")
+        run.log(f"sent {meter.summary()}")
+        self.sent += meter.sent
+
+    def commit(self) -> None:
+        job = find_job(self._host.cfs, self._run.job)
+        if job is None:
+            raise ReplicationError(f"no such job '{self._run.job}'")
+        update_state(self._host.settings, job, lambda state: replace(state, last_sync=self._run.started))
+
+    def finalize(self) -> None:
+        run = self._run
+        argv = [run.job, *run.volumes, "--last_sync", str(run.started)]
+        _call(self._host, run.peer, "finalize-local-job", argv, run.log)
+
+
+def _call(host: Host, peer: Peer, command: str, arguments: Sequence[str], log: Callable[[str], None]) -> str:
+    """Run a command of ``pvesr`` on the target, log its messages, and return its output."""
+    argv = peer.command(host, "pvesr", command, *map(shlex.quote, arguments))
+    what = f"'pvesr {command}' failed on node '{peer.node}'"
+    try:
+        result = host.run(argv, timeout=COMMAND_TIMEOUT, check=False)
+    except CommandError as err:
+        raise ReplicationError(f"{what}: {err.reason}") from err
+    messages = result.stderr.strip().splitlines()
+    for line in messages:
+        log(f"(remote_{command.replace('-', '_')}) {line}")
+    if result.status != 0:
+        raise ReplicationError(f"{what}: {messages[-1] if messages else f'exit code {result.status}'}")
+    return result.stdout

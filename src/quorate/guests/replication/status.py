@@ -1,0 +1,40 @@
+"""The status of this node's jobs, as the API and the scheduler see it. Changes nothing."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+
+from quorate.config.replication import Job
+from quorate.guests.replication import plan
+from quorate.guests.replication.jobs import local_jobs
+from quorate.guests.replication.plan import JobState
+from quorate.guests.replication.state import States
+from quorate.node.host import Host
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class JobStatus:
+    """``job`` has the direction that its next run will have."""
+
+    job: Job
+    state: JobState
+    next_sync: int
+    needs_repair: bool
+    """replication.cfg does not name this node as the source yet."""
+
+
+def read_status(host: Host) -> list[JobStatus]:
+    """Return the jobs of this node's guests, ordered by guest. Raises CfsError."""
+    jobs = local_jobs(host)
+    if not jobs:
+        return []
+    states, members = States(host.settings), host.cfs.members().nodes
+    statuses = []
+    for stored, job in zip(jobs, plan.after_move(jobs, host.node), strict=True):
+        state = states.of(job) if stored.source in (None, host.node) else JobState()
+        due = plan.next_sync(job, state, target_online=job.target in members and members[job.target].online)
+        problem = "unable to sync to local node" if job.target == host.node else plan.schedule_problem(job)
+        if problem is not None and not job.remove_job:
+            state, due = replace(state, error=problem), plan.NEVER
+        statuses.append(JobStatus(job=job, state=state, next_sync=due, needs_repair=stored != job))
+    return statuses

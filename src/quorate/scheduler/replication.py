@@ -1,0 +1,74 @@
+"""Starts replication for ``pvescheduler``: one child for the due jobs, and a worker for each fast job."""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+from typing import Final
+
+from quorate.base.settings import Settings
+from quorate.cfs.client import CfsError
+from quorate.guests.power import GuestError
+from quorate.guests.replication import plan
+from quorate.guests.replication.errors import ReplicationError
+from quorate.guests.replication.snapshots.marker import marked_guests
+from quorate.guests.replication.state import States
+from quorate.guests.replication.status import JobStatus, read_status
+from quorate.node.host import Host
+from quorate.scheduler.kinds import Spawner
+
+_log = logging.getLogger(__name__)
+
+POLL_INTERVAL: Final = 5.0
+"""Seconds until 'schedule-now' or a guest's arrival is noticed, and between two starts of the same child."""
+TIDY_INTERVAL: Final = 60.0
+"""Seconds between rounds that have no due job, and only clean up."""
+
+
+class ReplicationPlanner:
+    """Implements the scheduler's `Planner`."""
+
+    def __init__(self, settings: Settings) -> None:
+        self._host = Host(settings=settings)
+        self._started: dict[str, float] = {}
+
+    def poll(self, now: float, children: Spawner) -> float | None:
+        statuses = read_status(self._host)
+        active = [status for status in statuses if plan.is_active(status.job)]
+        for job in (status.job for status in active if plan.is_fast(status.job)):
+            self._spawn(children, now, POLL_INTERVAL, job.id)
+        due = [status.next_sync for status in active if status.next_sync and not plan.is_fast(status.job)]
+        if due and min(due) <= now:
+            self._spawn(children, now, POLL_INTERVAL, None)
+        elif self._needs_tidying(statuses):
+            self._spawn(children, now, TIDY_INTERVAL, None)
+        return min([now + POLL_INTERVAL, *(time for time in due if time > now)])
+
+    def _needs_tidying(self, statuses: list[JobStatus]) -> bool:
+        host = self._host
+        stored = sum(map(len, States(host.settings).guests.values()))
+        if any(status.needs_repair for status in statuses):
+            return True
+        if stored > sum(status.state != plan.JobState() for status in statuses):
+            return True
+        marked = marked_guests(host.settings)
+        guests = host.cfs.guests() if marked else {}
+        return any(vmid in guests and guests[vmid].node == host.node for vmid in marked)
+
+    def _spawn(self, children: Spawner, now: float, pause: float, job: str | None) -> None:
+        name = "replication" if job is None else f"replication {job}"
+        is_paused = 0 <= now - self._started.get(name, -pause) < pause
+        if not is_paused and children.spawn(name, partial(_work, self._host, job)):
+            self._started[name] = now
+
+
+def _work(host: Host, job: str | None) -> None:
+    from quorate.guests.replication.service import run_round, run_worker
+
+    try:
+        if job is None:
+            run_round(host)
+        else:
+            run_worker(host, job)
+    except (CfsError, GuestError, ReplicationError) as err:  # no quorum, or the guest has just left
+        _log.info("replication has to wait: %s", err)
