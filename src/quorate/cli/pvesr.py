@@ -33,7 +33,7 @@ _STATUS: Final = "/nodes/{node}/replication"
 _PLAIN: Final[Mapping[str, Entry]] = {
     "create-local-job": Entry(f"POST {_JOBS}", ("id", "target"), {"type": "local"}),
     "update": Entry(f"PUT {_JOBS}/{{id}}", ("id",)),
-    "schedule-now": Entry(f"POST {_STATUS}/{{id}}/schedule_now", ("id",)),
+    "schedule-now": Entry(f"POST {_STATUS}/{{id}}/schedule_now", ("id",), silent=True),
 }
 _FORMAT: Final[Parameters] = {"output-format": OUTPUT["output-format"]}
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any, Final
 
 from quorate.api.operations.cluster.replication import JOB_ID
@@ -72,6 +73,15 @@ def target_commands(settings: Settings) -> Iterator[Command]:
             "whole": Boolean(description="Delete the volume.", optional=True),
         },
     )
+    yield Command(
+        name="receive-disks",
+        group=2,
+        run=partial(_receive_disks, settings),
+        positionals=("vmid",),
+        description="Receive a VM's changed clusters on standard input.",
+        parameters={"vmid": String(description="The VM.", format="pve-vmid")},
+        internal=True,
+    )
     yield command(
         "set-state",
         _set_state,
@@ -114,6 +124,12 @@ def _prune(host: Host, params: Params) -> None:
         params["volume"],
         None if params.get("whole") else split_list(params.get("snapshots", "")),
     )
+
+
+def _receive_disks(settings: Settings, params: Params) -> int:
+    from quorate.guests.replication.bitmaps.target import serve
+
+    return serve(Host(settings=settings), int(params["vmid"]))
 
 
 def _set_state(host: Host, params: Params) -> None:

@@ -20,6 +20,7 @@ from quorate.cfs.client import CfsError, LockError
 from quorate.config.guest import GuestFile, path_of
 from quorate.config.lines import decode, encode
 from quorate.guests.power import GuestError
+from quorate.guests.replication.snapshots.marker import recover_replica
 from quorate.node.host import ClusterError, Host
 from quorate.node.locks import local_lock
 
@@ -91,6 +92,7 @@ class ConfigStore:
         Yields the config as it was written. Fails if the guest already has a ``lock`` key.
         """
         with self.opened() as file:
+            recover_replica(self.host, self.vmid, file)
             file.current.values["lock"] = name
             self.write(file)
         try:
@@ -137,16 +139,19 @@ class ConfigStore:
         """Read the config after a change that the whole cluster saw, so that no other node can own it.
 
         Otherwise a node that was just cut off, and has not noticed, would start what runs elsewhere.
+        Also completes the guest's volumes if it arrived by a failover in the middle of a replication run.
         """
         try:
             self.host.cfs.require_quorate()
             with self.host.cfs.lock(f"vm-{self.vmid}", waiting=self.host.out.error):
-                return self.read()
+                file = self.read()
         except LockError as err:
             text = f"{self.label} {self.vmid} is not started: the cluster does not confirm its owner: {err}"
             raise GuestError(text) from err
         except CfsError as err:
             raise GuestError(str(err)) from err
+        recover_replica(self.host, self.vmid, file)
+        return file
 
     def write(self, file: GuestFile) -> None:
         """Replace the config of a guest of this node; hold `lock`. Fails if another node has the VMID."""

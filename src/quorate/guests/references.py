@@ -11,6 +11,8 @@ from quorate.config import backup_jobs, ha, replication
 from quorate.config.lines import decode, encode
 from quorate.config.sections import SectionFile
 from quorate.guests.power import GuestError
+from quorate.guests.replication.jobs import jobs_of
+from quorate.guests.replication.replicas import forget_replica
 from quorate.node.host import Host
 from quorate.schema.formats import split_list
 
@@ -33,6 +35,11 @@ def check_unreferenced(host: Host, vmid: int, label: str = "VM") -> None:
 def purge(host: Host, vmid: int, label: str = "VM") -> None:
     """Take the guest out of all of them. Raises CfsError or HaError."""
     host.out.line(f"purging {label} {vmid} from related configurations..")
+    for job in jobs_of(host.cfs, vmid):
+        forget_replica(host.cfs, vmid, job.target)
+        host.out.warning(
+            f"the replica of job {job.id} stays on node '{job.target}': delete it there with 'pvesm free'"
+        )
     _change(host, replication.FILE, lambda file: _remove_jobs(file, vmid))
     if host.cfs.exists(ha.RESOURCES_FILE) or host.cfs.exists(ha.RULES_FILE):
         for kind in _HA_TYPES:

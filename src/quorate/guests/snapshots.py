@@ -17,6 +17,8 @@ from quorate.config.keyvalue import KeyValues
 from quorate.config.lines import Line
 from quorate.guests.config_store import ConfigStore
 from quorate.guests.power import GuestError
+from quorate.guests.replication.snapshots.guest_snapshots import between_runs, check_not_needed
+from quorate.guests.replication.snapshots.marker import recover_replica
 from quorate.guests.shown_config import CURRENT, snapshots
 from quorate.guests.startup import is_true
 from quorate.storage.names import StorageError, guest_of
@@ -58,6 +60,7 @@ class History:
             raise GuestError("you can't take a snapshot if it's a template")
         if name in self.file or name == CURRENT or name.lower() in PENDING.values():
             raise GuestError(f"snapshot name '{name}' already used")
+        recover_replica(self.config.host, self.config.vmid, self.file)
 
     @contextmanager
     def adding(self, name: str, description: str | None) -> Iterator[KeyValues]:
@@ -82,7 +85,8 @@ class History:
     def check_rollback(self, disks: Mapping[str, str], name: str) -> None:
         """Refuse unless all ``disks`` can be rolled back, so that none is rolled back alone."""
         storages = Storages(self.config.host)
-        with _failing():
+        recover_replica(self.config.host, self.config.vmid, self.file)
+        with between_runs(self.config), _failing():
             for key, volume in disks.items():
                 if name not in storages.snapshots(volume):
                     raise GuestError(f"'{key}' has no snapshot '{name}' ('{volume}'): nothing was changed")
@@ -94,7 +98,7 @@ class History:
         After a failure the guest stays locked, since its disks may not fit together.
         """
         host = self.config.host
-        with self.locked("rollback", after_error=True), _failing():
+        with between_runs(self.config), self.locked("rollback", after_error=True), _failing():
             for key, volume in disks.items():
                 host.out.line(f"{key}: rolling back '{volume}'")
                 Storages(host).snapshot(volume, "roll back to", name)
@@ -109,8 +113,10 @@ class History:
         ``force``: a disk's failure is only a warning.
         """
         file, section = self.file, self.existing(name)
+        if not force:
+            check_not_needed(self.config, disks.values(), name)
         section.values["snapstate"] = "delete"
-        with self.locked("snapshot-delete"):
+        with between_runs(self.config), self.locked("snapshot-delete"):
             for key, volume in disks.items():
                 try:
                     with _failing():

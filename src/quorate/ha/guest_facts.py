@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import re
+import time
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from typing import Final
@@ -20,6 +21,7 @@ from quorate.config.mappings import Kind, MappingFile, Mappings
 from quorate.config.storage import FILE as STORAGE_FILE, Storage, parse_storages
 from quorate.guests.config import container, virtual_machine
 from quorate.guests.migration.blockers import node_blockers
+from quorate.guests.replication.replicas import read_replicas, replicas_of
 from quorate.guests.startup import MAX_SECONDS, StartupError, is_true, parse_startup
 from quorate.ha.engine.effects import StartupOrder
 from quorate.ha.engine.view import GuestLoad, Load, NodeLoad
@@ -48,7 +50,7 @@ class GuestFacts:
         self._storages: Mapping[str, Storage] = {}
         self._mappings: Mappings = {}
         self._nodes: list[str] = []
-        self._blockers: dict[tuple[str, bool], tuple[Guest, Mapping[str, str]]] = {}
+        self._blockers: dict[tuple[str, bool], tuple[object, Mapping[str, str]]] = {}
 
     def load(self) -> Load:
         """Return the size and last measured use of all nodes and guests."""
@@ -63,12 +65,19 @@ class GuestFacts:
             # The last sample of a dead node's guest still says "running".
             columns = state.guest_columns(vmid) if online.get(guest.node) else None
             guests[sid] = _guest_load(size, columns) if columns else size
-        return Load(nodes={node: load for node, load in nodes.items() if load is not None}, guests=guests)
+        replicas, now = read_replicas(self._cfs), time.time()
+        ages = {
+            sid: {each.node: max(0, int(now - each.time)) for each in replicas[vmid]}
+            for sid, (vmid, _) in self._guests.items()
+            if vmid in replicas
+        }
+        known = {node: load for node, load in nodes.items() if load is not None}
+        return Load(nodes=known, guests=guests, replica_ages=ages)
 
     def blockers(self, sid: str, *, recovery: bool) -> Mapping[str, str]:
         """Return the nodes on which a guest cannot run, each with the reason; never its own node.
 
-        ``recovery``: its node is down, so its local disks cannot be copied.
+        ``recovery``: its node is down, so its local disks are only on the nodes with a replica.
         """
         changes = self._cfs.changes()
         self._refresh_guests(changes)
@@ -76,9 +85,11 @@ class GuestFacts:
         if sid not in self._guests:
             return {}
         vmid, guest = self._guests[sid]
+        replicas = {each.node: each.volumes for each in replicas_of(self._cfs, vmid)} if recovery else {}
         cached = self._blockers.get((sid, recovery))
-        if cached is None or cached[0] != guest:
-            cached = self._blockers[sid, recovery] = (guest, self._read_blockers(vmid, guest, recovery))
+        if cached is None or cached[0] != (guest, replicas):
+            blockers = self._read_blockers(vmid, guest, recovery, replicas)
+            cached = self._blockers[sid, recovery] = ((guest, replicas), blockers)
         return cached[1]
 
     def startup_order(self) -> dict[str, StartupOrder]:
@@ -126,7 +137,9 @@ class GuestFacts:
         self._blockers.clear()
         self._cluster_version = version
 
-    def _read_blockers(self, vmid: int, guest: Guest, recovery: bool) -> Mapping[str, str]:
+    def _read_blockers(
+        self, vmid: int, guest: Guest, recovery: bool, replicas: Mapping[str, Sequence[str]]
+    ) -> Mapping[str, str]:
         others = [node for node in self._nodes if node != guest.node]
         content = self._cfs.read_fresh(path_of(guest.node, guest.kind, vmid))
         if content is None:
@@ -134,10 +147,19 @@ class GuestFacts:
         file = GuestFile(decode(content), vmid)
         if guest.kind == "qemu":
             return node_blockers(
-                file, self._storages, others, owner=guest.node, recovery=recovery, mappings=self._mappings
+                file,
+                self._storages,
+                others,
+                owner=guest.node,
+                recovery=recovery,
+                mappings=self._mappings,
+                replicas=replicas,
             )
         reasons = {
-            node: _container_blocker(file.current.values, self._storages, node, recovery) for node in others
+            node: _container_blocker(
+                file.current.values, self._storages, node, recovery, replicas.get(node, ())
+            )
+            for node in others
         }
         return {node: reason for node, reason in reasons.items() if reason is not None}
 
@@ -184,7 +206,11 @@ def _value(sample: Mapping[str, str], key: str) -> float:
 
 
 def _container_blocker(
-    config: Mapping[str, str], storages: Mapping[str, Storage], node: str, recovery: bool
+    config: Mapping[str, str],
+    storages: Mapping[str, Storage],
+    node: str,
+    recovery: bool,
+    replica: Sequence[str],
 ) -> str | None:
     for key, value in sorted(config.items()):
         if _CONTAINER_DEVICE.fullmatch(key):
@@ -200,6 +226,6 @@ def _container_blocker(
         name = volume.partition(":")[0]
         if name not in storages or not storages[name].is_for(node):
             return f"storage '{name}' is not available"
-        if recovery and not storages[name].shared:
+        if recovery and not storages[name].shared and volume not in replica:
             return f"local volume '{volume}'"
     return None

@@ -30,6 +30,9 @@ from quorate.storage.names import StorageError, VolumeName
 
 LOCK_SECONDS: Final = 60.0
 
+REPLICATION_PREFIX: Final = "__replicate_"
+"""Of the snapshots that replication jobs take; a rollback may delete them."""
+
 Volume = dict[str, object]
 """An entry of a storage's content as the API returns it: ``volid``, ``content``, ``format`` and ``size``; if
 known, also ``vmid``, ``used``, ``ctime`` and ``parent``."""

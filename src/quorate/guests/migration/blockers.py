@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 from quorate.config.guest import GuestFile
 from quorate.config.mappings import Mappings
@@ -21,21 +21,22 @@ def node_blockers(
     owner: str,
     recovery: bool,
     mappings: Mappings | None = None,
+    replicas: Mapping[str, Collection[str]] | None = None,
 ) -> dict[str, str]:
     """Return the reason for each of ``nodes`` that cannot take the VM from its ``owner``.
 
     A migration copies local disks. A ``recovery`` cannot, but needs only the disks that a start opens.
-    ``file`` must have its VMID.
+    ``replicas``: the volumes of the VM's replicas, by node. ``file`` must have its VMID.
     """
     others = [node for node in nodes if node != owner]
     try:
         disks = disks_of(file, storages)
     except MigrationError as err:
         return dict.fromkeys(others, str(err))
+    local: list[Disk] = []
     if recovery:
         disks = [disk for disk in disks if _is_needed_to_start(disk)]
-        local = [disk.file for disk in disks if not disk.shared]
-        common = [f"has local disks: {', '.join(local)}"] if local else []
+        local, common = [disk for disk in disks if not disk.shared], []
     else:
         assert file.vmid is not None
         common = list(plan(disks, file.vmid, running=False, with_local_disks=True).refused)
@@ -43,6 +44,7 @@ def node_blockers(
         common.append(f"uses local devices: {', '.join(devices)}")
     reasons = {
         node: [
+            *_not_replicated(local, (replicas or {}).get(node)),
             *common,
             *mapping_blockers(file.current.values, mappings or {}, node, live=not recovery),
             *(f"storage '{name}' is not available" for name in unavailable(disks, storages, node)),
@@ -50,6 +52,14 @@ def node_blockers(
         for node in others
     }
     return {node: "; ".join(texts) for node, texts in reasons.items() if texts}
+
+
+def _not_replicated(local: list[Disk], replica: Collection[str] | None) -> list[str]:
+    if replica is None:
+        return [f"has local disks: {', '.join(disk.file for disk in local)}"] if local else []
+    # A start creates a cloud-init drive that is missing
+    missing = [disk.file for disk in local if disk.file not in replica and not Drive(disk.file).is_cloud_init]
+    return [f"its replica lacks {', '.join(missing)}"] if missing else []
 
 
 def _is_needed_to_start(disk: Disk) -> bool:

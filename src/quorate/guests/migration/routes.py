@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from quorate.guests.migration.protocol import MigrationError
 from quorate.node.host import Host
-from quorate.storage.driver import Feature, Transfer
+from quorate.storage.driver import REPLICATION_PREFIX, Feature, Transfer
 from quorate.storage.names import StorageError, VolumeName, parse_any_name, parse_volume_id, stem_of
 from quorate.storage.storages import Storages
 from quorate.storage.streams import formats_of
@@ -67,7 +67,7 @@ def stored_snapshots(storages: Storages, volume: str) -> list[str]:
 
 def warn_of_lost_snapshots(host: Host, volume: str, snapshots: list[str]) -> None:
     """Warn that snapshots made with the storage's own tools are not part of a copy."""
-    if snapshots:
+    if snapshots := [name for name in snapshots if not name.startswith(REPLICATION_PREFIX)]:
         host.out.warning(
             f"'{volume}' has snapshots that are not the VM's ({', '.join(snapshots)}). They are not copied,"
             " and are deleted with that volume: stop this task to keep them"

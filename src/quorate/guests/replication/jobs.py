@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import lru_cache
 
 from quorate.cfs.client import Cfs, file_lock_id
 from quorate.config.lines import decode, encode
@@ -13,7 +14,7 @@ from quorate.node.host import Host
 
 
 def read_jobs(cfs: Cfs) -> list[Job]:
-    return load_jobs(_read_text(cfs))
+    return list(_parsed(_read_text(cfs)))
 
 
 def read_file(cfs: Cfs) -> SectionFile:
@@ -49,6 +50,12 @@ def editing(host: Host) -> Iterator[SectionFile]:
         yield file
         if file.to_text() != before:
             host.cfs.write(FILE, encode(file.to_text()))
+
+
+@lru_cache(maxsize=1)
+def _parsed(text: str) -> tuple[Job, ...]:
+    """Cached because HA asks for each guest, and the scheduler every few seconds."""
+    return tuple(load_jobs(text))
 
 
 def _read_text(cfs: Cfs) -> str:

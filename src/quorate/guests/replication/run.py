@@ -264,7 +264,7 @@ def settle_replica(host: Host, guest: Guest) -> None:
     if marker_path(host.settings, guest.vmid).exists():
         with guest.config.lock():
             file = guest.config.read()
-            if guest.is_stopped():
-                recover_replica(host, guest.vmid, file)
-            else:
+            if guest.is_running():
                 after_direct_writes(host, guest.vmid)
+            else:
+                recover_replica(host, guest.vmid, file)

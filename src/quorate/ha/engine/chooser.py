@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
 from itertools import islice
 from typing import Final
 
 from quorate.config.ha_model import HaConfig, Rule
 from quorate.config.ha_state import ManagerStatus
+from quorate.guests.replication.plan import age_text
 from quorate.ha.engine.balance import Balancer, Move
 from quorate.ha.engine.effects import EffectError, ReadBlockers, ReadLoad, Report, Steps
 from quorate.ha.engine.nodes import Nodes
@@ -21,6 +22,8 @@ from quorate.ha.engine.view import Load
 
 MOVE_PAUSES: Final = (30.0, 60.0, 120.0, 300.0, 600.0)
 """Seconds before the master orders another move of a guest whose moves keep failing."""
+REPLICA_TOLERANCE: Final = 60
+"""Seconds by which replicas may differ in age and still be chosen between by rules and load."""
 MAX_BALANCE_MOVES: Final = 1000
 """The best moves that balancing checks for blockers in one round."""
 
@@ -112,6 +115,13 @@ class Chooser:
         blockers = yield from self._read_blockers(sid, recovery)
         if blockers:
             selection = selector.select(sid, preference, failback=failback, blockers=blockers)
+        if recovery and selection.node in (ages := selector.usage.load.replica_ages.get(sid, {})):
+            return _on_newest_replica(
+                selection,
+                ages,
+                blockers,
+                lambda excluded: selector.select(sid, preference, failback=failback, blockers=excluded),
+            )
         failed = self.failed_moves.get(sid)
         if (
             failed is not None
@@ -184,3 +194,21 @@ class Chooser:
         return Selector(
             self.constraints, usage, unavailable=self._nodes.unavailable, prefer_room=self._policy.prefer_room
         )
+
+
+def _on_newest_replica(
+    selection: Selection,
+    ages: Mapping[str, int],
+    blockers: Mapping[str, str],
+    select: Callable[[Mapping[str, str]], Selection],
+) -> Selection:
+    """Prefer the allowed node that loses the least data, and say how old its replica is."""
+    for newest in sorted(ages.values()):
+        older = {
+            node: "its replica is older" for node, age in ages.items() if age > newest + REPLICA_TOLERANCE
+        }
+        if (better := select({**older, **blockers})).node in ages:
+            selection = better
+            break
+    age = age_text(ages[str(selection.node)])
+    return replace(selection, reason=f"{selection.reason}; its replica there is {age} old")

@@ -75,3 +75,5 @@ class Load:
 
     nodes: Mapping[str, NodeLoad] = field(default_factory=dict)
     guests: Mapping[str, GuestLoad] = field(default_factory=dict)
+    replica_ages: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
+    """Seconds, by SID and the node that has the replica."""

@@ -124,7 +124,8 @@ class _Simulation:
             for sid, guest in load.guests.items()
             if view.owners.get(sid) in outage.nodes
         }
-        self._load = replace(load, guests={**load.guests, **lost})
+        ages = {} if outage.kind == "evacuation" else load.replica_ages
+        self._load = replace(load, guests={**load.guests, **lost}, replica_ages=ages)
 
     def run(self, survivors: list[str]) -> None:
         self._survivors = survivors

@@ -9,7 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from quorate.storage.driver import Feature, Volume, VolumeInfo
+from quorate.storage.driver import REPLICATION_PREFIX, Feature, Volume, VolumeInfo
 from quorate.storage.drivers import zfs_datasets as zfs, zfs_devices, zfs_pool, zfs_streams
 from quorate.storage.drivers.block import BlockDriver
 from quorate.storage.drivers.zfs_datasets import BASE_SNAPSHOT, Dataset
@@ -226,7 +226,9 @@ class ZfsVolumes(BlockDriver):
         )
         if name not in names:
             raise StorageError(f"volume '{self.volid(volume)}' has no snapshot '{name}'")
-        if later := names[names.index(name) + 1 :]:
+        if later := [
+            each for each in names[names.index(name) + 1 :] if not each.startswith(REPLICATION_PREFIX)
+        ]:
             raise StorageError(
                 f"can't rollback, '{name}' is not most recent snapshot on '{self.volid(volume)}':"
                 f" delete {', '.join(later)} first"
@@ -240,6 +242,11 @@ class ZfsVolumes(BlockDriver):
         remount = volume.format == "subvol" and self.is_active(volume)
         if remount:  # the kernel would keep cached entries of the discarded state
             zfs.change_when_idle(self.host, ["unmount", dataset], what)
+        names = self.list_snapshots(volume)
+        for later in names[names.index(name) + 1 :]:
+            if later.startswith(REPLICATION_PREFIX):
+                self.host.out.line(f"removing replication snapshot '{self.volid(volume)}@{later}'")
+                self.delete_snapshot(volume, later)
         zfs.change_when_idle(self.host, ["rollback", path], what)
         if volume.format == "subvol":
             quota = zfs.properties(path, SAVED_QUOTA, what)[SAVED_QUOTA]

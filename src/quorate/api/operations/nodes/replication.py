@@ -19,7 +19,7 @@ from quorate.config.replication import FILE, normalize_id, parse_jobs
 from quorate.guests.replication.job_log import log_path
 from quorate.guests.replication.replicas import read_replica
 from quorate.guests.replication.status import read_status
-from quorate.schema import All, ApiError, Array, Context, Integer, Null, Number, Object, Operation, String
+from quorate.schema import All, ApiError, Array, Context, Integer, Number, Object, Operation, String
 
 DEFAULT_LINES: Final = 50
 
@@ -69,10 +69,11 @@ def _log(ctx: Context, node: str, id: str, start: int = 0, limit: int = DEFAULT_
     return Page([{"n": number, "t": text} for number, text in enumerate(shown, start + 1)], len(lines))
 
 
-def _schedule_now(ctx: Context, node: str, id: str) -> None:  # noqa: A002
+def _schedule_now(ctx: Context, node: str, id: str) -> str:  # noqa: A002
     from quorate.guests.replication.editing import schedule_now
 
     schedule_now(host_of(ctx), checked_id(ctx, id, "VM.Replicate"))
+    return ""
 
 
 _STATE: Final = {
@@ -154,7 +155,7 @@ OPERATIONS: Final = [
         description="Run a replication job as soon as possible.",
         handler=_schedule_now,
         parameters={"node": NODE, "id": JOB_ID},
-        returns=Null(),
+        returns=String(description="Always empty."),
         permission=NEEDS_REPLICATE,
         protected=True,
         proxyto_node=True,

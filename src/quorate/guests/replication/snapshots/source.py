@@ -5,12 +5,14 @@ from __future__ import annotations
 import json
 import shlex
 from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import ExitStack
 from dataclasses import replace
 from typing import Final
 
 from quorate.base.commands import CommandError, own_command
 from quorate.config.guest import PENDING
 from quorate.guests.guest import Guest
+from quorate.guests.power import GuestError
 from quorate.guests.replication.errors import BusyError, ReplicationError
 from quorate.guests.replication.jobs import find_job
 from quorate.guests.replication.method import Peer, Run
@@ -27,6 +29,7 @@ from quorate.storage.storages import Storages
 
 COMMAND_TIMEOUT: Final = 1800.0
 """Seconds for a command on the target, which may have to delete volumes on a busy pool."""
+CONFIG_LOCK_TIMEOUT: Final = 5.0
 FINISH_TIMEOUT: Final = 1800.0
 """Seconds after a stream's last byte, while the target commits it."""
 
@@ -118,7 +121,11 @@ class _Link:
 
     def snapshot(self, name: str) -> None:
         guest, run = self._guest, self._run
-        with guest.config.lock():  # nothing starts the guest or swaps a disk meanwhile
+        with ExitStack() as stack:
+            try:  # nothing starts the guest or swaps a disk meanwhile
+                stack.enter_context(guest.config.lock(CONFIG_LOCK_TIMEOUT))
+            except GuestError as err:
+                raise BusyError(f"another task of guest {run.vmid} is running: try again afterwards") from err
             selection = select_volumes(Storages(self._host), guest.config.read(), guest.kind, self._host.node)
             if selection.volumes != run.volumes:
                 raise BusyError(f"the disks of guest {run.vmid} changed during the run: try again")

@@ -1,0 +1,53 @@
+"""Keeps the rollback or deletion of a guest's snapshot from breaking its replication. Raises GuestError."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, contextmanager
+from typing import Final
+
+from quorate.cfs.client import CfsError
+from quorate.guests.config_store import ConfigStore
+from quorate.guests.power import GuestError
+from quorate.guests.replication.errors import ReplicationError
+from quorate.guests.replication.jobs import jobs_of
+from quorate.guests.replication.lock import guest_lock
+from quorate.guests.replication.replicas import read_replica
+from quorate.guests.replication.snapshots.local_volumes import LocalVolumes
+from quorate.guests.replication.snapshots.model import of_job
+from quorate.guests.replication.state import States
+
+RUN_TIMEOUT: Final = 60.0
+"""Seconds to wait for a running job."""
+
+
+@contextmanager
+def between_runs(config: ConfigStore) -> Iterator[None]:
+    """Keep the guest's jobs from running. A run that waits for the config lock gives way."""
+    with ExitStack() as stack:
+        try:
+            if jobs_of(config.host.cfs, config.vmid):
+                stack.enter_context(guest_lock(config.host, config.vmid, RUN_TIMEOUT))
+        except (CfsError, ReplicationError) as err:
+            raise GuestError(str(err)) from err
+        yield
+
+
+def check_not_needed(config: ConfigStore, volumes: Iterable[str], name: str) -> None:
+    """Refuse to delete a snapshot that may be a job's only base, as after a rollback on ZFS."""
+    host, volumes = config.host, list(volumes)
+    local = LocalVolumes(host, config.vmid)
+    try:
+        for job in jobs_of(host.cfs, config.vmid):
+            replica = read_replica(host.cfs, job)
+            if replica is None or States(host.settings).of(job).method == "bitmap":
+                continue
+            for volume in volumes:
+                if volume in replica.volumes and local.is_capable(volume):
+                    names = local.snapshots(volume)
+                    if name in names and not of_job(job.id, names):
+                        raise GuestError(
+                            f"snapshot '{name}' needed by replication job '{job.id}' - run replication first"
+                        )
+    except (CfsError, ReplicationError) as err:
+        raise GuestError(str(err)) from err
