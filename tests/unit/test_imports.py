@@ -40,7 +40,7 @@ guests.lxc guests.qemu
 guests.replication.bitmaps
 guests.replication.run
 guests.migration
-guests.recovery guests.virtual_machine
+guests.recovery guests.virtual_machine guests.container
 guests.registry
 guests.actions
 guests.node_actions
@@ -106,6 +106,9 @@ PURE = [
     "quorate.notify.templates",
     "quorate.ha.watchdog.protocol",
     "quorate.guests.lxc.catalog",
+    "quorate.guests.lxc.changes",
+    "quorate.guests.lxc.cpusets",
+    "quorate.guests.lxc.lxc_config",
     "quorate.guests.qemu.agent_protocol",
     "quorate.guests.qemu.agent_sync",
     "quorate.guests.qemu.balloon",

@@ -17,7 +17,7 @@ from quorate.config.lines import decode
 from quorate.guests.guest import Guest, MigrationOptions, StartOptions
 from quorate.guests.managed import ManagedGuest, find_managed
 from quorate.guests.power import GuestError
-from quorate.guests.qemu.configuration import check_lock
+from quorate.guests.config_store import check_lock
 from quorate.guests.registry import load_guest
 from quorate.guests.startup import StartupError, is_true, parse_startup
 from quorate.node.host import Host
@@ -44,9 +44,9 @@ def start_task(
     managed.check_ready()
     file = _read_config(host, guest)
     if is_true(file.current.values.get("template")):
-        raise GuestError("you can't start a vm if it's a template")
+        raise GuestError(f"you can't start a {'vm' if guest.kind == 'qemu' else 'CT'} if it's a template")
     if file.current.values.get("lock") not in ("suspended", "migrate"):  # HA's start resolves these
-        check_lock(file)
+        check_lock(guest.kind, file)
     unused = {"timeout": options.timeout, "machine": options.machine, "force-cpu": options.cpu}
     return _request(host, guest, "hastart", user, managed.request_start, unused)
 
@@ -187,7 +187,7 @@ def _stoppable_by_ha(host: Host, guest: Guest, *, skiplock: bool) -> ManagedGues
         return None
     managed.check_ready()
     if not skiplock and not guest.is_stopped():
-        check_lock(_read_config(host, guest))
+        check_lock(guest.kind, _read_config(host, guest))
     return managed
 
 

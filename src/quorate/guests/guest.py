@@ -22,6 +22,8 @@ class StartOptions:
     timeout: int | None = None
     machine: str | None = None
     cpu: str | None = None
+    debug: bool = False
+    """Log LXC's debug messages."""
 
 
 @dataclass(frozen=True, kw_only=True)

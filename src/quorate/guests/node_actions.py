@@ -13,6 +13,7 @@ from quorate.guests import actions
 from quorate.guests.bulk import cold_start, start_when_storages_come, stop_all
 from quorate.guests.guest import MigrationOptions
 from quorate.guests.local import guests_on_storage, local_guests, managed_guests, remove_backup_locks
+from quorate.guests.lxc import runtime
 from quorate.guests.migration.recovery import settle_interrupted
 from quorate.guests.power import GuestError, GuestPower, Job, NoGuests
 from quorate.guests.registry import load_guest
@@ -125,18 +126,16 @@ class LocalPower:
             self._managed = managed_guests(self._host.cfs)
 
     def is_running(self, guest: LocalGuest) -> bool:
+        if guest.kind == "lxc":
+            return runtime.is_running(self._host.settings, guest.vmid)
         return self._seen.is_running(guest)
 
     def start(self, guest: LocalGuest) -> Job:
-        if guest.kind != "qemu":
-            return self._seen.start(guest)
         return TaskJob(
             _begin(partial(actions.start_task, self._host, guest.vmid, user=self._user)), self._host.settings
         )
 
     def shut_down(self, guest: LocalGuest, seconds: int, *, force: bool) -> Job:
-        if guest.kind != "qemu":
-            return self._seen.shut_down(guest, seconds, force=force)
         # Else the node's shutdown would cut the power of a guest that an interrupted operation left locked
         is_root = self._user == ROOT
         is_direct = is_root and guest.vmid not in self._managed

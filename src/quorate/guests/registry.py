@@ -9,10 +9,23 @@ from quorate.cfs.client import CfsError
 from quorate.config.guest import DIRECTORIES, path_of
 from quorate.guests.guest import Guest
 from quorate.guests.power import GuestError
-from quorate.guests.virtual_machine import VirtualMachine
 from quorate.node.host import Host
 
-TYPES: Final[Mapping[str, Callable[[Host, int], Guest]]] = {"qemu": VirtualMachine}
+
+def _virtual_machine(host: Host, vmid: int) -> Guest:
+    from quorate.guests.virtual_machine import VirtualMachine
+
+    return VirtualMachine(host, vmid)
+
+
+def _container(host: Host, vmid: int) -> Guest:
+    from quorate.guests.container import Container
+
+    return Container(host, vmid)
+
+
+TYPES: Final[Mapping[str, Callable[[Host, int], Guest]]] = {"qemu": _virtual_machine, "lxc": _container}
+"""Each type is imported on first use: a command that starts one must not pay for the other."""
 
 
 def load_guest(host: Host, vmid: int) -> Guest:
@@ -28,9 +41,7 @@ def load_guest(host: Host, vmid: int) -> Guest:
                 return guest
         raise GuestError(f"guest {vmid} does not exist")
     if kind not in TYPES:
-        raise GuestError(
-            f"guest {vmid} is a container: this version cannot start, stop or migrate containers"
-        )
+        raise GuestError(f"guest {vmid} has the unsupported type '{kind}'")
     return TYPES[kind](host, vmid)
 
 

@@ -31,10 +31,6 @@ def run_directory(settings: Settings, vmid: int) -> Path:
     return settings.at(f"{RUN_PATH}/{vmid}")
 
 
-def lock_file(settings: Settings, vmid: int) -> Path:
-    return settings.at(f"/run/lock/lxc/pve-config-{vmid}.lock")
-
-
 def unit(vmid: int) -> str:
     return f"pve-container@{vmid}.service"
 
@@ -42,3 +38,8 @@ def unit(vmid: int) -> str:
 def veth(vmid: int, index: int) -> str:
     """Return the node's end of the NIC ``net<index>``."""
     return f"veth{vmid}i{index}"
+
+
+def veth_peer(vmid: int, index: int) -> str:
+    """Return the name of the container's end until it is moved into the container."""
+    return f"veth{vmid}p{index}"

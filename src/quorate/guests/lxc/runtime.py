@@ -1,20 +1,117 @@
-"""A running container on this node: its control group, its first process, and its network."""
+"""A running container on this node: whether it runs, its cgroup, its init and its interfaces."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator
 from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from quorate.base.commands import CommandError, Runner, run_command
 from quorate.base.settings import Settings
+from quorate.guests import usage
+from quorate.guests.lxc import paths
 from quorate.node.addresses import parse_links
 
 GROUPS: Final = ("lxc/{}", "lxc.payload.{}")
 """Where a container's control group is: as the product asks for it, and LXC's own choice."""
 _INIT_GROUPS: Final = ("", "ns", "ns/init.scope", "init.scope")
 """Below it, the group of the container's first process: systemd moves itself into a scope."""
+
+
+@dataclass(frozen=True, slots=True)
+class RunFiles:
+    """The state of one run, shared with the shell script ``pve-container``."""
+
+    settings: Settings
+    vmid: int
+
+    @property
+    def directory(self) -> Path:
+        return paths.run_directory(self.settings, self.vmid)
+
+    @property
+    def pid(self) -> Path:
+        """The PID of the unit's main process, which lasts through reboots from inside."""
+        return self.directory / "pid"
+
+    @property
+    def starting(self) -> Path:
+        """Locked by a task that holds the config lock and starts the unit; holds ``debug`` or nothing."""
+        return self.directory / "starting"
+
+    @property
+    def stopping(self) -> Path:
+        """Locked while the container is being stopped; it then does not reboot."""
+        return self.directory / "stopping"
+
+    @property
+    def messages(self) -> Path:
+        """The launcher's output for the starting task."""
+        return self.directory / "messages"
+
+    @property
+    def launched(self) -> Path:
+        """Exists from the launcher's end until the cleanup."""
+        return self.directory / "launched"
+
+    @property
+    def lxc_log(self) -> Path:
+        return self.directory / "lxc.log"
+
+    @property
+    def hook(self) -> Path:
+        """See `HookScript.record`."""
+        return self.directory / "hook"
+
+    @property
+    def stage(self) -> Path:
+        """A tmpfs in the mount namespace of LXC's monitor, for what is bound into the container."""
+        return self.directory / "stage"
+
+
+def is_running(settings: Settings, vmid: int) -> bool:
+    """Return whether the container is starting, running or rebooting on this node. Never blocks."""
+    return supervisor_pid(settings, vmid) is not None or vmid in _listening(settings)
+
+
+def running_containers(settings: Settings) -> set[int]:
+    """Return the VMIDs for which `is_running` holds, whichever node owns their configs."""
+    names = (path.name for path in settings.at(paths.RUN_PATH).glob("[1-9]*"))
+    known = (int(name) for name in names if name.isdecimal())
+    return {vmid for vmid in known if supervisor_pid(settings, vmid) is not None} | _listening(settings)
+
+
+def supervisor_pid(settings: Settings, vmid: int) -> int | None:
+    """Return the main process of the container's unit, if it runs."""
+    with suppress(OSError, ValueError):
+        pid = int(RunFiles(settings, vmid).pid.read_text())
+        if settings.at(f"/proc/{pid}/cmdline").read_bytes().endswith(b"/pve-container\0run\0%d\0" % vmid):
+            return pid
+    return None
+
+
+def init_pid(settings: Settings, vmid: int, run: Runner = run_command) -> int | None:
+    """Ask LXC for the PID of the container's init; None if it has none now.
+
+    Unlike `first_process`, the container cannot influence the result.
+    """
+    argv = ["lxc-info", "--lxcpath", str(settings.at(paths.LXC_PATH)), "--name", str(vmid), "--pid", "-H"]
+    try:
+        text = run(argv, check=False).stdout.strip()
+    except CommandError:  # the monitor does not answer
+        return None
+    return int(text) if text.isdecimal() else None
+
+
+def _listening(settings: Settings) -> set[int]:
+    """Find containers by LXC's command socket; this includes those that Proxmox VE started."""
+    try:
+        return usage.running_containers(settings.at("/proc/net/unix").read_text("utf-8", "replace"))
+    except FileNotFoundError:
+        return set()
 
 
 def control_group(settings: Settings, vmid: int) -> str | None:

@@ -11,6 +11,8 @@ from urllib.parse import unquote
 
 from quorate.config.guest import PENDING, GuestFile
 from quorate.config.keyvalue import KeyValues
+from quorate.guests import pending as shared
+from quorate.guests.pending import FORCED as FORCED, deleted_keys, set_deleted_keys
 from quorate.guests.qemu.drives import (
     DRIVES,
     UNUSED,
@@ -28,26 +30,18 @@ from quorate.schema.formats import split_list
 from quorate.schema.properties import properties
 
 SECTION = PENDING["qemu"]
-FORCED = "!"
-"""Before a key to delete: remove its volume as well."""
 
 
 def check_keys(
     given: Collection[str], delete: Iterable[str], revert: Iterable[str], stored: Collection[str] = ()
 ) -> None:
     """Raise ApiError for keys that are changed in two ways, or that are neither options nor ``stored``."""
-    removed, undone = [key.removeprefix(FORCED) for key in delete], [*revert]
-    for name, keys in (("delete", removed), ("revert", undone)):
-        for key in keys:
-            if key not in OPTIONS and key not in stored:
-                raise ApiError(400, "Parameter verification failed.", {name: f"unknown option '{key}'"})
-            if key in given:
-                text = f"you can't use '-{key}' and -{name} {key}' at the same time"
-                raise ApiError(400, "Parameter verification failed.", {name: text})
-    for key in undone:
-        if key in removed:
-            text = f"you can't use '-delete {key}' and -revert {key}' at the same time"
-            raise ApiError(400, "Parameter verification failed.", {"revert": text})
+    shared.check_keys(given, delete, revert, {*OPTIONS, *stored})
+
+
+def pending_entries(file: GuestFile) -> list[dict[str, object]]:
+    """List every option with its current value and its pending change."""
+    return shared.pending_entries(file, "qemu")
 
 
 def stored_keys(file: GuestFile) -> set[str]:
@@ -60,7 +54,7 @@ def put_pending(
 ) -> None:
     """Note changes as pending. ``delete``: with `FORCED` before a key its volume goes for good."""
     pending = file.section(SECTION)
-    removed = _deleted(pending)
+    removed = deleted_keys(pending)
     for key in revert:
         pending.values.pop(key, None)
         removed.pop(key, None)
@@ -75,7 +69,7 @@ def put_pending(
             pending.values.pop(key, None)
         else:
             pending.values[key] = value
-    _put_deleted(pending, removed)
+    set_deleted_keys(pending, removed)
     _clean(file)
 
 
@@ -85,7 +79,7 @@ def apply_pending(file: GuestFile, vmid: int, *, running: bool, done: Collection
     if SECTION not in file:
         return []
     pending, current = file[SECTION], file.current
-    removed, doomed = _deleted(pending), []
+    removed, doomed = deleted_keys(pending), []
     for key in [key for key in removed if not running or key in FAST or key in UNUSED or key in done]:
         forced = removed.pop(key)
         if key == "description":
@@ -103,7 +97,7 @@ def apply_pending(file: GuestFile, vmid: int, *, running: bool, done: Collection
         current.values[key] = value
         doomed += _released(file, vmid, key, old, forced=False)
     _drop_attached_from_unused(current)
-    _put_deleted(pending, removed)
+    set_deleted_keys(pending, removed)
     _clean(file)
     return doomed
 
@@ -155,26 +149,7 @@ def coming(file: GuestFile) -> dict[str, str]:
     """The configuration as it will be from the next start."""
     pending = file[SECTION] if SECTION in file else KeyValues([])
     merged = {**file.current.values, **pending.values}
-    return {key: value for key, value in merged.items() if key not in ("delete", *_deleted(pending))}
-
-
-def pending_entries(file: GuestFile) -> list[dict[str, object]]:
-    """Every option with its value now, and what will become of it."""
-    current = shown_section(file.current, "qemu")
-    pending = file[SECTION] if SECTION in file else KeyValues([])
-    coming = {key: value for key, value in shown_section(pending, "qemu").items() if key != "delete"}
-    removed = _deleted(pending)
-    found: list[dict[str, object]] = []
-    for key in sorted({*current, *coming, *removed}):
-        entry: dict[str, object] = {"key": key}
-        if key in current:
-            entry["value"] = current[key]
-        if key in coming:
-            entry["pending"] = coming[key]
-        if key in removed:
-            entry["delete"] = 2 if removed[key] else 1
-        found.append(entry)
-    return found
+    return {key: value for key, value in merged.items() if key not in ("delete", *deleted_keys(pending))}
 
 
 def _released(file: GuestFile, vmid: int, key: str, old: str | None, *, forced: bool) -> list[str]:
@@ -217,26 +192,11 @@ def _clean(file: GuestFile) -> None:
     for key, value in list(pending.values.items()):
         if key != "delete" and current.values.get(key) == value:
             del pending.values[key]
-    there = {key: forced for key, forced in _deleted(pending).items() if _is_set(current, key)}
-    _put_deleted(pending, there)
+    there = {key: forced for key, forced in deleted_keys(pending).items() if _is_set(current, key)}
+    set_deleted_keys(pending, there)
     if not pending.values:
         file.remove_section(SECTION)
 
 
 def _is_set(current: KeyValues, key: str) -> bool:
     return key in current.values or (key == "description" and current.notes is not None)
-
-
-def _deleted(pending: KeyValues) -> dict[str, bool]:
-    """Keys to delete, and whether their volumes go for good."""
-    words = split_list(pending.values.get("delete", ""))
-    return {word.removeprefix(FORCED): word.startswith(FORCED) for word in words}
-
-
-def _put_deleted(pending: KeyValues, removed: Mapping[str, bool]) -> None:
-    if removed:
-        pending.values["delete"] = ",".join(
-            f"{FORCED if forced else ''}{key}" for key, forced in sorted(removed.items())
-        )
-    else:
-        pending.values.pop("delete", None)

@@ -1,0 +1,130 @@
+"""``status/start``, ``stop``, ``shutdown`` and ``reboot`` of a container (guests 7.5)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final, NoReturn
+
+from quorate.api.dispatch.caller import Caller
+from quorate.api.operations.nodes.lxc.common import ONE, PATH, checked_host, ha_resource, run_task
+from quorate.api.operations.nodes.qemu.common import SKIPLOCK, UPID, refusing
+from quorate.guests import actions
+from quorate.guests.guest import StartOptions
+from quorate.guests.lxc import control
+from quorate.guests.lxc.runtime import is_running
+from quorate.schema import VERIFICATION_FAILED, ApiError, Boolean, Check, Context, Integer, Operation, Parameter
+
+MAX_TIMEOUT: Final = 24 * 3600
+
+
+def _start(ctx: Context, node: str, vmid: str, skiplock: bool = False, debug: bool = False) -> str:
+    host = checked_host(ctx, vmid, quorum=True)
+    if is_running(ctx.settings, int(vmid)) and ha_resource(ctx, vmid) is None:
+        raise ApiError(500, f"CT {vmid} already running")
+    options = StartOptions(skiplock=skiplock, debug=debug)
+    with refusing():
+        return str(actions.start_task(host, int(vmid), options=options, user=ctx.user))
+
+
+def _stop(ctx: Context, node: str, vmid: str, skiplock: bool = False, overrule_shutdown: bool = False) -> str:
+    # Root can stop a container whose config was moved away while it ran.
+    host = checked_host(ctx, vmid, exists=not (skiplock and is_running(ctx.settings, int(vmid))))
+    with refusing():
+        owner = host.cfs.guests_fresh().get(int(vmid))
+        elsewhere = owner.node if owner is not None and owner.node != host.node else None
+        is_managed = elsewhere is None and ha_resource(ctx, vmid) is not None
+        if not is_managed:
+            control.require_running(host, int(vmid))
+        if overrule_shutdown:
+            if is_managed:
+                raise ApiError(400, VERIFICATION_FAILED, {"overrule-shutdown": "Not applicable for HA resources."})
+            may_abort_all = Caller.of(ctx).may(f"/nodes/{ctx.node}", "Sys.Modify")
+            actions.abort_shutdowns(host, int(vmid), None if may_abort_all else ctx.user)
+        return str(actions.stop_task(host, int(vmid), skiplock=skiplock, owner=elsewhere, user=ctx.user))
+
+
+def _shutdown(
+    ctx: Context,
+    node: str,
+    vmid: str,
+    timeout: int | None = None,
+    forceStop: bool = False,  # noqa: N803 - the parameter's name
+) -> str:
+    host = checked_host(ctx, vmid)
+    with refusing():
+        if ha_resource(ctx, vmid) is None:
+            control.require_running(host, int(vmid))
+        return str(actions.shutdown_task(host, int(vmid), timeout=timeout, force=forceStop, user=ctx.user))
+
+
+def _reboot(ctx: Context, node: str, vmid: str, timeout: int | None = None) -> str:
+    with refusing():
+        control.require_running(checked_host(ctx, vmid), int(vmid))
+    return run_task(ctx, "vzreboot", vmid, partial(control.reboot, timeout=timeout), quorum=True)
+
+
+def _refuse_checkpoint(ctx: Context, node: str, vmid: str) -> NoReturn:
+    checked_host(ctx, vmid)
+    raise ApiError(501, "not supported: suspending a container (shut it down instead)")
+
+
+def _operation(
+    name: str, description: str, handler: Callable[..., object], **parameters: Parameter
+) -> Operation:
+    return Operation(
+        method="POST",
+        path=f"{PATH}/status/{name}",
+        name=f"vm_{name}",
+        description=description,
+        handler=handler,
+        parameters={**ONE, **parameters},
+        returns=UPID,
+        permission=Check("/vms/{vmid}", ("VM.PowerMgmt",)),
+        protected=True,
+        proxyto_node=True,
+    )
+
+
+_TIMEOUT: Final = Integer(
+    description="Seconds to wait for the shutdown. Default: 'down' of its 'startup' option, or 60.",
+    minimum=0,
+    maximum=MAX_TIMEOUT,
+    optional=True,
+)
+
+OPERATIONS: Final = [
+    _operation(
+        "start",
+        "Start a container.",
+        _start,
+        skiplock=SKIPLOCK,
+        debug=Boolean(description="Show LXC's debug log.", default=False, optional=True),
+    ),
+    _operation(
+        "stop",
+        "Kill all processes of a container at once. Its programs may lose data.",
+        _stop,
+        skiplock=SKIPLOCK,
+        **{
+            "overrule-shutdown": Boolean(
+                description="Abort the container's running shutdown tasks.", default=False, optional=True
+            )
+        },
+    ),
+    _operation(
+        "shutdown",
+        "Ask a container's init to shut down.",
+        _shutdown,
+        timeout=_TIMEOUT,
+        forceStop=Boolean(description="Stop the container if it takes longer.", default=False, optional=True),
+    ),
+    _operation(
+        "reboot",
+        "Shut a container down, or stop it after the timeout, and start it with its pending changes.",
+        _reboot,
+        timeout=_TIMEOUT,
+    ),
+    _operation("suspend", "Not supported: containers cannot be suspended.", _refuse_checkpoint),
+    _operation("resume", "Not supported: containers cannot be suspended.", _refuse_checkpoint),
+]

@@ -1,0 +1,97 @@
+"""The Python half of the script ``pve-container``: ``launch ID SCRIPT``, ``relaunch ID SCRIPT``, ``cleanup ID``."""
+
+from __future__ import annotations
+
+import gc
+import os
+import sys
+from collections.abc import Sequence
+from contextlib import ExitStack, suppress
+from typing import Final
+
+from quorate.cfs.client import CfsError
+from quorate.guests.config_store import ConfigStore
+from quorate.guests.lxc import unit
+from quorate.guests.lxc.runtime import RunFiles
+from quorate.guests.power import GuestError
+from quorate.node.host import Host, Output
+
+REBOOT_LOCK_TIMEOUT: Final = 600.0
+"""Seconds that a reboot waits for a snapshot or another task that holds the config lock."""
+
+
+class _TaskOutput(Output):
+    """The starting task counts the warnings."""
+
+    def warning(self, text: str) -> None:
+        self.error(f"{unit.WARNING}{text}")
+
+
+def main(argv: Sequence[str]) -> int:
+    gc.disable()  # a short process whose imports create many objects and little garbage
+    action, vmid, *script = argv
+    config = ConfigStore(Host(out=_TaskOutput()), int(vmid), "lxc")
+    try:
+        {"launch": _launch, "relaunch": _relaunch, "cleanup": _clean_up}[action](config, *script)
+    except (GuestError, CfsError) as err:
+        print(f"{unit.ERROR}{err}", file=sys.stderr, flush=True)
+        return 1
+    return 0
+
+
+def _launch(config: ConfigStore, script: str) -> None:
+    from quorate.guests.lxc.launch import launch
+
+    host, vmid = config.host, config.vmid
+    files = RunFiles(host.settings, vmid)
+    if unit.is_held(files.starting):
+        messages = os.open(files.messages, os.O_WRONLY | os.O_APPEND)
+        for fd in (1, 2):
+            os.dup2(messages, fd)
+        launch(host, vmid, config.read().current, script, debug=files.starting.read_text() == "debug")
+    from quorate.guests.lxc import control
+
+    with config.lock():  # 'systemctl start' by hand gets the same checks, but no hook script
+        config.check_lock(config.read())
+        launch(host, vmid, control.startable_config(config).current, script)
+
+
+def _relaunch(config: ConfigStore, script: str) -> None:
+    """After a reboot from inside. The container never counted as stopped, so this needs no quorum."""
+    from quorate.guests.lxc import cleanup
+    from quorate.guests.lxc.launch import launch
+
+    host, vmid = config.host, config.vmid
+    host.out.line(f"CT {vmid} reboots")
+    deadline = host.clock.monotonic() + REBOOT_LOCK_TIMEOUT
+    with ExitStack() as stack:
+        while not _try_lock(config, stack):
+            if unit.is_held(RunFiles(host.settings, vmid).stopping):
+                return
+            if unit.is_held(RunFiles(host.settings, vmid).starting):  # that task holds the lock for us
+                break
+            if host.clock.monotonic() > deadline:
+                raise GuestError(f"CT {vmid} stays stopped after its reboot: another task holds its lock")
+            host.clock.sleep(0.1)
+        else:
+            cleanup.try_apply_pending(config)
+        launch(host, vmid, config.read().current, script)
+
+
+def _clean_up(config: ConfigStore) -> None:
+    from quorate.guests.lxc import control
+
+    with ExitStack() as stack:
+        # No waiting: a task that holds the lock may itself wait for this unit.
+        control.after_exit(config, has_lock=_try_lock(config, stack))
+
+
+def _try_lock(config: ConfigStore, stack: ExitStack) -> bool:
+    with suppress(GuestError):
+        stack.enter_context(config.lock(0))
+        return True
+    return False
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

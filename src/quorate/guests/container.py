@@ -1,0 +1,85 @@
+"""`Guest` for LXC containers. Code that needs storages is imported on use: a start must stay cheap."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import AbstractContextManager
+from typing import Final
+
+from quorate.guests.config_store import ConfigStore
+from quorate.guests.guest import Action, GuestVolume, MigrationOptions, StartOptions
+from quorate.guests.lxc import control, runtime
+from quorate.guests.power import GuestError
+from quorate.node.host import Host
+from quorate.tasks import Steps
+
+TASK_TYPES: Final[Mapping[Action, str]] = {
+    "start": "vzstart",
+    "shutdown": "vzshutdown",
+    "stop": "vzstop",
+    "migrate": "vzmigrate",
+}
+_NO_MIGRATION: Final = "this version cannot migrate containers"
+
+
+class Container:
+    """A container on this node; see `Guest` for the methods."""
+
+    kind = "lxc"
+    task_types = TASK_TYPES
+    migration_steps: type[Steps] = Steps
+
+    def __init__(self, host: Host, vmid: int) -> None:
+        self._host = host
+        self.vmid = vmid
+        self.config = ConfigStore(host, vmid, self.kind)
+
+    def volumes(self, section: Mapping[str, str]) -> list[GuestVolume]:
+        from quorate.guests.lxc.volumes import guest_volumes
+
+        return guest_volumes(section)
+
+    def frozen(self) -> AbstractContextManager[None]:
+        from quorate.guests.lxc import snapshots
+
+        return snapshots.frozen(self._host, self.vmid)
+
+    def snapshot_volumes(self, volumes: Mapping[str, str], name: str) -> None:
+        from quorate.guests.lxc import snapshots
+
+        snapshots.snapshot_volumes(self._host, self.vmid, volumes, name)
+
+    def delete_volume_snapshot(self, volid: str, name: str) -> None:
+        from quorate.guests.lxc import snapshots
+
+        snapshots.delete_volume_snapshot(self._host, volid, name)
+
+    def is_running(self) -> bool:
+        return not self.is_stopped()
+
+    def is_stopped(self) -> bool:
+        return not runtime.is_running(self._host.settings, self.vmid)
+
+    def start(self, options: StartOptions) -> None:
+        control.start(self._host, self.vmid, skiplock=options.skiplock, debug=options.debug)
+
+    def ensure_running(self) -> None:
+        control.start(self._host, self.vmid, unattended=True)
+
+    def shutdown(self, *, timeout: int | None, force: bool, skiplock: bool) -> None:
+        control.shutdown(self._host, self.vmid, timeout=timeout, force=force, skiplock=skiplock)
+
+    def stop(self, *, timeout: int | None, skiplock: bool, owner: str | None) -> None:
+        control.stop(self._host, self.vmid, skiplock=skiplock)
+
+    def ensure_stopped(self, *, timeout: int | None) -> None:
+        control.ensure_stopped(self._host, self.vmid, timeout=timeout)
+
+    def migration_blockers(self, target: str, *, with_local_disks: bool) -> list[str]:
+        return [_NO_MIGRATION]
+
+    def relocation_blocker(self, target: str) -> str | None:
+        return _NO_MIGRATION
+
+    def migrate(self, options: MigrationOptions) -> None:
+        raise GuestError(_NO_MIGRATION)

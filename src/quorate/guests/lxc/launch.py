@@ -1,0 +1,128 @@
+"""Prepares one boot of a container and becomes its ``lxc-start``. Runs in ``pve-container@ID.service``.
+
+The volumes are mounted in a mount namespace of this process, so they are unmounted however LXC exits.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final, NoReturn
+
+from quorate.base.commands import COMMAND_PATH
+from quorate.base.durable import write_file
+from quorate.config.keyvalue import KeyValues
+from quorate.guests.lxc import cgroups, limits, mounts, namespaces, network, options, paths, setup, stage
+from quorate.guests.lxc.idmap import IdMap, id_map
+from quorate.guests.lxc.lxc_config import INCLUDES, LxcConfig, NodeFacts, check_raw_entries, generate
+from quorate.guests.lxc.options import Device
+from quorate.guests.lxc.prerequisites import apparmor_version, has_lxcfs, node_problems
+from quorate.guests.lxc.runtime import RunFiles
+from quorate.guests.lxc.volumes import failing, is_tree
+from quorate.guests.power import GuestError
+from quorate.guests.startup import is_true
+from quorate.node.host import Host
+from quorate.storage.names import parse_volume_id
+from quorate.storage.storages import Storages
+
+LXC_START: Final = "/usr/bin/lxc-start"
+
+
+def launch(host: Host, vmid: int, section: KeyValues, helper: str, *, debug: bool = False) -> NoReturn:
+    """Boot the container with this config section. Raises GuestError; the unit then cleans up.
+
+    ``helper``: the path of the script ``pve-container``.
+    """
+    files = RunFiles(host.settings, vmid)
+    with failing():
+        config = _prepare(host, vmid, section, helper)
+        for warning in config.warnings:
+            host.out.warning(warning)
+        level = "DEBUG" if debug or is_true(section.values.get("debug")) else "ERROR"
+        files.lxc_log.unlink(missing_ok=True)
+        argv = [LXC_START, "--foreground", "--name", str(vmid), "--logpriority", level]
+        argv += ["--logfile", str(files.lxc_log), *(["--", *config.argv] if config.argv else [])]
+        # Without a console, init inherits these and could fill what is behind them.
+        null = os.open(os.devnull, os.O_RDWR)
+        files.launched.touch()
+        for fd in range(3):
+            os.dup2(null, fd)
+        os.execve(LXC_START, argv, {"PATH": COMMAND_PATH, "PVE_CONTAINER": str(vmid)})  # noqa: S606
+
+
+def _prepare(host: Host, vmid: int, section: KeyValues, helper: str) -> LxcConfig:
+    settings, conf, ids = host.settings, options.section_values(section), id_map(section)
+    staging = RunFiles(settings, vmid).stage
+    check_raw_entries(section)
+    if problems := list(node_problems(settings, ids)):
+        raise GuestError("; ".join(problems))
+    controllers = cgroups.controllers(settings)
+    nics, wanted_devices = list(options.nics(conf)), list(options.devices(conf))
+    for nic in nics:
+        network.check_nic(host, vmid, nic)
+    cgroups.remove_leftovers(host, vmid)
+    network.delete_veths(host, vmid)
+    _activate_storages(host, conf)
+    directory = _make_directory(host, vmid, ids)
+
+    namespaces.unshare_mounts()
+    stage.mount_stage(staging, ids)
+    block_devices = mounts.mount_all(host, vmid, section)
+    wanted_devices += (  # the quota tools look for the device of each mount
+        Device(key=point.key, path=str(block_devices[point.key]), mode=0o600, deny_write=True)
+        for point in options.mount_points(conf)
+        if point.quota and not ids and point.key in block_devices
+    )
+    devices = [stage.create_device(settings, staging, device, ids) for device in wanted_devices]
+    detected = setup.prepare_start(host, vmid, conf, paths.rootfs(settings, vmid), ids)
+    cores = limits.number(conf, "cores", 0)
+    facts = NodeFacts(
+        directory=str(directory),
+        stage=str(staging),
+        helper=helper,
+        includes=frozenset(path.name for path in settings.at(INCLUDES).iterdir()),
+        controllers=controllers,
+        has_swap_limit=settings.at(f"{cgroups.ROOT}/init.scope/memory.swap.max").exists(),
+        apparmor=apparmor_version(settings),
+        cpus=cgroups.choose_cpus(settings, vmid, cores) if cores else "",
+        systemd=detected.systemd if detected else None,
+        links={nic.key: network.create_veth(host, vmid, nic) for nic in nics},
+        devices=devices,
+    )
+    config = generate(vmid, section, facts)
+    if not has_lxcfs(settings):
+        host.out.warning("lxcfs is not running: the container sees the node's memory, CPUs and uptime")
+    _write(host, vmid, section, config, ids)
+    return config
+
+
+def _activate_storages(host: Host, conf: Mapping[str, str]) -> None:
+    """A storage's own mounts belong in the node's namespace, so they come before the private one."""
+    storages = Storages(host)
+    for volid in filter(None, (point.volid for point in options.mount_points(conf))):
+        storages.activate(parse_volume_id(volid).storage)
+        if is_tree(host, volid):
+            storages.map_volume(volid)
+
+
+def _make_directory(host: Host, vmid: int, ids: IdMap) -> Path:
+    """LXC reaches the root file system as the container's root, and nobody else may."""
+    directory = paths.directory(host.settings, vmid)
+    directory.mkdir(mode=0o710, exist_ok=True)
+    os.chown(directory, 0, ids.root[1])
+    directory.chmod(0o710)
+    return directory
+
+
+def _write(host: Host, vmid: int, section: KeyValues, config: LxcConfig, ids: IdMap) -> None:
+    settings = host.settings
+    if config.seccomp_rules:
+        policy = [settings.at(f"{INCLUDES}/common.seccomp").read_text().rstrip(), *config.seccomp_rules, ""]
+        rules = paths.directory(settings, vmid) / "rules.seccomp"
+        write_file(rules, "\n".join(policy).encode(), mode=0o600, durable=False)
+    if config.init_script is not None:
+        owner = ids.host_id("u", limits.number(dict(options.raw_entries(section)), "lxc.init.uid", 0))
+        stage.write_init(settings, RunFiles(settings, vmid).stage, config.init_script, owner)
+    text = config.text.encode(errors="surrogateescape")
+    write_file(paths.lxc_config(settings, vmid), text, mode=0o600, durable=False)
