@@ -15,10 +15,10 @@ from quorate.api.operations.nodes.qemu.cloudinit import OPERATIONS as CLOUD_INIT
 from quorate.api.operations.nodes.qemu.config import OPERATIONS as CONFIG
 from quorate.base.settings import Settings
 from quorate.cli.commandtree import Command, CommandFailed
+from quorate.cli.guest_output import one_line, print_pending
 from quorate.cli.operation_commands import by_name, call
 from quorate.cli.qm_command import own_command
 from quorate.cli.qm_status import status_command
-from quorate.config.keyvalue import escape
 from quorate.guests.qemu.command import build, pretty
 from quorate.guests.qemu.configuration import read_config
 from quorate.guests.qemu.launch import machine_of
@@ -108,20 +108,13 @@ def _config(settings: Settings, params: dict[str, Any]) -> int:
     found: Any = call(settings, _BY_NAME[f"GET {_VM}/config"], {"node": local_node(), **params})
     for key, value in sorted(found.items()):
         if key != "digest":
-            print(f"{key}: {_one_line(value) if key == 'description' else value}")
+            print(f"{key}: {one_line(value) if key == 'description' else value}")
     return 0
 
 
 def _pending(settings: Settings, params: dict[str, Any], resource: str = "pending") -> int:
     rows: Any = call(settings, _BY_NAME[f"GET {_VM}/{resource}"], {"node": local_node(), **params})
-    for row in rows:
-        key = row["key"]
-        if "value" in row and "delete" not in row:
-            print(f"cur {key}: {_one_line(row['value'])}")
-        if "pending" in row:
-            print(f"new {key}: {_one_line(row['pending'])}")
-        if "delete" in row:
-            print(f"del {key}: {_one_line(row.get('value', ''))}")
+    print_pending(rows)
     return 0
 
 
@@ -142,7 +135,3 @@ def _show_command(settings: Settings, params: dict[str, Any]) -> int:
     for note in (*command.notes, *problems.values()):
         print(note, file=sys.stderr)
     return 0
-
-
-def _one_line(value: object) -> str:
-    return "%0A".join(escape(line) for line in str(value).split("\n"))

@@ -25,6 +25,7 @@ LARGEST_NUMBER: Final = 1 << 26
 _NUMBERS: Final = ("memory", "sockets", "cores")
 _RAW: Final = re.compile(r"lxc\.[\w.-]+\s*[:=].*", re.DOTALL)
 """What a container's file says to LXC itself."""
+_RAW_CPUSET: Final = re.compile(r"^\s*lxc\.cgroup2?\.cpuset\.cpus\s*[:=]", re.MULTILINE)
 _NIC: Final = re.compile(r"net\d{1,2}")
 
 
@@ -37,6 +38,9 @@ class GuestConf:
     maxcpu: float | None
     maxmem: int
     maxdisk: int | None
+    maxswap: int = 0
+    cpuset_size: int | None = None
+    """A container's ``cores``, unless a raw line chooses its CPUs."""
 
 
 def current_section(text: str) -> dict[str, str]:
@@ -93,6 +97,8 @@ def container(vmid: int, text: str) -> GuestConf:
         maxcpu=min(processors, cores) if processors and cores else processors,
         maxmem=memory * MIB if memory else DEFAULT_MEMORY,
         maxdisk=_drive_size(conf, "rootfs") or DEFAULT_ROOTFS,
+        maxswap=(_number(conf.get("swap")) or 0) * MIB,
+        cpuset_size=None if _RAW_CPUSET.search(text.partition("\n[")[0]) else cores,
     )
 
 

@@ -20,6 +20,9 @@ from quorate.cfs.state import VERSION_KEY
 from quorate.config import node as node_config, storage as storage_config
 from quorate.config.lines import decode
 from quorate.config.storage import Storage
+from quorate.guests.lxc.cgroups import rebalance
+from quorate.guests.lxc.reports import KEY as CONTAINERS_KEY
+from quorate.guests.lxc.runtime import running_containers
 from quorate.guests.qemu import whereabouts
 from quorate.guests.qemu.monitors import Monitors
 from quorate.guests.qemu.runtime import running_machines, running_pid
@@ -102,6 +105,8 @@ class Cycle:
             ("send the node's usage", lambda: self._tell_node(int(now))),
             ("send the guests' usage", lambda: self._tell_guests(int(now), monotonic)),
             ("send which VMs run", self._tell_running),
+            ("send which containers run", self._publish_running_containers),
+            ("balance the containers' CPUs", self._balance_cpus),
             ("adjust the VMs' balloons", self._adjust_balloons),
             ("send the storages' usage", lambda: self._tell_storages(int(now))),
             ("send the task list", self._tell_tasks),
@@ -146,6 +151,16 @@ class Cycle:
         if self._status.status_get(whereabouts.KEY) != value:
             self._status.status_set(whereabouts.KEY, value)
         self._strays.look(running)
+
+    def _publish_running_containers(self) -> None:
+        running = sorted(running_containers(self._settings))
+        value = whereabouts.to_value(running)
+        if (self._status.status_get(CONTAINERS_KEY) or whereabouts.to_value([])) != value:
+            self._status.status_set(CONTAINERS_KEY, value)
+
+    def _balance_cpus(self) -> None:
+        if cores := self._guests.container_cores():
+            rebalance(self._settings, cores)
 
     def _adjust_balloons(self) -> None:
         configured = self._guests.balloon_ranges().items()

@@ -79,6 +79,10 @@ class Guests:
         """Return the limits of the VMs with automatic ballooning, as of the last call of `values`."""
         return {vmid: limits for vmid, limits in self._balloons.items() if limits is not None}
 
+    def container_cores(self) -> dict[int, int]:
+        """Return ``cores`` of the containers whose cpuset the node chooses, as of the last `values`."""
+        return {vmid: conf.cpuset_size for vmid, (_, _, conf) in self._confs.items() if conf.cpuset_size}
+
     def _refresh(self) -> None:
         changes = self._files.changes()
         mark = (changes.starttime, changes.vmlist)

@@ -23,10 +23,14 @@ GC_THRESHOLD: Final = 100_000
 MODULES: Final = {
     # Listing and creating
     "create": "create destroy",
+    "listing": "list status cpusets",
     # Configuration
+    "config": "config pending set",
     "locks": "unlock",
     # Power
+    "power": "start stop shutdown reboot suspend resume",
     # Access to a running container
+    "access": "console enter exec push pull",
     # Volumes, snapshots and migration
     # Backups
 }

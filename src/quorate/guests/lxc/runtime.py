@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -13,7 +14,9 @@ from quorate.base.commands import CommandError, Runner, run_command
 from quorate.base.settings import Settings
 from quorate.guests import usage
 from quorate.guests.lxc import paths
+from quorate.guests.power import GuestError
 from quorate.node.addresses import parse_links
+from quorate.node.host import Host
 
 GROUPS: Final = ("lxc/{}", "lxc.payload.{}")
 """Where a container's control group is: as the product asks for it, and LXC's own choice."""
@@ -71,6 +74,39 @@ class RunFiles:
         """A tmpfs in the mount namespace of LXC's monitor, for what is bound into the container."""
         return self.directory / "stage"
 
+    def helper(self) -> str | None:
+        """Return the path of the script that runs the container, which depends on how it was installed."""
+        pid = supervisor_pid(self.settings, self.vmid)
+        with suppress(OSError):
+            return self.settings.at(f"/proc/{pid}/cmdline").read_text().split("\0")[-4]
+        return None
+
+
+@dataclass(frozen=True, slots=True)
+class Init:
+    """A container's init. The descriptors stay valid if it exits and its PID is reused."""
+
+    pid: int
+    pidfd: int
+    network_namespace: str
+    """A path for programs of the node."""
+
+
+@contextmanager
+def pinned_init(host: Host, vmid: int) -> Iterator[Init]:
+    """Yield the init of a running container. Raises GuestError."""
+    with ExitStack() as stack:
+        init = None
+        if (pid := init_pid(host.settings, vmid, host.run)) is not None:
+            with suppress(ProcessLookupError, FileNotFoundError):
+                stack.callback(os.close, pidfd := os.pidfd_open(pid))
+                stack.callback(os.close, network := os.open(f"/proc/{pid}/ns/net", os.O_RDONLY))
+                init = Init(pid, pidfd, f"/proc/{os.getpid()}/fd/{network}")
+        if init is None or init_pid(host.settings, vmid, host.run) != init.pid:
+            state = "is starting or stopping: try again" if is_running(host.settings, vmid) else "not running"
+            raise GuestError(f"CT {vmid} {state}")
+        yield init
+
 
 def is_running(settings: Settings, vmid: int) -> bool:
     """Return whether the container is starting, running or rebooting on this node. Never blocks."""
@@ -118,6 +154,13 @@ def control_group(settings: Settings, vmid: int) -> str | None:
     """Path of its directory; None: it does not run."""
     groups = (f"/sys/fs/cgroup/{name.format(vmid)}" for name in GROUPS)
     return next((group for group in groups if settings.at(group).is_dir()), None)
+
+
+def swap_usage(settings: Settings, vmid: int) -> int:
+    """Return the bytes of swap space that a container uses; 0 if the kernel does not count them."""
+    with suppress(OSError, ValueError):
+        return int(settings.at(f"{control_group(settings, vmid)}/memory.swap.current").read_text())
+    return 0
 
 
 def first_process(settings: Settings, group: str) -> int | None:

@@ -28,27 +28,33 @@ def mount_stage(stage: Path, ids: IdMap) -> None:
     namespaces.mount_tmpfs(stage, f"size={SIZE},nr_inodes=4096,mode=0710,gid={ids.root[1]}")
 
 
-def create_device(settings: Settings, stage: Path, device: Device, ids: IdMap) -> DeviceNode:
-    """Create a copy of the node's device with the owner and mode that the container is to see."""
+def describe_device(settings: Settings, stage: Path, device: Device) -> DeviceNode:
+    """Look up a ``devN`` on this node."""
     try:
         status = settings.at(device.path).stat()
     except FileNotFoundError:
         raise GuestError(f"{device.key}: the device '{device.path}' does not exist on this node") from None
     if not (stat.S_ISBLK(status.st_mode) or stat.S_ISCHR(status.st_mode)):
         raise GuestError(f"{device.key}: '{device.path}' is not a device")
-    source = stage / device.key
-    source.unlink(missing_ok=True)
-    os.mknod(source, stat.S_IFMT(status.st_mode), status.st_rdev)
-    os.chown(source, ids.host_id("u", device.uid), ids.host_id("g", device.gid))
-    source.chmod(device.mode)
     return DeviceNode(
         path=device.path,
-        source=str(source),
+        source=str(stage / device.key),
         kind="b" if stat.S_ISBLK(status.st_mode) else "c",
         major=os.major(status.st_rdev),
         minor=os.minor(status.st_rdev),
         deny_write=device.deny_write,
     )
+
+
+def create_device(settings: Settings, stage: Path, device: Device, ids: IdMap) -> DeviceNode:
+    """Create a copy of the node's device with the owner and mode that the container is to see."""
+    node = describe_device(settings, stage, device)
+    os.mknod(
+        node.source, stat.S_IFBLK if node.kind == "b" else stat.S_IFCHR, os.makedev(node.major, node.minor)
+    )
+    os.chown(node.source, ids.host_id("u", device.uid), ids.host_id("g", device.gid))
+    Path(node.source).chmod(device.mode)
+    return node
 
 
 def write_init(settings: Settings, stage: Path, script: str, owner: int) -> None:

@@ -6,7 +6,13 @@ from typing import Final
 
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.base.commands import CommandError, run_command
-from quorate.guests.lxc.runtime import control_group, first_process, list_interfaces, parse_interfaces
+from quorate.guests.lxc.runtime import (
+    control_group,
+    first_process,
+    init_pid,
+    list_interfaces,
+    parse_interfaces,
+)
 from quorate.schema import (
     ApiError,
     Array,
@@ -22,7 +28,7 @@ from quorate.schema import (
 
 def _container_interfaces(ctx: Context, node: str, vmid: str) -> list[dict[str, object]]:
     group = control_group(ctx.settings, int(vmid))
-    pid = None if group is None else first_process(ctx.settings, group)
+    pid = None if group is None else init_pid(ctx.settings, int(vmid)) or first_process(ctx.settings, group)
     if pid is None:
         return []
     try:

@@ -16,7 +16,7 @@ from quorate.cfs.state import State, cluster_state_of, number
 from quorate.config.guest import GuestFile, path_of
 from quorate.config.ha import is_managed, resource_id
 from quorate.config.lines import decode
-from quorate.guests.config import container, virtual_machine
+from quorate.guests.config import GuestConf, container, virtual_machine
 from quorate.guests.qemu.command import agent_enabled
 from quorate.guests.qemu.runtime import running_pid
 from quorate.guests.shown_config import shown_config, shown_snapshot, snapshot_entries
@@ -39,6 +39,7 @@ from quorate.schema import (
     String,
     Unit,
 )
+from quorate.schema.permissions import ROOT
 from quorate.schema.properties import properties
 
 STOPPED: Final = "stopped"
@@ -74,6 +75,10 @@ def _current(kind: str, ctx: Context, node: str, vmid: str) -> dict[str, object]
         entry |= _devices(GuestFile(decode(content)).current.values)
         if node == ctx.node:
             entry |= _local_status(ctx, int(vmid), decode(content))
+    else:
+        entry["maxswap"] = container(int(vmid), decode(content)).maxswap
+        if node == ctx.node:
+            entry |= _local_container_status(ctx, int(vmid), decode(content))
     in_ha = state.ha.get(resource_id(kind, int(vmid)))
     return {**entry, "ha": {"managed": 1, "state": in_ha} if is_managed(in_ha) else {"managed": 0}}
 
@@ -88,16 +93,26 @@ def _devices(conf: Mapping[str, str]) -> dict[str, object]:
     return {name: value for name, value in fields.items() if value}
 
 
+def _sizes(conf: GuestConf) -> dict[str, object]:
+    return {"cpus": guest_processors(conf, os.cpu_count()), "maxmem": conf.maxmem}
+
+
+def _local_container_status(ctx: Context, vmid: int, config_text: str) -> dict[str, object]:
+    """Return the fields of a container of this node that are newer than its last report."""
+    from quorate.guests.lxc.runtime import is_running, swap_usage
+
+    conf = container(vmid, config_text)
+    if is_running(ctx.settings, vmid):
+        return {**_sizes(conf), "status": "running", "swap": swap_usage(ctx.settings, vmid)}
+    return {**_sizes(conf), **dict.fromkeys((*_USAGE, "swap"), 0), "maxdisk": conf.maxdisk, "status": STOPPED}
+
+
 def _local_status(ctx: Context, vmid: int, config_text: str) -> dict[str, object]:
     """Return the fields of a VM of this node that are newer than its last report."""
     from quorate.guests.qemu.live_status import live_status
 
     conf = virtual_machine(vmid, config_text)
-    sizes = {
-        "cpus": guest_processors(conf, os.cpu_count()),
-        "maxmem": conf.maxmem,
-        "maxdisk": conf.maxdisk or 0,
-    }
+    sizes = {**_sizes(conf), "maxdisk": conf.maxdisk or 0}
     pid = running_pid(ctx.settings, vmid)
     if pid is None:
         return {**sizes, **dict.fromkeys(_USAGE, 0), "status": STOPPED, "qmpstatus": STOPPED}
@@ -144,11 +159,20 @@ def _config(
     content = _content(kind, ctx, node, vmid)
     file = GuestFile(decode(content), int(vmid))
     if snapshot is None:
-        return {**shown_config(file, kind, pending=not current), "digest": digest_of(content)}
-    try:
-        return {**shown_snapshot(file, kind, snapshot), "digest": digest_of(content)}
-    except KeyError as err:
-        raise ApiError(500, f"snapshot '{snapshot}' does not exist") from err
+        shown = shown_config(file, kind, pending=not current)
+    else:
+        try:
+            shown = shown_snapshot(file, kind, snapshot)
+        except KeyError as err:
+            raise ApiError(500, f"snapshot '{snapshot}' does not exist") from err
+    if "env" in shown and not may_read_environment(ctx, vmid):
+        del shown["env"]
+    return {**shown, "digest": digest_of(content)}
+
+
+def may_read_environment(ctx: Context, vmid: str) -> bool:
+    """A container's ``env`` often holds passwords, so reading it needs the privilege to set it."""
+    return ctx.user == ROOT or Caller.of(ctx).may(f"/vms/{vmid}", "VM.Config.Options")
 
 
 def _snapshot_config(kind: str, ctx: Context, node: str, vmid: str, snapname: str) -> dict[str, object]:
@@ -206,6 +230,10 @@ _VM_FIELDS: Final[Mapping[str, Parameter]] = {
     "blockstat": Object(description="QEMU's counters, by drive.", additional=_COUNTERS, optional=True),
     "nics": Object(description="Bytes in and out, by tap device.", additional=_COUNTERS, optional=True),
 }
+_CONTAINER_FIELDS: Final[Mapping[str, Parameter]] = {
+    "swap": Integer(description="Swap space in use.", unit="bytes", optional=True),
+    "maxswap": Integer(description="Limit of the swap space.", unit="bytes"),
+}
 
 
 def _fields(kind: str) -> dict[str, Parameter]:
@@ -260,12 +288,8 @@ def _operations(kind: str) -> Iterator[Operation]:
         method="GET",
         path=f"{path}/{{vmid}}/status/current",
         name="vm_status",
-        description=(
-            "The current status of a VM; CPU and memory usage are updated every 10 s. If its node is offline,"
-            " the last reported status."
-            if kind == "qemu"
-            else f"One {words}, with its last reported state."
-        ),
+        description=f"The current status of a {words}; CPU and memory usage are updated every 10 s. If its"
+        " node is offline, the last reported status.",
         handler=partial(_current, kind),
         parameters=one,
         returns=Object(
@@ -279,12 +303,12 @@ def _operations(kind: str) -> Iterator[Operation]:
                     description="Whether it is managed by HA.",
                 ),
                 "agent": Integer(description="Whether the guest agent is enabled.", enum=(1,), optional=True),
-                **(_VM_FIELDS if kind == "qemu" else {}),
+                **(_VM_FIELDS if kind == "qemu" else _CONTAINER_FIELDS),
             }
         ),
         permission=_AUDIT,
-        protected=kind == "qemu",
-        proxyto_node=kind == "qemu",
+        protected=True,
+        proxyto_node=True,
         answers_offline=True,
     )
     yield Operation(

@@ -105,6 +105,22 @@ def _only_asks_or_is_root(rights: Rights, values: Values) -> bool:
 # -- declarations ---------------------------------------------------------------------------------------
 
 _CONSOLE: Final = Check("/vms/{vmid}", (PRIVILEGE,))
+WEBSOCKET: Final = Operation(
+    method="GET",
+    path=f"{PATH}/vncwebsocket",
+    name="vm_vncwebsocket",
+    description="Connect to a console of a VM through a WebSocket. Without an upgrade request, only "
+    "check the ticket.",
+    handler=_verify_port,
+    parameters={
+        **ONE,
+        "port": PORT,
+        "vncticket": String(description="The console's ticket.", max_length=MAX_TICKET),
+    },
+    returns=Object(properties={"port": PORT}),
+    permission=_CONSOLE,
+    opens_websocket=True,
+)
 
 OPERATIONS: Final = [
     Operation(
@@ -185,20 +201,5 @@ OPERATIONS: Final = [
         permission=_CONSOLE,
         protected=True,
     ),
-    Operation(
-        method="GET",
-        path=f"{PATH}/vncwebsocket",
-        name="vm_vncwebsocket",
-        description="Connect to a console of a VM through a WebSocket. Without an upgrade request, only "
-        "check the ticket.",
-        handler=_verify_port,
-        parameters={
-            **ONE,
-            "port": PORT,
-            "vncticket": String(description="The console's ticket.", max_length=MAX_TICKET),
-        },
-        returns=Object(properties={"port": PORT}),
-        permission=_CONSOLE,
-        opens_websocket=True,
-    ),
+    WEBSOCKET,
 ]

@@ -1,0 +1,140 @@
+"""Changing a container's configuration, now or from its next start (guests 7.5)."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import partial
+from typing import Final
+
+from quorate.api.operations.nodes.guest_status import may_read_environment
+from quorate.api.operations.nodes.lxc.common import ONE, PATH
+from quorate.api.operations.nodes.lxc.rights import CONFIG_PRIVILEGES, OptionRights
+from quorate.api.operations.nodes.qemu.common import DIGEST, host_of, refusing
+from quorate.config.guest import GuestFile
+from quorate.config.lines import decode
+from quorate.guests.config_store import ConfigStore
+from quorate.guests.lxc import changes
+from quorate.guests.lxc.catalog import OPTIONS, config_values
+from quorate.guests.lxc.options import is_unprivileged, section_values
+from quorate.guests.pending import check_keys, pending_entries
+from quorate.guests.startup import is_true
+from quorate.schema import (
+    VERIFICATION_FAILED,
+    AnyValue,
+    ApiError,
+    Array,
+    Check,
+    Context,
+    Integer,
+    Object,
+    Operation,
+    String,
+)
+
+_FIXED: Final = {
+    "unprivileged": "unable to modify read-only option: back the container up and restore it with this value",
+    "template": "use 'pct template' to make a template, and 'pct clone' to get a container from one",
+}
+"""Options that can be repeated but not changed, with the advice."""
+
+
+def _set(
+    ctx: Context,
+    node: str,
+    vmid: str,
+    delete: list[str] | None = None,
+    revert: list[str] | None = None,
+    digest: str | None = None,
+    **options: object,
+) -> None:
+    from quorate.guests.lxc.reconfigure import Change, HotplugError, change  # keeps `pct config` cheap
+
+    given, deleted, reverted = config_values(options), delete or [], revert or []
+    if not (given or deleted or reverted):
+        raise ApiError(400, "no options specified")
+    values = {**dict.fromkeys(deleted), **{key: value or None for key, value in given.items()}}
+
+    def authorize(file: GuestFile) -> None:
+        known = {*OPTIONS, *file.current.values, *changes.coming(file)}
+        check_keys([key for key in given if given[key]], deleted, reverted, known)
+        _check(ctx, int(vmid), file, values, reverted)
+
+    wanted = Change(
+        values={k: v for k, v in values.items() if k not in _FIXED}, revert=reverted, digest=digest
+    )
+    with refusing():
+        try:
+            change(host_of(ctx), int(vmid), wanted, authorize)
+        except HotplugError as err:
+            raise ApiError(400, "Hot-plug failed; these options are unchanged.", err.errors) from err
+
+
+def _check(
+    ctx: Context, vmid: int, file: GuestFile, values: Mapping[str, str | None], revert: list[str]
+) -> None:
+    current, coming = section_values(file.current), changes.coming(file)
+    rights = OptionRights(ctx=ctx, vmid=vmid, unprivileged=is_unprivileged(current))
+    for key, value in {**{key: current.get(key) for key in revert}, **values}.items():
+        if key in _FIXED:
+            if is_true(value) != is_true(current.get(key)):
+                raise ApiError(400, VERIFICATION_FAILED, {key: _FIXED[key]})
+            continue
+        if value is None and key in changes.REQUIRED and key in values:
+            raise ApiError(400, VERIFICATION_FAILED, {"delete": f"unable to delete required option '{key}'"})
+        rights.require(key, coming.get(key), value)
+        if current.get(key) != coming.get(key) != value:  # it also replaces what the container runs with
+            rights.require(key, current.get(key), value)
+
+
+def _pending(ctx: Context, node: str, vmid: str) -> list[dict[str, object]]:
+    with refusing():
+        content = ConfigStore(host_of(ctx), int(vmid), "lxc").read_content()
+    entries = pending_entries(GuestFile(decode(content), int(vmid)), "lxc")
+    return [entry for entry in entries if entry["key"] != "env" or may_read_environment(ctx, vmid)]
+
+
+_keys = partial(String, format="string-list", optional=True)
+
+OPERATIONS: Final = [
+    Operation(
+        method="PUT",
+        path=f"{PATH}/config",
+        name="update_vm",
+        description="Change the configuration. Changes that a running container cannot apply stay pending"
+        " until its next start.",
+        handler=_set,
+        parameters={
+            **ONE,
+            "delete": _keys(
+                description="Keys to remove, also unknown ones. The volume of a mount point stays as an"
+                " unused one; removing that frees it."
+            ),
+            "revert": _keys(description="Options whose pending change is dropped."),
+            "digest": DIGEST,
+            **OPTIONS,
+        },
+        permission=Check("/vms/{vmid}", CONFIG_PRIVILEGES),
+        protected=True,
+        proxyto_node=True,
+    ),
+    Operation(
+        method="GET",
+        path=f"{PATH}/pending",
+        name="vm_pending",
+        description="All options, with the changes that apply from the next start.",
+        handler=_pending,
+        parameters=ONE,
+        returns=Array(
+            items=Object(
+                properties={
+                    "key": String(description="Name of the option."),
+                    "value": AnyValue(description="Current value, in the type of its option.", optional=True),
+                    "pending": AnyValue(description="Value from the next start.", optional=True),
+                    "delete": Integer(description="It will be removed.", enum=(1, 2), optional=True),
+                }
+            )
+        ),
+        permission=Check("/vms/{vmid}", ("VM.Audit",)),
+        proxyto_node=True,
+    ),
+]

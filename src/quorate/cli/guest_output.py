@@ -1,0 +1,24 @@
+"""How ``qm`` and ``pct`` print a guest's options."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from quorate.config.keyvalue import escape
+
+
+def print_pending(rows: Iterable[Mapping[str, object]]) -> None:
+    """Print the result of ``GET pending``."""
+    for row in rows:
+        key = row["key"]
+        if "value" in row and "delete" not in row:
+            print(f"cur {key}: {one_line(row['value'])}")
+        if "pending" in row:
+            print(f"new {key}: {one_line(row['pending'])}")
+        if "delete" in row:
+            print(f"del {key}: {one_line(row.get('value', ''))}")
+
+
+def one_line(value: object) -> str:
+    """Escape line breaks and other control characters as the config file does."""
+    return "%0A".join(escape(line) for line in str(value).split("\n"))
