@@ -51,8 +51,18 @@ def make_layer(target: Path, root: Path = ROOT) -> None:
         wants.mkdir(parents=True)
         for unit in units:
             (wants / unit).symlink_to(f"/lib/systemd/system/{unit}")
+    _prepare_containers(target)
     for mountpoint in binds(root).values():
         (target / mountpoint.lstrip("/")).mkdir(parents=True)
+
+
+def _prepare_containers(target: Path) -> None:
+    """Delegate IDs as 'quorate-setup prepare' does, and let lxcfs start in a node made of namespaces."""
+    for name in ("subuid", "subgid"):
+        (target / "etc" / name).write_text("root:100000:65536\n")
+    drop_in = target / "etc/systemd/system/lxcfs.service.d/lab.conf"
+    drop_in.parent.mkdir()
+    drop_in.write_text("[Unit]\nConditionVirtualization=\n")
 
 
 def install_files(target: Path, root: Path = ROOT) -> None:
