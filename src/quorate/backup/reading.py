@@ -48,6 +48,10 @@ class ArchiveStream(io.RawIOBase):
     def readable(self) -> bool:
         return True
 
+    def limit_speed(self, bwlimit: int) -> None:
+        """Replace the limit, in KiB/s: that of a restore depends on the storages that the header names."""
+        self._throttle = Throttle(bwlimit)
+
     def peek(self, size: int) -> bytes:
         """Return the next bytes without consuming them."""
         data = self.read(size) or b""

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Collection, Sequence
 from typing import Any, Final
 
 from quorate.base.settings import Settings
 from quorate.cli.commandtree import Command, CommandFailed, CommandTree, complete_from_environment
 from quorate.cli.known_names import KnownNames
-from quorate.cli.options import UsageError
+from quorate.cli.options import UsageError, full_help, parse, usage_line
 from quorate.schema import Array, Boolean
 
 NOT_MOUNTED: Final = "pve configuration filesystem (pmxcfs) not mounted"
@@ -50,12 +51,33 @@ def run_tree(tree: CommandTree, argv: Sequence[str], settings: Settings, guests:
     if argv and argv[0] == "bashcomplete":
         return complete_from_environment(tree, os.environ, KnownNames(settings, guests))
 
-    def prepare(command: Command) -> None:
-        if command.name == "help":
-            return
-        if os.geteuid() != 0:
-            raise CommandFailed("please run as root")
-        if command.mounted and not (settings.mountpoint / "local").is_symlink():
-            raise CommandFailed(NOT_MOUNTED)
+    return tree.run(argv, prepare=lambda command: _prepare(command, settings))
 
-    return tree.run(argv, prepare=prepare)
+
+def run_single(command: Command, argv: Sequence[str], settings: Settings) -> int:
+    """Run a program that has no subcommands, and whose name is that of ``command``; return the exit status."""
+    signature = (command.name, command.parameters, command.positionals)
+    try:
+        if list(argv) in (["help"], ["--help"], ["-h"]):
+            print(full_help(command.name, command.description, *signature[1:]), end="")
+            return 0
+        try:
+            values = parse(argv, command.parameters, command.positionals)
+        except UsageError as err:
+            lines = [*err.lines, f"400 {err.message}", *err.details, usage_line(*signature)]
+            raise CommandFailed("\n".join(lines)) from err
+        _prepare(command, settings)
+        return command.run(values)
+    except CommandFailed as err:
+        if str(err):
+            print(str(err).rstrip("\n"), file=sys.stderr)
+        return err.status
+
+
+def _prepare(command: Command, settings: Settings) -> None:
+    if command.name == "help":
+        return
+    if os.geteuid() != 0:
+        raise CommandFailed("please run as root")
+    if command.mounted and not (settings.mountpoint / "local").is_symlink():
+        raise CommandFailed(NOT_MOUNTED)

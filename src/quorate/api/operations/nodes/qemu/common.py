@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from typing import Final
 
@@ -78,10 +78,13 @@ def run_task(
     quorum: bool = False,
     exists: bool = True,
     steps: type[Steps] | None = None,
+    keep: Collection[int] = (),
 ) -> str:
-    """Start a task for a VM of this node. What can be known before is refused before."""
+    """Start a task for a VM of this node, after the quick checks. ``keep``: descriptors that it inherits."""
     host, number = checked_host(ctx, vmid, quorum=quorum, exists=exists), int(vmid)
-    return str(start_worker(kind, vmid, ctx.user, lambda _: work(host, number), ctx.settings, steps=steps))
+    return str(
+        start_worker(kind, vmid, ctx.user, lambda _: work(host, number), ctx.settings, steps=steps, keep=keep)
+    )
 
 
 def checked_host(ctx: Context, vmid: str, *, quorum: bool = False, exists: bool = True) -> Host:

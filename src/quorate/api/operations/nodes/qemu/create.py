@@ -24,7 +24,7 @@ from quorate.api.operations.nodes.qemu.rights import require_options
 from quorate.api.operations.nodes.qemu.values import refuse_bad_values
 from quorate.cfs.client import CfsError
 from quorate.guests import actions, references
-from quorate.guests.managed import add_to_ha
+from quorate.guests.managed import add_to_ha, find_managed
 from quorate.guests.power import GuestError
 from quorate.guests.qemu import creation
 from quorate.guests.qemu.clone import make_template
@@ -32,8 +32,10 @@ from quorate.guests.qemu.configuration import read_config, taken
 from quorate.guests.qemu.importing.disks import imported
 from quorate.guests.qemu.importing.grow import grow_imported
 from quorate.guests.qemu.options import OPTIONS
+from quorate.guests.startup import is_true
 from quorate.node.host import Host
 from quorate.schema import ApiError, Boolean, Check, Context, Integer, Named, Operation, String
+from quorate.schema.permissions import Rights, Values
 
 
 def _create(
@@ -53,8 +55,7 @@ def _create(
     **options: object,
 ) -> str:
     refused = {
-        "archive": "backups cannot be restored" if archive else None,
-        "force": "an existing VM is never overwritten: destroy it first" if force else None,
+        "force": "only a restore from 'archive' can overwrite a VM" if force and not archive else None,
         "start": "a template cannot be started" if start and options.get("template") else None,
         "ha-managed": "HA cannot manage a template" if ha_managed and options.get("template") else None,
     }
@@ -64,9 +65,16 @@ def _create(
     require_extras(ctx, vmid, pool=pool, start=start, ha_managed=ha_managed)
     require_options(ctx, vmid, values, storage=storage, pool=pool)
     refuse_bad_values(values, {})
+    host, limit = host_of(ctx), bandwidth_limit(ctx, bwlimit)
+    if archive:
+        from quorate.api.operations.nodes.qemu.restore import start_restore  # keeps it out of qm's start
+        from quorate.backup.vm_restore import RestoreOptions
+
+        wanted = RestoreOptions(storage=storage, force=force, unique=unique, limit=limit, overrides=values)
+        then = partial(_after_restore, ctx, pool=pool, ha_managed=ha_managed, start=start)
+        return start_restore(ctx, vmid, archive, wanted, pool, then)
     if is_template := values.get("template") == "1":
         del values["template"]  # set when the disks are converted
-    host, limit = host_of(ctx), bandwidth_limit(ctx, bwlimit)
     try:
         host.cfs.require_quorate()
         why = taken(host, int(vmid))
@@ -90,6 +98,20 @@ def _create(
             actions.start_in_task(host, number)
 
     return run_task(ctx, "qmcreate", vmid, work, exists=False)
+
+
+def _after_restore(
+    ctx: Context, host: Host, vmid: int, *, pool: str | None, ha_managed: bool, start: bool
+) -> None:
+    if pool is not None:
+        add_to_pool(ctx, pool, str(vmid))
+    if (ha_managed or start) and is_true(read_config(host, vmid).current.values.get("template")):
+        host.out.warning(f"VM {vmid} is a template, so it is neither started nor added to HA")
+        return
+    if ha_managed and find_managed(host, "qemu", vmid) is None:
+        add_to_ha(host, "qemu", vmid)
+    if start:
+        actions.start_in_task(host, vmid)
 
 
 def _destroy(
@@ -122,6 +144,11 @@ def _destroy(
     return run_task(ctx, "qmdestroy", vmid, work)
 
 
+def _may_create(rights: Rights, values: Values) -> bool:
+    overwrites = bool(values.get("archive") and values.get("force"))
+    return may_create(rights, values) or (overwrites and rights.may(f"/vms/{values['vmid']}", "VM.Backup"))
+
+
 # -- declarations ---------------------------------------------------------------------------------------
 
 OPERATIONS: Final = [
@@ -129,24 +156,31 @@ OPERATIONS: Final = [
         method="POST",
         path="/nodes/{node}/qemu",
         name="create_vm",
-        description="Create a VM. New disks are written as STORAGE:GIB.",
+        description="Create a VM, or restore one from a backup. New disks are written as STORAGE:GIB.",
         handler=_create,
         parameters={
             "node": NODE,
             "vmid": VMID,
             "storage": String(
-                description="For new disks that name no storage.", format="pve-storage-id", optional=True
+                description="For new disks that name no storage, and for all restored disks.",
+                format="pve-storage-id",
+                optional=True,
             ),
             "pool": String(description="Add the VM to this pool.", format="pve-poolid", optional=True),
             "start": Boolean(description="Start the VM.", default=False, optional=True),
             "ha-managed": Boolean(description="Add the VM to HA. Needs Sys.Console on /.", optional=True),
-            "archive": String(description="Refused: backups cannot be restored.", optional=True),
-            "live-restore": Boolean(optional=True, unsupported="restoring backups"),
-            "force": Boolean(description="Refused: no VM is overwritten.", optional=True),
-            "unique": Boolean(
-                description="Without effect: generated MAC addresses are always unique.", optional=True
+            "archive": String(
+                description="Restore this backup: a volume ID; for root also a path, or '-' for standard input.",
+                optional=True,
             ),
-            "bwlimit": Integer(description="Limit for imported disks, in KiB/s.", minimum=0, optional=True),
+            "live-restore": Boolean(optional=True, unsupported="Proxmox Backup Server"),
+            "force": Boolean(description="Let a restore replace the stopped VM with this ID.", optional=True),
+            "unique": Boolean(
+                description="Give a restored VM new MAC addresses and a new SMBIOS UUID.", optional=True
+            ),
+            "bwlimit": Integer(
+                description="Limit for imported or restored disks, in KiB/s.", minimum=0, optional=True
+            ),
             "import-working-storage": WORKING_STORAGE,
             "import-size": String(
                 description="Grow each imported drive to this size, such as 32G, unless it is larger.",
@@ -158,9 +192,10 @@ OPERATIONS: Final = [
         returns=UPID,
         permission=Named(
             "/vms/{vmid}, VM.Allocate",
-            "VM.Allocate on /vms/ID or on the pool; options, storages and bridges need their own",
-            may_create,
-            frozenset({"vmid", "pool"}),
+            "VM.Allocate on /vms/ID or on the pool, or VM.Backup to restore over an existing VM; options,"
+            " storages and bridges need their own",
+            _may_create,
+            frozenset({"vmid", "pool", "archive", "force"}),
         ),
         protected=True,
         proxyto_node=True,

@@ -1,0 +1,114 @@
+"""Restoring a VM: ``POST /nodes/N/qemu`` with ``archive`` (backup spec 7, 10)."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack
+from dataclasses import replace
+from typing import Final
+
+from quorate.api.dispatch.caller import Caller
+from quorate.api.operations.nodes.backup_access import resolve_archive
+from quorate.api.operations.nodes.qemu.common import host_of, refusing, run_task
+from quorate.api.operations.nodes.qemu.rights import require_options
+from quorate.api.operations.nodes.storage_access import authorize
+from quorate.backup.source import BackupError
+from quorate.backup.vm_replacement import replaceable_config
+from quorate.backup.vm_restore import RestoreOptions, restore_vm
+from quorate.guests.qemu.drives import DISKS, VOLUMES, Drive
+from quorate.guests.qemu.options import OPTIONS
+from quorate.guests.qemu.validation import value_problems
+from quorate.node.host import Host
+from quorate.schema import ApiError, Context
+from quorate.schema.parameters import VERIFICATION_FAILED, verify
+from quorate.schema.permissions import ROOT
+from quorate.storage.access import Access
+
+_GENERATED: Final = ("meta", "vmgenid")
+"""Every new VM gets these, whoever creates it."""
+
+
+def start_restore(
+    ctx: Context,
+    vmid: str,
+    archive: str,
+    options: RestoreOptions,
+    pool: str | None,
+    then: Callable[[Host, int], None],
+) -> str:
+    """Check what can be known before the archive is read, and start the task. ``then`` runs at its end."""
+    if conflicts := [key for key in options.overrides if key in VOLUMES or key == "cdrom"]:
+        raise ApiError(
+            400, VERIFICATION_FAILED, dict.fromkeys(conflicts, "option conflicts with option 'archive'")
+        )
+    with refusing():
+        is_new = replaceable_config(host_of(ctx), int(vmid), force=options.force) is None
+    # Privileges on a pool count for a new VM in it, never for one that exists elsewhere
+    authority = _CallerAuthority(ctx, vmid, pool if is_new else None)
+    if is_new or pool is not None or not authority.may("VM.Backup"):
+        authority.require_allocate()
+    options = replace(options, force=not is_new)  # not a VM that appears before the task starts
+    if options.storage is not None:
+        authorize(ctx, options.storage, Access.ALLOCATE)
+    path = resolve_archive(ctx, archive, int(vmid))
+    with ExitStack() as stack:
+        inherited = [os.dup(0)] if path is None else []  # a task's own standard input is empty
+        for fd in inherited:
+            stack.callback(os.close, fd)
+
+        def work(host: Host, number: int) -> None:
+            for fd in inherited:
+                os.dup2(fd, 0)
+            restore_vm(host, number, path, options, authority)
+            then(host, number)
+
+        return run_task(ctx, "qmrestore", vmid, work, exists=False, keep=inherited)
+
+
+class _CallerAuthority:
+    """Gives a stored config the checks that the same options get in a request."""
+
+    def __init__(self, ctx: Context, vmid: str, pool: str | None) -> None:
+        self._ctx, self._vmid, self._pool = ctx, vmid, pool
+
+    def require_allocate(self) -> None:
+        """VM.Backup, which the operation also accepts, only covers overwriting a VM that exists."""
+        if not self.may("VM.Allocate"):
+            raise ApiError(403, f"Permission check failed (/vms/{self._vmid}, VM.Allocate)")
+
+    def check_config(self, values: Mapping[str, str], old: Mapping[str, str]) -> None:
+        if self._ctx.user == ROOT:
+            return
+        try:
+            if not old:
+                self.require_allocate()
+            changed = {}
+            for key, value in values.items():
+                if key in DISKS and _is_new_volume(drive := Drive.parse(value)):
+                    authorize(self._ctx, drive.file.partition(":")[0], Access.ALLOCATE)
+                    if key in old and _drive_options(old[key]) == _drive_options(value):
+                        continue
+                if value != old.get(key) and key not in _GENERATED:
+                    changed[key] = value
+            require_options(self._ctx, self._vmid, changed, pool=self._pool, before=old)
+        except ApiError as err:
+            raise BackupError(f"the archive's configuration is not allowed: {err.message.strip()}") from err
+        problems = verify(changed, OPTIONS)[1] or value_problems(changed, old)
+        for key, problem in problems.items():
+            raise BackupError(f"the archive's configuration is invalid: '{key}': {problem}")
+
+    def may_set_firewall(self) -> bool:
+        return self.may("VM.Config.Network") or self.may("VM.Allocate")
+
+    def may(self, privilege: str) -> bool:
+        paths = [f"/vms/{self._vmid}", *([f"/pool/{self._pool}"] if self._pool else [])]
+        return any(Caller.of(self._ctx).may(path, privilege) for path in paths)
+
+
+def _is_new_volume(drive: Drive) -> bool:
+    return drive.volume is not None and (drive.new is not None or drive.is_new_cloud_init)
+
+
+def _drive_options(value: str) -> Mapping[str, str]:
+    return Drive.parse(value).with_options(size=None, format=None).options

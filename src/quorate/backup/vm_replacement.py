@@ -1,0 +1,164 @@
+"""Puts a restored VM in the place of an existing one, or of none, so that a failure leaves things as before.
+
+New volumes are listed as unused disks in the config while they are filled. So the config itself tells what to
+remove after a kill or a power cut. One write then switches to the restored config; only after it are old
+volumes freed. Hold the VM's lock. Everything raises GuestError or CfsError.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, contextmanager
+from typing import Final
+
+from quorate.cfs.client import CfsError
+from quorate.config.guest import GuestFile, path_of
+from quorate.guests.power import GuestError
+from quorate.guests.qemu import creation
+from quorate.guests.qemu.configuration import check_lock, owner_of, read_config, taken, write_config
+from quorate.guests.qemu.disk_view.locks import invalidate_stopped_views
+from quorate.guests.qemu.drives import UNUSED, Drive, free_unused, image_id, is_own_disk, volumes
+from quorate.guests.qemu.runtime import running_pid
+from quorate.guests.qemu.volumes import deactivate_volumes, free_volumes
+from quorate.guests.startup import is_true
+from quorate.guests.watcher import watched
+from quorate.node.host import Host
+from quorate.storage.names import StorageError
+from quorate.storage.storages import Storages
+
+LOCK: Final = "create"
+"""Only of a new VM. It marks a VM as incomplete and fit to be destroyed, which an existing one never is."""
+
+
+def replaceable_config(host: Host, vmid: int, *, force: bool) -> GuestFile | None:
+    """Return the config that a restore would replace; None if the VMID is free. Raises if it must not."""
+    try:
+        host.cfs.require_quorate()
+        if (why := taken(host, vmid)) is None:
+            return None
+        if owner_of(host, vmid) != host.node:
+            raise GuestError(why)
+        if not force:
+            raise GuestError(f"{why}: use 'force' to overwrite it")
+        file = read_config(host, vmid)
+        if is_true(file.current.values.get("protection")):
+            raise GuestError("protection mode enabled")
+        if running_pid(host.settings, vmid) is not None:
+            raise GuestError("vm is running")
+        if file.current.values.get("lock") not in creation.INTERRUPTED:
+            check_lock(file)
+    except GuestError as err:
+        raise GuestError(f"unable to restore VM {vmid} - {err}") from err
+    return file
+
+
+class Replacement:
+    """The restore of one VMID. ``old``: the result of `replaceable_config`."""
+
+    def __init__(self, host: Host, vmid: int, old: GuestFile | None) -> None:
+        self._host, self._vmid, self._old = host, vmid, old
+        self._old_volumes = {} if old is None else _all_volumes(old)
+
+    @contextmanager
+    def pending(self) -> Iterator[None]:
+        """Reserve the VMID. Unless the block calls `switch`, all is undone, also if this process is killed."""
+        if self._old is None:
+            creation.take_number(self._host, self._vmid, LOCK)
+        else:
+            creation.check_removable(self._host, self._vmid, self._old)
+        with watched(self._roll_back, handled=(), log=self._host.out.line):
+            yield
+
+    def add_volume(self, volid: str) -> None:
+        """Record a volume that was just allocated; it is freed if that fails."""
+        with ExitStack() as undo:
+            undo.callback(free_volumes, self._host, [volid])
+            file = read_config(self._host, self._vmid)
+            file.current.values[_unused_key(file)] = volid
+            write_config(self._host, self._vmid, file)
+            undo.pop_all()
+
+    def switch(self, file: GuestFile, firewall: bytes | None) -> None:
+        """Make ``file`` the VM's config, with all old volumes as unused disks. Flush the new ones before."""
+        host, path = self._host, f"firewall/{self._vmid}.fw"
+        used = {image_id(volid) for _, volid in volumes(file.current.values)}
+        for image, volid in self._old_volumes.items():
+            if image not in used and is_own_disk(self._vmid, volid):
+                file.current.values[_unused_key(file)] = volid
+        with ExitStack() as undo:
+            if firewall is not None:  # first: the VM must never be able to start without its rules
+                if (previous := host.cfs.read_fresh(path)) is None:
+                    undo.callback(host.cfs.remove, path)
+                else:
+                    undo.callback(host.cfs.write, path, previous)
+                host.cfs.write(path, firewall)
+            invalidate_stopped_views(host.settings, self._vmid)
+            write_config(host, self._vmid, file)
+            undo.pop_all()
+
+    def free_replaced(self, file: GuestFile) -> None:
+        """After `switch`: free the old disks that the archive replaced, saved memory and cloud-init data."""
+        if self._old is None:
+            return
+        values = file.current.values
+        restored = {key for key, _ in volumes(values) if key not in UNUSED and not _is_medium(values[key])}
+        doomed = {image_id(volid) for key, volid in volumes(self._old.current.values) if key in restored}
+        for section in _sections(self._old):
+            doomed |= {
+                image_id(v) for key, v in volumes(section) if key == "vmstate" or Drive(v).is_cloud_init
+            }
+        deactivate_volumes(self._host, self._vmid, {})
+        for key in (key for key in UNUSED if key in values):
+            if image_id(values[key]) not in doomed:
+                self._host.out.line(f"'{values[key]}' is not in the archive: keeping it as {key}")
+            elif self._free(values[key]):
+                del values[key]
+                write_config(self._host, self._vmid, file)
+
+    def _free(self, volid: str) -> bool:
+        try:
+            Storages(self._host).free(volid)
+        except StorageError as err:
+            self._host.out.warning(f"unable to remove '{volid}', so it stays as an unused disk: {err}")
+            return False
+        return True
+
+    def _roll_back(self) -> None:
+        """After the switch, no unused disk is new and the lock is gone, so this does nothing."""
+        host, vmid = self._host, self._vmid
+        try:
+            file = read_config(host, vmid)
+            values = file.current.values
+            added = [
+                key for key in UNUSED if key in values and image_id(values[key]) not in self._old_volumes
+            ]
+            for key in added:
+                if self._free(values[key]):
+                    del values[key]
+            if self._old is None and values.get("lock") == LOCK and not any(key in values for key in UNUSED):
+                host.cfs.remove(path_of(host.node, "qemu", vmid))
+            elif added:
+                write_config(host, vmid, file)
+        except (GuestError, CfsError) as err:
+            host.out.warning(f"unable to clean up after the restore, see 'qm config {vmid}': {err}")
+
+
+def _sections(file: GuestFile) -> list[Mapping[str, str]]:
+    return [file.current.values, *(file[name].values for name in file)]
+
+
+def _all_volumes(file: GuestFile) -> dict[str, str]:
+    """Return the volumes of all sections, by `image_id`."""
+    return {image_id(volid): volid for section in _sections(file) for _, volid in volumes(section)}
+
+
+def _is_medium(value: str) -> bool:
+    drive = Drive.parse(value)
+    return drive.is_cdrom or drive.is_cloud_init
+
+
+def _unused_key(file: GuestFile) -> str:
+    try:
+        return free_unused(file.current.values)
+    except ValueError as err:
+        raise GuestError(str(err)) from err
