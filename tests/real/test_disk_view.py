@@ -8,9 +8,9 @@ import pytest
 
 from lab.waiting import wait_for
 from quorate.guests.qemu.disk_view import disk as disk_module, guardian
+from quorate.guests.qemu.disk_view.checkup import check_filters
 from quorate.guests.qemu.disk_view.disk import BATCH, CLUSTER
-from quorate.guests.qemu.disk_view.leftovers import without_views
-from quorate.guests.qemu.disk_view.locks import Purpose, ViewError, open_purposes, vms_with_leftovers
+from quorate.guests.qemu.disk_view.locks import Purpose, ViewError, open_purposes
 from quorate.guests.qemu.disk_view.view import open_view
 from quorate.guests.qemu.installed import qemu_version
 from quorate.guests.qemu.monitor import ask
@@ -142,6 +142,6 @@ def test_filters_of_a_killed_reader_are_removed_by_its_guardian_or_by_the_next_o
                 os._exit(1)
         assert os.waitpid(reader, 0)[1] == signal.SIGKILL
         wait_for(lambda: not open_purposes(settings, VMID), timeout=60, what="the guardian's exit")
-        assert bool(view_remains(vm)) == bool(vms_with_leftovers(settings)) == is_guardian_killed
-    with without_views(vm.host, VMID):
-        assert view_remains(vm) == []
+        assert bool(view_remains(vm)) == bool(check_filters(vm.host)) == is_guardian_killed
+    vm.call("PUT", "resize", disk="scsi0", size="+1M")
+    assert view_remains(vm) == []

@@ -61,7 +61,7 @@ class Replacement:
 
     @contextmanager
     def pending(self) -> Iterator[None]:
-        """Reserve the VMID. Unless the block calls `switch`, all is undone, also if this process is killed."""
+        """Reserve the VMID. Unless the block calls `switch`, all is undone, even after a kill."""
         if self._old is None:
             creation.take_number(self._host, self._vmid, LOCK)
         else:

@@ -55,7 +55,7 @@ def run_tree(tree: CommandTree, argv: Sequence[str], settings: Settings, guests:
 
 
 def run_single(command: Command, argv: Sequence[str], settings: Settings) -> int:
-    """Run a program that has no subcommands, and whose name is that of ``command``; return the exit status."""
+    """Run a program without subcommands, whose name is that of ``command``; return the exit status."""
     signature = (command.name, command.parameters, command.positionals)
     try:
         if list(argv) in (["help"], ["--help"], ["-h"]):

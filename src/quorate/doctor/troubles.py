@@ -233,6 +233,11 @@ class Kind(Enum):
         "a VM's legacy layout leaves settings without effect",
         "Version 0.1.0 created it, so it keeps that version's virtual hardware until you choose otherwise.",
     )
+    VM_LEFTOVER_FILTERS = (
+        _WARNING,
+        "a killed backup or replication run has left its filters in a VM",
+        "They copy everything that the guest overwrites to a scratch file, which can fill its file system.",
+    )
     STORAGE_TOOL_MISSING = (
         _WARNING,
         "a storage needs a package that is not installed",

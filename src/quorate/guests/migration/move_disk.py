@@ -34,6 +34,7 @@ from quorate.guests.qemu.block_jobs import (
 )
 from quorate.guests.qemu.changes import SECTION
 from quorate.guests.qemu.configuration import read_config, write_config
+from quorate.guests.qemu.disk_view.leftovers import without_views
 from quorate.guests.qemu.drives import (
     DISKS,
     DRIVES,
@@ -98,7 +99,7 @@ def move_disk(
 ) -> None:
     """``form``: of the new disk, else as before. ``delete``: the old one goes, else it stays as an unused
     one. Raises GuestError; then the VM has its old disk, unless the message says otherwise."""
-    with opened(host, vmid, digest, skiplock=skiplock) as file:
+    with opened(host, vmid, digest, skiplock=skiplock) as file, without_views(host, vmid):
         try:
             drive = _movable_drive(host, vmid, file, disk, form)
             storages = Storages(host)

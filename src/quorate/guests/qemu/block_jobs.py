@@ -22,6 +22,7 @@ from typing import Any, Final
 
 from quorate.base.clock import Clock
 from quorate.guests.power import GuestError
+from quorate.guests.qemu.disk_view.locks import NODE_PREFIX as VIEW_PREFIX
 from quorate.guests.qemu.kept_monitor import KeptMonitor
 from quorate.guests.qemu.mirror_target import NODE_PREFIX, MirrorTarget, close_targets
 from quorate.guests.qemu.monitor import RefusedError, state_of
@@ -118,6 +119,8 @@ class BlockJobs:
         image = inserted_image(self._monitor, key)
         if image is None:
             raise BlockJobError(f"{device}: the running VM does not have this disk; restart the VM first")
+        if image["node-name"].startswith(VIEW_PREFIX):
+            raise BlockJobError(f"{device}: a backup or replication run is reading it; try again later")
         if target.size is not None:
             try:
                 target = target.limited_to(image["image"]["virtual-size"])

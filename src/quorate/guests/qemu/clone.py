@@ -18,6 +18,7 @@ from quorate.guests.qemu import cloud_drive, firmware, tpm
 from quorate.guests.qemu.configuration import check_lock, config_lock, read_config, write_config
 from quorate.guests.qemu.control import free_volumes, with_pending
 from quorate.guests.qemu.creation import copy_format, identity, new_mac, take_number
+from quorate.guests.qemu.disk_view.leftovers import without_views
 from quorate.guests.qemu.drives import DRIVES, UNUSED, Drive, Nic, drive_of, drives, nics
 from quorate.guests.qemu.live_copy import copy_running, open_disks
 from quorate.guests.qemu.reconfigure import opened
@@ -54,7 +55,7 @@ class Copy:
 
 def make_template(host: Host, vmid: int, disk: str | None = None) -> None:
     """A VM that never runs again, for copies. ``disk``: only prepare this one."""
-    with opened(host, vmid, None, skiplock=False) as file:
+    with opened(host, vmid, None, skiplock=False) as file, without_views(host, vmid):
         check_convertible(host, vmid, file)
         with_pending(host, vmid, file)  # they name the disks as they are called now
         disks = disks_of(file.current.values)

@@ -136,14 +136,16 @@ def start(
 
 def suspend_to_disk(host: Host, vmid: int, *, storage: str | None = None, skiplock: bool = False) -> None:
     """Save the guest's memory and end the VM. Its next start goes on from there."""
-    from quorate.guests.qemu.hotplug.live import require_agreement  # keeps it out of a start's imports
+    from quorate.guests.qemu.disk_view.leftovers import without_views  # keeps them out of a start's imports
+    from quorate.guests.qemu.hotplug.live import require_agreement
 
-    with config_lock(host, vmid):
+    with config_lock(host, vmid), contextlib.ExitStack() as stack:
         host.cfs.require_quorate()
         file = read_config(host, vmid)
         if not skiplock:
             check_lock(file)
         _require_running(host, vmid)
+        stack.enter_context(without_views(host, vmid))
         require_agreement(host, vmid, file)
         conf, was_running = file.current.values, _known_state(host, vmid) == "running"
         conf["lock"] = "suspending"

@@ -1,7 +1,8 @@
 """Ends a VM's QEMU when its guest has powered off (guests 1.9).
 
 Every QEMU connects to one socket and tells its events there. It does not exit by itself, so that a migration
-can still move a guest that powers off meanwhile: such a VM is left to the migration.
+can still move a guest that powers off meanwhile: such a VM is left to the migration. A backup that
+reads the disks through QEMU finishes first.
 """
 
 from __future__ import annotations
@@ -28,6 +29,7 @@ from quorate.guests.power import GuestError
 from quorate.guests.qemu.announce import announce
 from quorate.guests.qemu.command import EVENT_SOCKET
 from quorate.guests.qemu.configuration import read_config
+from quorate.guests.qemu.disk_view.locks import open_purposes
 from quorate.guests.qemu.exit_watch import ExitWatch, run_qm
 from quorate.guests.qemu.hotplug.watch import HotplugWatch
 from quorate.guests.qemu.whereabouts import tell
@@ -37,6 +39,7 @@ from quorate.storage.replicas.paths import is_tracked
 QUIT_SECONDS: Final = 60.0
 """For the last writes to its disks."""
 GREETING_SECONDS: Final = 30.0
+VIEW_POLL_SECONDS: Final = 0.5
 BACKLOG: Final = 128
 
 _log = logging.getLogger(__name__)
@@ -92,9 +95,14 @@ class EventServer:
         try:
             async with asyncio.timeout(GREETING_SECONDS):
                 await client.connect(connection)
-                status: Any = await client.execute("query-status")
-            if status["status"] != "shutdown":  # else it happened while nobody listened
-                await _first(shutdown.get(), _lost(client), self._report_removals(vmid, removals))
+                is_off = await _has_powered_off(client)  # while nobody listened
+            while client.runstate is Runstate.RUNNING:
+                if not is_off:
+                    await _first(shutdown.get(), _lost(client), self._report_removals(vmid, removals))
+                if not await self._wait_for_views(client, vmid) or await _has_powered_off(client):
+                    break
+                is_off = False  # it was reset and resumed meanwhile
+                shutdown.clear()
             if client.runstate is Runstate.RUNNING and not await asyncio.to_thread(self._migrates, vmid):
                 await self._quit(client, vmid, pid)
         except (QMPError, OSError, EOFError, TimeoutError) as err:
@@ -102,6 +110,16 @@ class EventServer:
         finally:
             with contextlib.suppress(QMPError, OSError, EOFError):
                 await client.disconnect()
+
+    async def _wait_for_views(self, client: QMPClient, vmid: int) -> bool:
+        """Keep QEMU for a backup or replication run that reads through it; return whether one did."""
+        has_waited = False
+        while client.runstate is Runstate.RUNNING and open_purposes(self._settings, vmid):
+            if not has_waited:
+                _log.info("VM %d has powered off: keeping its process until its disks have been read", vmid)
+            has_waited = True
+            await asyncio.sleep(VIEW_POLL_SECONDS)
+        return has_waited and client.runstate is Runstate.RUNNING
 
     async def _report_removals(self, vmid: int, removals: EventListener) -> None:
         while True:
@@ -143,6 +161,11 @@ class EventServer:
         except (FileNotFoundError, CfsError):
             return True  # it has just moved, or nobody knows: the next start or stop will see
         return GuestFile(text).current.values.get("lock") == "migrate"
+
+
+async def _has_powered_off(client: QMPClient) -> bool:
+    status: Any = await client.execute("query-status")
+    return bool(status["status"] == "shutdown")
 
 
 async def _lost(client: QMPClient) -> None:

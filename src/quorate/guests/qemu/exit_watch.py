@@ -12,6 +12,7 @@ from typing import Final, NoReturn
 
 from quorate.base.commands import CommandError, own_command, start
 from quorate.guests.qemu.configuration import is_locked
+from quorate.guests.qemu.disk_view.locks import open_purposes
 from quorate.guests.qemu.release import vms_with_records
 from quorate.guests.qemu.runtime import running_pid
 from quorate.node.host import Host
@@ -70,7 +71,9 @@ class ExitWatch:
         return self._has_exited(vmid) and vmid in vms_with_records(self._host.settings)
 
     def _has_exited(self, vmid: int) -> bool:
-        return running_pid(self._host.settings, vmid) is None
+        """The volumes of a stopped VM stay active while a backup or replication run reads them."""
+        settings = self._host.settings
+        return running_pid(settings, vmid) is None and not open_purposes(settings, vmid)
 
 
 async def run_qm(host: Host, command: str, vmid: int, *arguments: str) -> int:

@@ -16,6 +16,7 @@ from quorate.guests.qemu.block_jobs import (
     is_executing,
     undo_pause,
 )
+from quorate.guests.qemu.disk_view.leftovers import without_views
 from quorate.guests.qemu.kept_monitor import KeptMonitor
 from quorate.guests.qemu.mirror_target import served_target
 from quorate.guests.qemu.monitor import MonitorError
@@ -48,6 +49,7 @@ def copy_running(
                     host.out.warning(str(err))
 
     with contextlib.ExitStack() as stack:
+        stack.enter_context(without_views(host, vmid))
         stack.enter_context(watched(abort, handled=(), log=host.out.line))  # after any error, or a kill
         targets = {key: stack.enter_context(served_target(host, copy)) for key, copy in copies.items()}
         monitor = stack.enter_context(contextlib.closing(KeptMonitor(host, vmid)))

@@ -26,6 +26,7 @@ from quorate.guests.qemu.cloud_init import KEYS as CLOUD_INIT
 from quorate.guests.qemu.configuration import check_lock, config_lock, read_config, read_content, write_config
 from quorate.guests.qemu.control import SUSPENDED, free_volumes
 from quorate.guests.qemu.creation import with_volumes
+from quorate.guests.qemu.disk_view.leftovers import without_views
 from quorate.guests.qemu.drives import DRIVES, NICS, Drive, drives
 from quorate.guests.qemu.hotplug.live import HotplugError, apply_changes, catch_up, require_settled
 from quorate.guests.qemu.hotplug.plan import features
@@ -170,7 +171,7 @@ def resize(
     The size is noted first. If that fails the disk is as it was, and ``+4G`` can be repeated. The storage may
     round the size up.
     """
-    with opened(host, vmid, digest, skiplock=skiplock) as file:
+    with opened(host, vmid, digest, skiplock=skiplock) as file, without_views(host, vmid):
         if disk not in DRIVES or disk not in file.current.values:
             raise GuestError(f"disk '{disk}' does not exist")
         drive = Drive.parse(file.current.values[disk])

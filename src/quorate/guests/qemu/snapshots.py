@@ -18,6 +18,7 @@ from quorate.guests.qemu import disk_snapshots, hooks
 from quorate.guests.qemu.agent_channel import AgentChannel
 from quorate.guests.qemu.agent_protocol import AgentError, AgentRefusedError
 from quorate.guests.qemu.control import end_process, free_volumes
+from quorate.guests.qemu.disk_view.leftovers import without_views
 from quorate.guests.qemu.drives import DRIVES, UNUSED, VOLUMES, Drive, image_id, volumes
 from quorate.guests.qemu.guest_agent import freezes_file_systems
 from quorate.guests.qemu.hotplug.live import require_agreement
@@ -43,7 +44,7 @@ def take(
     host: Host, vmid: int, name: str, *, description: str | None = None, with_memory: bool = False
 ) -> None:
     """Make a snapshot, also while the VM runs. ``with_memory``: with that, if it runs."""
-    with opened(host, vmid, None, skiplock=False) as file:
+    with opened(host, vmid, None, skiplock=False) as file, without_views(host, vmid):
         history, current = _history(host, vmid, file), file.current.values
         history.check_new(name)
         if with_memory:
@@ -76,7 +77,7 @@ def roll_back(host: Host, vmid: int, name: str) -> SavedState | None:
 
     Returns the memory that the snapshot has: start the VM with it.
     """
-    with opened(host, vmid, None, skiplock=False) as file:
+    with opened(host, vmid, None, skiplock=False) as file, without_views(host, vmid):
         history = _history(host, vmid, file)
         section = history.complete(name)
         disks = disks_of(section.values)
@@ -95,7 +96,7 @@ def roll_back(host: Host, vmid: int, name: str) -> SavedState | None:
 
 def remove(host: Host, vmid: int, name: str, *, force: bool = False) -> None:
     """Delete a snapshot; an interrupted delete can be repeated. ``force``: also if that fails on a disk."""
-    with opened(host, vmid, None, skiplock=False) as file:
+    with opened(host, vmid, None, skiplock=False) as file, without_views(host, vmid):
         history = _history(host, vmid, file)
         section = history.existing(name)
 

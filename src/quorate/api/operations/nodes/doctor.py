@@ -21,6 +21,7 @@ def _doctor(ctx: Context, node: str) -> dict[str, object]:
     from quorate.doctor.look import Look
     from quorate.doctor.lvm import check_lvm
     from quorate.doctor.rules import by_urgency, troubles
+    from quorate.guests.qemu.disk_view.checkup import check_filters
     from quorate.guests.qemu.hotplug.checkup import device_mismatches
     from quorate.guests.qemu.layout_review import review_layouts
     from quorate.guests.qemu.passthrough.review import check_passthrough
@@ -40,6 +41,7 @@ def _doctor(ctx: Context, node: str) -> dict[str, object]:
     vm_checks = {
         "the VMs' requirements": Look(partial(review_requirements, host)),
         "the VMs' layouts": Look(partial(review_layouts, host)),
+        "the VMs' disk filters": Look(partial(check_filters, host)),
         "passed-through devices": Look(partial(check_passthrough, host)),
     }
     mismatches = Look(partial(device_mismatches, host))

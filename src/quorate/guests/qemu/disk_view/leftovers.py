@@ -20,7 +20,7 @@ from quorate.guests.qemu.monitor import MonitorError
 from quorate.guests.qemu.runtime import running_pid, wait_for_end
 from quorate.node.host import Host
 
-WAIT_TIMEOUT: Final = 60.0
+WAIT_TIMEOUT: Final = 30.0
 """Seconds that other work waits for a view; an incremental replication run takes a few."""
 EXIT_TIMEOUT: Final = 1.0
 """Seconds from QEMU's closing its monitor to its exit."""

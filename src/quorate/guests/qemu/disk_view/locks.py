@@ -73,7 +73,7 @@ def invalidate_stopped_views(settings: Settings, vmid: int) -> None:
 @contextmanager
 def purpose_lock(settings: Settings, vmid: int, purpose: Purpose, timeout: float) -> Iterator[int]:
     """Be the only user of a purpose; yield the lock's descriptor. Raises ViewError."""
-    busy = f"a {purpose} task is reading the disks of VM {vmid}: wait for it to finish, or stop it"
+    busy = f"a {purpose} run or another task is using the disks of VM {vmid}: wait for it, or stop it"
     with _locked(_lock_path(settings, vmid, purpose), timeout, busy) as fd:
         yield fd
 

@@ -146,7 +146,7 @@ class RunningView:
         graph.discard_snapshots(self._socket, map(self._export, self._scratch))
 
     def _close(self, _kind: object, error: BaseException | None, _trace: object) -> None:
-        """What was read is valid even if this fails; the next view or qmeventd tries again."""
+        """What was read is valid even if this fails; the next operation on the disks tries again."""
         if error is not None:
             self._discard()
         try:

@@ -6,12 +6,14 @@ Hold the VM's lock, unless a function says otherwise. Everything raises GuestErr
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, nullcontext
 
 from quorate.config.guest import GuestFile
 from quorate.guests.power import GuestError
 from quorate.guests.qemu.changes import coming, new_media
 from quorate.guests.qemu.configuration import check_lock, config_lock, read_config
+from quorate.guests.qemu.disk_view.leftovers import remove_views, without_views
+from quorate.guests.qemu.drives import DRIVES
 from quorate.guests.qemu.hotplug.engine import (
     Disagreement,
     Engine,
@@ -49,7 +51,11 @@ def apply_changes(host: Host, vmid: int, file: GuestFile, keys: Collection[str])
         keys = [key for key in keys if lock != "migrate" and key in new_media(file)]
     if not keys:
         return
-    with _engine(host, vmid, file) as engine:
+    may_unplug_disk = any(key in DRIVES and key in conf and key not in new_media(file) for key in keys)
+    with (
+        without_views(host, vmid) if may_unplug_disk else nullcontext(),
+        _engine(host, vmid, file) as engine,
+    ):
         if lock is None and any(involves_devices(conf, key, future.get(key)) for key in keys):
             engine.reconcile()
         _warn(host, vmid, {key: text for key, text in engine.outcome.failed.items() if key not in keys})
@@ -99,6 +105,7 @@ def prepare_migration(host: Host, vmid: int) -> None:
     """As `require_agreement`, for a caller that does not hold the VM's lock."""
     if _is_live(host, vmid, read_config(host, vmid)):
         with config_lock(host, vmid):
+            remove_views(host, vmid)
             require_agreement(host, vmid, read_config(host, vmid))
 
 
@@ -109,6 +116,7 @@ def reconcile_vm(host: Host, vmid: int) -> Disagreement:
         file = read_config(host, vmid)
         if running_pid(host.settings, vmid) is None:
             return Disagreement((), ())
+        remove_views(host, vmid)
         check_lock(file)
         return _reconcile(host, vmid, file)
 

@@ -170,7 +170,7 @@ OPERATIONS: Final = [
             "start": Boolean(description="Start the VM.", default=False, optional=True),
             "ha-managed": Boolean(description="Add the VM to HA. Needs Sys.Console on /.", optional=True),
             "archive": String(
-                description="Restore this backup: a volume ID; for root also a path, or '-' for standard input.",
+                description="Restore this backup: a volume ID; for root also a path, or '-' for stdin.",
                 optional=True,
             ),
             "live-restore": Boolean(optional=True, unsupported="Proxmox Backup Server"),
