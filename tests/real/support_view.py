@@ -19,7 +19,8 @@ DISKS = {"scsi0": "raw", "virtio1": "qcow2", "ide0": "raw"}
 
 def add_disks(vm, formats=DISKS, mib=4, options=""):
     """Give the stopped VM more disks, half filled, and a socket for a writer; return their content by key."""
-    values = {key: f"spare:{mib / 1024},format={form},discard=on{options}" for key, form in formats.items()}
+    values = {key: f"spare:{mib / 1024},format={form},discard=on" for key, form in formats.items()}
+    values |= {key: value + options for key, value in values.items() if not key.startswith("ide")}
     args = f"{vm.config.current.values['args']} {writer_args()}"
     vm.call("PUT", "config", scsihw="virtio-scsi-single", args=args, boot="order=virtio0", **values)
     generator, contents = random.Random(1), {}

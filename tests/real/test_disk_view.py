@@ -12,14 +12,14 @@ from quorate.guests.qemu.disk_view.checkup import check_filters
 from quorate.guests.qemu.disk_view.disk import BATCH, CLUSTER
 from quorate.guests.qemu.disk_view.locks import Purpose, ViewError, open_purposes
 from quorate.guests.qemu.disk_view.view import open_view
-from quorate.guests.qemu.installed import qemu_version
 from quorate.guests.qemu.monitor import ask
+from tests.real.support_qemu10 import qemu_release as qemu_release, qemu_suite as qemu_suite
 from tests.real.support_view import DISKS, MIB, add_disks, content, only_child, stored, view_remains
 from tests.real.support_vm import VMID, api as api, vm as vm
-from tests.real.support_writer import Writer
+from tests.real.support_writer import FORK_WITH_WRITER, Writer
 from tests.support.private_mounts import mount
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, FORK_WITH_WRITER]
 
 
 def view_of(vm, keys=DISKS, purpose=Purpose.BACKUP, **options):
@@ -30,8 +30,8 @@ def contents(disks):
     return {key: content(disk) for key, disk in disks.items()}
 
 
-def test_overlapping_views_of_a_writing_guest_each_show_one_moment_and_end_in_any_order(vm):
-    writer = Writer(add_disks(vm), seed=1)
+def test_overlapping_views_of_a_writing_guest_each_show_one_moment_and_end_in_any_order(vm, qemu_release):
+    writer = Writer(add_disks(vm, options=",iothread=1"), seed=1)
     vm.enter("running")
     with writer.running():
         for order in (list(Purpose), list(reversed(Purpose))):
@@ -59,9 +59,8 @@ def test_overlapping_views_of_a_writing_guest_each_show_one_moment_and_end_in_an
             content(disks["scsi0"])
 
 
-def test_cluster_discarded_after_the_cut_is_read_correctly_only_with_both_workarounds(vm, monkeypatch):
+def test_cluster_discarded_after_the_cut_is_read_correctly_only_with_both_workarounds(vm, qemu_release, monkeypatch):
     writer = Writer(add_disks(vm, {"scsi0": "raw"}), seed=1)
-    vm.host.settings.at("/usr").symlink_to("/usr")
     vm.enter("running")
 
     def is_correct():
@@ -72,7 +71,7 @@ def test_cluster_discarded_after_the_cut_is_read_correctly_only_with_both_workar
             return content(disk) == b"\7" * 4 * MIB
 
     assert is_correct()
-    is_fixed = qemu_version(vm.host) >= (10, 0)
+    is_fixed = qemu_release >= (10, 0)
     with monkeypatch.context() as patch:
         requests = disk_module._requests
         patch.setattr(disk_module, "_requests", lambda batch, _: requests(batch, BATCH))
@@ -83,7 +82,7 @@ def test_cluster_discarded_after_the_cut_is_read_correctly_only_with_both_workar
         assert is_correct() == is_fixed
 
 
-def test_dirty_ranges_are_read_from_the_drives_own_node_while_filters_are_stacked(vm):
+def test_dirty_ranges_are_read_from_the_drives_own_node_while_filters_are_stacked(vm, qemu_release):
     writer = Writer(add_disks(vm, {"scsi0": "raw"}), seed=1)
     vm.enter("running")
     with view_of(vm, ["scsi0"]) as backup, view_of(vm, ["scsi0"], Purpose.REPLICATION) as view:
@@ -105,7 +104,7 @@ def test_dirty_ranges_are_read_from_the_drives_own_node_while_filters_are_stacke
     assert view_remains(vm) == []
 
 
-def test_full_scratch_space_fails_the_view_and_no_write_of_the_guest(vm, monkeypatch):
+def test_full_scratch_space_fails_the_view_and_no_write_of_the_guest(vm, qemu_release, monkeypatch):
     writer = Writer(add_disks(vm, {"scsi0": "raw"}), seed=1)
     vm.enter("running")
     scratch = vm.host.settings.at("/scratch")
