@@ -59,7 +59,9 @@ def test_overlapping_views_of_a_writing_guest_each_show_one_moment_and_end_in_an
             content(disks["scsi0"])
 
 
-def test_cluster_discarded_after_the_cut_is_read_correctly_only_with_both_workarounds(vm, qemu_release, monkeypatch):
+def test_cluster_discarded_after_the_cut_is_read_correctly_only_with_both_workarounds(
+    vm, qemu_release, monkeypatch
+):
     writer = Writer(add_disks(vm, {"scsi0": "raw"}), seed=1)
     vm.enter("running")
 

@@ -187,7 +187,10 @@ def test_file_systems_are_frozen_only_for_the_cut_and_thawed_after_a_kill(vm, mo
 @pytest.mark.parametrize("form", ["raw", "qcow2"])
 def test_efi_variables_and_tpm_state_are_saved_running_and_stopped(vm, qemu_release, form):
     vm.host.settings.at("/etc/swtpm_setup.conf").symlink_to("/etc/swtpm_setup.conf")
-    disks = {"efidisk0": f"spare:1,efitype=4m,format={form}", "tpmstate0": f"spare:1,version=v2.0,format={form}"}
+    disks = {
+        "efidisk0": f"spare:1,efitype=4m,format={form}",
+        "tpmstate0": f"spare:1,version=v2.0,format={form}",
+    }
     vm.call("PUT", "config", bios="ovmf", memory="128", freeze="1", **disks)
     vm.call("POST", "status/start")
     try:
