@@ -69,6 +69,7 @@ SELDOM_VALID: Final = frozenset(
 _HOUR: Final = {"timeframe": "hour"}
 _GRAPH: Final = {**_HOUR, "ds": "cpu"}
 QUERIES: Final = {
+    "GET /cluster/jobs/schedule-analyze": {"schedule": "daily"},
     "GET /nodes/{node}/qemu/{vmid}/feature": {"feature": "copy"},
     "GET /nodes/{node}/rrddata": _HOUR,
     "GET /nodes/{node}/rrd": _GRAPH,
@@ -170,6 +171,11 @@ def right_calls(password: str, console_ticket: str, running: str) -> list[Call]:
         ("DELETE /storage/{storage}", _MADE, {}),
         ("POST /cluster/config/tokens/{token}", _JOIN_TOKEN, {"secret": "guessed", "node": "n9"}),
         ("DELETE /cluster/config/tokens/{token}", _JOIN_TOKEN, {}),
+        ("POST /cluster/backup", {}, {"id": "made", "schedule": "21:00", "all": "1"}),
+        ("PUT /cluster/backup/{id}", {"id": "made"}, {"prune-backups": "keep-last=3"}),
+        ("GET /cluster/backup/{id}", {"id": "made"}, {}),
+        ("GET /cluster/backup/{id}/included_volumes", {"id": "made"}, {}),
+        ("DELETE /cluster/backup/{id}", {"id": "made"}, {}),
         ("PUT /cluster/options", {}, {"keyboard": "en-us", "next-id": "lower=200,upper=300"}),
         ("PUT /nodes/{node}/config", {}, {"description": "a node"}),
         ("DELETE /nodes/{node}/certificates/custom", {}, {}),
@@ -266,7 +272,14 @@ WITHOUT_SUCCESS: Final = {
     "POST /nodes/{node}/vncshell": _REFUSED,
     "GET /nodes/{node}/vncwebsocket": _CONSOLE,
     f"PUT {_CONTENT}/{{volume}}": "needs a backup; test_storage_changes.py does it",
-    "GET /cluster/backup/{id}": _NO_ENTRY,
+    **dict.fromkeys(
+        (
+            *("POST /nodes/{node}/vzdump", "POST /nodes/{node}/vzdump/verify"),
+            "GET /nodes/{node}/vzdump/extractconfig",
+            *(f"{method} /nodes/{{node}}/storage/{{storage}}/prunebackups" for method in ("GET", "DELETE")),
+        ),
+        "needs a guest or its backups; the tests in unit/backup have them",
+    ),
     "GET /nodes/{node}/qemu/{vmid}/snapshot/{snapname}/config": _NO_ENTRY,
     "GET /nodes/{node}/lxc/{vmid}/snapshot/{snapname}/config": _NO_ENTRY,
     **{

@@ -9,7 +9,7 @@ import io
 import os
 import select
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -38,6 +38,9 @@ class ArchiveStream(io.RawIOBase):
 
     def __init__(self, name: str, fd: int, stages: list[Stage], bwlimit: int) -> None:
         self.name = name
+        self.has_stalled = False
+        self.progress: Callable[[int], None] | None = None
+        self._total = 0
         self._fd = fd
         self._stages = stages
         self._throttle = Throttle(bwlimit)
@@ -64,6 +67,7 @@ class ArchiveStream(io.RawIOBase):
         view[:done], self._ahead = self._ahead[:done], self._ahead[done:]
         while done < len(view):
             if not self._poll.poll(stall.STALL_TIMEOUT * 1000):
+                self.has_stalled = True
                 raise BackupError(
                     f"reading '{self.name}' made no progress for {stall.STALL_TIMEOUT:g} s:"
                     " check that the storage responds"
@@ -73,7 +77,10 @@ class ArchiveStream(io.RawIOBase):
                 self._check_end()
                 break
             done += count
+            self._total += count
             self._throttle.wait(count)
+        if self.progress is not None:
+            self.progress(self._total)
         return done
 
     def _check_end(self) -> None:
@@ -83,7 +90,13 @@ class ArchiveStream(io.RawIOBase):
 
 
 @contextmanager
-def open_archive(path: Path | None, bwlimit: int = 0, *, decompress: bool = True) -> Iterator[ArchiveStream]:
+def open_archive(
+    path: Path | None,
+    bwlimit: int = 0,
+    *,
+    decompress: bool = True,
+    progress: Callable[[int], None] | None = None,
+) -> Iterator[ArchiveStream]:
     """Open a file, or standard input for None. ``bwlimit``: KiB/s after decompression.
 
     The compression is recognized by the first bytes. Damage that the decompressor notices is raised at the
@@ -106,7 +119,9 @@ def open_archive(path: Path | None, bwlimit: int = 0, *, decompress: bool = True
             commands = [["sh", "-c", f'exec {reader} < "$1"', "sh", name]]
         if program is not None:
             Stage.require(program)
-        yield stack.enter_context(_pipeline(name, commands, 0 if path is None else None, bwlimit))
+        stream = stack.enter_context(_pipeline(name, commands, 0 if path is None else None, bwlimit))
+        stream.progress = progress
+        yield stream
 
 
 def _decompressor(head: bytes) -> str | None:

@@ -49,6 +49,8 @@ class SourceOptions:
     fleecing_storage: str | None = None
     exclude_paths: tuple[str, ...] = ()
     """Including the standard ones, unless they are switched off."""
+    ionice: tuple[str, ...] = ()
+    """Precedes commands that read the guest's data; never one that starts the guest."""
 
 
 @dataclass(frozen=True, slots=True)

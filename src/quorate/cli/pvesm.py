@@ -23,6 +23,7 @@ from quorate.cfs.client import CfsError
 from quorate.cli.commandtree import Command, CommandFailed, CommandTree
 from quorate.cli.operation_commands import Entry, by_name, call, operation_command, task_of
 from quorate.cli.program import run_command_line
+from quorate.cli.pvesm_backups import backup_commands
 from quorate.cli.pvesm_scan import scan_commands
 from quorate.cli.root_commands import run_tree, tree_with_help
 from quorate.cli.tables import terminal_width
@@ -97,6 +98,7 @@ def build_tree(settings: Settings) -> CommandTree:
             ),
             *_own_commands(settings),
             *scan_commands(settings),
+            *backup_commands(settings),
         ],
         older=(*COMMANDS, *(command.name for command in _own_commands(settings)), "help"),
     )

@@ -50,4 +50,13 @@ def _replication(settings: Settings, _started: float) -> Planner:
     return ReplicationPlanner(settings)
 
 
-KINDS: Final[tuple[JobKind, ...]] = (JobKind("replication", ("replication.cfg",), _replication),)
+def _load_backups(settings: Settings, started: float) -> Planner:
+    from quorate.scheduler.backups import load
+
+    return load(settings, started)
+
+
+KINDS: Final[tuple[JobKind, ...]] = (
+    JobKind("backup", ("jobs.cfg",), _load_backups),
+    JobKind("replication", ("replication.cfg",), _replication),
+)

@@ -59,7 +59,7 @@ def _missing_for_reading(caller: Rights, storage: str, volume: VolumeName) -> st
     guest = f"/vms/{volume.owner}"
     if volume.content == "images" and volume.owner is not None:
         return _missing(caller, storage, "Datastore.Audit") or _missing(caller, guest, "VM.Config.Disk")
-    if volume.content == "backup":
+    if volume.content == "backup" and volume.owner is not None:
         return _missing(caller, storage, "Datastore.AllocateSpace") or _missing(caller, guest, "VM.Backup")
     if volume.content in ("iso", "vztmpl", "import"):
         return _missing(caller, storage, "Datastore.AllocateSpace", "Datastore.Audit")

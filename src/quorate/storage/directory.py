@@ -23,6 +23,7 @@ from quorate.base.prober import Prober, Question
 from quorate.config.storage import Storage, disk_formats
 from quorate.node.host import Host
 from quorate.storage import qemu_img, shares, space
+from quorate.storage.archive_names import parse_archive_name
 from quorate.storage.driver import VolumeInfo
 from quorate.storage.flushing import flush_directory, flush_tree, flush_volume
 from quorate.storage.images import check_self_contained
@@ -210,8 +211,9 @@ class DirectoryStorage:
             if volume.content == "images":
                 with contextlib.suppress(OSError):  # others of the guest's lie there
                     path.parent.rmdir()
-            elif volume.content == "backup":
-                path.with_name(f"{path.name}.notes").unlink(missing_ok=True)
+            elif volume.content == "backup" and (archive := parse_archive_name(path.name)) is not None:
+                for name in archive.companions:
+                    path.with_name(name).unlink(missing_ok=True)
         return True
 
     def check_unused(self, volume: VolumeName) -> None:

@@ -7,6 +7,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from quorate.storage.archive_names import EXTENSION, parse_archive_name
+
 PLACES: Final = {
     "images": "images",
     "iso": "template/iso",
@@ -33,10 +35,7 @@ FILES: Final = {
     "import": re.compile(
         r"[^/]+\.(?:(?P<format>ova|ovf|qcow2|raw|vmdk)|ova/[^/]+\.(?P<inner>qcow2|raw|vmdk))"
     ),
-    "backup": re.compile(
-        r"vzdump-(?P<guest>qemu|lxc)-(?P<vmid>[1-9]\d{2,8})-(?P<time>\d{4}(?:_\d\d){2}-\d\d(?:_\d\d){2})"
-        r"\.(?P<format>tgz|(?:tar|vma)(?:\.(?:gz|lzo|zst|bz2))?)"
-    ),
+    "backup": re.compile(rf"[^/]+\.(?P<format>{EXTENSION})"),
 }
 """By content, how its files are named."""
 
@@ -104,14 +103,14 @@ def parse_name(text: str) -> VolumeName:
     if match is None or not rest.isprintable() or rest in (".", ".."):
         raise StorageError(f"unable to parse directory volume name '{text}'{_advice(text)}")
     groups = match.groupdict()
-    form, owner = groups.get("format"), groups.get("vmid")
+    form, archive = groups.get("format"), parse_archive_name(rest) if place == "backup" else None
     if place == "import":
         form = f"ova+{groups['inner']}" if groups["inner"] else form
     return VolumeName(
         content=place,
         file=rest,
         format=str(form) if place == "import" else "raw",
-        owner=int(owner) if owner is not None else None,
+        owner=archive.vmid if archive is not None else None,
     )
 
 

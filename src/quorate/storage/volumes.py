@@ -5,12 +5,12 @@ from __future__ import annotations
 import contextlib
 import re
 import struct
-import time
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
 from quorate.config.storage import Storage
+from quorate.storage.archive_names import parse_archive_name
 from quorate.storage.names import FILES, PLACES
 
 KINDS: Final = ("dir", "btrfs", "nfs", "cifs", "cephfs", "glusterfs")
@@ -50,13 +50,13 @@ def volumes(name: str, storage: Storage) -> Iterator[Volume]:
         yield from _disks(name, storage)
     for content in sorted(wanted & FILES.keys()):
         for path in _entries(place_of(storage, content)):
-            if (match := FILES[content].fullmatch(path.name)) and path.is_file():
+            if FILES[content].fullmatch(path.name) and path.is_file():
                 found = {"volid": f"{name}:{content}/{path.name}", "content": content}
                 with contextlib.suppress(*_NO_VOLUME):
-                    yield {**found, **_file(path, match, content)}
+                    yield {**found, **_file(path, content)}
 
 
-def _file(path: Path, match: re.Match[str], content: str) -> Volume:
+def _file(path: Path, content: str) -> Volume:
     status = path.stat()
     found: Volume = {"size": status.st_size, "ctime": int(status.st_mtime)}
     if content != "backup":
@@ -65,9 +65,11 @@ def _file(path: Path, match: re.Match[str], content: str) -> Volume:
             **found,
             "format": {"vztmpl": f"t{suffix}", "iso": "iso", "snippets": "snippet"}.get(content, suffix),
         }
-    found |= {"format": match["format"], "subtype": match["guest"], "vmid": int(match["vmid"])}
-    with contextlib.suppress(ValueError, OverflowError):  # somebody's own idea of a date
-        found["ctime"] = int(time.mktime(time.strptime(match["time"], "%Y_%m_%d-%H_%M_%S")))
+    archive = parse_archive_name(path.name)
+    assert archive is not None
+    found |= {"format": archive.format, "subtype": archive.kind, "ctime": archive.time or found["ctime"]}
+    if archive.vmid is not None:
+        found["vmid"] = archive.vmid
     return {**found, **attributes(path)}
 
 

@@ -170,6 +170,7 @@ SAMPLES_OF: Final[dict[str, dict[str, str]]] = {
     "GET /nodes/{node}/qemu/{vmid}/agent/file-read": {"file": "/etc/hostname"},
     "POST /nodes/{node}/qemu/{vmid}/agent/file-write": {"file": "/etc/hostname"},
     "POST /storage": {"type": "dir"},
+    "GET /cluster/jobs/schedule-analyze": {"schedule": "daily"},
     "GET /nodes/{node}/ceph/cmd-safety": {"action": "stop", "service": "osd"},
     "PUT /cluster/ceph/flags/{flag}": {"value": "1"},
     "GET /nodes/{node}/disks/smart": {"disk": "/dev/none"},
@@ -196,8 +197,12 @@ SAMPLES_OF: Final[dict[str, dict[str, str]]] = {
 }
 """Where the name alone does not say what fits."""
 
+_BACKUP_ROOT_ONLY: Final = {"dumpdir": "/none", "tmpdir": "/none", "script": "/none", "cluster-config": "1"}
 FOR_ROOT: Final[dict[str, dict[str, str]]] = {
     "POST /nodes/{node}/stopall": {"ignore-ha": "1"},
+    "POST /nodes/{node}/vzdump": {**_BACKUP_ROOT_ONLY, "job-id": "nightly"},
+    "POST /cluster/backup": _BACKUP_ROOT_ONLY,
+    "PUT /cluster/backup/{id}": _BACKUP_ROOT_ONLY,
     "DELETE /nodes/{node}/qemu/{vmid}": {"skiplock": "1"},
     "PUT /nodes/{node}/qemu/{vmid}/config": {"skiplock": "1"},
     "POST /nodes/{node}/qemu/{vmid}/config": {"skiplock": "1"},
@@ -235,6 +240,24 @@ EXPECTED: Final[dict[str, Expected]] = {
     "GET /cluster": LOGGED_IN,
     "GET /cluster/backup": AUDIT,
     "GET /cluster/backup/{id}": AUDIT,
+    "GET /cluster/backup/{id}/included_volumes": AUDIT,
+    **dict.fromkeys(
+        ("POST /cluster/backup", "PUT /cluster/backup/{id}", "DELETE /cluster/backup/{id}"),
+        needs("/", "Sys.Modify"),
+    ),
+    "GET /cluster/jobs": LOGGED_IN,
+    "GET /cluster/jobs/schedule-analyze": LOGGED_IN,
+    "GET /nodes/{node}/storage/{storage}/prunebackups": needs(
+        "/storage/local", "Datastore.Audit", "Datastore.AllocateSpace"
+    ),
+    # The handlers: storages and guests (test_backup_permissions)
+    "DELETE /nodes/{node}/storage/{storage}/prunebackups": LOGGED_IN,
+    "POST /nodes/{node}/vzdump": LOGGED_IN,
+    "GET /nodes/{node}/vzdump": LOGGED_IN,
+    "GET /nodes/{node}/vzdump/defaults": LOGGED_IN,
+    "GET /nodes/{node}/vzdump/extractconfig": LOGGED_IN,
+    "POST /nodes/{node}/vzdump/verify": LOGGED_IN,
+    "GET /cluster/backup-info/guests": LOGGED_IN,  # the handler: guests
     "GET /cluster/backup-info": LOGGED_IN,
     "GET /cluster/backup-info/not-backed-up": LOGGED_IN,  # the handler: guests
     "GET /cluster/ceph": LOGGED_IN,

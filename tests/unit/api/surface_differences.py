@@ -132,3 +132,19 @@ _because(
 )
 _because("it counts rounds", "PUT /cluster/options: crs.ha-auto-rebalance-hold-duration: type")
 _because("a filter, also for types of other programs' plugins", "GET /storage: type: unchecked")
+
+
+# -- backups --------------------------------------------------------------------------------------------
+
+_BACKUP_OPERATIONS = ("POST /nodes/{node}/vzdump", "POST /cluster/backup", "PUT /cluster/backup/{id}")
+for _reason, *_differences in (
+    ("more would overflow a timer", "lockwait: maximum", "stopwait: maximum"),
+    ("more threads would exhaust the node's memory", "pigz: maximum", "zstd: maximum"),
+    ("older jobs have 0 for no limit", "maxfiles: minimum"),
+    (
+        "the original checks this in the format",
+        *("performance.max-workers: minimum", "performance.max-workers: maximum"),
+        "performance.pbs-entries-max: minimum",
+    ),
+):
+    _because(_reason, *(f"{call}: {each}" for call in _BACKUP_OPERATIONS for each in _differences))

@@ -7,9 +7,9 @@ import pytest
 
 from quorate.access.directory import directory_of
 from quorate.api.operations import storage
-from quorate.api.operations.cluster import backup_info
 from quorate.api.operations.cluster.resources import guest_entry
 from quorate.api.operations.nodes import guest_status
+from quorate.backup import overview
 from quorate.base.settings import Settings
 from quorate.cfs.state import ClusterState
 from quorate.schema import ApiError
@@ -57,7 +57,7 @@ def api(tmp_path, monkeypatch, world):
     world.usage["pve-storage-9.0/n1/local"] = f"{int(time.time())}:5000:600"
     world.usage["pve-storage-9.0/n1/share"] = f"{int(time.time()) - 600}:7000:100"
     replicated = ClusterState(world)
-    for module in (backup_info, guest_status, storage):
+    for module in (overview, guest_status, storage):
         monkeypatch.setattr(module, "cluster_state_of", lambda settings: replicated)
     return Api(settings)
 

@@ -16,7 +16,10 @@ from quorate.schema import Operation
 _MODULES: Final = {
     "root": "version",
     "access.index": "access pools",
-    "cluster.backup_info": "cluster/backup cluster/backup-info",
+    "cluster.backup_info": "cluster/backup-info",
+    "cluster.backup_jobs": "cluster/backup cluster/jobs",
+    "nodes.vzdump": "nodes/*/vzdump",
+    "nodes.storage_prune": "nodes/*/storage",
     "cluster.ceph": "cluster/ceph",
     "cluster.cluster": "cluster/status",
     "cluster.next_id": "cluster/nextid",

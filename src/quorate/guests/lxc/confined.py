@@ -97,10 +97,19 @@ def run_confined(
 
 
 @contextmanager
-def jailed(root: Path, id_map: IdMap, argv: Sequence[str], stdio: tuple[int, int, int]) -> Iterator[Child]:
+def jailed(
+    root: Path,
+    id_map: IdMap,
+    argv: Sequence[str],
+    stdio: tuple[int, int, int],
+    *,
+    accounts: bool = True,
+    extra: Mapping[str, Path] | None = None,
+) -> Iterator[Child]:
     """Run a program of the node that sees only /usr, read-only, and the container's root at `TARGET`.
 
-    The program and its children are killed when the block ends. Raises GuestError.
+    ``accounts``: it can look up the node's users and groups. ``extra``: further directories, by their path in
+    the jail. The program and its children are killed when the block ends. Raises GuestError.
     """
 
     def run() -> NoReturn:
@@ -119,7 +128,10 @@ def jailed(root: Path, id_map: IdMap, argv: Sequence[str], stdio: tuple[int, int
     with ExitStack() as parent_copies:
         for fd in copies:
             parent_copies.callback(os.close, fd)
-        with _adopting_orphans(), _child(lambda: _enter_jail(root), id_map, run, copies) as child:
+        with (
+            _adopting_orphans(),
+            _child(lambda: _enter_jail(root, accounts, extra or {}), id_map, run, copies) as child,
+        ):
             parent_copies.close()
             child.receive(check)
             yield child
@@ -285,15 +297,15 @@ def _enter_root(root: Path | int) -> None:
     os.fchdir(_clone(root, _DATA_ONLY))
 
 
-def _enter_jail(root: Path) -> None:
+def _enter_jail(root: Path, with_accounts: bool, extra: Mapping[str, Path]) -> None:
     _call("unshare", _NEW_MOUNT_NAMESPACE)
     _call("mount", None, b"/", None, ctypes.c_ulong(_RECURSIVE_SLAVE), None)
     trees = {
-        TARGET: _clone(root, _DATA_ONLY),
+        **{name: _clone(path, _DATA_ONLY) for name, path in {TARGET: root, **extra}.items()},
         "/usr": _clone(Path("/usr"), Attribute.RO | Attribute.NODEV | Attribute.NOSUID),
     }
     # ACLs in archives name users and groups as the node that wrote the archive knows them.
-    accounts = {name: Path("/etc", name).read_bytes() for name in ("passwd", "group")}
+    accounts = {name: Path("/etc", name).read_bytes() for name in ("passwd", "group") if with_accounts}
     jail = mount_file_system("tmpfs", "jail", ["mode=755"])
     attach_mount(jail, os.open(root, os.O_PATH | os.O_DIRECTORY))
     os.fchdir(jail)

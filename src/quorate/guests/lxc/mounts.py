@@ -106,6 +106,14 @@ def unmount_all(host: Host, vmid: int, root: Path | None = None, *, strict: bool
         host.out.warning(problem)
 
 
+def release_abandoned(host: Host, vmid: int) -> None:
+    """Undo what a killed user of `mounted` left. Volumes that the container itself uses stay active."""
+    with failing():
+        _remove_abandoned_trees(host, vmid)
+        for volume in activation.recorded_volumes(host.settings, vmid):
+            activation.release_or_warn(host, vmid, volume)
+
+
 @contextmanager
 def mounted(
     host: Host,

@@ -1,100 +1,99 @@
-"""``/cluster/backup`` and ``/cluster/backup-info``: the backup jobs, and which guests none of them covers."""
+"""``/cluster/backup-info``: how each guest is protected, and which guests no backup job covers."""
 
 from __future__ import annotations
 
+import time
 from typing import Final
 
-from quorate.access.directory import directory_of
 from quorate.api.dispatch.caller import Caller
-from quorate.api.operations.files import read_text
-from quorate.cfs.client import CfsError
-from quorate.cfs.state import cluster_state_of
-from quorate.config.backup_jobs import FILE, backup_sections, parse_backup_jobs
-from quorate.schema import All, AnyValue, ApiError, Array, Check, Context, Integer, Object, Operation, String
+from quorate.backup.overview import Protection, read_protection
+from quorate.schema import All, Array, Boolean, Context, Integer, Object, Operation, Parameters, String
+
+
+def visible_guests(ctx: Context) -> list[Protection]:
+    caller = Caller.of(ctx)
+    return [guest for guest in read_protection(ctx.settings) if caller.may(f"/vms/{guest.vmid}", "VM.Audit")]
 
 
 def _not_backed_up(ctx: Context) -> list[dict[str, object]]:
-    jobs = parse_backup_jobs(read_text(ctx, FILE))
-    try:
-        state = cluster_state_of(ctx.settings).state()
-    except CfsError as err:
-        raise ApiError(500, str(err)) from err
-    pool_of = {
-        vmid: name for name, pool in directory_of(ctx.settings).users.pools.items() for vmid in pool.vms
-    }
-    caller = Caller.of(ctx)
     return [
-        {"vmid": vmid, "type": guest.kind, "name": state.guest_name(vmid)}
-        for vmid, guest in sorted(state.guests.items())
-        if not any(job.covers(vmid, guest.node, pool_of.get(str(vmid))) for job in jobs)
-        and caller.may(f"/vms/{vmid}", "VM.Audit")
+        {"vmid": each.vmid, "type": each.kind, "name": each.name}
+        for each in visible_guests(ctx)
+        if not each.jobs
     ]
 
 
-def _jobs(ctx: Context) -> list[dict[str, object]]:
-    return [
-        {
-            "enabled": 1,
-            **{key: ",".join(value) if isinstance(value, list) else value for key, value in values.items()},
-            "id": name,
-            "type": "vzdump",
+def _guests(ctx: Context) -> list[dict[str, object]]:
+    now, rows = time.time(), []
+    for guest in visible_guests(ctx):
+        backup, replica = guest.backup, guest.replica
+        row: dict[str, object] = {
+            "vmid": guest.vmid,
+            "type": guest.kind,
+            "name": guest.name,
+            "node": guest.node,
+            "template": guest.is_template,
+            "ha-state": guest.ha_state,
+            "in-backup-job": bool(guest.jobs),
+            "backup-error": backup.error,
         }
-        for name, values in backup_sections(read_text(ctx, FILE)).items()
-    ]
+        if backup.time is not None:
+            row |= {"last-backup": backup.time, "last-backup-volid": backup.archive}
+            row["backup-age"] = max(0, int(now - backup.time))
+        if replica is not None:
+            row |= {"replica-node": replica.node, "replica-time": int(replica.time)}
+            row["replica-age"] = max(0, int(now - replica.time))
+        rows.append({key: value for key, value in row.items() if value is not None})
+    return rows
 
 
-def _one(ctx: Context, id: str) -> dict[str, object]:  # noqa: A002
-    for job in _jobs(ctx):
-        if job["id"] == id:
-            return job
-    raise ApiError(500, f"no such backup job '{id}'")
-
-
-_JOB: Final = Object(
-    properties={
-        "id": String(description="Its name."),
-        "type": String(description="Always vzdump.", enum=("vzdump",)),
-        "enabled": Integer(description="Whether it is enabled.", enum=(0, 1)),
-    },
-    additional=AnyValue(description="Other options from the file."),
-)
-_AUDIT: Final = Check("/", ("Sys.Audit",))
+_GUEST: Final[Parameters] = {
+    "vmid": Integer(description="ID of the guest."),
+    "type": String(description="Guest type.", enum=("qemu", "lxc")),
+    "name": String(description="Its name."),
+}
+_FILTERED: Final = All(note="Only guests with VM.Audit on /vms/ID are shown.")
 
 OPERATIONS: Final = [
-    Operation(
-        method="GET",
-        path="/cluster/backup",
-        name="index",
-        description="Backup jobs. This version does not run them.",
-        handler=_jobs,
-        returns=Array(items=_JOB, link="{id}"),
-        permission=_AUDIT,
-    ),
-    Operation(
-        method="GET",
-        path="/cluster/backup/{id}",
-        name="read_job",
-        description="Get a single entry.",
-        handler=_one,
-        parameters={"id": String(description="Its name.", max_length=50)},
-        returns=_JOB,
-        permission=_AUDIT,
-    ),
     Operation(
         method="GET",
         path="/cluster/backup-info/not-backed-up",
         name="get_guests_not_in_backup",
         description="Guests that are not covered by any enabled backup job.",
         handler=_not_backed_up,
+        returns=Array(items=Object(properties=_GUEST)),
+        permission=_FILTERED,
+    ),
+    Operation(
+        method="GET",
+        path="/cluster/backup-info/guests",
+        name="guest_protection",
+        description="Each guest's HA state, replica and last good backup. Not available in Proxmox VE.",
+        handler=_guests,
         returns=Array(
             items=Object(
                 properties={
-                    "vmid": Integer(description="ID of the guest."),
-                    "type": String(description="Description.", enum=("qemu", "lxc")),
-                    "name": String(description="Its name."),
-                }
+                    **_GUEST,
+                    "node": String(description="Its node."),
+                    "template": Boolean(description="Whether it is a template."),
+                    "ha-state": String(description="State of its HA resource.", optional=True),
+                    "in-backup-job": Boolean(description="Whether an enabled backup job covers it."),
+                    "last-backup": Integer(
+                        description="Start of its last good backup.", unit="epoch", optional=True
+                    ),
+                    "last-backup-volid": String(
+                        description="Volume ID or path of that backup.", optional=True
+                    ),
+                    "backup-age": Integer(description="Age of that backup.", unit="seconds", optional=True),
+                    "backup-error": String(description="Why its newest backup failed, if so.", optional=True),
+                    "replica-node": String(description="Node with its newest replica.", optional=True),
+                    "replica-time": Integer(description="Time of that replica.", unit="epoch", optional=True),
+                    "replica-age": Integer(description="Age of that replica.", unit="seconds", optional=True),
+                },
+                columns=("vmid", "name", "ha-state", "replica-age", "backup-age", "backup-error"),
+                below=1,
             )
         ),
-        permission=All(note="Only guests with VM.Audit on /vms/ID are shown."),
+        permission=_FILTERED,
     ),
 ]

@@ -1,8 +1,10 @@
-"""Who may read a backup archive: shared by restore, verification and ``extractconfig``."""
+"""Permission checks that the operations of backup and restore share."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from pathlib import Path
+from typing import Any
 
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.nodes.storage_access import authorize
@@ -35,3 +37,17 @@ def resolve_archive(ctx: Context, archive: str, vmid: int | None = None) -> Path
     storages = Storages(Host(settings=ctx.settings, node=ctx.node))
     storages.info(archive)
     return Path(storages.path(archive))
+
+
+def require(ctx: Context, path: str, *privileges: str) -> None:
+    """Raise ApiError 403 unless the caller has one of the privileges."""
+    if ctx.user != ROOT and not Caller.of(ctx).may(path, *privileges):
+        raise ApiError(403, f"Permission check failed ({path}, {'|'.join(privileges)})")
+
+
+def require_options(ctx: Context, values: Mapping[str, Any]) -> None:
+    """Check the privileges that single options need, in a run and in a job alike."""
+    if values.keys() & {"bwlimit", "ionice", "performance"}:
+        require(ctx, "/", "Sys.Modify")
+    if storage := values.get("fleecing", {}).get("storage"):
+        authorize(ctx, storage, Access.ALLOCATE)

@@ -28,6 +28,7 @@ _TOTEM: Final = "stats.srp."
 def _metrics(ctx: Context, node: str) -> str:
     families = [Family("quorate_build_info", "gauge", "1; the version.").add(1, version=quorate.__version__)]
     families += file_system(ctx.settings)
+    families += guest_protection(ctx)
     if ctx.settings.cluster_conf.exists():
         families += corosync()
     return exposition(families)
@@ -72,6 +73,32 @@ def file_system(settings: Settings) -> list[Family]:
         values.add(len(keys), node=name)
     views.add(counters.clinfo)
     return [*found, *_counted(cfs), *_process(settings)]
+
+
+def guest_protection(ctx: Context) -> list[Family]:
+    """HA state, replica and backups of the cluster's guests that the caller may audit."""
+    from quorate.api.operations.cluster.backup_info import visible_guests
+
+    states = Family("quorate_guest_ha_state", "gauge", "1; the state of a guest's HA resource.")
+    replicas = Family("quorate_guest_replica_age_seconds", "gauge", "Age of a guest's newest replica.")
+    backups = Family("quorate_guest_backup_age_seconds", "gauge", "Age of a guest's last good backup.")
+    failed = Family("quorate_guest_backup_failed", "gauge", "Whether a guest's newest backup failed.")
+    covered = Family("quorate_guest_in_backup_job", "gauge", "Whether an enabled job backs a guest up.")
+    try:
+        guests, now = visible_guests(ctx), time.time()
+    except CfsError:
+        return []
+    for guest in guests:
+        covered.add(int(bool(guest.jobs)), vmid=guest.vmid)
+        if guest.ha_state is not None:
+            states.add(1, vmid=guest.vmid, state=guest.ha_state)
+        if guest.replica is not None:
+            replicas.add(max(0, int(now - guest.replica.time)), vmid=guest.vmid, node=guest.replica.node)
+        if guest.backup.time is not None:
+            backups.add(max(0, int(now - guest.backup.time)), vmid=guest.vmid)
+        if guest.backup.time is not None or guest.backup.error is not None:
+            failed.add(int(guest.backup.error is not None), vmid=guest.vmid)
+    return [states, replicas, backups, failed, covered]
 
 
 def _counted(cfs: Cfs) -> list[Family]:

@@ -84,7 +84,9 @@ OPERATIONS: Final = [
                     "used": Integer(description="Space used by a disk.", unit="bytes", optional=True),
                     "vmid": Integer(description="Guest to which it belongs.", optional=True),
                     "subtype": String(
-                        description="Type of the guest in a backup.", enum=("qemu", "lxc"), optional=True
+                        description="Type of the guest in a backup.",
+                        enum=("qemu", "lxc", "openvz", "unknown"),
+                        optional=True,
                     ),
                     "notes": String(description="Notes on a backup.", optional=True),
                     "protected": Integer(

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import re
 import time
+from pathlib import Path
 from typing import Final
 
+from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.api.operations.nodes.storage_access import VolumeRule
 from quorate.api.operations.storage_changes import STORAGE
@@ -24,7 +26,9 @@ from quorate.schema import (
     Parameter,
     String,
 )
+from quorate.schema.permissions import ROOT
 from quorate.storage.access import Access
+from quorate.storage.archive_names import parse_archive_name
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 from quorate.tasks import TaskStore, start_worker, status_kind, task_status
@@ -78,7 +82,33 @@ def _annotate(
     notes: str | None = None,
     protected: bool | None = None,
 ) -> None:
-    _storages(ctx).annotate(volume_id(storage, volume), notes=notes, protected=protected)
+    storages, volid = _storages(ctx), volume_id(storage, volume)
+    if protected and "protected" not in storages.attributes(volid):
+        _check_protection_limit(ctx, volid)
+    storages.annotate(volid, notes=notes, protected=protected)
+
+
+def _check_protection_limit(ctx: Context, volid: str) -> None:
+    from quorate.backup.target import check_protection_limit, open_storage
+
+    storage, _, name = volid.partition(":backup/")
+    archive = parse_archive_name(name)
+    if archive is not None and archive.vmid is not None:
+        target = open_storage(Host(settings=ctx.settings, node=ctx.node), storage)
+        assert target.directory is not None
+        is_admin = ctx.user == ROOT or Caller.of(ctx).may(f"/storage/{storage}", "Datastore.Allocate")
+        check_protection_limit(target, target.directory.listing(vmid=archive.vmid), is_storage_admin=is_admin)
+
+
+def _retract_backup(ctx: Context, volid: str) -> None:
+    """A deleted backup is no longer its guest's last good one."""
+    from quorate.backup import status
+    from quorate.backup.directory import BackupDirectory
+
+    storages, cfs, storage = _storages(ctx), Cfs(ctx.settings), volid.partition(":")[0]
+    if cfs.quorate():
+        path, node = Path(storages.path(volid)), None if storages.storage(storage).shared else ctx.node
+        status.retract(cfs, BackupDirectory(path.parent, storage), path.name, node)
 
 
 def _remove(ctx: Context, node: str, storage: str, volume: str, delay: int | None = None) -> str | None:
@@ -91,6 +121,8 @@ def _remove(ctx: Context, node: str, storage: str, volume: str, delay: int | Non
         if not storages.free(volid):
             raise StorageError(f"volume '{volid}' does not exist")
         print(f"Removed volume '{volid}'")
+        if volid.startswith(f"{storage}:backup/"):
+            _retract_backup(ctx, volid)
 
     name = volid.partition(":")[2].rpartition("/")[2].replace(":", "_").replace(" ", "_")
     upid = start_worker("imgdel", f"{name}@{storage}", ctx.user, work, ctx.settings)

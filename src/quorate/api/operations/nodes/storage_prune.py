@@ -1,0 +1,124 @@
+"""``/nodes/{node}/storage/{storage}/prunebackups``: apply a retention policy to the backups on a storage."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from quorate.api.operations.nodes.backup_access import require
+from quorate.api.operations.nodes.nodes import NODE
+from quorate.api.operations.storage_changes import STORAGE
+from quorate.backup.directory import BackupDirectory
+from quorate.backup.retention import Retention
+from quorate.backup.source import BackupError
+from quorate.backup.target import open_storage
+from quorate.config.backup_options import RETENTION
+from quorate.node.host import Host
+from quorate.schema import All, Array, Check, Context, Integer, Object, Operation, Parameters, String
+from quorate.tasks import start_worker
+
+
+def _open(ctx: Context, storage: str, rules: Mapping[str, Any] | None) -> tuple[BackupDirectory, Retention]:
+    target = open_storage(Host(settings=ctx.settings, node=ctx.node), storage)
+    retention = Retention.from_options({"prune-backups": rules} if rules else target.storage_options)
+    if retention is None:
+        raise BackupError(f"no prune-backups options configured for storage '{storage}'")
+    assert target.directory is not None
+    return target.directory, retention
+
+
+def _preview(
+    ctx: Context,
+    node: str,
+    storage: str,
+    prune_backups: Mapping[str, Any] | None = None,
+    type: str | None = None,  # noqa: A002
+    vmid: str | None = None,
+) -> list[dict[str, object]]:
+    directory, retention = _open(ctx, storage, prune_backups)
+    listing = directory.listing(type, int(vmid) if vmid else None)
+    marks = listing.marks(retention)
+    return [
+        {
+            "volid": directory.label(archive.name),
+            "ctime": directory.creation_time(archive),
+            "type": archive.kind,
+            "mark": marks[archive.name],
+            **({} if archive.vmid is None else {"vmid": archive.vmid}),
+        }
+        for archive in listing.archives
+    ]
+
+
+def _prune(
+    ctx: Context,
+    node: str,
+    storage: str,
+    prune_backups: Mapping[str, Any] | None = None,
+    type: str | None = None,  # noqa: A002
+    vmid: str | None = None,
+) -> str:
+    require(ctx, f"/storage/{storage}", "Datastore.Allocate" if vmid is None else "Datastore.AllocateSpace")
+    if vmid is not None:
+        require(ctx, f"/vms/{vmid}", "VM.Backup")
+    directory, retention = _open(ctx, storage, prune_backups)
+
+    def work(_upid: object) -> None:
+        count = directory.prune(directory.listing(type, int(vmid) if vmid else None), retention, print)
+        print(f"pruned {count} backup(s) with retention {retention.to_text()}")
+
+    task_id = storage if vmid is None else f"{vmid}@{storage}"
+    return str(start_worker("prunebackups", task_id, ctx.user, work, ctx.settings))
+
+
+_PATH: Final = "/nodes/{node}/storage/{storage}/prunebackups"
+_PARAMETERS: Final[Parameters] = {
+    "node": NODE,
+    "storage": STORAGE,
+    "prune-backups": RETENTION,
+    "type": String(description="Only backups of this guest type.", enum=("qemu", "lxc"), optional=True),
+    "vmid": String(description="Only backups of this guest.", format="pve-vmid", optional=True),
+}
+
+OPERATIONS: Final = [
+    Operation(
+        method="GET",
+        path=_PATH,
+        name="dryrun",
+        description="Which backups a retention policy would keep and remove.",
+        handler=_preview,
+        parameters=_PARAMETERS,
+        returns=Array(
+            items=Object(
+                properties={
+                    "volid": String(description="Volume ID."),
+                    "ctime": Integer(description="Creation time.", unit="epoch"),
+                    "type": String(description="Guest type.", enum=("qemu", "lxc", "openvz", "unknown")),
+                    "vmid": Integer(description="Guest.", optional=True),
+                    "mark": String(
+                        description="Protected backups, and those without a standard name, always stay.",
+                        enum=("keep", "remove", "protected", "renamed"),
+                    ),
+                }
+            )
+        ),
+        permission=Check("/storage/{storage}", ("Datastore.Audit", "Datastore.AllocateSpace")),
+        protected=True,
+        proxyto_node=True,
+    ),
+    Operation(
+        method="DELETE",
+        path=_PATH,
+        name="delete",
+        description="Remove the backups that a retention policy does not keep.",
+        handler=_prune,
+        parameters=_PARAMETERS,
+        returns=String(description="Task ID."),
+        permission=All(
+            note="Needs Datastore.Allocate on the storage; with 'vmid', Datastore.AllocateSpace there and"
+            " VM.Backup on the guest."
+        ),
+        protected=True,
+        proxyto_node=True,
+    ),
+]

@@ -1,0 +1,99 @@
+"""Saves the cluster's own configuration with a job, in the format of ``pmxcfs-backup``.
+
+The dump has the cluster's private keys and password hashes. It goes into a private subdirectory, where no
+volume ID reaches it, so the API can neither list, read nor restore it.
+"""
+
+from __future__ import annotations
+
+import tempfile
+import time
+from datetime import datetime
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from quorate.backup import sources
+from quorate.backup.directory import PARTIAL, BackupDirectory, checksum_line
+from quorate.backup.guest_backup import Outcome, RunContext
+from quorate.backup.log import format_size
+from quorate.backup.source import BackupError
+from quorate.backup.writing import open_sink
+from quorate.configdb import backups
+from quorate.storage.archive_names import CHECKSUM
+from quorate.storage.flushing import flush_directory
+
+DIRECTORY: Final = "cluster-config"
+"""In the target's directory; each node has a subdirectory."""
+
+
+def back_up(context: RunContext, outcome: Outcome) -> None:
+    """Fill in the outcome. Only a signal is raised."""
+    started = time.time()
+    context.log.info("Starting Backup of the cluster configuration")
+    try:
+        directory = _private_directory(context)
+        name, outcome.size = _save(context, directory, int(started))
+        outcome.archive = str(directory.path / name)
+        context.log.info(f"saved '{outcome.archive}' ({format_size(outcome.size)})")
+        if context.options["remove"]:
+            _prune(context, directory, name)
+        outcome.error = None
+    except (*sources.FAILURES, backups.BackupError) as err:
+        outcome.error = str(err)
+        context.log.error(f"Backup of the cluster configuration failed - {err}")
+    outcome.seconds = time.time() - started
+
+
+def _private_directory(context: RunContext) -> BackupDirectory:
+    target = context.target.directory
+    if target is None:
+        raise BackupError("it cannot be written to standard output")
+    path = target.path / DIRECTORY / context.host.node
+
+    def create() -> int:
+        for directory in (path.parent, path):
+            directory.mkdir(mode=0o700, exist_ok=True)
+            flush_directory(directory.parent)
+        return path.stat().st_mode
+
+    if target.guarded(f"create '{path}'", create) & 0o077:
+        context.log.warning(
+            f"'{path}' has the cluster's keys, but its mode lets other users in: restrict access"
+        )
+    return BackupDirectory(path)
+
+
+def _save(context: RunContext, directory: BackupDirectory, now: int) -> tuple[str, int]:
+    directory.remove_leftovers(backups.PREFIX)
+    taken = _times(directory)
+    while f"{backups.PREFIX}{now}{backups.SUFFIX}" in taken:
+        now += 1
+    # Dumped and verified locally, so that a slow target cannot keep the database open
+    with tempfile.TemporaryDirectory(prefix="vzdump-") as scratch:
+        dump = backups.create(context.host.settings.database, Path(scratch), now)
+        unfinished = directory.path / (dump.name + PARTIAL)
+        try:
+            with open_sink(unfinished, mode=0o600) as sink, dump.open("rb") as file:
+                while data := file.read(1 << 20):
+                    sink.write([data])
+                written = sink.finish()
+        except BackupError:
+            directory.has_stalled = True  # if so, do not wait as long again
+            directory.discard(unfinished)
+            raise
+    directory.publish(unfinished, dump.name, {CHECKSUM: checksum_line(dump.name, written.sha256)})
+    return dump.name, written.size
+
+
+def _prune(context: RunContext, directory: BackupDirectory, newest: str) -> None:
+    times = _times(directory)
+    for name in sorted(times.keys() - context.retention.kept(times) - {newest}):
+        context.log.info(f"removing backup '{directory.path / name}'")
+        for file in (name, name + CHECKSUM):
+            directory.discard(directory.path / file)
+
+
+def _times(directory: BackupDirectory) -> dict[str, datetime]:
+    listed = directory.guarded(f"list '{directory.path}'", partial(backups.listed, directory.path))
+    return {each.path.name: datetime.fromtimestamp(each.time).astimezone() for each in listed}

@@ -1,0 +1,297 @@
+"""One guest's turn in a run: limits, lock, archive, notes, pruning, hooks and its log file (backup 2, 3)."""
+
+from __future__ import annotations
+
+import shutil
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field, replace
+from functools import cached_property, partial
+from pathlib import Path
+from typing import Final
+
+from quorate.backup import journal, sources, status
+from quorate.backup.directory import WORK_DIR, BackupDirectory, checksum_line, partial_name
+from quorate.backup.hooks import run_hook
+from quorate.backup.log import DIRECTORY as LOG_DIRECTORY, TIME_FORMAT, RunLog, format_duration, format_size
+from quorate.backup.options import Options
+from quorate.backup.retention import Retention
+from quorate.backup.source import BackupError, Sink, Source
+from quorate.backup.target import Target, check_protection_limit
+from quorate.backup.writing import TargetStalledError, open_sink
+from quorate.cfs.client import CfsError
+from quorate.config.backup_options import expand_notes
+from quorate.guests.config_store import ConfigStore
+from quorate.guests.managed import find_managed
+from quorate.node.host import Host
+from quorate.storage import archive_names
+from quorate.tasks import TaskInterrupted
+
+INTERRUPTED: Final = "interrupted by signal"
+DEFAULT_TMPDIR: Final = "/var/tmp"
+MAX_NAME_ATTEMPTS: Final = 10
+"""Seconds that are tried for a name that no file has yet."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RunContext:
+    host: Host
+    options: Options
+    target: Target
+    log: RunLog
+    stdout: int | None = None
+    is_storage_admin: bool = True
+
+    @property
+    def retention(self) -> Retention:
+        return self.options.retention(self.target.storage_options)
+
+    def hook(self, *arguments: str, **variables: str) -> None:
+        """Run the hook script, if there is one. Raises BackupError."""
+        if self.options["script"] is not None:
+            directory = self.target.directory
+            place = {"STOREID": self.options["storage"], "DUMPDIR": directory and str(directory.path)}
+            environment = {name: value for name, value in {**place, **variables}.items() if value}
+            run_hook(self.options["script"], arguments, environment, self.log)
+
+
+@dataclass(slots=True)
+class Outcome:
+    """A row of the notification."""
+
+    id: str
+    name: str = ""
+    error: str | None = "not started"
+    seconds: float = 0.0
+    size: int = 0
+    archive: str = ""
+    log: Sequence[str] = field(default_factory=tuple)
+
+
+class GuestBackup:
+    """Implements `source.Session`."""
+
+    def __init__(self, context: RunContext, kind: str, vmid: int, outcome: Outcome) -> None:
+        self.log = context.log
+        self.options = context.options.for_source()
+        self._context, self._host, self._directory = context, context.host, context.target.directory
+        self._kind, self._vmid, self._outcome = kind, vmid, outcome
+        self._config = ConfigStore(context.host, vmid, kind)
+        self._log_file = context.host.settings.at(LOG_DIRECTORY) / f"{kind}-{vmid}.log"
+        self._prefix = f"vzdump-{kind}-{vmid}-"
+        self._started = time.time()
+        self._base = self._name = ""
+        self._has_journal_entry = self._is_published = self._is_complete = False
+        self._scratch = self._directory
+        if context.options["tmpdir"] is not None or self._directory is None:
+            self._scratch = BackupDirectory(Path(context.options["tmpdir"] or DEFAULT_TMPDIR).absolute())
+
+    def run(self) -> None:
+        """Fill in the outcome. Only a signal is raised, as TaskInterrupted."""
+        with self.log.copied_to(self._log_file) as self._outcome.log:
+            self.log.info(f"Starting Backup of VM {self._vmid} ({self._kind})")
+            self.log.info(f"Backup started at {time.strftime(TIME_FORMAT)}")
+            try:
+                self._back_up()
+                self._outcome.error = None
+            except sources.FAILURES as err:
+                self._outcome.error = str(err)
+            except TaskInterrupted:
+                self._outcome.error = INTERRUPTED
+                raise
+            finally:
+                self._conclude()
+
+    @cached_property
+    def work_dir(self) -> Path:
+        assert self._scratch is not None
+        path = self._scratch.path / (self._base + WORK_DIR)
+        self._scratch.guarded(f"create '{path}'", partial(path.mkdir, 0o700))
+        return path
+
+    def hook(self, phase: str) -> None:
+        try:
+            self._hook(phase)
+        except BackupError as err:
+            if not self._is_complete:
+                raise
+            self.log.warning(str(err))
+
+    @contextmanager
+    def archive(self) -> Iterator[Sink]:
+        options, directory = self._context.options, self._directory
+        target = self._context.stdout if directory is None else directory.path / partial_name(self._name)
+        assert target is not None
+        self.log.info(
+            "sending archive to stdout" if directory is None else f"creating vzdump archive '{self._path}'"
+        )
+        compressor = options.compression()[1]
+        try:
+            with open_sink(target, compressor, bwlimit=options["bwlimit"], wrapper=options.ionice()) as sink:
+                yield sink
+                written = sink.finish()
+        except TargetStalledError:
+            if directory is not None:
+                directory.has_stalled = True
+            raise
+        if directory is not None and isinstance(target, Path):
+            directory.publish(target, self._name, self._companions(written.sha256))
+            self.log.info(f"archive file size: {format_size(written.size)}")
+        self._is_published = True
+        self._outcome.size, self._outcome.archive = written.size, self._path
+        self._hook("backup-end")
+        self._is_complete = True
+
+    @property
+    def _path(self) -> str:
+        return str(self._directory.path / self._name) if self._directory is not None and self._name else ""
+
+    def _back_up(self) -> None:
+        values = self._config.read().current.values
+        self._outcome.name = values.get("name") or values.get("hostname") or f"VM {self._vmid}"
+        source = sources.load_source(self._host, self._kind, self._vmid)
+        self._choose_name(source)
+        self._check_limits()
+        directories = [str(directory.path) for directory in self._directories()]
+        self._config.check_lock(self._config.read())  # the journal must not claim another's lock
+        journal.begin(self._host.settings, journal.Entry(self._vmid, self._kind, self._base, directories))
+        self._has_journal_entry = True
+        with self._config.locked_as("backup"):
+            source.recover(self.log)
+            self._remove_leftovers()
+            self._save(source)
+        self._prune()
+
+    def _save(self, source: Source) -> None:
+        if self.options.mode == "stop":
+            managed = find_managed(self._host, self._kind, self._vmid)
+            if managed is not None and managed.state == "started":
+                raise BackupError(
+                    "Cannot execute a backup with stop mode on a HA managed and enabled Service."
+                    " Use snapshot mode or disable the Service."
+                )
+        self.options = replace(self.options, mode=source.prepare(self.options, self.log))
+        self.log.info(f"backup mode: {self.options.mode}")
+        if self.options.bwlimit:
+            self.log.info(f"bandwidth limit: {self.options.bwlimit} KiB/s")
+        self.log.info(f"ionice priority: {self._context.options['ionice']}")
+        self._hook("backup-start")
+        source.save(self)
+        if not self._is_published:
+            raise BackupError("no archive was written")
+
+    def _choose_name(self, source: Source) -> None:
+        taken = {name.partition(".")[0] for name in self._directory.names()} if self._directory else set()
+        for _ in range(MAX_NAME_ATTEMPTS):
+            base = self._prefix + time.strftime(archive_names.TIME_FORMAT, time.localtime(self._started))
+            if base not in taken:
+                self._base = base
+                self._name = f"{base}.{source.extension}{self._context.options.compression()[0]}"
+                return
+            time.sleep(1 - time.time() % 1)
+            self._started = time.time()
+        raise BackupError(f"files named '{base}.*' already exist: check the node's clock")
+
+    def _check_limits(self) -> None:
+        context = self._context
+        if self._directory is None:
+            return
+        listing = self._directory.listing(self._kind, self._vmid)
+        if context.options["protected"] and self._directory.storage is not None:
+            check_protection_limit(context.target, listing, is_storage_admin=context.is_storage_admin)
+        elif not context.options["remove"] and (limit := context.retention.limit):
+            marks = listing.marks(context.retention).values()
+            if sum(mark in ("keep", "remove") for mark in marks) >= limit:
+                raise BackupError(
+                    f"There is a max backup limit of {limit} enforced by the target storage or the vzdump"
+                    " parameters. Either increase the limit or delete old backups."
+                )
+
+    def _companions(self, sha256: str) -> dict[str, bytes]:
+        options = self._context.options
+        files = {archive_names.CHECKSUM: checksum_line(self._name, sha256)}
+        if options["storage"] is not None and options["notes-template"]:
+            self.log.info("adding notes to backup")
+            variables = {
+                "cluster": self._host.cfs.members().cluster or "standalone node",
+                "guestname": self._outcome.name,
+                "node": self._host.node,
+                "vmid": str(self._vmid),
+            }
+            notes = expand_notes(options["notes-template"], variables)
+            files[archive_names.NOTES] = notes.encode("utf-8", "replace")
+        if options["storage"] is not None and options["protected"]:
+            self.log.info("marking backup as protected")
+            files[archive_names.PROTECTED] = b""
+        return files
+
+    def _prune(self) -> None:
+        retention, directory = self._context.retention, self._directory
+        if directory is None or not retention.rules or not self._context.options["remove"]:
+            return
+        self.log.info(f"prune older backups with retention: {retention.to_text(', ')}")
+        listing = directory.listing(self._kind, self._vmid)
+        # Archives from the future, after a clock was wrong, must not displace the new one
+        count = directory.prune(listing, retention, self.log.info, spare=self._name)
+        self.log.info(f"pruned {count} backup(s){' not covered by keep-retention policy' if count else ''}")
+
+    def _conclude(self) -> None:
+        error = self._outcome.error
+        if error is not None:
+            self.log.error(f"Backup of VM {self._vmid} failed - {error}")
+        self._is_complete = True  # hooks can only warn from here on
+        if self._has_journal_entry:
+            self._remove_leftovers(announce=False)
+        self._record(error)
+        self._outcome.seconds = time.time() - self._started
+        if error is None:
+            self.log.info(f"Finished Backup of VM {self._vmid} ({format_duration(self._outcome.seconds)})")
+            self.log.info(f"Backup finished at {time.strftime(TIME_FORMAT)}")
+        else:
+            self.log.info(f"Failed at {time.strftime(TIME_FORMAT)}")
+            self.hook("backup-abort")
+        if self._directory is not None and self._base:
+            copy = partial(shutil.copyfile, self._log_file, self._directory.path / f"{self._base}.log")
+            try:
+                self._directory.guarded(f"copy the log to '{self._directory.path}'", copy)
+            except BackupError as err:
+                self.log.warning(str(err))
+        self.hook("log-end")
+
+    def _record(self, error: str | None) -> None:
+        """Update the guest's status, and drop the journal entry unless our lock is still in its config."""
+        cfs = self._host.cfs
+        with suppress(*sources.FAILURES):
+            if self._has_journal_entry and self._config.read().current.values.get("lock") != "backup":
+                journal.end(self._host.settings, self._vmid)
+        try:
+            if self._is_published and self._directory is not None:
+                label = self._directory.label(self._name)
+                status.record_success(cfs, self._vmid, self._started, label, self._host.node)
+            if error is not None:
+                status.record_failure(cfs, self._vmid, time.time(), error)
+        except CfsError as err:
+            self.log.warning(f"unable to record the result in the cluster: {err}")
+
+    def _remove_leftovers(self, *, announce: bool = True) -> None:
+        for directory in self._directories():
+            try:
+                for name in directory.remove_leftovers(self._prefix):
+                    if announce:
+                        self.log.info(f"removed '{directory.path / name}', left by an interrupted backup")
+            except BackupError as err:
+                self.log.warning(str(err))
+
+    def _directories(self) -> list[BackupDirectory]:
+        return list(dict.fromkeys(filter(None, (self._directory, self._scratch))))
+
+    def _hook(self, phase: str) -> None:
+        log_copy = self._directory.path / f"{self._base}.log" if self._directory and self._base else ""
+        self._context.hook(
+            *(phase, self.options.mode, str(self._vmid)),
+            VMTYPE=self._kind,
+            HOSTNAME=self._outcome.name,
+            TARGET=self._path,
+            LOGFILE=str(log_copy or self._log_file),
+        )

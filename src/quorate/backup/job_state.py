@@ -1,0 +1,62 @@
+"""What a node remembers of a backup job, in the original's file: when it last ran, and with which result."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+from typing import Final
+from urllib.parse import quote
+
+from quorate.base.durable import write_file
+from quorate.base.settings import Settings
+
+DIRECTORY: Final = "/var/lib/pve-manager/jobs"
+_TYPES: Final = {"state": str, "time": int, "updated": int, "upid": str, "msg": str, "config": dict}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class JobState:
+    state: str = "created"
+    """Then ``starting``, ``started``, ``stopped``."""
+    time: int = 0
+    """The last start."""
+    updated: int = 0
+    """The creation, or the last change of ``config``."""
+    upid: str | None = None
+    msg: str | None = None
+    config: dict[str, object] = field(default_factory=dict)
+    """The job's ``schedule`` and ``enabled``, to notice their change."""
+
+    def last_time(self) -> int:
+        """Return the time after which the next event counts."""
+        return max(self.time, self.updated)
+
+
+def read_state(settings: Settings, job: str) -> JobState | None:
+    """Return None if the node has not seen the job, or the file is damaged."""
+    try:
+        data = json.loads(_path(settings, job).read_bytes())
+    except (OSError, ValueError):
+        return None
+    if not isinstance(data, dict):
+        return None
+    return JobState(**{key: data[key] for key, kind in _TYPES.items() if isinstance(data.get(key), kind)})
+
+
+def write_state(settings: Settings, job: str, state: JobState) -> None:
+    """Raises OSError."""
+    path = _path(settings, job)
+    path.parent.mkdir(parents=True, exist_ok=True)
+    data = {key: value for key, value in asdict(state).items() if value is not None}
+    write_file(path, json.dumps(data, sort_keys=True).encode(), mode=0o644)
+
+
+def remove_other_states(settings: Settings, jobs: set[str]) -> None:
+    """Forget deleted jobs, so that a new one of the same ID starts afresh. Raises OSError."""
+    for path in set(settings.at(DIRECTORY).glob("vzdump-*.json")) - {_path(settings, job) for job in jobs}:
+        path.unlink(missing_ok=True)
+
+
+def _path(settings: Settings, job: str) -> Path:
+    return settings.at(DIRECTORY) / f"vzdump-{quote(job, safe='')}.json"

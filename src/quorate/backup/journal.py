@@ -1,0 +1,99 @@
+"""Records the backup in progress, and cleans up after one whose worker was killed.
+
+The record exists from before the guest is locked until after it is unlocked, so a ``lock: backup`` that it
+names is stale for whoever holds the node's backup lock.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import Final
+
+from quorate.backup import sources, status
+from quorate.backup.directory import WORK_DIR, BackupDirectory
+from quorate.backup.log import RunLog
+from quorate.backup.source import BackupError
+from quorate.base.durable import write_file
+from quorate.base.settings import Settings
+from quorate.guests.config_store import ConfigStore
+from quorate.node.host import Host
+
+DIRECTORY: Final = "/var/lib/vzdump"
+VERSION: Final = 1
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    vmid: int
+    kind: str
+    base: str
+    """The name of its files, without extensions."""
+    directories: Sequence[str]
+    """Where they may be."""
+
+
+def begin(settings: Settings, entry: Entry) -> None:
+    """Raises OSError."""
+    path = _path(settings, entry.vmid)
+    path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    write_file(path, json.dumps({"version": VERSION, **asdict(entry)}).encode(), mode=0o600)
+
+
+def end(settings: Settings, vmid: int) -> None:
+    _path(settings, vmid).unlink(missing_ok=True)
+
+
+def entries(settings: Settings) -> list[Entry]:
+    """Return the backups that are running or were interrupted. Raises OSError."""
+    found = []
+    for path in sorted(settings.at(DIRECTORY).glob("*.json")):
+        try:
+            data = json.loads(path.read_bytes())
+            if data["version"] == VERSION:
+                found.append(Entry(int(data["vmid"]), data["kind"], data["base"], data["directories"]))
+        except (FileNotFoundError, ValueError, LookupError, TypeError):
+            continue
+    return found
+
+
+def recover_all(host: Host, log: RunLog) -> None:
+    """Release the guests of interrupted backups and delete their files. Hold the node's backup lock.
+
+    A guest that cannot be unlocked, as without quorum, keeps its record for the next attempt.
+    """
+    for entry in entries(host.settings):
+        log.info(f"cleaning up after the interrupted backup of VM {entry.vmid}")
+        try:
+            _release_guest(host, entry, log)
+        except sources.FAILURES as err:
+            log.warning(f"unable to unlock VM {entry.vmid}: {err}")
+            continue
+        # After the guest, since a dead target may be why the worker was killed
+        for path in entry.directories:
+            try:
+                BackupDirectory(Path(path)).remove_leftovers(entry.base)
+            except BackupError as err:
+                log.warning(f"{err}; remove '{path}/{entry.base}*.dat' and '*{WORK_DIR}' by hand")
+        end(host.settings, entry.vmid)
+
+
+def _release_guest(host: Host, entry: Entry, log: RunLog) -> None:
+    config = ConfigStore(host, entry.vmid, entry.kind)
+    if config.owner() != host.node:
+        return
+    lock = config.read().current.values.get("lock")
+    if lock in (None, "backup"):  # otherwise another operation has the guest now
+        try:
+            sources.load_source(host, entry.kind, entry.vmid).recover(log)
+        except sources.FAILURES as err:
+            log.warning(f"unable to restore the state of VM {entry.vmid}: {err}")
+    config.remove_lock("backup")
+    if entry.base not in (status.read_status(host.cfs, entry.vmid).archive or ""):
+        status.record_failure(host.cfs, entry.vmid, host.clock.now(), "the backup was interrupted")
+
+
+def _path(settings: Settings, vmid: int) -> Path:
+    return settings.at(DIRECTORY) / f"{vmid}.json"

@@ -1,0 +1,41 @@
+"""The table of backup sources by guest type. Each is imported on first use, since libnbd is slow to load."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from quorate.backup.source import BackupError, Source, VolumeChoice
+from quorate.base.commands import CommandError
+from quorate.cfs.client import CfsError
+from quorate.guests.power import GuestError
+from quorate.guests.qemu.monitor import MonitorError
+from quorate.node.host import ClusterError, Host
+from quorate.storage.names import StorageError
+
+FAILURES: Final = (
+    *(BackupError, GuestError, StorageError, MonitorError),
+    *(CommandError, CfsError, ClusterError, OSError),
+)
+"""What fails one guest's backup, but not the rest of the job."""
+
+
+def load_source(host: Host, kind: str, vmid: int) -> Source:
+    if kind == "lxc":
+        from quorate.backup.container_source import ContainerSource
+
+        return ContainerSource(host, vmid)
+    from quorate.backup.vm_source import VmSource
+
+    return VmSource(host, vmid)
+
+
+def choose_volumes(kind: str, config: Mapping[str, str]) -> list[VolumeChoice]:
+    """Return which of a guest's volumes a backup includes. No I/O."""
+    if kind == "lxc":
+        from quorate.backup import container_source
+
+        return container_source.choose_volumes(config)
+    from quorate.backup import vm_source
+
+    return vm_source.choose_volumes(config)

@@ -1,0 +1,55 @@
+"""Keeps the cluster's record of each guest's last good backup (`config.backup_status`). Raises CfsError."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Final
+
+from quorate.backup.directory import BackupDirectory
+from quorate.cfs.client import Cfs
+from quorate.config.backup_status import DIRECTORY, BackupStatus, parse_status, status_path
+from quorate.storage.archive_names import parse_archive_name
+
+MAX_ERROR: Final = 300
+
+
+def read_status(cfs: Cfs, vmid: int) -> BackupStatus:
+    try:
+        return parse_status(cfs.read(status_path(vmid)))
+    except FileNotFoundError:
+        return BackupStatus()
+
+
+def record_success(cfs: Cfs, vmid: int, time: float, archive: str, node: str) -> None:
+    _write(cfs, vmid, BackupStatus(time=int(time), archive=archive, node=node))
+
+
+def record_failure(cfs: Cfs, vmid: int, time: float, error: str) -> None:
+    text = " ".join(error.split())[:MAX_ERROR]
+    _write(cfs, vmid, replace(read_status(cfs, vmid), error=text, error_time=int(time)))
+
+
+def retract(cfs: Cfs, directory: BackupDirectory, name: str, node: str | None) -> None:
+    """Stop counting a deleted or damaged archive as the last good one; the one before it takes its place.
+
+    ``node``: the node that has the directory, None if all share it. Also raises BackupError.
+    """
+    archive = parse_archive_name(name)
+    if archive is None or archive.vmid is None or archive.started is None:
+        return
+    status = read_status(cfs, archive.vmid)
+    if status.archive != directory.label(name) or node not in (None, status.node):
+        return
+    earlier = [
+        (other.time, directory.label(other.name))
+        for other in directory.listing(archive.kind, archive.vmid).archives
+        if other.started is not None and other.started < archive.started
+    ]
+    time, label = max(earlier) if earlier else (None, None)
+    _write(cfs, archive.vmid, replace(status, time=time, archive=label))
+
+
+def _write(cfs: Cfs, vmid: int, status: BackupStatus) -> None:
+    if not cfs.exists(DIRECTORY):
+        cfs.make_directory(DIRECTORY)
+    cfs.write(status_path(vmid), status.to_bytes())

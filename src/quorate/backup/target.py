@@ -1,0 +1,72 @@
+"""Where a run writes: a storage, a directory or standard output, with the limits that apply there."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Final
+
+from quorate.backup.directory import BackupDirectory, Listing
+from quorate.backup.options import Options
+from quorate.backup.source import BackupError
+from quorate.node.host import Host
+from quorate.storage.names import StorageError
+from quorate.storage.storages import Storages
+
+DEFAULT_MAX_PROTECTED: Final = 5
+"""Per guest, for callers without Datastore.Allocate, on a storage without ``max-protected-backups``."""
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    directory: BackupDirectory | None
+    """None for standard output."""
+    storage_options: Mapping[str, Any] = field(default_factory=dict)
+    is_shared: bool = False
+
+
+def open_target(host: Host, options: Options) -> Target:
+    """Activate and check the target of a run. Raises BackupError."""
+    if options["tmpdir"] is not None:
+        _existing_directory("tmpdir", options["tmpdir"])
+    if options["storage"] is not None:
+        return open_storage(host, options["storage"])
+    return Target(None if options["stdout"] else _existing_directory("dumpdir", options["dumpdir"]))
+
+
+def open_storage(host: Host, name: str) -> Target:
+    """Raises BackupError."""
+    storages = Storages(host)
+    try:
+        storage = storages.storage(name)
+        if storage.kind == "pbs":
+            raise BackupError(f"can't use storage '{name}' - Proxmox Backup Server is not supported")
+        if "backup" not in storage.contents:
+            raise BackupError(
+                f"can't use storage '{name}' for backups - wrong content type"
+                f" (add 'backup' with 'pvesm set {name} --content')"
+            )
+        path = storages.directory(name, "backup")
+    except StorageError as err:
+        raise BackupError(f"could not activate storage '{name}': {err}") from err
+    return Target(BackupDirectory(path, name), storage.options, storage.shared)
+
+
+def check_protection_limit(target: Target, listing: Listing, *, is_storage_admin: bool) -> None:
+    """Raise BackupError if the guest of ``listing`` may not get another protected backup."""
+    limit = target.storage_options.get(
+        "max-protected-backups", -1 if is_storage_admin else DEFAULT_MAX_PROTECTED
+    )
+    if target.directory is not None and 0 <= limit <= len(listing.protected):
+        raise BackupError(
+            f"The number of protected backups per guest is limited to {limit}"
+            f" on storage '{target.directory.storage}'"
+        )
+
+
+def _existing_directory(option: str, path: str) -> BackupDirectory:
+    directory = BackupDirectory(Path(path).absolute())
+    if not directory.guarded(f"open '{path}'", directory.path.is_dir):
+        raise BackupError(f"{option} '{path}' does not exist")
+    return directory

@@ -1,0 +1,44 @@
+"""``backup-status/VMID.json``: a guest's last good backup, and the error of a later attempt. Pure.
+
+Only the node that owns the guest writes the file. Any node can read it, even when the target is down.
+"""
+
+from __future__ import annotations
+
+import json
+from dataclasses import asdict, dataclass
+from typing import Final
+
+DIRECTORY: Final = "backup-status"
+VERSION: Final = 1
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BackupStatus:
+    time: int | None = None
+    """When the last good backup started."""
+    archive: str | None = None
+    """Its volume ID, or its path."""
+    node: str | None = None
+    """The node that wrote it."""
+    error: str | None = None
+    error_time: int | None = None
+
+    def to_bytes(self) -> bytes:
+        return json.dumps({"version": VERSION, **asdict(self)}).encode() + b"\n"
+
+
+def status_path(vmid: int) -> str:
+    return f"{DIRECTORY}/{vmid}.json"
+
+
+def parse_status(content: bytes) -> BackupStatus:
+    """Return an empty status for a damaged file, or one of another version."""
+    try:
+        data = json.loads(content)
+    except ValueError:
+        return BackupStatus()
+    if not isinstance(data, dict) or data.get("version") != VERSION:
+        return BackupStatus()
+    types = {"time": int, "archive": str, "node": str, "error": str, "error_time": int}
+    return BackupStatus(**{key: data[key] for key, kind in types.items() if isinstance(data.get(key), kind)})

@@ -1,0 +1,162 @@
+"""Decides when this node starts each backup job (backup 9), and starts it as a task."""
+
+from __future__ import annotations
+
+import logging
+import time
+from dataclasses import replace
+from functools import partial
+from typing import Final
+
+from quorate.backup.job_state import JobState, read_state, remove_other_states, write_state
+from quorate.backup.jobs import next_run, read_jobs
+from quorate.base.failures import Failures
+from quorate.base.settings import Settings
+from quorate.config.backup_jobs import Job
+from quorate.node.host import Host
+from quorate.scheduler.kinds import Spawner
+from quorate.schema.permissions import ROOT
+from quorate.tasks import TaskError, TaskStore, Upid, UpidError, start_worker, task_status
+
+_log = logging.getLogger(__name__)
+
+CLOCK_TOLERANCE: Final = 3600
+"""Seconds that a job's last time may lie ahead. A small correction of the clock must not repeat a run; after
+a large one the job must not wait for years."""
+BOOT_TIMEOUT: Final = 3600.0
+"""Seconds that a job waits for the guests' start at boot, which would skip a guest that is locked."""
+_BOOT_POLL_INTERVAL: Final = 2.0
+
+
+class BackupPlanner:
+    """Implements `kinds.Planner`."""
+
+    def __init__(self, host: Host, started: float) -> None:
+        self._host, self._started = host, started
+        self._failures = Failures()
+        self._fired: dict[str, int] = {}
+        """The last starts, in case the state files cannot be written."""
+
+    def poll(self, now: float, children: Spawner) -> float | None:
+        jobs = read_jobs(self._host.cfs, with_cron=False)
+        remove_other_states(self._host.settings, set(jobs))
+        self._fired = {
+            name: at for name, at in self._fired.items() if name in jobs and at <= now + CLOCK_TOLERANCE
+        }
+        self._started = min(self._started, now)
+        return min(filter(None, (self._poll_job(job, now, children) for job in jobs.values())), default=None)
+
+    def _poll_job(self, job: Job, now: float, children: Spawner) -> float | None:
+        child = f"backup job '{job.id}'"
+        if children.is_running(child):
+            return None
+        state = self._current_state(job, int(now))
+        if not job.enabled or job.values.get("node", self._host.node).lower() != self._host.node.lower():
+            return None
+        since = 0 if job.values.get("repeat-missed") else self._started
+        due = next_run(job, max(state.last_time(), since, self._fired.get(job.id, 0)))
+        if due is None or due > now:
+            return due
+        if state.state == "started":
+            return None  # its task is still running; the next poll is within a minute
+        state = replace(state, state="starting", time=int(now), upid=None, msg=None)
+        self._fired[job.id] = int(now)
+        self._write(job, state)
+        children.spawn(child, partial(start_job, self._host, job, state))
+        return None
+
+    def _current_state(self, job: Job, now: int) -> JobState:
+        stored = read_state(self._host.settings, job.id)
+        state = stored or JobState(updated=self._fired.setdefault(job.id, now))
+        config = {
+            "schedule": job.values.get("schedule"),
+            "enabled": int(job.enabled),
+            "node": job.values.get("node"),
+        }
+        known = {key: state.config.get(key, 1 if key == "enabled" else None) for key in config}
+        if stored is None or not stored.last_time():
+            state = replace(state, updated=state.updated or now, config=config)
+        elif str(known) != str(config):
+            state = replace(state, updated=now, config=config)
+        if state.last_time() > now + CLOCK_TOLERANCE:
+            state = replace(state, time=min(state.time, now), updated=now)
+        if state.state == "starting":
+            state = replace(state, state="stopped", msg="the scheduler stopped before the task began")
+        elif state.state == "started" and (result := self._result(state.upid)) is not None:
+            state = replace(state, state="stopped", msg=result)
+        if state != stored:
+            self._write(job, state)
+        return state
+
+    def _result(self, task: str | None) -> str | None:
+        try:
+            upid = Upid.parse(task or "")
+        except UpidError:
+            return "unexpected status"
+        return None if upid.is_running() else task_status(TaskStore(self._host.settings).log_path(upid))
+
+    def _write(self, job: Job, state: JobState) -> None:
+        what = f"save the state of backup job '{job.id}'"
+        try:
+            write_state(self._host.settings, job.id, state)
+            self._failures.ended(what)
+        except OSError as err:  # a full root file system must not stop the backups
+            self._failures.began(what, err.strerror)
+
+
+def load(settings: Settings, started: float) -> BackupPlanner:
+    return BackupPlanner(Host(settings=settings), started)
+
+
+def start_job(host: Host, job: Job, state: JobState) -> None:
+    """Start the job's task and record it; runs in a child of the scheduler."""
+    _wait_for_boot(host)
+    try:
+        upid = _start_task(host, job)
+        state = (
+            replace(state, state="started", upid=str(upid))
+            if upid
+            else replace(state, state="stopped", msg="OK")
+        )
+    except TaskError as err:
+        _log.error("unable to start backup job '%s': %s", job.id, err)
+        state = replace(state, state="stopped", msg=str(err))
+    write_state(host.settings, job.id, state)
+
+
+def _start_task(host: Host, job: Job) -> Upid | None:
+    """A job that cannot run becomes a failed task with a notification, so that it does not go unnoticed."""
+    # The daemon itself does not need all this
+    from quorate.backup import report, run, sources
+    from quorate.backup.options import Options, merge
+    from quorate.backup.source import BackupError
+
+    given = {**job.options, "job-id": job.id}
+    try:
+        if job.problems:  # a default in place of a bad value could prune too much, or fill another storage
+            raise BackupError(f"fix /etc/pve/jobs.cfg: {'; '.join(job.problems)}")
+        if given.get("stop"):
+            run.stop_backup(host, _log.info)
+        guests, external = run.select_guests(host, given)
+        options = Options.load(host.settings, given)
+        request = run.Request(options=options, guests=guests, external=external, warnings=job.warnings)
+        return run.start_backup(host, ROOT, request) if request.has_work else None
+    except sources.FAILURES as err:
+        error = f"backup job '{job.id}' cannot run: {err}"
+
+    def fail(_upid: Upid) -> None:
+        report.notify(host, Options(given, merge(given, {})), (), error)
+        raise BackupError(error)
+
+    return start_worker("vzdump", "", ROOT, fail, host.settings)
+
+
+def _wait_for_boot(host: Host) -> None:
+    deadline = time.monotonic() + BOOT_TIMEOUT
+    while time.monotonic() < deadline:
+        if (
+            host.run(["systemctl", "is-active", "pve-guests.service"], check=False).stdout.strip()
+            != "activating"
+        ):
+            return
+        time.sleep(_BOOT_POLL_INTERVAL)

@@ -1,0 +1,66 @@
+"""What the file name of a backup says, and the names of the files beside it. Pure."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Final
+
+EXTENSION: Final = r"tgz|(?:tar|vma)(?:\.(?:gz|lzo|zst|bz2))?"
+TIME_FORMAT: Final = "%Y_%m_%d-%H_%M_%S"
+NOTES: Final = ".notes"
+PROTECTED: Final = ".protected"
+CHECKSUM: Final = ".sha256"
+
+_ARCHIVE: Final = re.compile(rf"(?P<base>[^/]+)\.(?P<format>{EXTENSION})")
+_GUEST: Final = re.compile(r"vzdump-(qemu|lxc|openvz)-(?:([1-9][0-9]{2,8})-)?")
+_TIME: Final = re.compile(r"([0-9]{4})_([0-9]{2})_([0-9]{2})-([0-9]{2})_([0-9]{2})_([0-9]{2})")
+
+
+@dataclass(frozen=True, slots=True)
+class ArchiveName:
+    base: str
+    format: str
+    kind: str = "unknown"
+    vmid: int | None = None
+    started: datetime | None = None
+    """Local time, without a zone. Only a standard name has one; other archives are never pruned."""
+
+    @property
+    def name(self) -> str:
+        return f"{self.base}.{self.format}"
+
+    @property
+    def time(self) -> int:
+        """`started` as a UNIX time, in the node's zone; 0 without."""
+        return 0 if self.started is None else int(self.started.timestamp())
+
+    @property
+    def companions(self) -> tuple[str, ...]:
+        """The files that are deleted with the archive."""
+        own = tuple(self.name + suffix for suffix in (NOTES, CHECKSUM))
+        return own if self.started is None else (*own, f"{self.base}.log")
+
+
+def parse_archive_name(name: str) -> ArchiveName | None:
+    """Return None unless the name ends like an archive's."""
+    archive = _ARCHIVE.fullmatch(name)
+    if archive is None:
+        return None
+    base, form = archive["base"], archive["format"]
+    guest = _GUEST.match(base)
+    if guest is None:
+        return ArchiveName(base, form)
+    vmid = int(guest[2]) if guest[2] else None
+    time = _TIME.fullmatch(base, guest.end())
+    if vmid is None or time is None:
+        return ArchiveName(base, form, guest[1], vmid)
+    year, month, day, hour, minute, second = map(int, time.groups())
+    if not 1900 < year < 9999:  # beyond what has a UNIX time in every zone
+        return ArchiveName(base, form, vmid=vmid)
+    try:
+        started = datetime(year, month, day, hour, minute, second)  # noqa: DTZ001 - names have no zone
+    except ValueError:
+        return ArchiveName(base, form, vmid=vmid)
+    return ArchiveName(base, form, guest[1], vmid, started)

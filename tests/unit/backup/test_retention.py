@@ -1,0 +1,51 @@
+"""Pruning, against results that the original computed."""
+
+import json
+import time
+from pathlib import Path
+
+import pytest
+
+from quorate.backup.directory import BackupDirectory
+from quorate.backup.retention import Retention
+from quorate.cli import pvesm, pvesm_backups
+from quorate.config.backup_options import RETENTION
+from tests.unit.backup.backup_world import api as api, world as world
+
+VECTORS = json.loads((Path(__file__).parents[2] / "vectors/prune.json").read_text())["prune"]
+
+
+@pytest.mark.parametrize("vector", VECTORS, ids=lambda vector: vector["name"])
+def test_vector(vector, tmp_path, monkeypatch, request):
+    rules, problem = RETENTION.check("prune-backups", vector["keep"])
+    assert (problem is not None) == bool(vector.get("error"))
+    if problem is not None:
+        return
+    request.addfinalizer(time.tzset)
+    with monkeypatch.context() as patch:
+        patch.setenv("TZ", vector["tz"])
+        time.tzset()
+        for name in vector["files"]:
+            (tmp_path / name).touch()
+        directory, retention = BackupDirectory(tmp_path), Retention.from_options({"prune-backups": rules})
+        listing = directory.listing(vector.get("type"), vector.get("vmid"))
+        assert [listing.marks(retention).get(name) for name in vector["files"]] == vector["marks"]
+        directory.prune(listing, retention, print)
+    gone = [index for index, name in enumerate(vector["files"]) if not (tmp_path / name).exists()]
+    assert gone == vector["deleted"]
+
+
+def test_pvesm_previews_then_prunes(world, monkeypatch, capsys):
+    old, new, foreign = world.old_backup(1), world.old_backup(2), world.dump / "mine.vma.zst"
+    foreign.touch()
+    assert "nas:backup/mine.vma.zst" in world.archives()
+    monkeypatch.setattr(pvesm_backups, "local_node", lambda: "n1")
+    assert pvesm.main(["prune-backups", "nas", "--keep-last", "1", "--dry-run"], world.api.settings) == 0
+    assert [line.split()[1:] for line in capsys.readouterr().out.splitlines()[2:]] == [
+        *(["Backup-ID", "Prune-Mark"], ["unknown", "renamed"], ["qemu/100", "remove"], ["qemu/100", "keep"])
+    ]
+    assert pvesm.main(["prune-backups", "nas"], world.api.settings) == 255
+    assert "no prune-backups options configured for storage 'nas'" in capsys.readouterr().err
+    assert old.exists()
+    world.api("DELETE", "/nodes/n1/storage/nas/prunebackups", **{"prune-backups": "keep-last=1"})
+    assert set(world.dump.iterdir()) == {new, foreign}
