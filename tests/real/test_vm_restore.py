@@ -24,7 +24,7 @@ pytestmark = pytest.mark.real
 
 NAME = "vzdump-qemu-100-2026_03_01-21_00_02.vma"
 CONTENTS = {
-    "scsi0": random.Random(1).randbytes(300_000).ljust(4 << 20, b"\0") + b"x" * 1024,
+    "scsi0": random.Random(1).randbytes(300_000).ljust(4 << 20, b"\0") + b"x" * 4096,
     "virtio1": bytes(70_000) + random.Random(2).randbytes((1 << 20) - 70_000),
 }
 CONFIG = """#the web server
@@ -116,7 +116,7 @@ def test_restore_creates_the_disks_and_renews_the_config(node, program, capsys):
     comments = [line for line in text.splitlines() if line.startswith("#")]
     assert comments == ["#the web server", "#scsi1: disks:100/vm-100-disk-7.raw,backup=0"]
     assert Storages(node.host).info("disks:200/vm-200-disk-0.raw").used < 1 << 20
-    assert "progress 100% (read 5243904 bytes" in capsys.readouterr().out
+    assert "progress 100% (read 5246976 bytes" in capsys.readouterr().out
 
 
 def test_forced_restore_frees_replaced_disks_keeps_the_others_and_drops_snapshots(node):
@@ -258,7 +258,7 @@ def test_vma_lists_verifies_and_extracts_and_leaves_nothing_of_a_damaged_archive
     assert [vma.main([command, str(path)]) for command in ("verify", "list")] == [0, 0]
     assert capfd.readouterr().out.splitlines()[1:4] == [
         f"CFG: size: {len(FIREWALL)} name: qemu-server.fw",
-        "DEV: dev_id=1 size: 4195328 devname: drive-scsi0",
+        "DEV: dev_id=1 size: 4198400 devname: drive-scsi0",
         "DEV: dev_id=2 size: 1048576 devname: drive-virtio1",
     ]
     assert (vma.main(["config", str(path)]), capfd.readouterr().out) == (0, CONFIG + MAPS)
