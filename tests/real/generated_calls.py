@@ -51,6 +51,8 @@ PLACES: Final = {
     "poolid": "web",
     "iface": "eth0",
     "osdid": "0",
+    "pos": "0",
+    "cidr": "10.0.0.1",
     "flag": "noout",
     "name": "none",
     "service": "corosync",
@@ -102,11 +104,36 @@ _NOTIFICATIONS: Final = {
 Call = tuple[str, dict[str, str], dict[str, str]]
 
 
+def _firewall_calls(base: str) -> list[Call]:
+    """Edit one level's file. The firewall stays disabled, and no daemon runs here."""
+    named, entry = {"name": "made"}, {"cidr": "10.0.0.0/8"}
+    lists = [("rules", "rules/{pos}", {}, {"type": "in", "action": "DROP"}, {"enable": "1"})]
+    before: list[Call] = [(f"PUT {base}/options", {}, {"enable": "0"})]
+    after: list[Call] = []
+    if base != "/nodes/{node}/firewall":
+        lists += [("aliases", "aliases/{name}", named, named | entry, entry)]
+        lists += [("ipset/{name}", "ipset/{name}/{cidr}", named, entry, {"nomatch": "1"})]
+        before += [(f"POST {base}/ipset", {}, named), (f"GET {base}/ipset/{{name}}", named, {})]
+        after += [(f"DELETE {base}/ipset/{{name}}", named, {})]
+    if base == "/cluster/firewall":
+        group = {"group": "made"}
+        lists += [("groups/{group}", "groups/{group}/{pos}", group, *lists[0][3:])]
+        before += [(f"POST {base}/groups", {}, group), (f"GET {base}/groups/{{group}}", group, {})]
+        after += [(f"DELETE {base}/groups/{{group}}", group, {})]
+    for path, item, places, new, change in lists:
+        before.append((f"POST {base}/{path}", places, new))
+        for method, parameters in (("PUT", change), ("GET", {}), ("DELETE", {})):
+            before.append((f"{method} {base}/{item}", places | entry, parameters))
+    return before + after
+
+
 def right_calls(password: str, console_ticket: str, running: str) -> list[Call]:
     """Changes, in this order: operation, values in the path, parameters. They have to succeed, but for those
     of WITHOUT_SUCCESS."""
     confirmed = {"password": password}
+    levels = ("/cluster", "/nodes/{node}", "/nodes/{node}/qemu/{vmid}", "/nodes/{node}/lxc/{vmid}")
     return [
+        *(call for level in levels for call in _firewall_calls(f"{level}/firewall")),
         ("POST /access/ticket", {}, {"username": "admin@pve", **confirmed}),
         (
             "POST /access/vncticket",
@@ -213,6 +240,12 @@ _MEMBERS: Final = "needs several members; tests with a stand-in for Corosync do 
 _VM: Final = "needs QEMU; test_vm_operations.py and the lab's tests of VMs do it"
 _AGENT: Final = "needs a VM that runs; test_guest_agent_commands.py has a real agent"
 WITHOUT_SUCCESS: Final = {
+    **{
+        f"{method} {level}/firewall/trial": "needs an enabled firewall; test_firewall_operations has one"
+        for level in ("/cluster", "/nodes/{node}")
+        for method in ("POST", "DELETE")
+    },
+    **{f"GET /nodes/{{node}}/{kind}/{{vmid}}/firewall/simulate": "the guest has no NIC" for kind in VMIDS},
     **dict.fromkeys(PROBES, "needs disks, packages or servers; other tests have them"),
     **{
         call.replace(" ", " /nodes/{node}/disks/"): _MACHINE

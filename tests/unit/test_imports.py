@@ -91,6 +91,7 @@ PURE = [
     "quorate.doctor.member_rules",
     "quorate.doctor.rules",
     "quorate.config.fence",
+    *(f"quorate.firewall.{name}" for name in ("guest_compiler", "host_compiler", "log_format", "simulator")),
     "quorate.guests.replication.plan",
     "quorate.guests.replication.snapshots.receiver",
     "quorate.guests.replication.snapshots.sender",

@@ -11,6 +11,8 @@ from quorate.schema.parameters import parse_boolean
 from quorate.schema.properties import properties
 
 PORT_NAME: Final = re.compile(r"(tap|veth)([1-9][0-9]{2,8})i([0-9]{1,2})")
+ZONE_PATTERN: Final = r"host|outside|(vm|ct)([1-9][0-9]{2,8})(?:i([0-9]{1,2}))?|[\w.-]{1,15}/[\w.-]{1,15}"
+"""One end of a simulated packet's way."""
 _MAC: Final = re.compile(r"[0-9A-Fa-f]{2}(:[0-9A-Fa-f]{2}){5}")
 
 
@@ -54,3 +56,8 @@ class GuestPort:
     def nic(self) -> str:
         """The key in the guest's config."""
         return f"net{self.name.rpartition('i')[2]}"
+
+
+def zone_vmid(zone: str) -> int | None:
+    match = re.fullmatch(ZONE_PATTERN, zone)
+    return int(match[2]) if match and match[2] else None

@@ -14,6 +14,7 @@ from dataclasses import asdict
 from typing import Final
 
 from quorate.base.durable import write_file
+from quorate.config.firewall_model import guest_file
 from quorate.config.guest import GuestFile, path_of
 from quorate.config.lines import decode
 from quorate.firewall.guest_port import PORT_NAME, GuestPort
@@ -43,7 +44,14 @@ def protect_port(host: Host, name: str, options: Mapping[str, str], mac: str | N
         record = json.dumps({"version": RECORD_VERSION, **asdict(port)})
         write_file(directory / name, record.encode(), mode=0o644, durable=False)
     except OSError as err:
-        raise FirewallError(f"cannot record '{name}' for the firewall in {directory}: {err.strerror}") from err
+        raise FirewallError(
+            f"cannot record '{name}' for the firewall in {directory}: {err.strerror}"
+        ) from err
+    # Most guests have no file. A file system that is away must not look like that.
+    if port.firewall and (host.cfs.exists(guest_file(port.vmid)) or not host.cfs.mounted()):
+        from quorate.firewall.port_loading import load_port
+
+        load_port(host, port)
 
 
 def running_ports(host: Host) -> list[GuestPort]:

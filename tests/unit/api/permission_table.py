@@ -70,6 +70,19 @@ NOTIFY_ENDPOINT = needs(
 )
 READ_SNAPSHOT = needs("/vms/100", "VM.Audit", "VM.Snapshot", "VM.Snapshot.Rollback")
 _MAPPINGS = ("pci", "usb", "dir")
+_FW_GUESTS = ("/nodes/{node}/qemu/{vmid}", "/nodes/{node}/lxc/{vmid}")
+_FW_RULES = {"options": "GET PUT", "rules": "GET POST", "rules/{pos}": "GET PUT DELETE"}
+_FW_NAMES = {
+    "aliases": "GET POST",
+    "aliases/{name}": "GET PUT DELETE",
+    "refs": "GET",
+    "ipset": "GET POST",
+    "ipset/{name}": "GET POST DELETE",
+    "ipset/{name}/{cidr}": "GET PUT DELETE",
+}
+_FW_GROUPS = {"groups": "POST", "groups/{group}": "GET POST DELETE", "groups/{group}/{pos}": "GET PUT DELETE"}
+_FW_RUNTIME = dict.fromkeys(("status", "counters", "simulate"), "GET")
+_FW_TRIAL = {"trial": "GET POST DELETE"}
 HA_CHANGE = needs("/", "Sys.Console")
 NODE_AUDIT = needs("/nodes/n1", "Sys.Audit")
 NODE_CONSOLE = needs("/nodes/n1", "Sys.Console")
@@ -87,7 +100,9 @@ SAMPLES: Final[dict[str, str]] = {
     "device": "bmc",
     "authid": "other@pve",
     "certificates": "a certificate",
+    "cidr": "10.0.0.1",
     "clustername": "lab",
+    "pos": "0",
     "command": "reboot",
     "content": "iso",
     "expected": "1",
@@ -156,6 +171,13 @@ SAMPLES: Final[dict[str, str]] = {
 SAMPLES_OF: Final[dict[str, dict[str, str]]] = {
     "POST /access/domains": {"type": "ldap"},
     **{f"POST /cluster/mapping/{kind}": {"map": "node=n1"} for kind in _MAPPINGS},
+    **{
+        f"POST {path}": {"type": "in", "action": "DROP"}
+        for path in (
+            "/cluster/firewall/groups/{group}",
+            *(f"{base}/firewall/rules" for base in ("/cluster", "/nodes/{node}", *_FW_GUESTS)),
+        )
+    },
     "POST /nodes/{node}/network": {"type": "bridge"},
     "PUT /nodes/{node}/network/{iface}": {"type": "bridge"},
     "GET /nodes/{node}/replication/{id}": {"id": "100-0"},
@@ -634,6 +656,24 @@ EXPECTED: Final[dict[str, Expected]] = {
     ),
     "POST /nodes/{node}/startall": needs("/", "VM.PowerMgmt"),  # or on each guest that is named
     "POST /nodes/{node}/stopall": needs("/", "VM.PowerMgmt"),
+    **{
+        f"{method} {base}/firewall/{path}": needs(acl, read if method == "GET" else change)
+        for base, acl, read, change, paths in (
+            ("/cluster", "/", "Sys.Audit", "Sys.Modify", _FW_RULES | _FW_NAMES | _FW_GROUPS | _FW_TRIAL),
+            ("/nodes/{node}", "/nodes/n1", "Sys.Audit", "Sys.Modify", _FW_RULES | _FW_RUNTIME | _FW_TRIAL),
+            *(
+                (base, "/vms/100", "VM.Audit", "VM.Config.Network", _FW_RULES | _FW_NAMES | _FW_RUNTIME)
+                for base in _FW_GUESTS
+            ),
+        )
+        for path, methods in paths.items()
+        for method in methods.split()
+    },
+    **{f"GET {base}/firewall": LOGGED_IN for base in ("/cluster", "/nodes/{node}", *_FW_GUESTS)},
+    **{f"GET {base}/firewall/log": needs("/vms/100", "VM.Console") for base in _FW_GUESTS},
+    "GET /nodes/{node}/firewall/log": NODE_SYSLOG,
+    "GET /cluster/firewall/groups": LOGGED_IN,
+    "GET /cluster/firewall/macros": LOGGED_IN,
     "GET /cluster/mapping": LOGGED_IN,
     **{
         name: expected

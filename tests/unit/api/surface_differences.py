@@ -30,6 +30,12 @@ _because(
 )
 
 
+_because(
+    "the original documents 0, but accepts DHCP unless the option is set",
+    *(f"PUT /nodes/{{node}}/{kind}/{{vmid}}/firewall/options: dhcp: default" for kind in ("qemu", "lxc")),
+)
+
+
 # -- VM operations --------------------------------------------------------------------------------------
 
 _because(

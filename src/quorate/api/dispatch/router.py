@@ -8,8 +8,8 @@ from typing import Final, NamedTuple
 
 from quorate.schema import ApiError, Operation
 
-REST: Final = frozenset({"volume"})
-"""Placeholders that stand for all that is left of a path: names of volumes contain slashes."""
+REST: Final = frozenset({"volume", "cidr"})
+"""Placeholders that stand for all that is left of a path: volume IDs and networks contain slashes."""
 
 
 class Match(NamedTuple):

@@ -22,6 +22,7 @@ _MODULES: Final = {
     "nodes.storage_prune": "nodes/*/storage",
     "cluster.ceph": "cluster/ceph",
     "cluster.cluster": "cluster/status",
+    "firewall.all": "cluster/firewall nodes/*/firewall nodes/*/lxc nodes/*/qemu",
     "cluster.next_id": "cluster/nextid",
     "cluster.config": "cluster/config",
     "cluster.links": "cluster/links",

@@ -1,0 +1,290 @@
+"""Reads and writes ``cluster.fw``, ``host.fw`` and a guest's ``ID.fw``.
+
+No file is refused. Faulty lines become problems, and are written back with the comments, so that a change
+through the API never removes a mistyped DROP rule unnoticed.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from difflib import get_close_matches
+from functools import partial
+from itertools import groupby
+from typing import Final
+
+from quorate.config.firewall_model import (
+    MAX_GROUP_NAME,
+    MAX_NAME,
+    NAME_PATTERN,
+    Addresses,
+    Alias,
+    Entry,
+    FirewallFile,
+    IpSet,
+    Level,
+    Network,
+    Problem,
+    Ranges,
+    Rule,
+    RuleList,
+    merge,
+    subtract,
+)
+from quorate.config.firewall_options import HELPERS, MAX_OPTION, OPTIONS, declared_option
+from quorate.config.firewall_rules import REFERENCE, Scope, blocked_directions, parse_rule, resolve_rule
+from quorate.config.firewall_values import parse_ethertypes, parse_network, short_cidr
+from quorate.config.lines import split_mark
+from quorate.schema.parameters import Boolean, Integer
+
+_SECTIONS: Final = {
+    Level.CLUSTER: ("options", "aliases", "ipset", "rules", "group"),
+    Level.HOST: ("options", "rules"),
+    Level.GUEST: ("options", "aliases", "ipset", "rules"),
+}
+_HEADER: Final = re.compile(
+    r"\[\s*(?:(options|aliases|rules)|(ipset|group)\s+([^\s\]]+))\s*\]\s*(?:#\s*(.*))?",
+    re.IGNORECASE | re.ASCII,
+)
+_OPTION: Final = re.compile(r"(\w+)\s*:\s*(\S*)")
+_BLOCKING: Final = re.compile(r"(in|out|forward)\s+(\S+\()?(drop|reject)\b|group\s", re.IGNORECASE)
+_STRICT: Final[dict[str, int | str]] = {
+    **dict.fromkeys(("policy_in", "policy_out", "policy_forward"), "DROP"),
+    "ipfilter": 1,
+}
+
+
+def parse_firewall(text: str, level: Level, cluster: FirewallFile | None = None) -> FirewallFile:
+    """Parse a file. ``cluster``: where a host's or guest's file finds groups, aliases and IP sets."""
+    file = FirewallFile(level)
+    read: Callable[[str, int], None] = partial(_read_stray, file)
+    for number, raw in enumerate(re.split(r"\r*\n|\r", split_mark(text)[1]), 1):
+        if not (line := raw.strip()):
+            continue
+        header = _HEADER.fullmatch(line) if line[0] == "[" else None
+        if header is not None and (header[1] or header[2]).lower() in _SECTIONS[level]:
+            read = _begin_section(file, header, number)
+        else:
+            read(line, number)
+    if "layer2_protocols" in file.options:
+        file.ethertypes = parse_ethertypes(str(file.options["layer2_protocols"]))
+    cluster = file if level is Level.CLUSTER else cluster or FirewallFile(Level.CLUSTER)
+    scope = Scope(cluster, file if level is Level.GUEST else None)
+    for ipset in file.ipsets.values():
+        _resolve_ipset(file, ipset, scope)
+    _resolve_rules(file, file.rules, level, scope)
+    for group in file.groups.values():
+        _resolve_rules(file, group, Level.GROUP, scope)
+    file.problems.sort()
+    return file
+
+
+def format_firewall(file: FirewallFile) -> str:
+    """Return the text of a file, which is empty if nothing is configured."""
+    options = [f"{key}: {value}" for key, value in sorted(file.options.items())]
+    aliases = [_commented(f"{a.name} {a.cidr}", a.comment) for _, a in sorted(file.aliases.items())]
+    blocks = [file.kept.get("", [])]
+    for name, lines in (("options", options), ("aliases", aliases)):
+        if lines or name in file.kept:
+            blocks += [[f"[{name.upper()}]"], [*file.kept.get(name, ()), *lines]]
+    for name, ipset in sorted(file.ipsets.items()):
+        entries = sorted(ipset.entries, key=lambda entry: entry.cidr)
+        lines = [_commented("!" * entry.nomatch + entry.cidr, entry.comment) for entry in entries]
+        blocks += [[_commented(f"[IPSET {name}]", ipset.comment)], [*ipset.kept, *lines]]
+    if file.rules.lines:
+        blocks += [["[RULES]"], list(_rule_lines(file.rules))]
+    for name, group in sorted(file.groups.items()):
+        blocks += [[_commented(f"[group {name}]", group.comment)], list(_rule_lines(group))]
+    return "".join("\n".join(block) + "\n\n" for block in blocks if block)
+
+
+def parse_option(line: str, level: Level) -> tuple[str, int | str]:
+    """Parse ``KEY: VALUE``. Raises ValueError."""
+    match = _OPTION.fullmatch(line.partition("#")[0].strip())
+    declared = declared_option(level, match[1].lower()) if match else None
+    if match is not None and declared is not None:
+        key, text = match[1].lower(), match[2]
+        if isinstance(declared, Boolean | Integer):
+            limit = 1 if isinstance(declared, Boolean) else 2**63 if key == "enable" else MAX_OPTION
+            if re.fullmatch(r"[0-9]{1,18}", text) and int(text) <= limit:
+                return key, int(text)
+        elif key == "nf_conntrack_helpers":
+            for helper in filter(None, text.lower().split(",")):
+                if helper not in HELPERS:
+                    raise ValueError(f"unknown helper {helper}")
+            return key, text.lower()
+        elif (checked := declared.check(key, text, words=True))[1] is None:
+            if key == "layer2_protocols":
+                parse_ethertypes(text)
+            return key, checked[0] if isinstance(checked[0], str) else text
+    raise ValueError(f"can't parse option '{line}'")
+
+
+def entry_network(cidr: str, scope: Scope) -> Network:
+    """Resolve an IP set's entry. Raises ValueError."""
+    reference = REFERENCE.fullmatch(cidr) if cidr[:1].isalpha() else None
+    if reference is not None:
+        alias = scope.alias(reference[2], reference[3])
+        if alias is None:
+            raise ValueError(f"no such alias '{cidr}'")
+        return alias.network
+    if cidr.endswith("/0"):
+        raise ValueError("a zero prefix is not allowed in ipset entries\n")
+    return parse_network(cidr)
+
+
+def _begin_section(file: FirewallFile, header: re.Match[str], number: int) -> Callable[[str, int], None]:
+    """Return the function that reads the section's lines."""
+    kind, name, comment = (header[1] or header[2]).lower(), header[3], header[4] or ""
+    if kind == "rules":
+        return partial(_read_rule, file, file.rules)
+    if name is None:
+        return partial(_read_option if kind == "options" else _read_alias, file)
+    label, longest = ("ipset", MAX_NAME) if kind == "ipset" else ("security group", MAX_GROUP_NAME)
+    if len(name) > longest or not re.fullmatch(NAME_PATTERN, name):
+        cause = f"{label} name too long" if len(name) > longest else f"invalid {label} name '{name}'"
+        file.problems.append(Problem(number, cause, widens=True))
+        file.kept.setdefault("", []).append(header[0])
+        return partial(_read_stray, file, is_rule_list=kind == "group")
+    if kind == "ipset":
+        ipset = file.ipsets.setdefault(name.lower(), IpSet())
+        ipset.comment = comment or ipset.comment
+        return partial(_read_entry, file, ipset)
+    group = file.groups.setdefault(name.lower(), RuleList())
+    group.comment = comment or group.comment
+    return partial(_read_rule, file, group)
+
+
+def _read_stray(file: FirewallFile, line: str, number: int, *, is_rule_list: bool = False) -> None:
+    file.kept.setdefault("", []).append(line)
+    if not line.startswith("#"):
+        widens = not is_rule_list and (_note_rule(file, line, number) or _note_option(file, line))
+        file.problems.append(Problem(number, "skip line - no section", widens))
+
+
+def _read_option(file: FirewallFile, line: str, number: int) -> None:
+    try:
+        if not line.startswith("#"):
+            key, value = parse_option(line, file.level)
+            file.options[key] = value
+            return
+    except ValueError as err:
+        widens = _note_rule(file, line, number) or _note_option(file, line)
+        file.problems.append(Problem(number, str(err), widens))
+    file.kept.setdefault("options", []).append(line)
+
+
+def _read_alias(file: FirewallFile, line: str, number: int) -> None:
+    body, _, comment = line.partition("#")
+    try:
+        if body:
+            words = body.split()
+            if len(words) != 2 or len(words[0]) > MAX_NAME or not re.fullmatch(NAME_PATTERN, words[0]):
+                raise ValueError(f"unable to parse alias: {line}")
+            alias = Alias(words[0], short_cidr(words[1]), parse_network(words[1]), comment.strip())
+            file.aliases[alias.name.lower()] = alias
+            return
+    except ValueError as err:
+        # Without its alias 'local_network', management is open to the whole detected network
+        widens = _note_rule(file, line, number) or line.lower().startswith("local_network")
+        file.problems.append(Problem(number, str(err), widens))
+    file.kept.setdefault("aliases", []).append(line)
+
+
+def _read_entry(file: FirewallFile, ipset: IpSet, line: str, number: int) -> None:
+    body, _, comment = line.partition("#")
+    if body:
+        cidr = short_cidr(body.removeprefix("!").strip())
+        ipset.entries.append(Entry(cidr, body[0] == "!", comment.strip(), number))
+    else:
+        ipset.kept.append(line)
+
+
+def _read_rule(file: FirewallFile, rules: RuleList, line: str, number: int) -> None:
+    if line.startswith("#"):
+        rules.lines.append(Rule({}, enable=False, line=number, raw=line))
+        return
+    try:
+        rules.lines.append(parse_rule(line, number))
+    except ValueError as err:
+        blocks = blocked_directions(line)
+        rules.lines.append(Rule({}, enable=False, line=number, raw=line, blocks=blocks))
+        file.problems.append(Problem(number, str(err), bool(blocks)))
+
+
+def _note_rule(file: FirewallFile, line: str, number: int) -> bool:
+    """Record a blocking rule that is in the wrong section, as after a mistyped header."""
+    if not _BLOCKING.match(line):
+        return False
+    file.stray.append(Rule({}, enable=False, line=number, raw=line, blocks=blocked_directions(line)))
+    return True
+
+
+def _note_option(file: FirewallFile, line: str) -> bool:
+    """Assume the strictest value for the option that a faulty line resembles, if there is one."""
+    word = re.split(r"[\s:=]", line.lower(), maxsplit=1)[0][:MAX_NAME]
+    for key in get_close_matches(word, OPTIONS[file.level], n=1, cutoff=0.8):
+        if key in _STRICT or (key == "enable" and file.level is Level.GUEST):
+            file.assumed[key] = _STRICT.get(key, 1)
+        return "log" not in key
+    return False
+
+
+def _resolve_rules(file: FirewallFile, rules: RuleList, level: Level, scope: Scope) -> None:
+    for rule in rules.rules:
+        resolve_rule(rule, level, scope)
+        if not rule.enable:
+            continue
+        name = rule.fields["action"]
+        if rule.errors:
+            causes = "; ".join(f"{key}: {cause}" for key, cause in sorted(rule.errors.items()))
+            file.problems.append(
+                Problem(rule.line, f"errors in rule parameters: {causes}", bool(rule.blocks))
+            )
+        elif rule.fields["type"] == "group" and name.lower() not in scope.cluster.groups:
+            file.problems.append(Problem(rule.line, f"no such security group '{name}'"))
+
+
+def _resolve_ipset(file: FirewallFile, ipset: IpSet, scope: Scope) -> None:
+    exceptions: dict[Network, bool] = {}
+    seen = set()
+    for entry in ipset.entries:
+        if entry.cidr in seen:
+            entry.error = f"duplicate ipset entry for '{entry.cidr}'"
+            file.problems.append(Problem(entry.line, entry.error))
+            continue
+        seen.add(entry.cidr)
+        try:
+            network = entry_network(entry.cidr, scope)
+        except ValueError as err:
+            entry.error = str(err)
+            ipset.is_too_large |= entry.nomatch
+            _note_rule(file, entry.cidr, entry.line)
+            file.problems.append(Problem(entry.line, f"'{entry.cidr}': {entry.error.strip()}", widens=True))
+        else:
+            exceptions[network] = entry.nomatch or exceptions.get(network, False)
+    if any(exceptions.values()):
+        ipset.addresses = Addresses(_longest_prefix(exceptions, 4), _longest_prefix(exceptions, 6))
+    else:
+        ipset.addresses = Addresses.of(exceptions)
+
+
+def _longest_prefix(exceptions: dict[Network, bool], version: int) -> Ranges:
+    """Return the addresses whose most specific entry is not an exception."""
+    entries = sorted(
+        (n.first - n.last, nomatch, n) for n, nomatch in exceptions.items() if n.version == version
+    )
+    ranges: Ranges = ()
+    for nomatch, run in groupby(entries, key=lambda entry: entry[1]):
+        spans = merge((network.first, network.last) for _, _, network in run)
+        ranges = subtract(ranges, spans) if nomatch else merge(ranges + spans)
+    return ranges
+
+
+def _rule_lines(rules: RuleList) -> Iterator[str]:
+    for rule in rules.lines:
+        yield rule.raw or _commented("|" * (not rule.enable) + rule.text, rule.fields.get("comment", ""))
+
+
+def _commented(text: str, comment: str) -> str:
+    return f"{text} # {comment}" if comment else text

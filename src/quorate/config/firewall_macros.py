@@ -1,0 +1,108 @@
+"""The firewall's macros: names for the protocols and ports of well-known services. Pure."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+
+class Macro(NamedTuple):
+    """``services``: ``PROTOCOL[/DPORT[/SPORT]]``, separated by blanks; for ICMP the type replaces DPORT."""
+
+    description: str
+    services: str
+    ipversion: int | None = None
+
+
+MACROS: Final = {
+    "Amanda": Macro("Amanda network backup", "udp/10080 tcp/10080"),
+    "Auth": Macro("Ident lookups", "tcp/113"),
+    "BGP": Macro("BGP routing", "tcp/179"),
+    "BitTorrent": Macro("BitTorrent, up to version 3.1", "tcp/6881:6889 udp/6881"),
+    "BitTorrent32": Macro("BitTorrent, from version 3.2", "tcp/6881:6999 udp/6881"),
+    "CVS": Macro("CVS pserver", "tcp/2401"),
+    "Ceph": Macro("Ceph monitors, OSDs and metadata servers", "tcp/6789 tcp/3300 tcp/6800:7300"),
+    "Citrix": Macro("Citrix ICA", "tcp/1494 udp/1604 tcp/2598"),
+    "DAAP": Macro("DAAP music sharing", "tcp/3689 udp/3689"),
+    "DCC": Macro("DCC spam checksums", "tcp/6277"),
+    "DHCPfwd": Macro("Relayed DHCP", "udp/67:68/67:68"),
+    "DHCPv6": Macro("DHCP for IPv6", "udp/546:547/546:547", 6),
+    "DNS": Macro("DNS queries and zone transfers", "udp/53 tcp/53"),
+    "Distcc": Macro("distcc compile jobs", "tcp/3632"),
+    "FTP": Macro("FTP control connection", "tcp/21"),
+    "Finger": Macro("Finger user lookups", "tcp/79"),
+    "GNUnet": Macro("GNUnet peers", "tcp/2086 udp/2086 tcp/1080 udp/1080"),
+    "GRE": Macro("GRE tunnels", "47"),
+    "Git": Macro("Git daemon", "tcp/9418"),
+    "HKP": Macro("OpenPGP key servers", "tcp/11371"),
+    "HTTP": Macro("Unencrypted web traffic", "tcp/80"),
+    "HTTPS": Macro("Web traffic over TLS", "tcp/443"),
+    "ICPV2": Macro("ICP between web caches", "udp/3130"),
+    "ICQ": Macro("ICQ messaging", "tcp/5190"),
+    "IMAP": Macro("IMAP mailboxes", "tcp/143"),
+    "IMAPS": Macro("IMAP over TLS", "tcp/993"),
+    "IPIP": Macro("IP-in-IP tunnels", "94"),
+    "IPsec": Macro("IKE and ESP", "udp/500/500 50"),
+    "IPsecah": Macro("IKE and AH", "udp/500/500 51"),
+    "IPsecnat": Macro("IKE and ESP, also through NAT", "udp/500 udp/4500 50"),
+    "IRC": Macro("IRC chat", "tcp/6667"),
+    "Jetdirect": Macro("Raw printing", "tcp/9100"),
+    "L2TP": Macro("L2TP tunnels", "udp/1701"),
+    "LDAP": Macro("LDAP directories", "tcp/389"),
+    "LDAPS": Macro("LDAP over TLS", "tcp/636"),
+    "MDNS": Macro("mDNS name resolution", "udp/5353"),
+    "MSNP": Macro("MSN messaging", "tcp/1863"),
+    "MSSQL": Macro("SQL Server databases", "tcp/1433"),
+    "Mail": Macro("SMTP, SMTP over TLS and submission", "tcp/25 tcp/465 tcp/587"),
+    "Munin": Macro("Munin agents", "tcp/4949"),
+    "MySQL": Macro("MySQL and MariaDB databases", "tcp/3306"),
+    "NNTP": Macro("Usenet news", "tcp/119"),
+    "NNTPS": Macro("Usenet news over TLS", "tcp/563"),
+    "NTP": Macro("Time synchronization", "udp/123"),
+    "NeighborDiscovery": Macro(
+        "IPv6 neighbor and router discovery",
+        "icmpv6/router-solicitation icmpv6/router-advertisement"
+        " icmpv6/neighbor-solicitation icmpv6/neighbor-advertisement",
+    ),
+    "OSPF": Macro("OSPF routing", "89"),
+    "OpenVPN": Macro("OpenVPN tunnels", "udp/1194"),
+    "PCA": Macro("pcAnywhere remote control", "udp/5632 tcp/5631"),
+    "PMG": Macro("Web UI on port 8006", "tcp/8006"),
+    "POP3": Macro("POP3 mailboxes", "tcp/110"),
+    "POP3S": Macro("POP3 over TLS", "tcp/995"),
+    "PPtP": Macro("PPTP tunnels", "47 tcp/1723"),
+    "Ping": Macro("Echo requests", "icmp/echo-request icmpv6/echo-request"),
+    "PostgreSQL": Macro("PostgreSQL databases", "tcp/5432"),
+    "Printer": Macro("LPD printing", "tcp/515"),
+    "RDP": Macro("Windows remote desktop", "tcp/3389"),
+    "RIP": Macro("RIP routing", "udp/520"),
+    "RNDC": Macro("Remote control of BIND", "tcp/953"),
+    "Razor": Macro("Razor spam checksums", "tcp/2703"),
+    "Rdate": Macro("Time queries by rdate", "tcp/37"),
+    "Rsync": Macro("rsync daemon", "tcp/873"),
+    "SANE": Macro("SANE scanners", "tcp/6566"),
+    "SMB": Macro("Windows file sharing", "udp/135,445 udp/137:139 udp/1024:65535/137 tcp/135,139,445"),
+    "SMBswat": Macro("Samba's web UI", "tcp/901"),
+    "SMTP": Macro("Mail delivery", "tcp/25"),
+    "SMTPS": Macro("SMTP over TLS", "tcp/465"),
+    "SNMP": Macro("SNMP queries and traps", "udp/161:162 tcp/161"),
+    "SPAMD": Macro("SpamAssassin daemon", "tcp/783"),
+    "SPICEproxy": Macro("Proxy for SPICE consoles", "tcp/3128"),
+    "SSH": Macro("SSH logins", "tcp/22"),
+    "SVN": Macro("Subversion daemon", "tcp/3690"),
+    "SixXS": Macro("SixXS tunnels", "tcp/3874 udp/3740 41 udp/5072,8374"),
+    "Squid": Macro("Squid proxies", "tcp/3128"),
+    "Submission": Macro("Mail from clients", "tcp/587"),
+    "Syslog": Macro("Remote logging", "udp/514 tcp/514"),
+    "TFTP": Macro("TFTP requests", "udp/69"),
+    "Telnet": Macro("Telnet logins", "tcp/23"),
+    "Telnets": Macro("Telnet over TLS", "tcp/992"),
+    "Time": Macro("Time protocol", "tcp/37"),
+    "Trcrt": Macro("traceroute, up to 30 hops", "udp/33434:33524 icmp/echo-request icmpv6/echo-request"),
+    "VNC": Macro("VNC displays 0 to 99", "tcp/5900:5999"),
+    "VNCL": Macro("Listening VNC viewers", "tcp/5500"),
+    "Web": Macro("HTTP and HTTPS", "tcp/80 tcp/443"),
+    "Webcache": Macro("Web proxies on port 8080", "tcp/8080"),
+    "Webmin": Macro("Webmin's web UI", "tcp/10000"),
+    "Whois": Macro("WHOIS lookups", "tcp/43"),
+}
+MACRO_NAMES: Final = {name.lower(): name for name in MACROS}

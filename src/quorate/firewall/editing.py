@@ -1,0 +1,178 @@
+"""Changes a firewall file under its lock, unless that would break a blocking rule or lock the author out."""
+
+from __future__ import annotations
+
+import re
+import shutil
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from typing import Any, Literal
+
+from quorate.base.commands import COMMAND_PATH
+from quorate.config.firewall import format_firewall, parse_firewall
+from quorate.config.firewall_model import CLUSTER_FILE, FirewallFile, Level, host_file
+from quorate.config.firewall_options import TRIAL_SECONDS, option
+from quorate.config.firewall_rules import REFERENCE
+from quorate.firewall import files
+from quorate.node.host import Host
+
+Kind = Literal["alias", "ipset", "group"]
+
+
+class EditError(Exception):
+    """The change was refused, and nothing was written."""
+
+
+class LockoutError(EditError):
+    """The change would block the connection over which it was requested."""
+
+
+@dataclass(frozen=True, slots=True)
+class Author:
+    """``client_ip``: empty for a local command. ``force``: make a change that blocks it, on trial."""
+
+    client_ip: str = ""
+    force: bool = False
+
+
+def level_of(path: str) -> Level:
+    return Level.CLUSTER if path == CLUSTER_FILE else Level.HOST if path.startswith("nodes/") else Level.GUEST
+
+
+def read_file(host: Host, path: str) -> tuple[FirewallFile, FirewallFile]:
+    """Return a file and the cluster's, which may be the same. Raises CfsError."""
+    cluster = parse_firewall(files.read_text(host.cfs, CLUSTER_FILE), Level.CLUSTER)
+    if path == CLUSTER_FILE:
+        return cluster, cluster
+    return parse_firewall(files.read_text(host.cfs, path), level_of(path), cluster), cluster
+
+
+@contextmanager
+def changing(host: Host, path: str, author: Author) -> Iterator[tuple[FirewallFile, FirewallFile]]:
+    """Yield what `read_file` returns, and write the file back. Raises EditError, CfsError."""
+    with files.lock(host.cfs, path) as held:
+        files.roll_back_if_expired(host.cfs, path)
+        previous = files.read_text(host.cfs, path)
+        file, cluster = read_file(host, path)
+        names = _names(file)
+        yield file, cluster
+        text = format_firewall(file)
+        changed = parse_firewall(text, file.level, cluster)
+        _refuse_new_faults(path, file, changed)
+        if path == CLUSTER_FILE and names - _names(changed):
+            _check_dependents(host, parse_firewall(previous, Level.CLUSTER), changed)
+        is_blocking = _check_lockout(host, previous, changed, cluster, author)
+        held.remaining()
+        if is_blocking:
+            files.begin_trial(host.cfs, path, previous)
+        files.write_text(host.cfs, path, text)
+
+
+def rename(host: Host, path: str, kind: Kind, old: str, new: str, author: Author) -> None:
+    """Rename an alias, IP set or group, and all references to it. Raises EditError, CfsError.
+
+    Both names exist while the other files are changed, so that no rule is without effect in between.
+    """
+    old, key = old.lower(), new.lower()
+    if path == CLUSTER_FILE and files.read_trial(host.cfs, path) is not None:
+        raise EditError("confirm or revert the change that is on trial before renaming anything")
+    dependents = [] if path != CLUSTER_FILE else files.dependent_files(host.cfs)
+    dependents = [other for other in dependents if old in files.read_text(host.cfs, other).lower()]
+    for other in dependents:
+        if key in _table(read_file(host, other)[0], kind):
+            raise EditError(f"'{new}' is already defined in {other}, which refers to '{old}'")
+    if dependents:
+        with changing(host, path, author) as (file, _):
+            _copy(file, kind, old, new)
+        for other in dependents:
+            with changing(host, other, Author()) as (file, _):
+                _replace_references(file, kind, old, new, is_own=False)
+    with changing(host, path, author) as (file, _):
+        _copy(file, kind, old, new)
+        del _table(file, kind)[old]
+        _replace_references(file, kind, old, new, is_own=True)
+
+
+def _table(file: FirewallFile, kind: Kind) -> dict[str, Any]:
+    return file.aliases if kind == "alias" else file.ipsets if kind == "ipset" else file.groups
+
+
+def _copy(file: FirewallFile, kind: Kind, old: str, new: str) -> None:
+    table = _table(file, kind)
+    if old not in table:
+        raise EditError(f"'{old}' was removed meanwhile")
+    table[new.lower()] = replace(table[old], name=new) if kind == "alias" else table[old]
+
+
+def _replace_references(file: FirewallFile, kind: Kind, old: str, new: str, *, is_own: bool) -> None:
+    def renamed(text: str) -> str:
+        match = REFERENCE.fullmatch(text)
+        if match is None or match[3].lower() != old or bool(match[1]) != (kind == "ipset"):
+            return text
+        means_guest = file.level is Level.GUEST and match[2] != "dc" and (is_own or old in _table(file, kind))
+        return text[: match.start(3)] + new if means_guest == (is_own and file.level is Level.GUEST) else text
+
+    for rule in (rule for rules in (file.rules, *file.groups.values()) for rule in rules.rules):
+        if kind != "group":
+            rule.fields |= {
+                key: renamed(rule.fields[key]) for key in ("source", "dest") if key in rule.fields
+            }
+        elif rule.fields["type"] == "group" and rule.fields["action"].lower() == old:
+            rule.fields["action"] = new
+    for entry in (entry for ipset in file.ipsets.values() for entry in ipset.entries if kind == "alias"):
+        entry.cidr = renamed(entry.cidr)
+
+
+def _names(file: FirewallFile) -> set[str]:
+    return {*file.aliases, *(f"+{name}" for name in file.ipsets)}
+
+
+def _refuse_new_faults(path: str, before: FirewallFile, after: FirewallFile) -> None:
+    old, new = (Counter(p.cause for p in file.problems if p.widens) for file in (before, after))
+    for cause in new - old:
+        raise EditError(f"the change would leave a blocking rule or an IP set in {path} faulty: {cause}")
+
+
+def _check_dependents(host: Host, before: FirewallFile, after: FirewallFile) -> None:
+    removed = re.compile("|".join(name.lstrip("+") for name in _names(before) - _names(after)), re.IGNORECASE)
+    for path in files.dependent_files(host.cfs):
+        if removed.search(text := files.read_text(host.cfs, path)):
+            _refuse_new_faults(path, *(parse_firewall(text, level_of(path), c) for c in (before, after)))
+
+
+def _check_lockout(
+    host: Host, previous: str, changed: FirewallFile, cluster: FirewallFile, author: Author
+) -> bool:
+    """Return whether the change needs a trial; raises LockoutError unless it is forced."""
+    is_cluster = changed.level is Level.CLUSTER
+    if changed.level is Level.GUEST or not option(changed if is_cluster else cluster, "enable"):
+        return False
+    if shutil.which("nft", path=COMMAND_PATH) is None:
+        raise EditError("the firewall needs the program 'nft': install the package 'nftables' on all nodes")
+    from quorate.firewall import environment, lockout, simulator
+
+    connection = lockout.caller_connection(host, author.client_ip)
+    if connection is None:
+        return False
+    facts, own = environment.collect(host), files.read_text(host.cfs, host_file(host.node))
+
+    def outcome(file: FirewallFile) -> simulator.Outcome:
+        pair = (file, parse_firewall(own, Level.HOST, file)) if is_cluster else (cluster, file)
+        return lockout.check(*pair, facts, connection)
+
+    after = outcome(changed)
+    if (
+        after.action == "ACCEPT"
+        or outcome(parse_firewall(previous, changed.level, cluster)).action != "ACCEPT"
+    ):
+        return False
+    if not author.force:
+        raise LockoutError(
+            f"the change would block your connections from {connection.source} to port {connection.port} of"
+            f" node '{host.node}' ({simulator.describe(after.origin)}). Allow them first, for example in the"
+            f" IP set 'management'. With 'force' the change is made, and expires after {TRIAL_SECONDS} s"
+            " unless it is confirmed"
+        )
+    return True

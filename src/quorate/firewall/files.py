@@ -1,0 +1,109 @@
+"""Reads, locks and writes the firewall's files in ``/etc/pve``, and keeps the trials of risky changes.
+
+While a change is on trial, ``FILE.trial`` holds a header line and the previous text. Every node ignores the
+change once the trial has expired, with or without quorum. Everything raises CfsError.
+"""
+
+from __future__ import annotations
+
+import re
+from contextlib import AbstractContextManager
+from typing import Final, NamedTuple
+
+from quorate.cfs.client import MAX_FILE_SIZE, Cfs, CfsError, CfsUnavailableError, HeldLock
+from quorate.config.firewall_model import CLUSTER_FILE, guest_file, host_file
+from quorate.config.firewall_options import TRIAL_SECONDS
+from quorate.config.lines import decode
+
+_TRIAL_HEADER: Final = re.compile(r"# trial 1 expires ([0-9]{1,18})\n")
+
+
+class Trial(NamedTuple):
+    expires: int
+    previous: str
+
+    def has_expired(self, now: float) -> bool:
+        """Also true for a time too far ahead, so that a wrong clock cannot prolong it."""
+        return not 0 < self.expires - now <= 2 * TRIAL_SECONDS
+
+
+def read_text(cfs: Cfs, path: str) -> str:
+    """Return a file's text, which is empty if the file system is mounted and lacks the file."""
+    try:
+        return decode(cfs.read(path))
+    except FileNotFoundError:
+        if not cfs.mounted():
+            raise CfsUnavailableError(f"unable to read '{cfs.root / path}' - it is not mounted") from None
+        return ""
+
+
+def write_text(cfs: Cfs, path: str, text: str) -> None:
+    content = text.encode()
+    if len(content) > MAX_FILE_SIZE:
+        raise CfsError(f"'{path}' would exceed {MAX_FILE_SIZE} bytes: remove comments, or merge addresses")
+    if content:
+        cfs.make_directory(path.rpartition("/")[0])
+        cfs.write(path, content)
+    else:
+        cfs.remove(path)
+
+
+def lock(cfs: Cfs, path: str) -> AbstractContextManager[HeldLock]:
+    name = path.split("/")[1].removesuffix(".fw")
+    kind = "" if path == CLUSTER_FILE else "host-" if path.startswith("nodes/") else "vm-"
+    return cfs.lock(f"firewall-{kind}{name}")
+
+
+def dependent_files(cfs: Cfs) -> list[str]:
+    """List the hosts' and guests' files, which may refer to names in the cluster's."""
+    hosts = [host_file(path.parent.name) for path in cfs.root.glob("nodes/*/host.fw")]
+    stems = [path.stem for path in cfs.root.glob("firewall/*.fw")]
+    return sorted(hosts + [guest_file(int(stem)) for stem in stems if re.fullmatch(r"[1-9][0-9]*", stem)])
+
+
+def copy_guest_rules(cfs: Cfs, source: int, target: int) -> None:
+    """Give a clone the rules of its source, replacing any that an earlier guest with its VMID left."""
+    write_text(cfs, guest_file(target), read_text(cfs, guest_file(source)))
+
+
+def read_trial(cfs: Cfs, path: str) -> Trial | None:
+    text = read_text(cfs, f"{path}.trial")
+    header = _TRIAL_HEADER.match(text)
+    return None if header is None else Trial(int(header[1]), text[header.end() :])
+
+
+def current_text(cfs: Cfs, path: str) -> str:
+    """Return the text that counts now: that from before a trial which has expired."""
+    text, trial = read_text(cfs, path), read_trial(cfs, path)
+    if trial is not None and trial.has_expired(cfs.clock.now()):
+        return trial.previous
+    # A rollback restores the file and then removes the trial, possibly between our two reads
+    return text if trial is not None else read_text(cfs, path)
+
+
+def begin_trial(cfs: Cfs, path: str, previous: str) -> None:
+    """Start a trial, or extend the pending one. Call it under the lock, before writing the file."""
+    pending = read_trial(cfs, path)
+    header = f"# trial 1 expires {int(cfs.clock.now()) + TRIAL_SECONDS}\n"
+    write_text(cfs, f"{path}.trial", header + (previous if pending is None else pending.previous))
+
+
+def confirm_trial(cfs: Cfs, path: str) -> None:
+    cfs.remove(f"{path}.trial")
+
+
+def roll_back_trial(cfs: Cfs, path: str, trial: Trial) -> None:
+    """Restore the previous text, and save the rejected one as ``FILE.rejected``. Call it under the lock."""
+    if (rejected := read_text(cfs, path)) != trial.previous:
+        write_text(cfs, f"{path}.rejected", rejected)
+        write_text(cfs, path, trial.previous)
+    cfs.remove(f"{path}.trial")
+
+
+def roll_back_if_expired(cfs: Cfs, path: str) -> bool:
+    """Return whether a trial had expired and was rolled back. Call it under the lock."""
+    trial = read_trial(cfs, path)
+    if trial is None or not trial.has_expired(cfs.clock.now()):
+        return False
+    roll_back_trial(cfs, path, trial)
+    return True

@@ -1,0 +1,117 @@
+"""Reads nftables' generation, rules and counters through netlink. Everything raises OSError.
+
+``nft list`` also fetches every set's elements, which takes seconds with a large IP set.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import socket
+import struct
+from collections import Counter
+from collections.abc import Iterator
+from typing import Final
+
+from quorate.firewall.ruleset import GUESTS, HOST, TABLE
+
+NETLINK_NETFILTER: Final = 12
+TIMEOUT: Final = 10.0
+BUFFER: Final = 1 << 17
+MAX_DUMPS: Final = 5
+"""A dump is repeated if the rules change meanwhile."""
+REQUEST: Final = 1
+ACK: Final = 4
+
+_HEADER: Final = struct.Struct("=IHHII")
+_ATTRIBUTE: Final = struct.Struct("=HH")
+_ERROR, _DONE = 2, 3
+_DUMP, _DUMP_INTERRUPTED = 0x300, 0x10
+_GET_RULE, _GET_GENERATION = 10 << 8 | 7, 10 << 8 | 16
+_RULE_TABLE, _RULE_CHAIN, _RULE_EXPRESSIONS, _RULE_USERDATA = 1, 2, 4, 7
+_FAMILIES: Final = {HOST: 1, GUESTS: 7}
+
+
+def generation() -> int:
+    """Return the number that every change of any table increments."""
+    (reply,) = _query(_GET_GENERATION, 0, 0, b"")
+    return int.from_bytes(dict(attributes(reply))[1])
+
+
+def chain_lengths(family: str) -> dict[str, int]:
+    """Count the rules in each chain of our table; empty if there is no table."""
+    chains = (
+        next(value for kind, value in attributes(rule) if kind == _RULE_CHAIN) for rule in _rules(family)
+    )
+    return {name.rstrip(b"\0").decode(): count for name, count in Counter(chains).items()}
+
+
+def counts(family: str, chain: str) -> dict[str, tuple[int, int]]:
+    """Sum packets and bytes by the rules' comments."""
+    sums: dict[str, tuple[int, int]] = {}
+    for rule in map(dict, map(attributes, _rules(family, chain))):
+        userdata = rule.get(_RULE_USERDATA, b"")
+        if len(userdata) < 2 or userdata[0] != 0:
+            continue
+        key = userdata[2 : 2 + userdata[1]].rstrip(b"\0").decode(errors="replace")
+        for _, element in attributes(rule[_RULE_EXPRESSIONS]):
+            expression = dict(attributes(element))
+            if expression[1] == b"counter\0":
+                counter, (packets, size) = dict(attributes(expression[2])), sums.get(key, (0, 0))
+                sums[key] = packets + int.from_bytes(counter[2]), size + int.from_bytes(counter[1])
+    return sums
+
+
+def attribute(kind: int, value: bytes) -> bytes:
+    return _ATTRIBUTE.pack(4 + len(value), kind) + value + bytes(-len(value) % 4)
+
+
+def attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
+    offset = 0
+    while offset + 4 <= len(data):
+        length, kind = _ATTRIBUTE.unpack_from(data, offset)
+        yield kind & 0x3FFF, data[offset + 4 : offset + length]
+        offset += max(4, length + 3 & ~3)
+
+
+def message(kind: int, flags: int, family: int, body: bytes, resource: int = 0) -> bytes:
+    return _HEADER.pack(20 + len(body), kind, flags, 0, 0) + struct.pack("!BBH", family, 0, resource) + body
+
+
+def messages(data: bytes) -> Iterator[tuple[int, int, bytes]]:
+    """Yield the type, flags and payload of each message. Raises the error that one reports."""
+    offset = 0
+    while offset + _HEADER.size <= len(data):
+        length, kind, flags, _, _ = _HEADER.unpack_from(data, offset)
+        payload = data[offset + _HEADER.size : offset + length]
+        if kind == _ERROR and (code := -struct.unpack_from("=i", payload)[0]):
+            raise OSError(code, os.strerror(code))
+        yield kind, flags, payload
+        offset += max(_HEADER.size, length + 3 & ~3)
+
+
+def _rules(family: str, chain: str | None = None) -> list[bytes]:
+    body = attribute(_RULE_TABLE, f"{TABLE}\0".encode())
+    if chain is not None:
+        body += attribute(_RULE_CHAIN, f"{chain}\0".encode())
+    for _ in range(MAX_DUMPS - 1):
+        try:
+            return _query(_GET_RULE, _DUMP, _FAMILIES[family], body)
+        except InterruptedError:
+            continue
+    return _query(_GET_RULE, _DUMP, _FAMILIES[family], body)
+
+
+def _query(kind: int, flags: int, family: int, body: bytes) -> list[bytes]:
+    replies: list[bytes] = []
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_NETFILTER) as kernel:
+        kernel.settimeout(TIMEOUT)
+        kernel.send(message(kind, REQUEST | flags, family, body))
+        while flags or not replies:
+            for reply_kind, reply_flags, payload in messages(kernel.recv(BUFFER)):
+                if reply_flags & _DUMP_INTERRUPTED:
+                    raise InterruptedError(errno.EINTR, "the rules keep changing")
+                if reply_kind == _DONE:
+                    return replies
+                replies.append(payload[4:])
+    return replies

@@ -1,0 +1,32 @@
+"""Lets this node reach a server that is about to be configured, before an automatic rule exists for it."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Final
+
+from quorate.firewall.state import State
+from quorate.node.host import Host
+from quorate.schema.formats import is_ip
+
+SECONDS: Final = 600
+"""Enough for a setup that asks for passwords."""
+
+
+def allow_server(host: Host, server: str) -> None:
+    """Accept connections to ``HOST[:PORT]`` for a while, unless a user's rule blocks them.
+
+    Does nothing without a firewall. Failures are left to the connection attempt that follows.
+    """
+    if not State(host.settings).boot_script.exists():
+        return
+    from quorate.firewall.environment import split_endpoint
+    from quorate.firewall.ruleset import HOST, TABLE
+
+    name = split_endpoint(server)[0]
+    with suppress(OSError):
+        for address in filter(is_ip, [name] if is_ip(name) else host.lookup(name)):
+            where = f"element {HOST} {TABLE} temporary{6 if ':' in address else 4}"
+            # Adding an element that exists does not restart its timeout
+            renew = f"add {where} {{ {address} }}; delete {where} {{ {address} }}"
+            host.run(["nft", f"{renew}; add {where} {{ {address} timeout {SECONDS}s }}"], check=False)
