@@ -160,6 +160,8 @@ class _Generator:
             yield "cgroup2.devices.deny", "c 5:1 rwm"
         yield "hook.pre-start", f"{helper} pre-start {vmid}"
         yield "hook.post-stop", f"{helper} post-stop {vmid}"
+        if unknown := sorted(conf.keys() - options.KEYS):
+            self._warnings.append(f"unknown options have no effect: {', '.join(map(repr, unknown))}")
         if self._features.mknod:
             self._warnings.append("the feature 'mknod' has no effect: use 'devN' for the devices")
 
@@ -180,7 +182,9 @@ class _Generator:
             else:
                 unenforced.append("cores")
         if unenforced:
-            self._warnings.append(f"not enforced, the kernel lacks the cgroup controller: {', '.join(unenforced)}")
+            self._warnings.append(
+                f"not enforced, the kernel lacks the cgroup controller: {', '.join(unenforced)}"
+            )
 
     def _seccomp(self) -> Iterator[Entry]:
         if "lxc.seccomp.profile" in self._raw_values:
@@ -191,6 +195,8 @@ class _Generator:
 
     def _apparmor(self) -> Iterator[Entry]:
         features, version = self._features, self._node.apparmor
+        if features.nesting:  # also gives the container what it needs to mount /proc and /sys again
+            yield "apparmor.allow_nesting", 1
         if version is None:
             self._warnings.append("the kernel has AppArmor disabled: the container runs without a profile")
             return
@@ -203,7 +209,6 @@ class _Generator:
         yield "apparmor.profile", "generated"
         rules = ["allow mqueue,"] if version >= 4 else []
         if features.nesting:
-            yield "apparmor.allow_nesting", 1
             rules += ["allow userns,"] if version >= 4 else []
         else:
             rules += ["deny mount -> /proc/,", "deny mount -> /sys/,"]
@@ -222,9 +227,15 @@ class _Generator:
         if self._entrypoint():  # an init system mounts its own
             yield "mount.entry", "shm dev/shm tmpfs nosuid,nodev,mode=1777,create=dir 0 0"
         if "env" in self._conf:
-            yield "mount.entry", f"{_field(self._node.stage)}/init {INIT_DIRECTORY[1:]} none bind,create=dir 0 0"
+            yield (
+                "mount.entry",
+                f"{_field(self._node.stage)}/init {INIT_DIRECTORY[1:]} none bind,create=dir 0 0",
+            )
         for device in self._node.devices:
-            yield "mount.entry", f"{_field(device.source)} {_field(device.path[1:])} none bind,create=file 0 0"
+            yield (
+                "mount.entry",
+                f"{_field(device.source)} {_field(device.path[1:])} none bind,create=file 0 0",
+            )
             yield from ((f"cgroup2.{name}", rule) for name, rule in device.rules())
 
     def _network(self) -> Iterator[Entry]:
@@ -272,7 +283,9 @@ class _Generator:
             lines.append(f"exec {shlex.quote(program)} {rest}")
         else:  # BusyBox would prefer its own applet of that name
             path = f'"$_directory"/{shlex.quote(program)}'
-            lines.append(f"IFS=:; for _directory in $PATH; do [ -f {path} ] && exec {path} {rest}; done; exit 127")
+            lines.append(
+                f"IFS=:; for _directory in $PATH; do [ -f {path} ] && exec {path} {rest}; done; exit 127"
+            )
         return "\n".join(lines) + "\n"
 
 

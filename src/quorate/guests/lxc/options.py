@@ -27,6 +27,14 @@ VOLUMES: Final = frozenset((*MOUNT_POINTS, *UNUSED))
 NICS: Final = tuple(f"net{number}" for number in range(32))
 DEVICES: Final = tuple(f"dev{number}" for number in range(256))
 
+_SINGLE: Final = """
+arch cmode console cores cpulimit cpuunits debug description entrypoint env features hookscript hostname lock
+memory nameserver onboot ostype parent protection searchdomain startup swap tags template timezone tty
+unprivileged
+"""
+KEYS: Final = frozenset((*_SINGLE.split(), *VOLUMES, *NICS, *DEVICES))
+"""All that the current section can hold besides raw lines. ``parent`` names a snapshot."""
+
 ARCHITECTURES: Final = ("amd64", "i386", "arm64", "armhf", "riscv32", "riscv64")
 OS_TYPES: Final = (
     *("debian", "devuan", "ubuntu", "centos", "fedora", "opensuse", "archlinux", "alpine", "gentoo"),

@@ -11,9 +11,8 @@ from pathlib import Path
 from typing import Final
 
 from quorate.base.commands import CommandError
-from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.guests.lxc import cgroups, paths
-from quorate.guests.lxc.runtime import RunFiles, init_pid, is_running, supervisor_pid
+from quorate.guests.lxc.runtime import RunFiles, init_pid, is_running
 from quorate.guests.power import GuestError
 from quorate.node.host import Host
 
@@ -31,6 +30,12 @@ ERROR: Final = "ERROR: "
 MAX_ERRORS: Final = 6
 """Lines of LXC's log; the first is the cause, the others follow from it."""
 
+_CONSEQUENCES: Final = (
+    "An error occurred in another process",
+    "Failed to spawn container",
+    "The container failed to start",
+    "Additional information can",
+)
 _LXC_ERROR: Final = re.compile(r"^lxc-start \S+ \S+ ERROR +\S+ - \S+ - (.*)$", re.MULTILINE)
 
 
@@ -81,7 +86,9 @@ def wait_until_inactive(host: Host, vmid: int) -> None:
     deadline = host.clock.monotonic() + CLEANUP_TIMEOUT
     while _is_active(host, vmid):
         if host.clock.monotonic() > deadline:
-            raise GuestError(f"CT {vmid} is still being cleaned up: see 'systemctl status {paths.unit(vmid)}'")
+            raise GuestError(
+                f"CT {vmid} is still being cleaned up: see 'systemctl status {paths.unit(vmid)}'"
+            )
         host.clock.sleep(POLL_INTERVAL)
 
 
@@ -127,7 +134,8 @@ def _explain(files: RunFiles) -> str:
     if not files.lxc_log.exists():
         return f"see 'journalctl -u {paths.unit(files.vmid)}'"
     errors = list(dict.fromkeys(_LXC_ERROR.findall(files.lxc_log.read_text(errors="replace"))))
-    reason = "; ".join(errors[:MAX_ERRORS]) or "its init exited at once"
+    causes = [error for error in errors if not error.startswith(_CONSEQUENCES)] or errors
+    reason = "; ".join(causes[:MAX_ERRORS]) or "its init exited at once"
     return f"{reason} - for details run 'pct start {files.vmid} --debug'"
 
 
@@ -181,7 +189,9 @@ def _wait_for_exit(host: Host, vmid: int, seconds: float) -> bool:
 def _age(host: Host, pid: int) -> float:
     with suppress(OSError):
         started = int(host.settings.at(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[19])
-        return float(host.settings.at("/proc/uptime").read_text().split()[0]) - started / os.sysconf("SC_CLK_TCK")
+        return float(host.settings.at("/proc/uptime").read_text().split()[0]) - started / os.sysconf(
+            "SC_CLK_TCK"
+        )
     return 0.0
 
 

@@ -1,0 +1,259 @@
+"""Containers start, stop, reboot and change on real LXC, and leave nothing on the node."""
+
+import inspect
+import json
+from urllib.parse import urlencode
+
+import pytest
+
+from lab.debian_container import ensure_debian_template
+from tests.lab.support_pvecm import Api, Terminal
+from tests.lab.support_running_containers import NODE_ADDRESS, Ct, prepare_node, upload_template
+from tests.real import console_client
+
+long = pytest.mark.long
+NIC = "name=eth0,bridge=vmbr0,ip=10.9.0.100/24"
+HOOK = '#!/bin/sh\necho "$2" >> /root/phases\n[ ! -e /root/veto ]\n'
+
+
+@pytest.fixture(scope="module")
+def lab(laboratories):
+    with laboratories.cluster(nodes=2, token=None) as lab:
+        for node in lab.nodes:
+            prepare_node(node)
+        yield lab
+
+
+@pytest.fixture
+def ct(lab):
+    ct = Ct(lab.node("n1"), 100)
+    yield ct
+    ct.remove()
+    assert ct.leftovers() == []
+
+
+def is_reachable(ct, address):
+    return ct.node.run(["ping", "-c1", "-W1", address], check=False).returncode == 0
+
+
+def test_container_runs_reboots_with_pending_changes_and_stops(ct):
+    ct.node.run(
+        ["sh", "-ec", "mkdir -p /var/lib/vz/snippets; cd /var/lib/vz/snippets; cat > h; chmod +x h"],
+        input=HOOK,
+    )
+    ct.create("--net0", NIC, "--hookscript", "local:snippets/h", "--hostname", "web")
+    ct.pct("start")
+    ct.wait(lambda: is_reachable(ct, "10.9.0.100"), "its address")
+    assert ct.sh("hostname; cat /proc/1/uid_map").split() == ["web", "0", "100000", "65536"]
+    assert "CT 100 already running" in ct.refusal("start")
+    assert ct.pct("exec", "--", "sh", "-c", "exit 7", check=False).returncode == 7
+
+    ct.pct("set", "--tty", "4")
+    assert "[pve:pending]" in ct.config()
+    before = ct.init()
+    ct.sh("kill 1")  # its init then reboots
+    ct.wait(lambda: ct.init() not in ("", before), "the reboot")
+    assert "[pve:pending]" not in ct.config()
+    ct.sh("test -c /dev/tty4")
+
+    ct.pct("shutdown")
+    assert ct.leftovers() == []
+    assert ct.node.read_file("/root/phases").split() == ["pre-start", "post-start", "pre-stop", "post-stop"]
+    ct.node.write_file("/root/veto", "")
+    assert "hookscript error for 100 on pre-start" in ct.refusal("start")
+    assert ct.init() == ""
+
+
+def test_mounts_devices_and_nics_are_added_live(ct):
+    ct.node.run(["sh", "-ec", "mkdir -p -m 777 /srv/shared; echo hello > /srv/shared/file"])
+    ct.create().pct("start")
+    ct.sh("ln -s /etc /trap")
+    ct.pct(
+        *("set", "--mp0", "local:0.01,mp=/data", "--mp1", "/srv/shared,mp=/mnt/ro,ro=1", "--net0", NIC),
+        *("--dev0", "/dev/net/tun,gid=5,deny-write=1"),
+    )
+    assert ct.sh("touch /data/x; cat /mnt/ro/file; stat -c '%a %g' /dev/net/tun") == "hello\n660 5"
+    assert "Read-only" in ct.sh("mount -o remount,bind,rw /mnt/ro || touch /mnt/ro/x", check=False)
+    assert "not permitted" in ct.sh(": > /dev/net/tun", check=False)
+    ct.wait(lambda: is_reachable(ct, "10.9.0.100"), "the new NIC")
+
+    config = ct.config()
+    text = ct.refusal("set", "--net0", "name=eth0,bridge=missing", "--mp2", "/srv/shared,mp=/trap/x")
+    assert "bridge 'missing' does not exist" in text
+    assert "unable to mount mp2" in text
+    assert ct.config() == config
+
+    ct.pct("set", "--net0", f"name=eth0,bridge=vmbr0,ip=10.9.0.101/24,gw={NODE_ADDRESS}", "--delete", "mp0")
+    assert is_reachable(ct, "10.9.0.101")
+    assert "10.9.0.100" not in ct.sh("ip address; cat /etc/network/interfaces")
+    assert f"default via {NODE_ADDRESS}" in ct.sh("ip route")
+    ct.pct("stop")
+    assert "unused0: local:100/vm-100-disk-1.raw" in ct.config()
+
+
+@long
+def test_failed_starts_name_the_cause_and_leave_nothing(ct):
+    ct.create("--net0", NIC, "--entrypoint", "/missing")
+    assert 'Failed to exec "/missing"' in ct.refusal("start")
+    assert ct.leftovers() == []
+    assert "lxc-start 100" in ct.refusal("start", "--debug")
+    ct.pct("set", "--delete", "entrypoint", "--dev0", "/dev/missing")
+    assert "dev0: the device '/dev/missing' does not exist" in ct.refusal("start")
+    assert ct.leftovers() == []
+    ct.pct("set", "--delete", "dev0", "--net1", "name=eth1,bridge=vmbr0,mtu=9000")
+    assert "net1: its MTU 9000 is larger" in ct.refusal("start")
+    assert ct.node.run(["lxc-start", "-F", "-n", "100"], check=False).returncode != 0
+    assert ct.init() == ""
+
+
+@long
+@pytest.mark.parametrize("end", ["poweroff", "kill-lxc", "systemctl-stop"])
+def test_node_is_released_however_the_container_ends(ct, end):
+    ct.create("--net0", NIC).pct("start")
+    ct.wait(lambda: is_reachable(ct, "10.9.0.100"), "its boot")
+    ct.pct("set", "--tty", "1")
+    if end == "poweroff":
+        ct.sh("poweroff -f", check=False)
+    elif end == "kill-lxc":
+        ct.node.run(["sh", "-c", "kill -KILL $(cat /sys/fs/cgroup/lxc.monitor/100/cgroup.procs)"])
+    else:
+        ct.node.systemctl("stop", "pve-container@100")
+    ct.wait(lambda: ct.leftovers() == [], "the cleanup")
+    assert "[pve:pending]" not in ct.config()
+    ct.node.systemctl("start", "pve-container@100")
+    ct.wait(ct.init, "the next start")
+
+
+@long
+def test_application_container_gets_its_environment_and_a_lease(ct):
+    ct.node.write_file(
+        "/run/udhcpd.conf",
+        f"interface vmbr0\nstart 10.9.0.50\nend 10.9.0.50\nlease_file /run/leases\nopt subnet 255.255.255.0\nopt router {NODE_ADDRESS}\n",
+    )
+    ct.create("--entrypoint", "sleep '1000'", "--net0", "name=eth0,bridge=vmbr0,ip=dhcp,host-managed=1")
+    variables = ["PATH=/bin", "QUOTED=a 'b' $(c) # d", "LD_PRELOAD=/missing.so"]
+    lines = "".join(f"lxc.environment.runtime: {variable}\n" for variable in variables)
+    ct.node.write_file("/etc/pve/local/lxc/100.conf", ct.config() + lines)
+    with ct.node.start_process(["busybox", "udhcpd", "-f", "/run/udhcpd.conf"]):
+        ct.pct("start")
+        ct.wait(lambda: is_reachable(ct, "10.9.0.50"), "the lease")
+    assert set(variables) <= set(ct.sh("cat /proc/1/environ").split("\0"))
+    assert "LD_PRELOAD" not in ct.node.read_file("/var/lib/lxc/100/config")
+    assert "container did not stop" in ct.refusal("shutdown", "--timeout", "1")  # sleep ignores the signal
+    ct.pct("shutdown", "--timeout", "1", "--forceStop")
+    assert ct.leftovers() == []
+
+
+@long
+def test_config_with_raw_lines_and_unallocated_pending_volume_starts(ct):
+    """As Proxmox VE and community scripts write it."""
+    ct.create("--unprivileged", "0", "--features", "nesting=1,fuse=1,mknod=1", "--console", "0")
+    ct.node.write_file(
+        "/etc/pve/local/lxc/100.conf",
+        f"#notes\n{ct.config()}future: 1\nlxc.cgroup2.devices.allow: c 10:200 rwm\nlxc.cap.drop:\n"
+        "lxc.mount.entry: /dev/net/tun dev/net/tun none bind,create=file\n\n"
+        "[pve:pending]\nmp0: local:0.01,mp=/new\nnet0: name=eth0,bridge=vmbr0\n",
+    )
+    output = ct.pct("start")
+    assert "'mknod' has no effect" in output.stdout + output.stderr
+    assert "'future'" in output.stdout + output.stderr
+    ct.sh(": > /dev/net/tun; test -c /dev/fuse; mountpoint /new; ip link show eth0")
+    assert "hwaddr=" in ct.config()
+
+
+@long
+def test_push_and_pull_stay_inside_the_container(ct):
+    ct.create().pct("start")
+    ct.node.write_file("/root/secret", "of the node")
+    ct.node.write_file("/root/upload", "uploaded")
+    ct.sh("ln -s /root/secret /tmp/link; mkfifo /tmp/fifo; echo app:x:7:7::/:/bin/sh >> /etc/passwd")
+    assert "No such file" in ct.refusal("pull", "/tmp/link", "/root/copy")
+    assert "not a regular file" in ct.refusal("pull", "/tmp/fifo", "/root/copy")
+    ct.node.run(["test", "!", "-e", "/root/copy"])
+    ct.pct("push", "/root/upload", "/tmp/link", "--user", "app", "--group", "9", "--perms", "640")
+    assert ct.node.read_file("/root/secret") == "of the node"
+    assert ct.sh("stat -c '%u %g %a' /root/secret") == "7 9 640"
+    ct.pct("pull", "/tmp/link", "/root/copy")
+    assert ct.node.read_file("/root/copy") == "uploaded"
+
+
+@long
+def test_container_whose_config_was_moved_does_not_start_twice(ct, lab):
+    ct.create().pct("start")
+    ct.node.run(["mv", "/etc/pve/nodes/n1/lxc/100.conf", "/etc/pve/nodes/n2/lxc/"])
+    assert "CT 100 still runs on node 'n1'" in Ct(lab.node("n2"), 100).refusal("start")
+    ct.pct("stop", "--skiplock", "1")
+    assert ct.leftovers() == []
+    ct.node.run(["mv", "/etc/pve/nodes/n2/lxc/100.conf", "/etc/pve/nodes/n1/lxc/"])
+
+
+@long
+def test_status_and_console_are_available_on_another_node(ct, lab):
+    ct.create("--net0", NIC, "--cmode", "shell", "--hostname", "web")
+    n2 = lab.node("n2")
+    api, path = Api(n2, n2), "/nodes/n1/lxc/100"
+    api.wait_task("n1", api.call("POST", f"{path}/status/start").data)
+    assert api.call("GET", f"{path}/status/current").data["status"] == "running"
+    ct.wait(lambda: api.call("GET", "/cluster/resources", {"type": "vm"}).data[0].get("disk"), "its usage")
+    assert "10.9.0.100/24" in [nic.get("inet") for nic in api.call("GET", f"{path}/interfaces").data]
+
+    console = api.call("POST", f"{path}/termproxy").data
+    client = inspect.getsource(console_client).replace("from tests.real.api_host", "# ")
+    target = f"/api2/json{path}/vncwebsocket?" + urlencode(
+        {"port": console["port"], "vncticket": console["ticket"]}
+    )
+    headers = {"Cookie": "PVEAuthCookie=" + api.ticket["ticket"].replace("/", "%2F").replace("+", "%2B")}
+    script = f"""{client}
+client = WebSocketClient(8006, {target!r}, {headers!r})
+client.send({f"root@pam:{console['ticket']}" + chr(10)!r}.encode())
+client.until(b"# ")
+client.send(typed("echo I am $(hostname); exit\\n"))
+client.until(b"I am web")
+"""
+    n2.python(script)
+
+
+@long
+def test_debian_is_reached_by_ssh_and_console_and_reboots_from_inside(ct):
+    upload_template(ct.node, ensure_debian_template(), "local:vztmpl/debian.tar.zst")
+    options = ("--net0", NIC, "--features", "nesting=1", "--ssh-public-keys", "/root/.ssh/id_rsa.pub")
+    ct.create(*options, template="local:vztmpl/debian.tar.zst", rootfs="local:1").pct("start")
+
+    def ssh(command):
+        argv = [
+            "ssh",
+            "-oStrictHostKeyChecking=accept-new",
+            "-oUserKnownHostsFile=/root/ct",
+            "-oBatchMode=yes",
+        ]
+        return ct.node.run([*argv, "-oConnectTimeout=5", "10.9.0.100", command], check=False).stdout.strip()
+
+    ct.wait(lambda: ssh("cat /proc/1/comm") == "systemd", "SSH")
+    with Terminal(ct.node, "pct console 100") as terminal:
+        terminal.expect("Connected to tty 1")
+        terminal.type("\n")
+        terminal.expect("CT100 login:")
+        terminal.type("\x01q")
+        assert terminal.end() == 0
+    ssh("touch /run/old-boot /root/kept; reboot")
+    ct.wait(lambda: ssh("test ! -e /run/old-boot && ls /root/kept"), "SSH after the reboot")
+    ct.pct("reboot")
+    ct.pct("shutdown")  # so early that systemd may not handle signals yet
+    assert ct.leftovers() == []
+
+
+@long
+@pytest.mark.timeout(900)
+def test_onboot_container_is_shut_down_and_started_with_its_node(new_lab):
+    node = new_lab(nodes=1).node("n1")
+    prepare_node(node)
+    ct = Ct(node, 100).create("--onboot", "1")
+    ct.pct("start")
+    node.reboot()
+    ct.wait(ct.init, "the start at boot")
+    tasks = json.loads(
+        node.run(
+            ["pvesh", "get", "/nodes/n1/tasks", "--typefilter", "vzshutdown", "--output-format", "json"]
+        ).stdout
+    )
+    assert [task["status"] for task in tasks] == ["OK"]
