@@ -74,8 +74,9 @@ rm -f sbin/init linuxrc
 cat > sbin/init <<'END'
 {BUSYBOX_INIT}END
 chmod 755 sbin/init
-printf 'ID=alpine\\nVERSION_ID=3.20.0\\n' > etc/os-release
-echo 3.20.0 > etc/alpine-release
+# the last Alpine with BusyBox's ifup, which needs a separate netmask
+printf 'ID=alpine\\nVERSION_ID=3.12.0\\n' > etc/os-release
+echo 3.12.0 > etc/alpine-release
 echo 'root:x:0:0:root:/root:/bin/sh' > etc/passwd
 echo 'root:x:0:' > etc/group
 echo 'root:*:19000:0:99999:7:::' > etc/shadow && chmod 640 etc/shadow

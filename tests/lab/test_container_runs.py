@@ -13,6 +13,13 @@ from tests.real import console_client
 
 long = pytest.mark.long
 NIC = "name=eth0,bridge=vmbr0,ip=10.9.0.100/24"
+DHCP_SERVER = f"""interface vmbr0
+start 10.9.0.50
+end 10.9.0.50
+lease_file /run/leases
+opt subnet 255.255.255.0
+opt router {NODE_ADDRESS}
+"""
 HOOK = '#!/bin/sh\necho "$2" >> /root/phases\n[ ! -e /root/veto ]\n'
 
 
@@ -128,7 +135,7 @@ def test_node_is_released_however_the_container_ends(ct, end):
 def test_application_container_gets_its_environment_and_a_lease(ct):
     ct.node.write_file(
         "/run/udhcpd.conf",
-        f"interface vmbr0\nstart 10.9.0.50\nend 10.9.0.50\nlease_file /run/leases\nopt subnet 255.255.255.0\nopt router {NODE_ADDRESS}\n",
+        DHCP_SERVER,
     )
     ct.create("--entrypoint", "sleep '1000'", "--net0", "name=eth0,bridge=vmbr0,ip=dhcp,host-managed=1")
     variables = ["PATH=/bin", "QUOTED=a 'b' $(c) # d", "LD_PRELOAD=/missing.so"]

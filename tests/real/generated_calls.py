@@ -26,7 +26,11 @@ PROBES: Final = tuple(
 )
 """These would query this machine, or servers with generated names: never called with privileges."""
 RELAYS: Final = frozenset(
-    {"GET /nodes/{node}/vncwebsocket", "GET /nodes/{node}/qemu/{vmid}/vncwebsocket", *PROBES}
+    {
+        "GET /nodes/{node}/vncwebsocket",
+        *(f"GET /nodes/{{node}}/{kind}/{{vmid}}/vncwebsocket" for kind in ("qemu", "lxc")),
+        *PROBES,
+    }
 )
 """What only who has a right may read."""
 SLOW: Final = re.compile(
@@ -382,6 +386,21 @@ WITHOUT_SUCCESS: Final = {
     "POST /nodes/{node}/qemu": _VM,
     "DELETE /nodes/{node}/qemu/{vmid}": _VM,
     "POST /nodes/{node}/migrateall": _VM,
+    **{
+        call.replace(
+            " ", " /nodes/{node}/lxc/{vmid}/"
+        ): "needs LXC; test_container_runs.py does it in the lab"
+        for call in (
+            "POST termproxy",
+            "GET vncwebsocket",
+            *(f"POST status/{name}" for name in ("start", "stop", "shutdown", "reboot")),
+        )
+    },
+    "PUT /nodes/{node}/lxc/{vmid}/config": "needs an option; test_container_config.py does it",
+    **{
+        f"POST /nodes/{{node}}/lxc/{{vmid}}/{name}": _REFUSED
+        for name in ("vncproxy", "status/suspend", "status/resume")
+    },
     **{
         call.replace(" ", " /nodes/{node}/qemu/{vmid}/"): _VM
         for call in (

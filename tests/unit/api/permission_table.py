@@ -249,6 +249,8 @@ FOR_ROOT: Final[dict[str, dict[str, str]]] = {
     },
     "POST /nodes/{node}/qemu/{vmid}/status/stop": {"skiplock": "1", "keepActive": "1", "migratedfrom": "n2"},
     "POST /nodes/{node}/qemu/{vmid}/status/shutdown": {"skiplock": "1", "keepActive": "1"},
+    "POST /nodes/{node}/lxc/{vmid}/status/start": {"skiplock": "1"},
+    "POST /nodes/{node}/lxc/{vmid}/status/stop": {"skiplock": "1"},
     "POST /nodes/{node}/qemu/{vmid}/status/reset": {"skiplock": "1"},
     "POST /nodes/{node}/qemu/{vmid}/status/suspend": {"skiplock": "1"},
     "POST /nodes/{node}/qemu/{vmid}/status/resume": {"skiplock": "1", "nocheck": "1"},
@@ -431,6 +433,17 @@ EXPECTED: Final[dict[str, Expected]] = {
     "POST /nodes/{node}/qemu/{vmid}/status/reset": VM_POWER,
     "POST /nodes/{node}/qemu/{vmid}/status/suspend": VM_POWER,
     "POST /nodes/{node}/qemu/{vmid}/status/resume": VM_POWER,
+    **{
+        f"POST /nodes/{{node}}/lxc/{{vmid}}/status/{name}": VM_POWER
+        for name in ("start", "stop", "shutdown", "reboot", "suspend", "resume")
+    },
+    "PUT /nodes/{node}/lxc/{vmid}/config": needs(  # the handler: each option
+        "/vms/100", *(f"VM.Config.{part}" for part in ("Disk", "CPU", "Memory", "Network", "Options"))
+    ),
+    "GET /nodes/{node}/lxc/{vmid}/pending": needs("/vms/100", "VM.Audit"),
+    "POST /nodes/{node}/lxc/{vmid}/termproxy": VM_CONSOLE,
+    "POST /nodes/{node}/lxc/{vmid}/vncproxy": VM_CONSOLE,
+    "GET /nodes/{node}/lxc/{vmid}/vncwebsocket": VM_CONSOLE,  # the handler: the console's own ticket
     "GET /nodes/{node}/lxc": LOGGED_IN,  # the handler: guests
     "GET /nodes/{node}/lxc/{vmid}": LOGGED_IN,
     "GET /nodes/{node}/lxc/{vmid}/status": LOGGED_IN,

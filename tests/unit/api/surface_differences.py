@@ -44,6 +44,10 @@ _because(
         f"POST /nodes/{{node}}/qemu/{{vmid}}/status/{action}: timeout: maximum"
         for action in ("start", "stop", "shutdown", "reboot")
     ),
+    *(
+        f"POST /nodes/{{node}}/lxc/{{vmid}}/status/{name}: timeout: maximum"
+        for name in ("shutdown", "reboot")
+    ),
 )
 _because(
     "the released version asked for the privileges on /, which still suffices",
@@ -127,6 +131,7 @@ _because(
     "as released: a number, as in the result of termproxy",
     "GET /nodes/{node}/vncwebsocket: result.port: type",
     "GET /nodes/{node}/qemu/{vmid}/vncwebsocket: result.port: type",
+    "GET /nodes/{node}/lxc/{vmid}/vncwebsocket: result.port: type",
 )
 _because("it is the name of a node, and no boolean", "GET /nodes/{node}/ceph/mon: result[].host: type")
 _because(

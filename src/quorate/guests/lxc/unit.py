@@ -201,6 +201,6 @@ def _holding(path: Path) -> Iterator[None]:
     path.parent.mkdir(parents=True, exist_ok=True)
     for directory in (path.parent, path.parent.parent):
         directory.chmod(0o755)  # whatever the umask: the container's root passes through them
-    with open(os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)) as file:
+    with os.fdopen(os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)) as file:
         fcntl.flock(file, fcntl.LOCK_SH)  # others take it exclusively only to test it
         yield

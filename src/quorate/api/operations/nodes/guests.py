@@ -118,7 +118,7 @@ OPERATIONS: Final = [
         description=(
             "Start the node's guests with 'onboot', in the order of their 'startup' option, as soon as "
             "the cluster has quorum. The task ends with a warning if some did not start. Guests that HA "
-            "manages are left out unless they are named. This version cannot start containers."
+            "manages are left out unless they are named."
         ),
         handler=_start,
         parameters={
