@@ -32,6 +32,9 @@ from quorate.tasks.upid import Upid, check_parts, local_node, process_start_time
 
 STOP_SECONDS = 5.0
 """Between SIGTERM and SIGKILL when a task is stopped, behind its last words."""
+REPEAT_SECONDS = 5.0
+"""An interrupt this soon after another is ignored, so that it cannot abort the task's cleanup. A signal to
+all processes of a command, as from systemd, reaches the task twice: the command passes it on."""
 STOP_LIMIT = 20.0
 """In all; less than another node's answer may take."""
 STOP_POLL_SECONDS = 0.05
@@ -347,8 +350,13 @@ def _redirect(log: int, *, keep_stdin: bool, keep: Collection[int]) -> None:
 
 
 def _reset_signals() -> None:
+    ignore_until = 0.0
+
     def interrupted(number: int, frame: FrameType | None) -> None:
-        raise TaskInterrupted("received interrupt")
+        nonlocal ignore_until
+        if (now := time.monotonic()) >= ignore_until:
+            ignore_until = now + REPEAT_SECONDS
+            raise TaskInterrupted("received interrupt")
 
     signal.set_wakeup_fd(-1)
     signal.pthread_sigmask(signal.SIG_SETMASK, ())

@@ -132,6 +132,21 @@ def test_a_task_is_not_killed_while_it_tells_what_it_takes_back(
     assert _wait_end(settings, upid) == "received interrupt"
 
 
+@pytest.mark.parametrize(("grace", "status"), [(60.0, "cleaned up"), (0.0, "received interrupt")])
+def test_repeated_interrupt_aborts_the_cleanup_only_after_a_while(settings, monkeypatch, grace, status):
+    """A signal to all processes of a command reaches its task twice, as the command passes it on."""
+    monkeypatch.setattr(worker, "REPEAT_SECONDS", grace)
+
+    def work(_):
+        try:
+            signal.raise_signal(signal.SIGTERM)
+        except worker.TaskInterrupted as err:
+            signal.raise_signal(signal.SIGINT)
+            raise worker.TaskError("cleaned up") from err
+
+    assert _wait_end(settings, start_worker("t", "", "root@pam", work, settings)) == status
+
+
 def test_a_process_that_is_no_task_is_not_stopped(
     settings: Settings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
