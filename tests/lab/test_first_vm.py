@@ -75,9 +75,17 @@ def wheels(mirror):
 
 @pytest.fixture(scope="module")
 def repository(mirror, wheels, tmp_path_factory):
-    """The last commit, and npm's cache with what its web interface needs."""
-    clone = ["git", "clone", "--quiet", "--bare", f"file://{ROOT}", mirror / "quorate.git", "--depth=1"]
-    subprocess.run(clone, check=True)
+    """The last commit, and npm's cache with what its web interface needs.
+
+    It is committed again without a parent: pip asks for a partial clone, and git 2.39 fetches the missing
+    objects of a shallow repository in endless recursion.
+    """
+    script = """git init --quiet --bare --initial-branch=main "$1" && export GIT_DIR="$1"
+    git config uploadpack.allowFilter true
+    tree=$(git --git-dir="$2/.git" rev-parse HEAD^{tree})
+    echo $tree | git --git-dir="$2/.git" pack-objects --revs --stdout | git index-pack --stdin
+    git update-ref HEAD $(git -c user.name=test -c user.email=test@example.org commit-tree -m test $tree)"""
+    subprocess.run(["sh", "-ec", script, "sh", mirror / "quorate.git", ROOT], check=True)
     project = tmp_path_factory.mktemp("npm")
     for name in ("package.json", "package-lock.json", ".npmrc"):
         shutil.copy(ROOT / "web" / name, project)
