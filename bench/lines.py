@@ -90,6 +90,15 @@ QM_STATUS = Line("qm status, CPU", "ms", Goal(0.5, Basis.LINE, line=QM_STATUS_BE
 QEMU_START = Line("QEMU alone starts", "ms", None, scale=1e3)
 QM_START = Line("qm start adds", "ms", Goal(500), scale=1e3)
 QM = (QM_STATUS_BEFORE, QM_STATUS, QEMU_START, QM_START)
+ZSTD = Line("zstd alone, CPU", "s", None)
+BACKUP = Line("vzdump with zstd, CPU", "s", Goal(1.5, Basis.LINE, line=ZSTD.name))
+UNZSTD = Line("zstd -d alone, CPU", "s", None)
+RESTORE = Line("qmrestore, CPU", "s", Goal(1.3, Basis.LINE, line=UNZSTD.name))
+BACKUP_MEMORY = Line("backup worker, RSS", "MB", Goal(200))
+SPARSE_BACKUP = Line("vzdump 1 TiB sparse, CPU", "s", None)
+SPARSE_RESTORE = Line("qmrestore 1 TiB sparse, CPU", "s", None)
+SPARSE_MEMORY = Line("1 TiB sparse, worker RSS", "MB", Goal(200))
+BACKUPS = (ZSTD, BACKUP, UNZSTD, RESTORE, BACKUP_MEMORY, SPARSE_BACKUP, SPARSE_RESTORE, SPARSE_MEMORY)
 UPLOADS = {
     route: (Line(f"{name}, PSS", "MiB", Goal(64)), Line(name, "MB/s", None))
     for route, name in (("direct", "upload"), ("forwarded", "upload via n1"))
@@ -226,6 +235,7 @@ ONCE = (
     STATUS,
     STATUS_WALL,
     *QM,
+    *BACKUPS,
     *(line for group in UPLOADS.values() for line in group),
     *WRITERS.values(),
     GROWN,

@@ -15,6 +15,7 @@ from typing import Any
 from bench import measure
 from bench.agents import client, round_trip
 from bench.arguments import PARTS
+from bench.backup import backup
 from bench.cluster import calm, measured_cluster, used_by_daemons
 from bench.compare import compare
 from bench.ha import ha
@@ -48,7 +49,7 @@ def run(arguments: argparse.Namespace) -> int:
     begin = time.monotonic()
     apart = own and not arguments.together
     figures = {directory: Figures() for directory in directories}
-    if parts - {"migration", "nodes", "ha", "storage", "qm", "upload"}:
+    if parts - {"migration", "nodes", "ha", "storage", "qm", "upload", "backup"}:
         with measured_cluster(arguments.nodes) if own else nullcontext(Lab.open(arguments.lab)) as lab:
             _measure(figures, lab, lab.node(arguments.node), parts, arguments)
     if "migration" in parts:
@@ -61,6 +62,8 @@ def run(arguments: argparse.Namespace) -> int:
         _try("storage", lambda: storage(first, arguments.rounds, _say, only=arguments.only))
     if "qm" in parts:
         _try("qm", lambda: qm(next(iter(figures.values())), arguments.rounds, _say))
+    if "backup" in parts:
+        _try("backup", lambda: backup(next(iter(figures.values())), arguments.rounds, _say))
     if "upload" in parts:
         first = next(iter(figures.values()))
         _try("upload", lambda: upload(first, arguments.rounds, _say, mib=arguments.upload_mib))

@@ -19,7 +19,7 @@ from tests.real.support_vm import VMID, api as api, vm as vm
 from tests.real.support_writer import FORK_WITH_WRITER, Writer
 from tests.support.private_mounts import mount
 
-pytestmark = [pytest.mark.real, FORK_WITH_WRITER]
+pytestmark = [pytest.mark.real, pytest.mark.timeout(900), FORK_WITH_WRITER]
 
 
 def view_of(vm, keys=DISKS, purpose=Purpose.BACKUP, **options):

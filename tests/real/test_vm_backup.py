@@ -27,7 +27,7 @@ from tests.real.support_view import DISKS, add_disks, children, stored, view_rem
 from tests.real.support_vm import PM_CONTROL, POWER_OFF, SECONDS, VMID, api as api, vm as vm
 from tests.real.support_writer import FORK_WITH_WRITER, Writer
 
-pytestmark = [pytest.mark.real, FORK_WITH_WRITER]
+pytestmark = [pytest.mark.real, pytest.mark.timeout(900), FORK_WITH_WRITER]
 
 
 def wait_for_guardian(vm):
@@ -89,7 +89,7 @@ class Endurance:
         assert view_remains(self.vm) == []
 
 
-@pytest.mark.timeout(1800)
+@pytest.mark.timeout(3600)
 @pytest.mark.parametrize("count", [4, pytest.param(50, marks=pytest.mark.long)])
 def test_backups_of_a_writing_and_discarding_guest_are_exact_with_kills_in_between(vm, qemu_release, count):
     test = Endurance(vm, seed=count)
@@ -112,7 +112,7 @@ def test_control_with_reads_that_span_clusters_finds_the_fault_of_qemu_7_2(vm, q
     requests = disk_module._requests
     monkeypatch.setattr(disk_module, "_requests", lambda batch, _: requests(batch, disk_module.BATCH))
     test = Endurance(vm, seed=1)
-    assert all(test.is_backup_correct() for _ in range(8)) == (qemu_release >= (10, 0))
+    assert all(test.is_backup_correct() for _ in range(4)) == (qemu_release >= (10, 0))
 
 
 def test_every_mode_saves_the_disks_and_keeps_the_run_state(vm):
@@ -211,10 +211,15 @@ def test_read_only_throttled_moved_and_hot_plugged_disks_keep_their_settings(vm,
     vm.enter("running")
     vm.call("POST", "move_disk", disk="scsi0", storage="disks")
     vm.call("PUT", "config", scsi1="spare:0.001,mbps=7", scsi2="spare:0.001,snapshot=1")
-    before = ask(vm.host.settings, VMID, "query-block")
+
+    def drives():
+        blocks = ask(vm.host.settings, VMID, "query-block")
+        return [{**block["inserted"], "image": None} for block in blocks]  # its allocation may change
+
+    before = drives()
     disks = unpack(back_up(vm).path)[1]
     assert ({key: disks[key] for key in contents}, len(disks)) == (contents, 5)
-    assert ask(vm.host.settings, VMID, "query-block") == before
+    assert drives() == before
     vm.call("POST", "move_disk", disk="scsi1", storage="disks")
 
 

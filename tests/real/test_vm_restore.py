@@ -12,6 +12,8 @@ from quorate.backup.vma.layout import Device, Header
 from quorate.backup.vma.writer import VmaWriter
 from quorate.cli import vma
 from quorate.guests.qemu.configuration import is_locked, read_config
+from quorate.guests.replication.replicas import Replica, record_replica, replicas_of
+from quorate.guests.replication.state import States, set_guest_state
 from quorate.node.host import Host
 from quorate.schema import ApiError
 from quorate.storage.storages import Storages
@@ -135,6 +137,18 @@ def test_forced_restore_frees_replaced_disks_keeps_the_others_and_drops_snapshot
     node.api("PUT", "/nodes/n1/qemu/100/config", protection="1")
     with pytest.raises(ApiError, match="protection mode enabled"):
         node.restore(archive_of(), force="1")
+
+
+def test_restore_withdraws_the_replicas_of_the_former_disks_unless_it_fails(node):
+    node.create_old_vm()
+    (node.root / "replication.cfg").write_text("local: 100-0\n\ttarget n2\n")
+    record_replica(node.host.cfs, 100, Replica(node="n2", job="100-0", time=1, volumes=()))
+    set_guest_state(node.host.settings, 100, {"local/n2": {"last_sync": 1}})
+    with pytest.raises(ApiError, match="truncated"):
+        node.restore(archive_of()[:-1], force="1")
+    assert len(replicas_of(node.host.cfs, 100)) == 1
+    node.restore(archive_of(), force="1")
+    assert (replicas_of(node.host.cfs, 100), States(node.host.settings).guests) == ([], {})
 
 
 def test_template_is_restored_as_a_template(node):

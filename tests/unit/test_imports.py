@@ -78,6 +78,8 @@ PURE = [
     *(f"quorate.pmxcfs.{name}" for name in _RULES.split()),
     "quorate.supervisor.supervision",
     "quorate.storage.sparse_stream",
+    "quorate.backup.vma.reader",
+    "quorate.backup.vma.writer",
     "quorate.storage.replicas.store",
     "quorate.guests.qemu.write_tracking.tracker",
     "quorate.guests.replication.bitmaps.receiver",

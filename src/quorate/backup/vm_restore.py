@@ -33,6 +33,10 @@ from quorate.guests.qemu.drives import (
     volumes,
 )
 from quorate.guests.qemu.preparation import warn_about_start
+from quorate.guests.replication.jobs import jobs_of
+from quorate.guests.replication.lock import guest_lock
+from quorate.guests.replication.replicas import forget_replica
+from quorate.guests.replication.state import States, set_guest_state
 from quorate.guests.sizes import size_text
 from quorate.guests.startup import is_true
 from quorate.node.host import Host
@@ -41,6 +45,8 @@ from quorate.storage.storages import Storages
 
 DEFAULT_STORAGE: Final = "local"
 FORMATS: Final = ("raw", "qcow2", "vmdk")
+REPLICATION_TIMEOUT: Final = 60.0
+"""Seconds to wait for a replication run of the VM that is replaced."""
 _TAR_MAGIC: Final = slice(257, 262)
 
 
@@ -79,7 +85,7 @@ def restore_vm(
 
     Raises BackupError, GuestError, StorageError or CfsError; an existing VM is unchanged then.
     """
-    with config_lock(host, vmid):
+    with guest_lock(host, vmid, REPLICATION_TIMEOUT), config_lock(host, vmid):
         old = replaceable_config(host, vmid, force=options.force)
         replacement = Replacement(host, vmid, old)
         with replacement.pending(), open_archive(archive) as stream:
@@ -104,11 +110,20 @@ def restore_vm(
             if firewall is not None and not authority.may_set_firewall():
                 host.out.warning("the firewall rules are not restored: that needs VM.Config.Network")
                 firewall = None
+            _forget_replicas(host, vmid)
             replacement.switch(file, firewall)
         replacement.free_replaced(file)
         warn_about_start(host, vmid, file.current.values)
     if is_template:
         make_template(host, vmid)
+
+
+def _forget_replicas(host: Host, vmid: int) -> None:
+    """HA must not recover the restored VM from a replica of its former disks."""
+    for job in jobs_of(host.cfs, vmid):
+        forget_replica(host.cfs, vmid, job.target)
+    if States(host.settings).guests.get(str(vmid)):
+        set_guest_state(host.settings, vmid, {})
 
 
 def _plan(

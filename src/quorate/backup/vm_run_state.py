@@ -8,16 +8,18 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from dataclasses import replace
 from enum import StrEnum
 from typing import Final
 
 from quorate.backup.source import BackupError, Log
+from quorate.guests.power import GuestError
 from quorate.guests.qemu import control
 from quorate.guests.qemu.guest_agent import freezes_file_systems
 from quorate.guests.qemu.monitor import FLUSH_SECONDS, state_of
 from quorate.guests.qemu.runtime import RuntimeFiles, running_pid, wait_for_end
 from quorate.guests.qemu.snapshots import FREEZE_SECONDS, frozen, thaw
-from quorate.node.host import Host
+from quorate.node.host import Host, Output
 
 RECORD: Final = "backup"
 """Suffix of the runtime file."""
@@ -32,11 +34,24 @@ class Step(StrEnum):
     RESTART = "restart"
 
 
+class _LogOutput(Output):
+    """Puts a failed freeze or thaw into the guest's log, and so into the notification."""
+
+    def __init__(self, log: Log) -> None:
+        self._log = log
+
+    def line(self, text: str = "") -> None:
+        self._log.info(text)
+
+    def warning(self, text: str) -> None:
+        self._log.warning(text)
+
+
 class RunState:
     """Of one VM. Methods raise GuestError, MonitorError or BackupError."""
 
     def __init__(self, host: Host, vmid: int, log: Log) -> None:
-        self._host, self._vmid, self._log = host, vmid, log
+        self._host, self._vmid, self._log = replace(host, out=_LogOutput(log)), vmid, log
         self._files = RuntimeFiles(host.settings, vmid)
 
     @contextmanager
@@ -67,7 +82,12 @@ class RunState:
         """Shut the guest down, and keep it from booting in its new QEMU until the block ends."""
         self._log.info("stopping virtual guest")
         with self._undoing(Step.RESTART, timeout):
-            control.shut_down(self._host, self._vmid, seconds=timeout, skiplock=True)
+            try:
+                control.shut_down(self._host, self._vmid, seconds=timeout, skiplock=True)
+            except GuestError:
+                if running_pid(self._host.settings, self._vmid) is not None:
+                    self._record(Step.RESTART, 0)  # there is no shutdown to wait for any longer
+                raise
             control.start(self._host, self._vmid, skiplock=True, paused=True)
             yield
 

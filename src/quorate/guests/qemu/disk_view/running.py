@@ -14,14 +14,14 @@ from quorate.guests.qemu.disk_view import graph
 from quorate.guests.qemu.disk_view.disk import CLUSTER, Disk, MemoryDisk, NbdDisk, Range
 from quorate.guests.qemu.disk_view.graph import DriveNode, Role, name_of
 from quorate.guests.qemu.disk_view.guardian import guarded
-from quorate.guests.qemu.disk_view.leftovers import remove_views
+from quorate.guests.qemu.disk_view.leftovers import EXIT_TIMEOUT, remove_views
 from quorate.guests.qemu.disk_view.locks import Purpose, ViewError, graph_lock, socket_path
 from quorate.guests.qemu.disk_view.tpm_state import read_tpm_state
 from quorate.guests.qemu.drives import Drive
 from quorate.guests.qemu.kept_monitor import KeptMonitor
 from quorate.guests.qemu.monitor import MonitorError
 from quorate.guests.qemu.run_state import reactivate_disks
-from quorate.guests.qemu.runtime import running_pid
+from quorate.guests.qemu.runtime import running_pid, wait_for_end
 from quorate.node.host import Host
 from quorate.storage.libnbd import DIRTY, NbdClient, NbdError
 
@@ -133,14 +133,14 @@ class RunningView:
         return file.fileno()
 
     def _check(self, error: NbdError | None) -> None:
+        if error is not None and self._pid is not None and wait_for_end(self._pid, EXIT_TIMEOUT):
+            raise ViewError(f"VM {self._vmid} was stopped while its disks were being read")
         if self._gave_up() or (error is not None and error.errno == errno.EINVAL and self._scratch):
             reason = "is nearly full" if self._gave_up() else "is full, or a disk could not be read"
             raise ViewError(
                 f"unable to keep the data that VM {self._vmid} overwrites meanwhile: the scratch space in"
                 f" '{self._directory}' {reason}. The guest is not affected"
             )
-        if error is not None and running_pid(self._host.settings, self._vmid) != self._pid:
-            raise ViewError(f"VM {self._vmid} was stopped while its disks were being read")
 
     def _discard(self) -> None:
         graph.discard_snapshots(self._socket, map(self._export, self._scratch))

@@ -1,0 +1,96 @@
+"""The part `backup`: CPU time of a running VM's backup and restore against ``zstd``, and the workers' memory.
+
+CPU time is that of the node's whole cgroup, so it includes QEMU, the compressor and Python's start.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from concurrent.futures import ThreadPoolExecutor, wait
+from pathlib import Path
+from typing import NamedTuple
+
+from bench import lines
+from bench.measure import Figures, Report
+from lab import Lab
+from lab.cluster import wait_mounted
+
+SAMPLE_SECONDS = 0.1
+SECONDS = 1800.0
+COPIES = 3
+"""Of the node's /usr in the guest's file system: about 2 GiB of real data."""
+_CREATE = """
+pvesm add dir bench --path /srv/bench --content images
+qm create 100 --kvm 0 --memory 32 --freeze 1 --scsihw virtio-scsi-pci {disks}
+qm create 101 --kvm 0 --memory 32 --freeze 1 --virtio0 bench:1024,format=raw
+mke2fs -q -t ext4 -d /usr /srv/usr.raw 2G
+for disk in /srv/bench/images/100/*; do cp --sparse=always /srv/usr.raw $disk; done
+rm /srv/usr.raw
+for gib in 0 500 1023; do qemu-io -f raw -c "write -q ${{gib}}G 8M" /srv/bench/images/101/*; done
+qm start 100; qm start 101; mkdir /srv/dump; sync -f /srv
+"""
+_BACK_UP = "vzdump {} --compress zstd --dumpdir /srv/dump; mv /srv/dump/*.zst /srv/a.zst; rm /srv/dump/*"
+_RESTORE = "qmrestore /srv/a.zst 200 --storage bench"
+_CLEAN = "qm destroy 200; rm -f /srv/a.* /srv/b.*"
+
+
+class _Cost(NamedTuple):
+    cpu_seconds: float
+    megabytes: float
+    """The highest resident size that any Python process reached."""
+
+
+def backup(figures: Figures, rounds: int, report: Report) -> None:
+    """Measure on one node, whose host needs 10 GiB of free disk space."""
+    with Lab(nodes=1, daemons=False) as lab:
+        (node,) = lab.nodes
+        node.systemctl("unmask", "pve-cluster")
+        node.systemctl("start", "pve-cluster")
+        wait_mounted(node)
+        cgroup = lab.record.cgroup / node.name
+
+        def cost(script: str) -> _Cost:
+            before, peak = _cpu_seconds(cgroup), 0.0
+            with ThreadPoolExecutor(1) as pool:
+                done = pool.submit(node.run, ["sh", "-ec", script], timeout=SECONDS)
+                while not wait([done], SAMPLE_SECONDS).done:
+                    peak = max(peak, _peak_megabytes(cgroup))
+            done.result()
+            return _Cost(_cpu_seconds(cgroup) - before, peak)
+
+        cost(_CREATE.format(disks=" ".join(f"--scsi{n} bench:2,format=raw" for n in range(COPIES))))
+        for number in range(1, rounds + 1):
+            report(f"backup and restore, round {number}")
+            saved, restored = cost(_BACK_UP.format(100)), cost(_RESTORE)
+            unpacked = cost("zstd -q -d /srv/a.zst -o /srv/a.vma; sync /srv/a.vma")
+            packed = cost("zstd -q --threads=1 /srv/a.vma -o /srv/b.zst; sync /srv/b.zst")
+            for line, value in (
+                (lines.ZSTD, packed.cpu_seconds),
+                (lines.BACKUP, saved.cpu_seconds),
+                (lines.UNZSTD, unpacked.cpu_seconds),
+                (lines.RESTORE, restored.cpu_seconds),
+                (lines.BACKUP_MEMORY, max(saved.megabytes, restored.megabytes)),
+            ):
+                figures.add_value(line, value)
+            cost(_CLEAN)
+        report("a sparse disk of 1 TiB")
+        saved, restored = cost(_BACK_UP.format(101)), cost(_RESTORE)
+        figures.add_value(lines.SPARSE_BACKUP, saved.cpu_seconds)
+        figures.add_value(lines.SPARSE_RESTORE, restored.cpu_seconds)
+        figures.add_value(lines.SPARSE_MEMORY, max(saved.megabytes, restored.megabytes))
+
+
+def _cpu_seconds(cgroup: Path) -> float:
+    fields = dict(line.split() for line in (cgroup / "cpu.stat").read_text().splitlines())
+    return int(fields["usage_usec"]) / 1e6
+
+
+def _peak_megabytes(cgroup: Path) -> float:
+    peak = 0
+    for processes in cgroup.rglob("cgroup.procs"):
+        with contextlib.suppress(OSError):  # the process or its cgroup is gone
+            for pid in processes.read_text().split() if "pve-cluster" not in str(processes) else ():
+                if "python" in Path(f"/proc/{pid}/exe").readlink().name:
+                    status = Path(f"/proc/{pid}/status").read_text()
+                    peak = max(peak, int((status.partition("VmHWM:")[2].split() or ["0"])[0]))
+    return peak * 1024 / 1e6
