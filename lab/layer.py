@@ -13,7 +13,7 @@ from lab.errors import LabError
 
 ROOT = Path(__file__).resolve().parent.parent
 INSTALLED = "opt/quorate"
-DAEMONS = ("pve-cluster", "pvedaemon", "pveproxy", "pvestatd", "qmeventd", "pvescheduler")
+DAEMONS = ("pve-cluster", "pvedaemon", "pveproxy", "pvestatd", "qmeventd", "pvescheduler", "pve-firewall")
 GUESTS = "pve-guests"
 HA_DAEMONS = ("pve-ha-crm", "pve-ha-lrm")
 ENABLED = (*DAEMONS, *HA_DAEMONS, GUESTS, "watchdog-report", "corosync")
@@ -44,7 +44,7 @@ def make_layer(target: Path, root: Path = ROOT) -> None:
         (programs / name).chmod(0o755)
     for goal, units in (
         ("multi-user.target", [f"{unit}.service" for unit in ENABLED]),
-        ("sysinit.target", ["pve-network-rollback.service"]),
+        ("sysinit.target", ["pve-firewall-boot.service", "pve-network-rollback.service"]),
         ("timers.target", [f"{unit}.timer" for unit in TIMERS]),
     ):
         wants = target / f"etc/systemd/system/{goal}.wants"

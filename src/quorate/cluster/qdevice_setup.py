@@ -17,6 +17,7 @@ from quorate.cluster.qdevice_files import KEY_FILE, read_answer
 from quorate.cluster.undo import UndoList, taken_back
 from quorate.cluster.votes import count
 from quorate.corosync.conf import CorosyncConf, Section
+from quorate.firewall.temporary import allow_server
 from quorate.node.host import ClusterError, Host
 from quorate.node.locks import COROSYNC_LOCK
 
@@ -47,6 +48,7 @@ def setup(host: Host, address: str, *, force: bool, answer: bytes | None = None)
     ``answer``: what its server wrote for `qdevice_files.make_request`. Without it root's SSH is used there.
     """
     conffile.require_cluster(host)
+    allow_server(host, address)
     members = _all_online(host)
     conf = conffile.read(host)
     if "device" in conf.quorum:
@@ -99,6 +101,7 @@ def setup(host: Host, address: str, *, force: bool, answer: bytes | None = None)
 
 def require_login(host: Host, address: str) -> None:
     """Raise ClusterError unless root gets into the server without being asked for anything."""
+    allow_server(host, address)
     result = host.run([*SERVER_COMMAND, address, "true"], timeout=STEP_SECONDS, check=False)
     if result.status != 0:
         raise ClusterError(

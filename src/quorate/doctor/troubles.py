@@ -365,6 +365,16 @@ class Kind(Enum):
         "Ceph reports a warning",
         "Ceph serves its data, but may not survive another failure. Resolve this before stopping a node.",
     )
+    FIREWALL_FAULTY = (
+        _ERROR,
+        "the firewall does not apply a file as it is written",
+        "A faulty line never opens anything, but it may block traffic or hold back later changes.",
+    )
+    FIREWALL_NOT_LOADED = (
+        _ERROR,
+        "the firewall's rules are not up to date",
+        "The node and its guests may be open, or a new member may be blocked.",
+    )
     LVM_GUEST_DISKS = (
         _WARNING,
         "the host can activate volume groups or pools of guests",

@@ -23,6 +23,7 @@ from quorate.corosync.conf_verify import resolve
 from quorate.firewall.automatic import CEPH, CEPH_OSDS, Environment, Link, Server
 from quorate.firewall.ruleset import numbers
 from quorate.firewall.state import State, read_json
+from quorate.firewall.temporary import SERVER_KEYS
 from quorate.node.addresses import parse_links
 from quorate.node.host import Host
 from quorate.schema.formats import is_ip, split_list
@@ -221,7 +222,7 @@ def _storage_servers(text: str, node: str, resolver: Resolver) -> Iterator[Serve
         services = _STORAGE_SERVICES.get(storage.kind)
         if services is None or not storage.covers(node):
             continue
-        for key in ("server", "portal", "monhost"):
+        for key in SERVER_KEYS:
             for endpoint in split_list(str(storage.options.get(key, ""))):
                 server, port = split_endpoint(endpoint)
                 own_port = () if port is None else (Service(TCP, dports=numbers(port)),)

@@ -10,7 +10,14 @@ import re
 from contextlib import AbstractContextManager
 from typing import Final, NamedTuple
 
-from quorate.cfs.client import MAX_FILE_SIZE, Cfs, CfsError, CfsUnavailableError, HeldLock
+from quorate.cfs.client import (
+    LOCK_ACQUIRE_SECONDS,
+    MAX_FILE_SIZE,
+    Cfs,
+    CfsError,
+    CfsUnavailableError,
+    HeldLock,
+)
 from quorate.config.firewall_model import CLUSTER_FILE, guest_file, host_file
 from quorate.config.firewall_options import TRIAL_SECONDS
 from quorate.config.lines import decode
@@ -48,10 +55,10 @@ def write_text(cfs: Cfs, path: str, text: str) -> None:
         cfs.remove(path)
 
 
-def lock(cfs: Cfs, path: str) -> AbstractContextManager[HeldLock]:
+def lock(cfs: Cfs, path: str, timeout: float = LOCK_ACQUIRE_SECONDS) -> AbstractContextManager[HeldLock]:
     name = path.split("/")[1].removesuffix(".fw")
     kind = "" if path == CLUSTER_FILE else "host-" if path.startswith("nodes/") else "vm-"
-    return cfs.lock(f"firewall-{kind}{name}")
+    return cfs.lock(f"firewall-{kind}{name}", timeout=timeout)
 
 
 def dependent_files(cfs: Cfs) -> list[str]:

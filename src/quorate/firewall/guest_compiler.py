@@ -124,7 +124,8 @@ def _guest_chains(
         raise too_many
     vmid, rules = ports[0].vmid, list(counter_keys(lines))
     path, sets_before = guest_file(vmid), len(builder.table.sets)
-    mark = NftRule((), Verdict.CONTINUE, statement=f"ct mark set {vmid}")
+    # For migrations. Between two local guests the opener's mark stays: no rule would readmit its replies.
+    mark = NftRule((equals("ct mark", 0),), Verdict.CONTINUE, statement=f"ct mark set {vmid}")
     chains: dict[str, list[NftRule]] = {}
     for port in ports:
         for direction in ("out", "in"):

@@ -39,14 +39,12 @@ _log = logging.getLogger(__name__)
 
 def start_logger(path: Path) -> None:
     """Log until the process exits. Raises OSError, also if another program reads the group."""
-    kernel = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, netlink.NETLINK_NETFILTER)
+    kernel = netlink.connect()
     try:
-        kernel.settimeout(netlink.TIMEOUT)
         body = netlink.attribute(_COMMAND, bytes([_BIND]))
         body += netlink.attribute(_MODE, struct.pack("!IBx", COPIED_BYTES, _COPY_PACKET))
         body += netlink.attribute(_TIMEOUT, struct.pack("!I", FLUSH_CENTISECONDS))
-        kernel.send(netlink.message(_CONFIG, netlink.REQUEST | netlink.ACK, 0, body, LOG_GROUP))
-        list(netlink.messages(kernel.recv(netlink.BUFFER)))
+        netlink.request(kernel, netlink.message(_CONFIG, netlink.REQUEST | netlink.ACK, 0, body, LOG_GROUP))
         kernel.settimeout(None)
     except OSError:
         kernel.close()

@@ -1,4 +1,4 @@
-"""Reads nftables' generation, rules and counters through netlink. Everything raises OSError.
+"""Netfilter's netlink protocol, and queries of our tables' rules and counters. Everything raises OSError.
 
 ``nft list`` also fetches every set's elements, which takes seconds with a large IP set.
 """
@@ -22,11 +22,12 @@ MAX_DUMPS: Final = 5
 """A dump is repeated if the rules change meanwhile."""
 REQUEST: Final = 1
 ACK: Final = 4
+DUMP: Final = 0x300
 
 _HEADER: Final = struct.Struct("=IHHII")
 _ATTRIBUTE: Final = struct.Struct("=HH")
 _ERROR, _DONE = 2, 3
-_DUMP, _DUMP_INTERRUPTED = 0x300, 0x10
+_DUMP_INTERRUPTED: Final = 0x10
 _GET_RULE, _GET_GENERATION = 10 << 8 | 7, 10 << 8 | 16
 _RULE_TABLE, _RULE_CHAIN, _RULE_EXPRESSIONS, _RULE_USERDATA = 1, 2, 4, 7
 _FAMILIES: Final = {HOST: 1, GUESTS: 7}
@@ -34,14 +35,14 @@ _FAMILIES: Final = {HOST: 1, GUESTS: 7}
 
 def generation() -> int:
     """Return the number that every change of any table increments."""
-    (reply,) = _query(_GET_GENERATION, 0, 0, b"")
-    return int.from_bytes(dict(attributes(reply))[1])
+    (reply,) = query(_GET_GENERATION, 0, 0, b"")
+    return int.from_bytes(dict(attributes(reply[4:]))[1])
 
 
 def chain_lengths(family: str) -> dict[str, int]:
     """Count the rules in each chain of our table; empty if there is no table."""
     chains = (
-        next(value for kind, value in attributes(rule) if kind == _RULE_CHAIN) for rule in _rules(family)
+        next(value for kind, value in attributes(rule[4:]) if kind == _RULE_CHAIN) for rule in _rules(family)
     )
     return {name.rstrip(b"\0").decode(): count for name, count in Counter(chains).items()}
 
@@ -49,7 +50,7 @@ def chain_lengths(family: str) -> dict[str, int]:
 def counts(family: str, chain: str) -> dict[str, tuple[int, int]]:
     """Sum packets and bytes by the rules' comments."""
     sums: dict[str, tuple[int, int]] = {}
-    for rule in map(dict, map(attributes, _rules(family, chain))):
+    for rule in (dict(attributes(reply[4:])) for reply in _rules(family, chain)):
         userdata = rule.get(_RULE_USERDATA, b"")
         if len(userdata) < 2 or userdata[0] != 0:
             continue
@@ -60,6 +61,33 @@ def counts(family: str, chain: str) -> dict[str, tuple[int, int]]:
                 counter, (packets, size) = dict(attributes(expression[2])), sums.get(key, (0, 0))
                 sums[key] = packets + int.from_bytes(counter[2]), size + int.from_bytes(counter[1])
     return sums
+
+
+def connect() -> socket.socket:
+    kernel = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_NETFILTER)
+    kernel.settimeout(TIMEOUT)
+    return kernel
+
+
+def request(kernel: socket.socket, data: bytes) -> None:
+    """Send a message that has `ACK` set, and raise the error in the answer."""
+    kernel.send(data)
+    list(messages(kernel.recv(BUFFER)))
+
+
+def query(kind: int, flags: int, family: int, body: bytes) -> list[bytes]:
+    """Return the payloads of the replies; each begins with four bytes that hold its family."""
+    replies: list[bytes] = []
+    with connect() as kernel:
+        kernel.send(message(kind, REQUEST | flags, family, body))
+        while flags or not replies:
+            for reply_kind, reply_flags, payload in messages(kernel.recv(BUFFER)):
+                if reply_flags & _DUMP_INTERRUPTED:
+                    raise InterruptedError(errno.EINTR, "the rules keep changing")
+                if reply_kind == _DONE:
+                    return replies
+                replies.append(payload)
+    return replies
 
 
 def attribute(kind: int, value: bytes) -> bytes:
@@ -96,22 +124,7 @@ def _rules(family: str, chain: str | None = None) -> list[bytes]:
         body += attribute(_RULE_CHAIN, f"{chain}\0".encode())
     for _ in range(MAX_DUMPS - 1):
         try:
-            return _query(_GET_RULE, _DUMP, _FAMILIES[family], body)
+            return query(_GET_RULE, DUMP, _FAMILIES[family], body)
         except InterruptedError:
             continue
-    return _query(_GET_RULE, _DUMP, _FAMILIES[family], body)
-
-
-def _query(kind: int, flags: int, family: int, body: bytes) -> list[bytes]:
-    replies: list[bytes] = []
-    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_NETFILTER) as kernel:
-        kernel.settimeout(TIMEOUT)
-        kernel.send(message(kind, REQUEST | flags, family, body))
-        while flags or not replies:
-            for reply_kind, reply_flags, payload in messages(kernel.recv(BUFFER)):
-                if reply_flags & _DUMP_INTERRUPTED:
-                    raise InterruptedError(errno.EINTR, "the rules keep changing")
-                if reply_kind == _DONE:
-                    return replies
-                replies.append(payload[4:])
-    return replies
+    return query(_GET_RULE, DUMP, _FAMILIES[family], body)

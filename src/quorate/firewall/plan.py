@@ -84,6 +84,10 @@ class Plan:
     findings: list[Finding] = field(default_factory=list)
     safe: dict[Path, str] = field(default_factory=dict)
 
+    def changes_host_files(self) -> bool:
+        """Return whether the cluster's or host's text differs from the one that was applied last."""
+        return any(read_text(path) != text for path, text in self.safe.items() if not path.stem.isdecimal())
+
     def remember_safe_texts(self) -> None:
         """Raises OSError."""
         for path, text in self.safe.items():
@@ -175,7 +179,7 @@ class Planner:
         file = self._parse(text, level, cluster)
         plan.findings += _findings(path, file)
         if file.is_safe or file.options.get("enable") == 0:
-            plan.safe[kept] = text
+            plan.safe[kept] = text if option(file, "enable") or level is Level.HOST else ""
             return file
         previous = self._parse(last := read_text(kept), level, cluster)
         if last and previous.is_safe and option(previous, "enable") == 1:
@@ -184,6 +188,7 @@ class Planner:
             )
             return previous
         plan.findings.append(Finding(path, "the faulty lines apply in their strictest meaning"))
+        plan.safe[kept] = text  # never used as a valid version, but a rollback returns to it
         return file
 
     def _parse(self, text: str, level: Level, cluster: FirewallFile | None) -> FirewallFile:

@@ -2,15 +2,24 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final
 
 from quorate.firewall.state import State
 from quorate.node.host import Host
-from quorate.schema.formats import is_ip
+from quorate.schema.formats import is_ip, split_list
 
+SERVER_KEYS: Final = ("server", "portal", "monhost")
 SECONDS: Final = 600
 """Enough for a setup that asks for passwords."""
+
+
+def allow_servers(host: Host, options: Mapping[str, object]) -> None:
+    """Call `allow_server` for the servers in a storage's options."""
+    for key in SERVER_KEYS:
+        for server in split_list(str(options.get(key) or "")):
+            allow_server(host, server)
 
 
 def allow_server(host: Host, server: str) -> None:

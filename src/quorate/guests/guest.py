@@ -41,6 +41,8 @@ class MigrationOptions:
     """KiB/s, 0 for none."""
     free: bool = False
     """The caller may exceed the limits of cluster and storages."""
+    with_connections: bool = True
+    """Copy the firewall's tracked connections of a running VM."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from typing import Final
 
 from quorate.config import cpu_models, ha, storage
+from quorate.config.firewall_model import Level
 from quorate.config.guest import DIRECTORIES, GuestFile, path_of
 from quorate.guests.qemu import cloud_init, tpm
 from quorate.guests.qemu.changes import coming
@@ -15,13 +15,9 @@ from quorate.guests.qemu.drives import UNUSED, drives, nics, volumes
 from quorate.guests.qemu.firmware import firmware_of, missing_file_error
 from quorate.guests.qemu.hardware.context import MAX_COUNT, CommandLineError, NodeFacts
 from quorate.guests.qemu.hardware.machine_type import check_installed, parse_machine
-from quorate.guests.startup import is_true
 from quorate.storage.drivers.table import DRIVERS
-from quorate.takeover.services import is_firewall_enabled, unsupported_bridges
+from quorate.takeover.services import firewall_faults, is_firewall_enabled, unsupported_bridges
 from quorate.takeover.subject import Finding, Subject, blocker, warning
-
-_NIC_FIREWALL: Final = "firewall of net"
-"""Proxmox VE sets it on every new NIC. It only matters where a firewall is enabled."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,7 +94,7 @@ def _hardware(shared: _Shared, vmid: int, name: str, conf: Mapping[str, str]) ->
             if key == "machine" and "q35" in value and value != "q35":
                 rest[key] = "q35"  # its PCIe devices are not at fault
         else:
-            if unused := [entry for entry in unused if not entry.startswith(_NIC_FIREWALL)]:
+            if unused:
                 yield warning(name, f"settings without effect: {', '.join(unused)}")
             if "args" in conf:
                 yield warning(name, "'args' is passed to Debian's QEMU, and was not checked")
@@ -143,8 +139,8 @@ def _network(shared: _Shared, vmid: int, name: str, conf: Mapping[str, str]) -> 
     for number, nic in nics(conf):
         if nic.bridge is not None and nic.bridge in shared.bridges:
             yield blocker(name, f"'net{number}' is on the {shared.bridges[nic.bridge]} '{nic.bridge}'")
-        if is_filtered and is_true(nic.options.get("firewall")):
-            yield blocker(name, f"the firewall would not protect 'net{number}'")
+    if is_filtered:
+        yield from firewall_faults(shared.subject, name, f"firewall/{vmid}.fw", Level.GUEST)
 
 
 def _helpers(subject: Subject, name: str, conf: Mapping[str, str]) -> Iterator[Finding]:

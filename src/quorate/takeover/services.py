@@ -3,16 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import islice
+from typing import Final
 
 from quorate.access.domains import BUILTIN, parse_domains
 from quorate.access.factors import SUPPORTED, FactorError, Factors
 from quorate.config import backup_jobs, node as node_config, replication, storage
-from quorate.config.lines import split_lines, split_mark
+from quorate.config.firewall import parse_firewall
+from quorate.config.firewall_model import CLUSTER_FILE, Level, host_file
+from quorate.config.lines import split_lines
 from quorate.config.sections import Section, SectionFile
 from quorate.node.interfaces import kind_of, parse_interfaces
 from quorate.schema import parse_boolean
 from quorate.storage.drivers.table import DRIVERS
 from quorate.takeover.subject import Finding, Subject, blocker, warning
+
+MAX_FIREWALL_FAULTS: Final = 5
+"""Reported for one file."""
 
 
 def check_services(subject: Subject) -> Iterator[Finding]:
@@ -23,15 +30,15 @@ def check_services(subject: Subject) -> Iterator[Finding]:
 
 def is_firewall_enabled(text: str) -> bool:
     """Return whether a ``.fw`` file of the cluster or a guest sets ``enable`` in its options."""
-    section, enabled = "", False
-    for raw in split_lines(split_mark(text)[1]):
-        line = raw.partition("#")[0].strip().lower()
-        key, _, value = line.partition(":")
-        if line.startswith("["):
-            section = line
-        elif section == "[options]" and key.strip() == "enable":
-            enabled = parse_boolean(value.strip()) is not False  # the cluster's may be a timestamp
-    return enabled
+    return bool(parse_firewall(text, Level.CLUSTER).options.get("enable"))
+
+
+def firewall_faults(subject: Subject, name: str, path: str, level: Level) -> Iterator[Finding]:
+    """Yield the faulty lines that Proxmox VE ignores, and that would block traffic here."""
+    cluster = parse_firewall(subject.read(CLUSTER_FILE), Level.CLUSTER)
+    file = cluster if level is Level.CLUSTER else parse_firewall(subject.read(path), level, cluster)
+    for problem in islice((problem for problem in file.problems if problem.widens), MAX_FIREWALL_FAULTS):
+        yield blocker(name, f"line {problem.line} of {path} is faulty and may block traffic: {problem.cause}")
 
 
 def unsupported_bridges(subject: Subject) -> dict[str, str]:
@@ -78,8 +85,12 @@ def _replication(subject: Subject) -> Iterator[Finding]:
 
 
 def _network(subject: Subject) -> Iterator[Finding]:
-    if is_firewall_enabled(subject.read("firewall/cluster.fw")):
-        yield blocker("firewall", "it is enabled, but no rule would be enforced on this node")
+    if is_firewall_enabled(subject.read(CLUSTER_FILE)):
+        yield warning(
+            "firewall", "it needs the package 'nftables'; reboot afterwards to remove the old rules"
+        )
+        yield from firewall_faults(subject, "firewall", CLUSTER_FILE, Level.CLUSTER)
+        yield from firewall_faults(subject, "firewall", host_file(subject.node), Level.HOST)
     for name, kind in unsupported_bridges(subject).items():
         yield blocker(f"{kind} {name}", "only Linux bridges are supported")
 

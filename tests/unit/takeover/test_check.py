@@ -121,8 +121,11 @@ def test_host_that_would_work_has_no_findings(check, files):
         ({"vzdump.cron": "\n0 2 * * 6 root vzdump 100 --quiet 1\n"}, "vzdump.cron, line 2"),
         ({"replication.cfg": "local: 100-0\n\ttarget n2\n"}, "replication job 100-0"),
         ({"replication.cfg": "local: 102-0\n\ttarget n1\n"}, "replication job 102-0"),
-        ({"firewall/cluster.fw": "\ufeff[options]\r\nEnable: 1 # on\r\n"}, "no rule would be enforced"),
-        ({"firewall/cluster.fw": ENABLED, "firewall/100.fw": ENABLED}, "would not protect 'net0'"),
+        ({"firewall/cluster.fw": "\ufeff[options]\r\nEnable: 1 # on\r\n[rules]\r\nIN DORP"}, "line 4"),
+        (
+            {"firewall/cluster.fw": ENABLED, "firewall/100.fw": f"{ENABLED}[RULES]\nIN DROP -x"},
+            "100.fw is faulty",
+        ),
         (
             {"/etc/network/interfaces": "iface vmbr0 inet manual\n\tovs_type OVSBridge\n"},
             "'net0' is on the Open vSwitch bridge 'vmbr0'",

@@ -20,6 +20,7 @@ from quorate.config.storage_changes import (
     change_storage,
     remove_storage,
 )
+from quorate.firewall.temporary import allow_servers
 from quorate.guests.local import guests_on_storage
 from quorate.node.files import digest_of
 from quorate.node.host import Host
@@ -57,6 +58,7 @@ def _add(
     with _refusing("create storage failed"), cfs.lock(file_lock_id(FILE), hold=ADD_SECONDS) as held:
         secrets, before = _take_secrets(type, options), _text(cfs)
         text = add_storage(before, storage, type, _named(options))
+        allow_servers(host, options)
         with setup.adding(host, storage, parse_storages(text)[storage], secrets) as further:
             text = add_storage(before, storage, type, {**further, **_named(options)})
             held.remaining()

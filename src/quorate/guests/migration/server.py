@@ -17,6 +17,7 @@ from types import FrameType
 from typing import Any, Final
 
 from quorate.guests.migration.agent import Agent
+from quorate.guests.migration.connections import receive_connections
 from quorate.guests.migration.edges import failing
 from quorate.guests.migration.hardware import offered_hardware
 from quorate.guests.migration.incoming import Incoming
@@ -128,6 +129,7 @@ class _VmAgent(Agent):
             "start": self.start,
             "sizes": self._node.volume_sizes,
             "flush": self._node.flush,
+            "connections": lambda entries: receive_connections(self._vmid, entries),
         }
 
     def processor(self, model: str, flags: list[str]) -> dict[str, list[str]]:

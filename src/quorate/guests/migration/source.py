@@ -6,6 +6,7 @@ from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from typing import Any
 
+from quorate.guests.migration.connections import is_filtered, send_connections
 from quorate.guests.migration.copy import copy_disk
 from quorate.guests.migration.disks import Plan, entries_of, rename_volumes, restore_entries, target_of
 from quorate.guests.migration.edges import KeptMonitor, failing, nbd_socket, release_volumes, remove_sockets
@@ -62,6 +63,8 @@ class Way:
     """The guest's model, where the real processor matters: with KVM."""
     hardware: Hardware | None = None
     """Of a running guest."""
+    with_connections: bool = True
+    """Copy the firewall's tracked connections."""
 
 
 class Journey(OutgoingMigration):
@@ -144,6 +147,7 @@ class Here(SourceNode):
         journey, uri = self._journey, journey_uri(self._journey)
         journey.say(f"starting online/live migration on {uri}")
         self._expect_move()  # now: the guest would wait for it later
+        has_connections = journey.way.with_connections and is_filtered(self._host, self._vmid)
         with failing():
             send_memory(
                 self._qmp,
@@ -157,6 +161,8 @@ class Here(SourceNode):
                 clock=self._host.clock,
             )
         journey.arrived = self._host.clock.monotonic()
+        if has_connections and journey.tunnel is not None:
+            send_connections(self._host, self._vmid, journey.tunnel, journey.say)
 
     def cancel(self) -> None:
         if self._is_running():

@@ -171,6 +171,7 @@ def _prepare(host: Host, vmid: int, wishes: Wishes, say: Callable[[str], None]) 
         plan=plan,
         volumes=volumes,
         mapping=dict(wishes.mapping),
+        with_connections=wishes.with_connections,
         limits=limits(conf, allowed_speed(wishes.bwlimit, [], usual.speeds, free=wishes.free)),
         copy_speed=1024
         * allowed_speed(wishes.bwlimit, _speeds(plan, situation, wishes), usual.speeds, free=wishes.free),

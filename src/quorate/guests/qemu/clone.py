@@ -11,7 +11,9 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
+from quorate.config.firewall_model import guest_file
 from quorate.config.guest import GuestFile, path_of
+from quorate.firewall.files import copy_guest_rules
 from quorate.guests.bandwidth import Limit, copy_speed
 from quorate.guests.power import GuestError
 from quorate.guests.qemu import cloud_drive, firmware, tpm
@@ -109,11 +111,13 @@ def clone(host: Host, vmid: int, new: int, wanted: Copy) -> None:
                     values |= _copied(host, vmid, new, conf, copied, wanted, made)
                 values |= _cloud_drives(host, new, conf, wanted, made)
                 file = _file(host, conf, values, wanted)
+                copy_guest_rules(host.cfs, vmid, new)
                 write_config(host, new, file)
                 if wanted.node not in (None, host.node):
                     _hand_over(host, new, values, str(wanted.node))
             except BaseException:
                 free_volumes(host, made)
+                host.cfs.remove(guest_file(new))
                 host.cfs.remove(path_of(host.node, "qemu", new))
                 raise
 

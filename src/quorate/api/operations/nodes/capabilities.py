@@ -60,7 +60,7 @@ def _machines(ctx: Context, node: str, arch: str | None = None) -> list[dict[str
 
 
 def _migration(ctx: Context, node: str) -> dict[str, bool]:
-    return {"has-dbus-vmstate": False}
+    return {"has-dbus-vmstate": True}
 
 
 OPERATIONS: Final = [
@@ -130,7 +130,7 @@ OPERATIONS: Final = [
         returns=Object(
             properties={
                 "has-dbus-vmstate": Boolean(
-                    description="Whether the firewall's connection state moves with a VM. It does not."
+                    description="Whether the firewall's connection state moves with a VM."
                 )
             }
         ),

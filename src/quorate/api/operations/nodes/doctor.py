@@ -17,6 +17,7 @@ from quorate.schema import Array, Check, Context, Object, Operation, String
 def _doctor(ctx: Context, node: str) -> dict[str, object]:
     from quorate.base.findings import Severity
     from quorate.doctor.ceph import CEPH_SECONDS, diagnose
+    from quorate.doctor.firewall import check_firewall
     from quorate.doctor.gather import LOCAL_SECONDS, gather
     from quorate.doctor.look import Look
     from quorate.doctor.lvm import check_lvm
@@ -42,6 +43,7 @@ def _doctor(ctx: Context, node: str) -> dict[str, object]:
         "the VMs' requirements": Look(partial(review_requirements, host)),
         "the VMs' layouts": Look(partial(review_layouts, host)),
         "the VMs' disk filters": Look(partial(check_filters, host)),
+        "the firewall": Look(partial(check_firewall, host)),
         "passed-through devices": Look(partial(check_passthrough, host)),
     }
     mismatches = Look(partial(device_mismatches, host))

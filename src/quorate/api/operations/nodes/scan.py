@@ -6,6 +6,8 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 from quorate.api.operations.nodes.nodes import NODE
+from quorate.firewall.temporary import allow_servers
+from quorate.node.host import Host
 from quorate.schema import ApiError, Array, Check, Context, Object, Operation, Parameters, String
 from quorate.storage import scan
 from quorate.storage.disks import lvm, zfs
@@ -23,6 +25,7 @@ def _operation(
     fields: Mapping[str, str],
 ) -> Operation:
     def handler(ctx: Context, node: str, **values: Any) -> Sequence[Mapping[str, object]]:
+        allow_servers(Host(settings=ctx.settings, node=ctx.node), values)
         try:
             return find(**values)
         except StorageError as err:

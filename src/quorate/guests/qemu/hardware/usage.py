@@ -18,7 +18,7 @@ _USED_ELSEWHERE: Final = re.compile(
     r"|cicustom|cipassword|citype|ciupgrade|ciuser|ipconfig\d+|nameserver|searchdomain|sshkeys"
     rf"|({_DRIVE}|efidisk0|tpmstate0)\.(file|size|format|backup|replicate|shared)"
     r"|efidisk0\.(efitype|pre-enrolled-keys|ms-cert)|tpmstate0\.version"
-    r"|net\d+\.(tag|trunks|link_down|rate)"
+    r"|net\d+\.(firewall|tag|trunks|link_down|rate)"
     r"|agent\.(fstrim_cloned_disks|freeze-fs|freeze-fs-on-backup|guest-fsfreeze)"
 )
 """Keys, and ``KEY.SUBKEY``, whose effect is not on QEMU's command line."""

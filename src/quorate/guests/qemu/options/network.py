@@ -21,7 +21,7 @@ _NIC: Final = OptionString(
         ),
         "tag": count("VLAN.", maximum=4094),
         "trunks": text("Tagged VLANs to pass, separated by semicolons.", RANGES),
-        "firewall": switch("Without effect: there is no firewall."),
+        "firewall": switch("Apply the VM's firewall rules to this NIC."),
         "link_down": switch("Show the cable as unplugged."),
         "mtu": count("MTU of a virtio NIC; 1: that of the bridge.", maximum=65520),
         "queues": count("Number of queues of a virtio NIC.", minimum=0, maximum=64),

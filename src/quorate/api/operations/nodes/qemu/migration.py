@@ -154,7 +154,7 @@ def _migrate(
     with_local_disks: bool = False,
     targetstorage: str | None = None,
     bwlimit: int | None = None,
-    with_conntrack_state: bool = False,
+    with_conntrack_state: bool = True,
 ) -> str:
     host = host_of(ctx)
     if target == ctx.node:
@@ -180,6 +180,7 @@ def _migrate(
         with_local_disks=with_local_disks,
         mapping=mapping,
         force=force,
+        with_connections=with_conntrack_state,
         bwlimit=bwlimit,
         free=caller.may("/storage", "Datastore.Allocate") or caller.may("/", "Sys.Modify"),
     )
@@ -344,7 +345,7 @@ OPERATIONS: Final = [
             ),
             "bwlimit": Integer(description="Limit in KiB/s.", minimum=0, optional=True),
             "with-conntrack-state": Boolean(
-                description="Ignored: this version has no firewall for guests that tracks connections.",
+                description="Copy the firewall's tracked connections of the VM; done unless it is 0.",
                 optional=True,
             ),
         },

@@ -1,0 +1,38 @@
+"""Diagnoses this node's firewall: faulty files, a rollback, and rules that are not loaded."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from quorate.config.firewall_model import CLUSTER_FILE
+from quorate.doctor.troubles import Kind, Trouble
+from quorate.firewall.state import State
+from quorate.node.host import Host
+
+MAX_LINES: Final = 10
+CATCH_UP_SECONDS: Final = 1.5
+"""The daemon may be about to load a change."""
+
+
+def check_firewall(host: Host) -> list[Trouble]:
+    """Return nothing if the firewall is disabled. Raises CfsError, FirewallError, CommandError."""
+    if not host.cfs.exists(CLUSTER_FILE) and not State(host.settings).loaded.exists():
+        return []
+    from quorate.firewall.report import status
+
+    state = status(host)
+    if state.is_pending and state.is_running and not state.error:
+        host.clock.sleep(CATCH_UP_SECONDS)
+        state = status(host)
+    troubles = []
+    errors = [str(finding) for finding in state.plan.findings if finding.is_error]
+    if errors and state.plan.is_enabled:
+        troubles.append(
+            Trouble(Kind.FIREWALL_FAULTY, "\n".join(errors[:MAX_LINES]), ("pve-firewall status",))
+        )
+    if not state.is_running and (state.plan.is_enabled or state.is_pending):
+        troubles.append(Trouble(Kind.FIREWALL_NOT_LOADED, "its daemon is stopped", ("pve-firewall start",)))
+    elif state.is_pending:
+        cause = state.error or "the loaded rules differ from the files"
+        troubles.append(Trouble(Kind.FIREWALL_NOT_LOADED, cause, ("journalctl -b -u pve-firewall",)))
+    return troubles

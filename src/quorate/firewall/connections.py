@@ -1,0 +1,71 @@
+"""Copies a guest's tracked connections to another node, so that they survive a live migration.
+
+The guest's chains mark each connection with its VMID. An entry travels as its netlink attributes, in Base64.
+"""
+
+from __future__ import annotations
+
+import base64
+import struct
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Final
+
+from quorate.firewall import netlink
+
+MAX_CONNECTIONS: Final = 20_000
+"""The guest is paused while they are copied, some tens of microseconds for each."""
+
+_NEW, _GET, _DELETE = 1 << 8, 1 << 8 | 1, 1 << 8 | 2
+_CREATE: Final = 0x400
+_ORIGINAL, _REPLY, _STATUS, _PROTOCOL_INFO, _TIMEOUT, _MARK, _MARK_MASK = 1, 2, 3, 4, 7, 8, 21
+_NESTED: Final = 0x8000
+_SEEN_REPLY, _ASSURED, _CONFIRMED, _NAT = 2, 4, 8, 0x30
+_TCP, _TCP_STATE, _TCP_FLAGS = 1, 1, (4, 5)
+_BE_LIBERAL: Final = bytes([8, 8])
+"""Flags and mask. The kernel does not export TCP's windows, so the target must not check them."""
+
+
+def export_connections(vmid: int) -> list[str]:
+    """Return a guest's connections, the confirmed ones first. Raises OSError."""
+    body = netlink.attribute(_MARK, vmid.to_bytes(4)) + netlink.attribute(_MARK_MASK, b"\xff" * 4)
+    entries = []
+    for reply in netlink.query(_GET, netlink.DUMP, 0, body):
+        fields = dict(netlink.attributes(reply[4:]))
+        status = int.from_bytes(fields[_STATUS])
+        if not status & _NAT:  # translated by this node, where they stay
+            entries.append((not status & _ASSURED, base64.b64encode(reply).decode()))
+    return [entry for _, entry in sorted(entries, key=lambda pair: pair[0])]
+
+
+def import_connections(vmid: int, entries: Iterable[str]) -> int:
+    """Create the entries, replacing stale ones; return how many the kernel took. Raises OSError."""
+    created = 0
+    with netlink.connect() as kernel:
+        for entry in entries:
+            raw = base64.b64decode(entry)
+            family, fields = raw[0], dict(netlink.attributes(raw[4:]))
+            original = netlink.attribute(_NESTED | _ORIGINAL, fields[_ORIGINAL])
+            with suppress(FileNotFoundError):
+                netlink.request(
+                    kernel, netlink.message(_DELETE, netlink.REQUEST | netlink.ACK, family, original)
+                )
+            body = original + _remainder(vmid, fields)
+            with suppress(FileExistsError):  # a packet has just created it
+                netlink.request(
+                    kernel, netlink.message(_NEW, netlink.REQUEST | netlink.ACK | _CREATE, family, body)
+                )
+                created += 1
+    return created
+
+
+def _remainder(vmid: int, fields: dict[int, bytes]) -> bytes:
+    status = int.from_bytes(fields[_STATUS]) & (_SEEN_REPLY | _ASSURED) | _CONFIRMED
+    body = netlink.attribute(_NESTED | _REPLY, fields[_REPLY]) + netlink.attribute(_TIMEOUT, fields[_TIMEOUT])
+    body += netlink.attribute(_STATUS, struct.pack("!I", status)) + netlink.attribute(_MARK, vmid.to_bytes(4))
+    info = dict(netlink.attributes(fields.get(_PROTOCOL_INFO, b"")))
+    if _TCP in info:
+        tcp = netlink.attribute(_TCP_STATE, dict(netlink.attributes(info[_TCP]))[_TCP_STATE])
+        tcp += b"".join(netlink.attribute(kind, _BE_LIBERAL) for kind in _TCP_FLAGS)
+        body += netlink.attribute(_NESTED | _PROTOCOL_INFO, netlink.attribute(_NESTED | _TCP, tcp))
+    return body
