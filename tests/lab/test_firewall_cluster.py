@@ -40,7 +40,8 @@ def close(*nodes):
 
 @pytest.mark.long
 @pytest.mark.timeout(1500)
-def test_closed_cluster_joins_migrates_and_boots_without_quorum(laboratories):
+def test_closed_cluster_joins_migrates_and_boots_without_quorum(laboratories, allow_warnings):
+    allow_warnings(r"pve-firewall.*rolling back")  # Corosync restarts right after a change
     with laboratories.cluster(nodes=3, links=2, members=2, cluster_links=2, token=None) as lab:
         n1, n2, n3 = lab.nodes
         assert (probe(n1, n2), sh(n1, "nft list tables")) == ("ACCEPT", "")
@@ -65,20 +66,20 @@ def test_closed_cluster_joins_migrates_and_boots_without_quorum(laboratories):
         wait_for(lambda: "l4proto udp counter" in sh(n3, "nft list ruleset"), timeout=60, what="the rule")
         sh(n3, "conntrack --flush; systemctl restart corosync")
         wait_quorate(lab.nodes)
-        assert (
-            sh(n3, "corosync-cfgtool -s").count(" connected")
-            + sh(n3, "corosync-cfgtool -s").count("\tconnected")
-            == 4
-        )
+        links = lambda: sh(n3, "corosync-cfgtool -s").split().count("connected")  # noqa: E731
+        wait_for(lambda: links() == 4, timeout=60, what="both links to both peers")
 
         n1.power_cut()
         n2.power_cut()
-        sh(
-            n3,
-            "systemctl mask pve-cluster pve-firewall pvedaemon pveproxy pvestatd pvescheduler pve-ha-lrm pve-ha-crm pve-guests",
-        )
+        sh(n3, "systemctl disable pve-firewall; systemctl mask pve-firewall")
         n3.reboot()
         assert "l4proto udp counter" in sh(n3, "nft list ruleset")
+        sh(n3, "systemctl unmask pve-firewall; pve-firewall start")
+        wait_for(lambda: is_loaded(n3), timeout=120, what="the daemon to take over without quorum")
+        sh(n3, "pve-firewall restart")
+        assert "removed the" not in n3.journal()
+        sh(n3, "systemctl stop pve-firewall")
+        assert not has_table(n3)
 
 
 @pytest.mark.long

@@ -201,3 +201,50 @@ def test_ansible_modules(host, tmp_path):
     changes = [name for name in MODULES if not name.endswith("_info")]
     assert [name for name in changes if not first[name]["changed"]] == []
     assert [name for name, result in results().items() if result["changed"]] == []
+
+
+@pytest.mark.long
+def test_ansible_firewall_module(host, tmp_path):
+    login = {"api_host": "127.0.0.1", "api_port": host.port, "validate_certs": False}
+    login |= {"api_user": "admin@pve", "api_password": ADMIN_PASSWORD}
+    rules = [
+        {"type": "in", "action": "ACCEPT", "source": "+admins", "macro": "SSH", "pos": 0, "enable": True},
+        {
+            "type": "out",
+            "action": "DROP",
+            "proto": "tcp",
+            "dport": "25",
+            "log": "info",
+            "pos": 1,
+            "enable": True,
+        },
+    ]
+    admins = {"name": "admins", "comment": "ours", "cidrs": [{"cidr": "198.51.100.0/24", "comment": "VPN"}]}
+    vm = {"level": "vm", "vmid": 100}
+    steps = [
+        {"aliases": [{"name": "office", "cidr": "192.0.2.0/24"}]},
+        {"ip_sets": [admins]},
+        {"group_conf": True, "group": "web"},
+        {"level": "group", "group": "web", "rules": rules},
+        {**vm, "rules": rules},
+        {**vm, "rules": rules},
+        {"level": "node", "node": NODE, "rules": rules},
+        {"level": "node", "node": NODE, "state": "absent", "pos": 1},
+    ]
+    tasks = [
+        {"community.proxmox.proxmox_firewall": {**login, **step}, "register": f"step{number}"}
+        for number, step in enumerate(steps)
+    ]
+    tasks.append({"community.proxmox.proxmox_firewall_info": {**login, **vm}, "register": "info"})
+    changed = [f"step{number}.changed == {number != 5}" for number in range(len(steps))]
+    tasks.append(
+        {
+            "assert": {
+                "that": [*changed, "info.firewall_rules | map(attribute='type') | list == ['in', 'out']"]
+            }
+        }
+    )
+    play = {"hosts": "localhost", "connection": "local", "gather_facts": False, "tasks": tasks}
+    book = tmp_path / "play.json"
+    book.write_text(json.dumps([{**play, "vars": {"ansible_python_interpreter": sys.executable}}]))
+    _ansible(host, "ansible-playbook", "-i", "localhost,", str(book))

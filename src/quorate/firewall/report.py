@@ -111,13 +111,13 @@ def hit_counts(
     }
 
 
-def ask(host: Host, question: Question) -> Answer:
-    """Simulate a packet under the current files. Raises SimulationError, CfsError."""
+def ask(host: Host, question: Question, plan: Plan | None = None) -> Answer:
+    """Simulate a packet under a plan, or the current files. Raises SimulationError, CfsError."""
     if question.sender == question.receiver:
         raise SimulationError("'from' and 'to' must differ")
     sender, receiver = _zone(host, question.sender), _zone(host, question.receiver)
     ports = [zone.port for zone in (sender, receiver) if zone.port is not None]
-    plan = Planner(host).plan(Texts.read(host, ports), environment.collect(host))
+    plan = plan or Planner(host).plan(Texts.read(host, ports), environment.collect(host))
     try:
         protocol = parse_protocol(question.protocol)
         is_ipv6 = ":" in f"{question.source}{question.dest}" or protocol == ICMPV6
@@ -176,7 +176,7 @@ def _zone(host: Host, name: str) -> Zone:
 
 def _outside(host: Host, other: Zone, address: str) -> Zone:
     """A guest's peer is on its bridge; the node's is where the route leads."""
-    interface = other.interface or route_to(host, address).get("dev", "lo")
+    interface = other.interface if other.port else route_to(host, address).get("dev", "lo")
     return Zone(interface="vmbr0" if interface == "lo" else interface)
 
 
