@@ -30,6 +30,7 @@ LONG = {"cold-start.md", "doctor.md", "lost-quorum.md"}
 RUN_ELSEWHERE = {
     "ceph.md",
     "lvm.md",
+    "replication.md",
     "watchdog.md",
 }
 """Pages that their subsystem's test runs, in a lab that it needs anyway."""
