@@ -216,3 +216,7 @@ def _run(host: Host, params: Params) -> None:
 
 def _time(moment: int) -> str:
     return time.strftime("%Y-%m-%d_%H:%M:%S", time.localtime(moment)) if moment else "-"
+
+
+if __name__ == "__main__":
+    entry()

@@ -70,7 +70,7 @@ class Receiver:
             self._volumes.free(volume)
         for volume in found:
             self._delete_snapshots(volume, stale_snapshots(job, snapshots[volume], last_sync), "stale")
-            if last_sync == KEEP_ALL and not before.is_torn:
+            if last_sync == KEEP_ALL and snapshots[volume] and not before.is_torn:
                 self._keep_unreplicated(job, volume, now)
         if not wanted:
             self._markers.write(None)

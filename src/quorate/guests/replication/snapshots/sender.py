@@ -29,8 +29,10 @@ class Request:
     parent: str | None = None
     """The guest snapshot that the guest's current state is based on."""
     guest_snapshots: Collection[str] = ()
-    other_replicas: Collection[tuple[str, int]] = ()
-    """Job and time of the guest's other replicas."""
+    recorded: Collection[str] = ()
+    """The volumes that the record of this job's replica lists."""
+    has_unsynced_sibling: bool = False
+    """Another job of the guest has not succeeded on this node yet, as after a failover."""
 
 
 class Link(Protocol):
@@ -102,8 +104,10 @@ class _Run:
             )
             if there is None or bases[volume] is not None:
                 continue
-            # The replica of a volume that was deleted, and whose name a new one has taken
-            is_replaced = self._previous in there and self._previous not in local
+            # Known to be only a replica: of a volume whose name was reused, or from before two failovers
+            is_replaced = self._previous not in local and (
+                self._previous in there or (volume in request.recorded and bool(of_job(request.job, there)))
+            )
             (replaced if is_replaced else unrelated).append(volume)
         if unrelated:
             raise ReplicationError(
@@ -114,7 +118,7 @@ class _Run:
         missing = [volume for volume, base in bases.items() if base is None]
         self._link.withdraw(missing)
         for volume in replaced:
-            self._log(f"'{volume}' was replaced by a new volume: deleting the replica of the old one")
+            self._log(f"the replica of '{volume}' has no common base with it any more: replacing it")
             self._link.delete(volume, None)
             del remote[volume]
         for volume in missing:  # left by full copies that failed
@@ -173,13 +177,9 @@ class _Run:
             base = name
 
     def _delete(self, volume: str, names: Sequence[str], kind: str) -> None:
-        """Keep what may be the only base for another replica, whose job has not run since a failover."""
-        present = self._local.snapshots(volume) if names else {}
-        needed_until = max(
-            (time for job, time in self._request.other_replicas if snapshot_name(job, time) not in present),
-            default=-1,
-        )
+        """Snapshots from before a failover stay while they may be the only base for another job."""
+        request = self._request
         for name in names:
-            if time_of(name) > needed_until:
+            if not request.has_unsynced_sibling or 0 < request.last_sync <= time_of(name):
                 self._log(f"delete {kind} replication snapshot '{name}' on {volume}")
                 self._local.delete_snapshot(volume, name)

@@ -14,13 +14,13 @@ from quorate.config.guest import PENDING
 from quorate.guests.guest import Guest
 from quorate.guests.power import GuestError
 from quorate.guests.replication.errors import BusyError, ReplicationError
-from quorate.guests.replication.jobs import find_job
+from quorate.guests.replication.jobs import find_job, jobs_of
 from quorate.guests.replication.method import Peer, Run
 from quorate.guests.replication.replicas import forget_replica, replicas_of
 from quorate.guests.replication.snapshots import sender
 from quorate.guests.replication.snapshots.local_volumes import LocalVolumes
 from quorate.guests.replication.snapshots.model import DELETE_ALL, Snapshot, Snapshots, of_job
-from quorate.guests.replication.state import update_state
+from quorate.guests.replication.state import States, update_state
 from quorate.guests.replication.volumes import select_volumes
 from quorate.guests.volume_stream import Meter, StreamError, pipe
 from quorate.node.host import Host
@@ -48,6 +48,7 @@ class SnapshotMethod:
         self._delete_snapshots(
             run.job, [each for each in self._volumes.existing(excluded) if each in excluded]
         )
+        replicas, states = replicas_of(host.cfs, run.vmid), States(host.settings)
         request = sender.Request(
             job=run.job,
             volumes=run.volumes,
@@ -55,9 +56,10 @@ class SnapshotMethod:
             last_sync=run.last_sync,
             parent=file.current.values.get("parent"),
             guest_snapshots=[name for name in file if name not in PENDING.values()],
-            other_replicas=[
-                (each.job, each.time) for each in replicas_of(host.cfs, run.vmid) if each.job != run.job
-            ],
+            recorded=next((each.volumes for each in replicas if each.job == run.job), ()),
+            has_unsynced_sibling=any(
+                job.id != run.job and not states.of(job).last_sync for job in jobs_of(host.cfs, run.vmid)
+            ),
         )
         link = _Link(host, self._guest, run, self._volumes, request.parent)
         sender.replicate(request, self._volumes, link, run.log)

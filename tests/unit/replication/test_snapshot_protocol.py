@@ -1,0 +1,212 @@
+"""The snapshot method leaves one complete state on the target, at whichever step a node or the link fails."""
+
+from copy import deepcopy
+from functools import partial
+from itertools import count
+from random import Random
+
+import pytest
+
+from quorate.guests.replication.errors import ReplicationError
+from quorate.guests.replication.snapshots.receiver import Receiver
+from tests.unit.replication.snapshot_world import Died, Volume, World
+
+both_storages = pytest.mark.parametrize("linear", [True, False], ids=["zfs", "btrfs"])
+FAULTS = (Died, ReplicationError)
+
+
+def first_copy(world):
+    world.take_snapshot("s")
+
+
+def increment(world):
+    world.run()
+    world.write()
+
+
+def guest_snapshots(world):
+    world.take_snapshot("old")
+    increment(world)
+    world.delete_snapshot("old")
+    world.take_snapshot("new")
+
+
+def rollback(world):
+    world.take_snapshot("s")
+    world.write()
+    increment(world)
+    world.roll_back("s")
+
+
+def new_disk(world):
+    increment(world)
+    world.disks.insert(0, "v0")
+    world.source.volumes["v0"] = Volume(0)
+
+
+def removed_disk(world):
+    increment(world)
+    del world.source.volumes[world.disks.pop()]
+
+
+def reused_name(world):
+    increment(world)
+    world.source.volumes["v2"] = Volume(0)
+
+
+def reversed_job(world):
+    increment(world)
+    world.fail_over()
+    world.recover()
+
+
+def lost_state(world):
+    increment(world)
+    world.jobs["100-0"].last_sync = 0
+
+
+SCENARIOS = (
+    first_copy,
+    increment,
+    guest_snapshots,
+    rollback,
+    new_disk,
+    removed_disk,
+    reused_name,
+    reversed_job,
+    lost_state,
+)
+
+
+def check_failover(world, job="100-0"):
+    """Fail over in a copy of the world, with a power cut at each step of the recovery, and replicate back."""
+    if not world.can_fail_over(job):
+        return
+    for step in count():
+        copy = deepcopy(world)
+        copy.fail_over(job)
+        was_cut = copy.attempt(copy.recover, Died, step)
+        copy.recover()
+        assert len(copy.moments(copy.owner)) == 1, world.log
+        if not was_cut:
+            break
+    copy.write()
+    copy.run(job)
+    assert copy.moments(world.owner) == copy.moments(copy.owner)
+
+
+@both_storages
+@pytest.mark.parametrize("scenario", SCENARIOS)
+def test_replica_is_one_state_and_the_next_run_succeeds_after_a_fault_at_any_step(scenario, linear):
+    start = World(linear=linear)
+    scenario(start)
+    start.write()
+    for fault in FAULTS:
+        for step in count():
+            world = deepcopy(start)
+            was_hit = world.attempt(world.run, fault, step)
+            if scenario is not reused_name or world.jobs["100-0"].recorded != start.jobs["100-0"].recorded:
+                check_failover(world)
+            world.write()
+            world.run()
+            target = world.nodes[world.jobs["100-0"].target]
+            assert world.moments(world.jobs["100-0"].target) == world.moments(world.owner)
+            assert (sorted(target.volumes), target.marker) == (world.disks, None)
+            for node in (world.source, target):
+                for volume in node.volumes.values():
+                    names = [name for name in volume.snapshots if not name.startswith("__lost_")]
+                    assert names[:-1] == [name for name in world.guest_snapshots if name in names]
+            if scenario not in (first_copy, new_disk, reused_name):
+                assert world.full_copies == start.full_copies
+            if not was_hit:
+                assert step > 8
+                break
+
+
+@both_storages
+def test_without_the_recovery_a_fault_leaves_the_disks_at_different_states(linear, monkeypatch):
+    monkeypatch.setattr(Receiver, "recover", lambda *_: None)
+    with pytest.raises(AssertionError):
+        test_replica_is_one_state_and_the_next_run_succeeds_after_a_fault_at_any_step(increment, linear)
+
+
+def random_walk(seed, linear, *, waits_for_all_jobs):
+    """Three nodes: runs with faults, and failovers onto any recorded replica."""
+    random, world = Random(seed), World(linear=linear, nodes="abc")
+    for job in world.jobs:
+        world.run(job)
+    for _ in range(30):
+        job = random.choice(list(world.jobs))
+        recorded, is_settled = world.jobs[job].recorded, all(each.last_sync for each in world.jobs.values())
+        world.write()
+        if random.random() < 0.2 and world.can_fail_over(job) and (is_settled or not waits_for_all_jobs):
+            world.fail_over(job)
+            world.recover()
+            assert len(world.moments(world.owner)) == 1, seed
+            continue
+        try:
+            world.attempt(partial(world.run, job), random.choice(FAULTS), random.randrange(40))
+        except ReplicationError:  # a former source, which may have newer data, is left to the administrator
+            if waits_for_all_jobs or recorded is not None:
+                raise
+    return world
+
+
+@both_storages
+@pytest.mark.parametrize("seeds", [range(25), pytest.param(range(25, 1000), marks=pytest.mark.long)])
+def test_three_nodes_survive_random_faults_and_failovers(seeds, linear):
+    for seed in seeds:
+        random_walk(seed, linear, waits_for_all_jobs=False)
+        assert random_walk(seed, linear, waits_for_all_jobs=True).full_copies == 4, seed
+
+
+def test_btrfs_keeps_the_writes_that_a_failover_lost():
+    world = World(linear=False)
+    increment(world)
+    (lost,) = world.moments("a")
+    world.fail_over()
+    for _ in range(3):
+        world.write()
+        world.run()
+    for volume in world.nodes["a"].volumes.values():
+        assert [moment for name, (_, moment) in volume.snapshots.items() if "__lost_" in name] == [lost]
+
+
+@both_storages
+def test_volume_that_is_not_the_jobs_replica_is_never_changed(linear):
+    world = World(linear=linear)
+    world.nodes["b"].volumes = {"v2": Volume(7), "other": Volume(8)}
+    for _ in range(2):
+        with pytest.raises(ReplicationError, match=r"^No common base snapshot on volume\(s\) v2\n"):
+            world.run()
+    world.nodes["b"].receiver.prepare("100-0", [], ["v2", "other"], last_sync=1, now=1)
+    assert world.nodes["b"].volumes == {"v2": Volume(7), "other": Volume(8)}
+
+
+@both_storages
+def test_former_source_keeps_a_detached_disk_that_has_unreplicated_data(linear):
+    world = World(linear=linear)
+    increment(world)
+    before = deepcopy(world.source.volumes["v2"])
+    world.fail_over()
+    world.disks.remove("v2")
+    world.run()
+    world.run()
+    assert world.nodes["a"].volumes["v2"] == before
+
+
+@both_storages
+def test_start_is_refused_while_a_new_disk_has_no_state_in_common_with_the_others(linear):
+    world = World(linear=linear)
+    new_disk(world)
+    for step in count():
+        copy = deepcopy(world)
+        copy.attempt(copy.run, Died, step)
+        if "v0" in copy.nodes["b"].volumes:
+            break
+    copy.fail_over()
+    with pytest.raises(ReplicationError, match="no common state: detach the disk"):
+        copy.recover()
+    copy.disks.remove("v0")
+    copy.recover()
+    assert len(copy.moments("b")) == 1
