@@ -54,6 +54,7 @@ class Command:
     fails: bool = False
     expected: list[str] = field(default_factory=list)
     timeout: float = JOIN_LIMIT
+    settle: float = SETTLE_SECONDS
 
 
 @dataclass(frozen=True, slots=True)
@@ -205,7 +206,7 @@ def _run(lab: Lab, command: Command, where: str) -> str:
     if LOOKS.match(command.line):
         wait_for(
             attempt,
-            timeout=SETTLE_SECONDS,
+            timeout=command.settle,
             slowness=node.slowness,
             what=f"{where}: {command.node}# {command.line} to show {command.expected}",
             seen=lambda: last,

@@ -1,28 +1,47 @@
-"""Runs docs/guide/replication.md: two nodes with a QDevice and only local LVM-thin lose a node."""
+"""Runs docs/guide/replication.md: two nodes with a QDevice and only local storage lose a node."""
 
 import pytest
 
 from lab.checking_guest import check_reports
-from lab.ha import HaCluster, HaVM
-from tests.lab.guide import PAGES, perform_and_count, read_guide
+from lab.ha import FAILOVER_SECONDS, HaCluster, HaVM
+from tests.lab.guide import PAGES, Command, perform_and_count, read_guide
 from tests.lab.support_ha import NODE_FAILURE
 from tests.lab.support_lvm import speed_up
+
+PROVOKED = "corosync-qdevice|space of storage|100-0: got unexpected replication job error"
+
+
+def use_a_directory(guide):
+    """Nodes on the machine's kernel have no LVM."""
+    for step in guide.steps:
+        if isinstance(step, Command) and step.line.startswith("vgcreate"):
+            step.line = "mkdir /srv/thin"
+        elif isinstance(step, Command) and step.line.startswith("pvesm add"):
+            step.line = "pvesm add dir thin --path /srv/thin --content images"
 
 
 @pytest.mark.long
 @pytest.mark.timeout(7200)
-def test_replication_guide(laboratories, tmp_path, allow_warnings, record_property):
-    allow_warnings(
-        f"{NODE_FAILURE}|corosync-qdevice|space of storage|100-0: got unexpected replication job error"
-    )
-    with laboratories.cluster(nodes=3, members=2, kernel="uml", token=None) as lab:
+@pytest.mark.parametrize("kernel", ["uml", "shared"])
+def test_replication_guide(laboratories, kernel, tmp_path, allow_warnings, record_property):
+    allow_warnings(f"{NODE_FAILURE}|{PROVOKED}")
+    guide = read_guide(PAGES / "replication.md")
+    for step in guide.steps:
+        if isinstance(step, Command):
+            step.settle = FAILOVER_SECONDS
+    with laboratories.cluster(nodes=3, members=2, kernel=kernel, token=None) as lab:
         n1, n2, server = lab.nodes
         server.systemctl("stop", "pvestatd", "pveproxy", "pvedaemon", "pvescheduler")
-        vm = HaVM(HaCluster(lab, tmp_path, nodes=[n1, n2], storage=False), 100)
+        cluster = HaCluster(lab, tmp_path, nodes=[n1, n2], storage=False)
+        cluster.kvm = False  # as the page creates the VM
+        vm = HaVM(cluster, 100)
         n1.write_file("/root/guest-arguments", vm.arguments())
-        for node in (n1, n2):
-            speed_up(node)
-        perform_and_count(lab, read_guide(PAGES / "replication.md"), record_property)
+        if kernel == "uml":
+            speed_up(n1)
+            speed_up(n2)
+        else:
+            use_a_directory(guide)
+        perform_and_count(lab, guide, record_property)
 
         vm.wait_for_writes([n2])
         before, after = vm.reports(n1), vm.reports(n2)

@@ -413,6 +413,21 @@ class Kind(Enum):
         "a VM's passed-through device is missing or cannot be used",
         "The VM's next start fails: it never starts without a device that it was given.",
     )
+    REPLICATION_FAILING = (
+        _WARNING,
+        "a replication job fails",
+        "Its replica gets older, and a failover would lose all that the guest has written since.",
+    )
+    REPLICA_OUTDATED = (
+        _WARNING,
+        "a replica is no longer updated",
+        "HA would still recover the guest from it, with the data of that time.",
+    )
+    REPLICATION_ORPHANED = (
+        _WARNING,
+        "a replication job has lost its guest or its target",
+        "It can never run again, and protects nothing.",
+    )
 
     def __init__(self, severity: Severity, title: str, meaning: str) -> None:
         self.severity = severity

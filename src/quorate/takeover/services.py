@@ -8,7 +8,7 @@ from typing import Final
 
 from quorate.access.domains import BUILTIN, parse_domains
 from quorate.access.factors import SUPPORTED, FactorError, Factors
-from quorate.config import backup_jobs, node as node_config, replication, storage
+from quorate.config import backup_jobs, node as node_config, storage
 from quorate.config.firewall import parse_firewall
 from quorate.config.firewall_model import CLUSTER_FILE, Level, host_file
 from quorate.config.lines import split_lines
@@ -24,7 +24,7 @@ MAX_FIREWALL_FAULTS: Final = 5
 
 def check_services(subject: Subject) -> Iterator[Finding]:
     """Yield the findings that concern this node. Raises OSError."""
-    for check in (_storages, _backups, _replication, _network, _logins, _integrations):
+    for check in (_storages, _backups, _network, _logins, _integrations):
         yield from check(subject)
 
 
@@ -74,14 +74,6 @@ def _backups(subject: Subject) -> Iterator[Finding]:
     for section in SectionFile(text):
         if section.type != "vzdump" and _is_enabled(section):
             yield blocker(f"{section.type} job {section.name}", "it would not run on this node")
-
-
-def _replication(subject: Subject) -> Iterator[Finding]:
-    guests = subject.settings.mountpoint / "nodes" / subject.node
-    for name, job in replication.parse_jobs(subject.read(replication.FILE)).items():
-        is_source = any(guests.glob(f"*/{job['guest']}.conf"))
-        if not job.get("disable") and (is_source or job["target"] == subject.node):
-            yield blocker(f"replication job {name}", f"the copy on '{job['target']}' would not be updated")
 
 
 def _network(subject: Subject) -> Iterator[Finding]:

@@ -1,5 +1,6 @@
 """Sizes, loads, blockers and startup order of guests, as read from the cluster file system."""
 
+import json
 from types import SimpleNamespace
 
 import pytest
@@ -112,3 +113,34 @@ def test_startup_order_covers_valid_options_of_local_guests(cluster, facts):
     cluster.found[102] = Guest("n1", "qemu")
     cluster.properties = {100: {"startup": "2,down=30"}, 101: {"startup": "1"}, 102: {"startup": "soon"}}
     assert facts.startup_order() == {"vm:100": StartupOrder(2, 30)}
+
+
+def record(cluster, node, job, *volumes, time=1):
+    values = {"version": 1, "job": job, "time": time, "volumes": volumes}
+    cluster.files[f"nodes/{node}/replicas/{job.partition('-')[0]}"] = json.dumps(values).encode()
+
+
+def test_vm_with_local_disks_is_recovered_only_where_a_replica_has_all_of_them(cluster, facts):
+    first, second = (f"local:100/vm-100-disk-{number}.raw" for number in (0, 1))
+    cloud_init = "local:100/vm-100-cloudinit.qcow2,media=cdrom"
+    cluster.files[VM] = f"scsi0: {first}\nscsi1: {second}\nide2: {cloud_init}\n".encode()
+    cluster.files["replication.cfg"] = b"local: 100-0\n\ttarget n2\n"
+    assert sorted(facts.blockers("vm:100", recovery=True)) == ["n2", "n3"]  # it has not run yet
+
+    record(cluster, "n2", "100-0", first)
+    assert facts.blockers("vm:100", recovery=True)["n2"] == f"its replica lacks {second}"
+
+    record(cluster, "n2", "100-0", first, second)
+    record(cluster, "n3", "100-1", first, second)  # of a job that no longer exists
+    assert sorted(facts.blockers("vm:100", recovery=True)) == ["n3"]
+    assert list(facts.load().replica_ages["vm:100"]) == ["n2"]
+
+    cluster.files["replication.cfg"] += b"\tremove_job full\n"
+    assert sorted(facts.blockers("vm:100", recovery=True)) == ["n2", "n3"]
+
+
+def test_container_with_a_local_volume_is_recovered_onto_its_replica(cluster, facts):
+    cluster.files[CT] = b"rootfs: local:101/vm-101-disk-0.raw\n"
+    cluster.files["replication.cfg"] = b"local: 101-0\n\ttarget n3\n"
+    record(cluster, "n3", "101-0", "local:101/vm-101-disk-0.raw")
+    assert sorted(facts.blockers("ct:101", recovery=True)) == ["n1"]

@@ -319,3 +319,22 @@ def test_ok_to_stop_without_pmxcfs_mentions_ha_only_if_the_node_uses_it(monkeypa
     host = SimpleNamespace(settings=None, cfs=SimpleNamespace(read_fresh=read_fresh))
     expected = ["HA: the effect on managed guests is unknown: pmxcfs does not answer"]
     assert stop_impact.describe_stop(host, ["n1"]) == expected * count
+
+
+@pytest.mark.parametrize(
+    ("ages", "allowed", "target", "age"),
+    [
+        ({"n2": 40, "n3": 7200}, None, "n2", "40 s"),  # although n3 has less load
+        ({"n2": 40, "n3": 70}, None, "n3", "70 s"),
+        ({"n2": 40, "n3": 7200}, ("n1", "n3"), "n3", "2 h"),
+    ],
+)
+def test_recovery_takes_the_newest_allowed_replica_and_reports_its_age(ages, allowed, target, age):
+    rule = NodeRule(
+        name="rule", resources=frozenset({"vm:100"}), nodes=dict.fromkeys(allowed or (), 0), strict=True
+    )
+    cluster = Cluster(guests={"vm:100": "n1", "vm:102": "n2"}, rules=(rule,) if allowed else ())
+    cluster.load = replace(cluster.load, replica_ages={"vm:100": ages})
+    (guest,) = cluster.forecast(["n1"]).guests
+    assert guest.target == target
+    assert guest.reason.endswith(f"its replica there is {age} old")

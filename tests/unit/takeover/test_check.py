@@ -85,7 +85,7 @@ def factors(*kinds):
         {"storage.cfg": f"{STORAGES}{DIRECT}\tnodes n2\n"},
         {"jobs.cfg": "vzdump: off\n\tall 1\n\tenabled 0\n\nvzdump: far\n\tall 1\n\tnode n2\n"},
         {"vzdump.cron": '# cluster wide vzdump cron schedule\n\nPATH="/usr/sbin:/usr/bin"\n'},
-        {"replication.cfg": "local: 100-0\n\ttarget n2\n\tdisable\n\nlocal: 102-0\n\ttarget n3\n"},
+        {"replication.cfg": "local: 100-0\n\ttarget n2\n\nlocal: 102-0\n\ttarget n1\n"},
         {"firewall/cluster.fw": "[OPTIONS]\nenable: 0\n", "firewall/100.fw": ENABLED},
         {"status.cfg": "influxdb: flux\n\tserver a\n\tdisable\n"},
         vm("machine: pc-q35-8.1\n\n[PENDING]\nmachine: pc-q35-7.2"),
@@ -119,8 +119,6 @@ def test_host_that_would_work_has_no_findings(check, files):
         ({"jobs.cfg": "vzdump: nightly\n\tschedule 21:00\n\tall 1\n"}, "backup job nightly"),
         ({"jobs.cfg": "realm-sync: sync\n\trealm corp\n"}, "realm-sync job sync"),
         ({"vzdump.cron": "\n0 2 * * 6 root vzdump 100 --quiet 1\n"}, "vzdump.cron, line 2"),
-        ({"replication.cfg": "local: 100-0\n\ttarget n2\n"}, "replication job 100-0"),
-        ({"replication.cfg": "local: 102-0\n\ttarget n1\n"}, "replication job 102-0"),
         ({"firewall/cluster.fw": "\ufeff[options]\r\nEnable: 1 # on\r\n[rules]\r\nIN DORP"}, "line 4"),
         (
             {"firewall/cluster.fw": ENABLED, "firewall/100.fw": f"{ENABLED}[RULES]\nIN DROP -x"},

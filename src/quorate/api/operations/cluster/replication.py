@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any, Final
 
 from quorate.api.dispatch.caller import Caller
@@ -26,7 +27,6 @@ from quorate.schema import (
     Parameters,
     String,
 )
-from quorate.schema.formats import split_list
 
 JOB_ID: Final = String(
     description="The job: the guest's ID and any number, such as 100-0.", pattern=r"[1-9][0-9]{2,8}-\d{1,9}"
@@ -92,10 +92,12 @@ def _create(ctx: Context, id: str, type: str, target: str, **values: Any) -> Non
     create_job(host_of(ctx), checked_id(ctx, id, "VM.Replicate"), target, values)
 
 
-def _update(ctx: Context, id: str, delete: str = "", digest: str | None = None, **values: Any) -> None:  # noqa: A002
+def _update(
+    ctx: Context, id: str, delete: Sequence[str] = (), digest: str | None = None, **values: Any
+) -> None:
     from quorate.guests.replication.editing import update_job
 
-    update_job(host_of(ctx), checked_id(ctx, id, "VM.Replicate"), values, split_list(delete), digest)
+    update_job(host_of(ctx), checked_id(ctx, id, "VM.Replicate"), values, delete, digest)
 
 
 def _delete(ctx: Context, id: str, keep: bool = False, force: bool = False) -> None:  # noqa: A002

@@ -1,0 +1,60 @@
+"""Checks the replication jobs of this node's guests for ``pvecm doctor``."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from quorate.doctor.troubles import Kind, Trouble
+from quorate.guests.replication import plan
+from quorate.guests.replication.jobs import read_jobs
+from quorate.guests.replication.replicas import read_replica
+from quorate.guests.replication.status import JobStatus, read_status
+from quorate.node.host import Host
+
+OVERDUE: Final = 3600
+"""Seconds. A due job may have to wait for the first copy of another."""
+
+
+def check_replication(host: Host) -> list[Trouble]:
+    """Raises CfsError."""
+    jobs = read_jobs(host.cfs)
+    if not jobs:
+        return []
+    guests, members = host.cfs.guests(), host.cfs.members().nodes
+    troubles = [
+        Trouble(
+            Kind.REPLICATION_ORPHANED,
+            f"guest {job.guest} of job {job.id} does not exist",
+            (f"pvesr delete {job.id}",),
+        )
+        for job in jobs
+        if job.guest not in guests
+    ]
+    for status in read_status(host):
+        job = status.job
+        if job.target not in members and not job.remove_job:
+            evidence = f"the target '{job.target}' of job {job.id} is not a member of the cluster"
+            troubles.append(Trouble(Kind.REPLICATION_ORPHANED, evidence, (f"pvesr delete {job.id}",)))
+        else:
+            troubles += _check_job(host, status)
+    return troubles
+
+
+def _check_job(host: Host, status: JobStatus) -> Iterator[Trouble]:
+    job, state, now = status.job, status.state, host.clock.now()
+    replica = read_replica(host.cfs, job)
+    copy = f"its replica is {plan.age_text(now - replica.time)} old" if replica else "it has no replica"
+    if not plan.is_active(job):
+        if replica and now - replica.time > plan.DAY:
+            commands = (f"pvesr enable {job.id}", f"pvesr delete {job.id}  # if the replica is not needed")
+            yield Trouble(Kind.REPLICA_OUTDATED, f"job {job.id} is disabled, and {copy}", commands)
+    elif state.error:
+        evidence = f"job {job.id} to '{job.target}': {state.error.splitlines()[0]}; {copy}"
+        yield Trouble(
+            Kind.REPLICATION_FAILING, evidence, (f"pvesr log {job.id}", f"pvesr schedule-now {job.id}")
+        )
+    elif state.last_try and state.pid is None and 0 < status.next_sync < now - OVERDUE:
+        evidence = f"job {job.id} has been due for {plan.age_text(now - status.next_sync)}, and {copy}"
+        commands = ("systemctl status pvescheduler", f"pvesr run --id {job.id} --verbose")
+        yield Trouble(Kind.REPLICA_OUTDATED, evidence, commands)

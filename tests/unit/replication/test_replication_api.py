@@ -1,0 +1,288 @@
+"""Jobs through the API and the scheduler, on a directory in place of /etc/pve and without a target."""
+
+import json
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from quorate.base.clock import Clock
+from quorate.base.settings import Settings
+from quorate.cfs.client import Cfs
+from quorate.doctor.troubles import Kind
+from quorate.guests.replication import run, service
+from quorate.guests.replication.checkup import check_replication
+from quorate.guests.replication.errors import ReplicationError
+from quorate.guests.replication.lock import guest_lock
+from quorate.guests.replication.snapshots import target
+from quorate.guests.replication.state import STATE_FILE
+from quorate.guests.replication.volumes import replicated_volumes
+from quorate.node.host import Host
+from quorate.scheduler.replication import ReplicationPlanner
+from quorate.schema import ApiError
+from tests.unit.api.cluster_world import Api
+
+JOBS, STATUS = "/cluster/replication", "/nodes/n1/replication"
+USERS = "user:eve@pve:1:0::::::\nuser:bob@pve:1:0::::::\nacl:1:/vms/100:eve@pve:PVEAuditor:\n"
+STORAGES = """\
+lvmthin: thin\n\tvgname local\n\tthinpool data\n
+lvmthin: mine\n\tvgname local\n\tthinpool data\n\tnodes n1\n
+zfspool: zfs\n\tpool tank\n
+nfs: nas\n\tserver nas\n\texport /x\n\tcontent images\n
+"""
+
+
+class Cluster:
+    """Also stands in for the method, which fails with ``error``."""
+
+    def __init__(self, root):
+        self.settings, self.now = Settings(root=root), 1_800_000_000.0
+        self.api, self.calls, self.events, self.error = Api(self.settings), [], [], None
+        self.host = Host(settings=self.settings, node="n1", clock=Clock(self.time, self.time, self.sleep))
+        self.guests = {}
+        self.put("user.cfg", USERS)
+        self.put("storage.cfg", STORAGES)
+        self.put("priv/lock/.keep", "")
+        self.set_members(n1=1, n2=1, n3=1)
+        for vmid in (100, 101):
+            self.set_guest(vmid, f"scsi0: thin:vm-{vmid}-disk-0\n")
+        (self.settings.mountpoint / "local").symlink_to("nodes/n1")
+
+    def time(self):
+        return self.now
+
+    def sleep(self, seconds):
+        self.now += seconds
+
+    def put(self, path, text):
+        file = self.settings.mountpoint / path
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text(text)
+
+    def set_members(self, **online):
+        nodes = {
+            name: {"id": n, "online": up, "ip": f"192.0.2.{n}"}
+            for n, (name, up) in enumerate(online.items(), 1)
+        }
+        self.put(".members", json.dumps({"nodename": "n1", "cluster": {"quorate": 1}, "nodelist": nodes}))
+
+    def set_guest(self, vmid, config, node="n1", kind="qemu"):
+        self.guests[vmid] = {"node": node, "type": kind}
+        self.put(".vmlist", json.dumps({"ids": self.guests}))
+        self.put(f"nodes/{node}/{'lxc' if kind == 'lxc' else 'qemu-server'}/{vmid}.conf", config)
+
+    def create(self, job="100-0", target="n2", **options):
+        self.api("POST", JOBS, id=job, type="local", target=target, **options)
+
+    def round(self, after=1):
+        self.now += after
+        self.calls.clear()
+        service.run_round(self.host)
+        return self.calls
+
+    def replicate(self, run):
+        self.calls.append((run.job, run.peer.node, run.last_sync))
+        if self.error:
+            raise ReplicationError(self.error)
+        return 5
+
+    def remove(self, job, vmid, volumes, peer):
+        self.calls.append(("remove", peer and peer.node))
+
+    def close(self):
+        pass
+
+
+@pytest.fixture
+def cluster(tmp_path, monkeypatch):
+    cluster = Cluster(tmp_path)
+    monkeypatch.setattr(Cfs, "guests_fresh", Cfs.guests)
+    monkeypatch.setattr(Cfs, "read_fresh", lambda cfs, path: cfs.read(path) if cfs.exists(path) else None)
+    monkeypatch.setattr(run.Runner, "_method", lambda *_: cluster)
+    monkeypatch.setattr(service, "send_detached", lambda _, event: cluster.events.append(event))
+    return cluster
+
+
+def test_job_is_created_run_changed_and_removed(cluster):
+    api = cluster.api
+    cluster.create("100-00", rate=2.5)
+    assert "replica_time" not in api("GET", JOBS)[0]
+    assert cluster.round() == [("100-0", "n2", 0)]
+    synced = int(cluster.now)
+    assert (
+        api("GET", f"{JOBS}/100-0")["replica_time"]
+        == api("GET", f"{STATUS}/100-0/status")["last_sync"]
+        == synced
+    )
+    assert "rate limit: 2.5 MByte/s" in str(api("GET", f"{STATUS}/100-0/log"))
+    assert cluster.round(60) == []
+    api("POST", f"{STATUS}/100-0/schedule_now")
+    assert cluster.round() == [("100-0", "n2", synced)]
+
+    digest = api("GET", f"{JOBS}/100-0")["digest"]
+    api("PUT", f"{JOBS}/100-0", disable=1, delete="rate", digest=digest)
+    with pytest.raises(ApiError, match="modified"):
+        api("PUT", f"{JOBS}/100-0", comment="late", digest=digest)
+    assert cluster.round(2 * 86400) == []
+    assert [trouble.kind for trouble in check_replication(cluster.host)] == [Kind.REPLICA_OUTDATED]
+
+    api("DELETE", f"{JOBS}/100-0")
+    assert set(cluster.round()) == {("remove", "n2")}
+    assert api("GET", JOBS) == []
+    assert not cluster.host.cfs.exists("nodes/n2/replicas/100")
+
+
+@pytest.mark.parametrize(
+    ("job", "options", "message"),
+    [
+        ("102-0", {}, "Guest '102' does not exist."),
+        ("101-0", {"target": "n9"}, "Target 'n9' does not exist."),
+        ("101-0", {"source": "n3"}, "Source 'n3' does not match"),
+        ("101-0", {"target": "n1"}, "must not be identical"),
+        ("100-0", {"target": "n3"}, "job '100-0' already exists"),
+        ("100-1", {}, "to target 'local/n2' already exists"),
+        ("103-0", {}, "No replicatable volumes found"),
+        ("104-0", {}, "storage 'mine' is not available on node 'n2'"),
+        ("105-0", {}, "missing replicate feature on volume 'thin:vm-105-disk-0'"),
+        ("106-0", {}, "local file/device '/dev/sdz'"),
+    ],
+)
+def test_job_that_could_not_work_is_refused(cluster, job, options, message):
+    cluster.set_guest(103, "scsi0: nas:103/vm-103-disk-0.raw\nscsi1: thin:vm-103-disk-0,replicate=0\n")
+    cluster.set_guest(104, "scsi0: mine:vm-104-disk-0\n")
+    cluster.set_guest(105, "rootfs: thin:vm-105-disk-0\n", kind="lxc")
+    cluster.set_guest(106, "scsi0: thin:vm-106-disk-0\nscsi1: /dev/sdz\n")
+    cluster.create()
+    with pytest.raises(ApiError, match=message):
+        cluster.create(job, **options)
+    assert len(cluster.api("GET", JOBS)) == 1
+
+
+def test_volumes_include_unused_ones_and_those_of_snapshots(cluster):
+    config = "scsi0: zfs:vm-100-disk-0\nscsi1: zfs:vm-101-disk-0\nunused0: zfs:vm-100-disk-1\n"
+    config += "ide2: zfs:vm-100-cloudinit,media=cdrom\nscsi2: thin:vm-100-disk-0,replicate=0\n"
+    cluster.set_guest(100, f"{config}\n[old]\nvmstate: zfs:vm-100-state-old\nscsi2: thin:vm-100-disk-0\n")
+    selection = replicated_volumes(cluster.host, 100)
+    assert selection.volumes == ("zfs:vm-100-disk-0", "zfs:vm-100-disk-1", "zfs:vm-100-state-old")
+    assert (selection.method, selection.in_use) == ("snapshot", {"scsi0": "zfs:vm-100-disk-0"})
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "auditor_may"),
+    [
+        ("GET", f"{JOBS}/100-0", True),
+        ("GET", f"{STATUS}/100-0/log", True),
+        ("PUT", f"{JOBS}/100-0", False),
+        ("DELETE", f"{JOBS}/100-0", False),
+        ("POST", f"{STATUS}/100-0/schedule_now", False),
+        ("POST", JOBS, False),
+    ],
+)
+def test_calls_need_a_privilege_on_the_guest(cluster, method, path, auditor_may):
+    cluster.create()
+    options = {"id": "100-1", "type": "local", "target": "n3"} if path == JOBS else {}
+    assert cluster.api("GET", JOBS, "bob@pve") == []
+    for user in ("bob@pve", "eve@pve"):
+        if user == "eve@pve" and auditor_may:
+            cluster.api(method, path, user)
+            continue
+        with pytest.raises(ApiError, match=r"Permission check failed \(/vms/100, VM"):
+            cluster.api(method, path, user, **options)
+
+
+def test_failures_back_off_notify_and_keep_the_old_replica(cluster):
+    cluster.create()
+    cluster.round()
+    synced, cluster.error = int(cluster.now), "no space"
+    assert [len(cluster.round(after)) for after in (900, 299, 1, 600, 900, 1799, 1)] == [1, 0, 1, 1, 1, 0, 1]
+    assert [event.fields["job-id"] for event in cluster.events] == ["100-0"] * 3
+    (status,) = cluster.api("GET", STATUS)
+    assert (status["fail_count"], status["error"], status["replica_time"]) == (5, "no space", synced)
+    assert [trouble.kind for trouble in check_replication(cluster.host)] == [Kind.REPLICATION_FAILING]
+
+
+def test_offline_target_fails_once_and_is_tried_again_when_it_returns(cluster):
+    cluster.create()
+    cluster.set_members(n1=1, n2=0)
+    assert cluster.round() == cluster.round(86400) == []
+    assert len(cluster.events) == 1
+    assert "target node 'n2' is offline" in cluster.events[0].text
+    cluster.set_members(n1=1, n2=1)
+    assert len(cluster.round()) == 1
+
+
+def test_busy_guest_holds_up_no_other_job_and_stays_due(cluster):
+    cluster.create()
+    cluster.create("101-0")
+    with guest_lock(cluster.host, 100, 0):
+        assert cluster.round() == [("101-0", "n2", 0)]
+    cluster.set_guest(100, "lock: rollback\nscsi0: thin:vm-100-disk-0\n")
+    assert cluster.round() == []
+    cluster.set_guest(100, "lock: backup\nscsi0: thin:vm-100-disk-0\n")
+    assert cluster.round() == [("100-0", "n2", 0)]
+    assert cluster.events == []
+
+
+def test_job_whose_target_was_removed_can_be_deleted(cluster):
+    cluster.create()
+    cluster.round()
+    cluster.set_members(n1=1, n3=1)
+    assert [trouble.kind for trouble in check_replication(cluster.host)] == [Kind.REPLICATION_ORPHANED]
+    cluster.api("DELETE", f"{JOBS}/100-0")
+    assert set(cluster.round()) == {("remove", None)}
+    assert cluster.api("GET", JOBS) == []
+
+
+def test_job_that_was_removed_by_force_is_cleaned_up_locally(cluster):
+    cluster.create()
+    cluster.round()
+    cluster.api("DELETE", f"{JOBS}/100-0", force=1)
+    assert set(cluster.round()) == {("remove", None)}
+    assert cluster.round() == []
+
+
+def test_job_is_reversed_after_a_failover_and_the_old_source_is_no_replica_yet(cluster):
+    cluster.put("replication.cfg", "local: 100-0\n\ttarget n1\n\tsource n2\n")
+    for node in ("n1", "n2"):
+        cluster.put(f"nodes/{node}/replicas/100", '{"version": 1, "job": "100-0", "time": 7, "volumes": []}')
+    cluster.set_members(n1=1, n2=0)
+    cluster.round()
+    (job,) = cluster.api("GET", JOBS)
+    assert (job["source"], job["target"], "replica_time" in job) == ("n1", "n2", False)
+
+
+def test_former_source_runs_nothing_and_a_target_refuses_data_for_its_own_guest(cluster):
+    cluster.create()
+    cluster.set_guest(100, "scsi0: thin:vm-100-disk-0\n", node="n2")
+    assert cluster.round() == []
+    with pytest.raises(ReplicationError, match="guest '101' is on local node"):
+        target.prepare(cluster.host, "101-0", ["zfs:vm-101-disk-0"], [], 0)
+
+
+def test_state_survives_a_rename_of_the_target_and_a_damaged_file_is_set_aside(cluster):
+    cluster.create()
+    cluster.round()
+    synced = int(cluster.now)
+    cluster.put("replication.cfg", "local: 100-0\n\ttarget new\n\tsource n1\n")
+    cluster.set_members(n1=1, new=1)
+    assert cluster.round(900) == [("100-0", "new", synced)]
+    cluster.settings.at(STATE_FILE).write_text('{"100": ')
+    assert cluster.round() == [("100-0", "new", 0)]
+    assert cluster.settings.at(f"{STATE_FILE}.bad").read_text() == '{"100": '
+
+
+def test_schedule_of_seconds_has_a_worker_that_exits_with_its_job(cluster):
+    cluster.create(schedule="*:*:0/10")
+    planner, names = ReplicationPlanner(cluster.settings), []
+    planner._host = cluster.host
+    planner.poll(cluster.now, SimpleNamespace(spawn=lambda name, work: names.append(name)))
+    assert (names, cluster.round()) == (["replication 100-0"], [])
+    end = cluster.now + 45
+
+    def sleep(seconds):
+        cluster.sleep(seconds)
+        if cluster.now > end:
+            cluster.api("PUT", f"{JOBS}/100-0", disable=1)
+
+    service.run_worker(replace(cluster.host, clock=replace(cluster.host.clock, sleep=sleep)), "100-0")
+    assert [last_sync % 100 for _, _, last_sync in cluster.calls] == [0, 1, 10, 20, 30]
