@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from lab.cluster import wait_mounted
-from tests.lab import support_node_contract, support_node_zfs
+from tests.lab import support_node_contract, support_node_replication, support_node_zfs
 from tests.lab.guide import PAGES, perform_and_count, read_guide
 from tests.lab.support_contract import CASES, Contract
 
@@ -47,6 +47,12 @@ def test_contract(contract, case):
 @pytest.mark.parametrize("page", ["zfs.md", "btrfs.md"])
 def test_guide(lab, page, record_property):
     perform_and_count(lab, read_guide(PAGES / page), record_property)
+
+
+def test_replication_survives_a_cut_stream_a_failover_and_a_rollback(lab, contract):
+    script = Path(support_node_replication.__file__).read_text()
+    done = lab.node("n1").run(["/opt/quorate/.venv/bin/python", "-c", script], timeout=600)
+    assert done.stdout.endswith("replication works\n")
 
 
 def test_running_vm_is_resized_and_snapshotted_on_a_zvol(lab, contract):

@@ -93,7 +93,11 @@ def _create(ctx: Context, id: str, type: str, target: str, **values: Any) -> Non
 
 
 def _update(
-    ctx: Context, id: str, delete: Sequence[str] = (), digest: str | None = None, **values: Any
+    ctx: Context,
+    id: str,  # noqa: A002
+    delete: Sequence[str] = (),
+    digest: str | None = None,
+    **values: Any,
 ) -> None:
     from quorate.guests.replication.editing import update_job
 
