@@ -107,6 +107,8 @@ def _install(installation: Installation, *, ask: bool) -> int:
     print("This host is ready: 'pvecm create NAME' makes a cluster, 'pvecm add ADDRESS' joins one.")
     if missing := installation.missing_for_vms():
         print(f"For virtual machines, also run: apt install {' '.join(missing)}")
+    if missing := installation.missing_for_containers():
+        print(f"For containers, also run: apt install {' '.join(missing)}")
     return 0
 
 

@@ -395,6 +395,26 @@ class Kind(Enum):
         "an interrupted operation left a logical volume",
         "No guest uses it, but it takes space and may contain the data of a deleted disk.",
     )
+    CT_CANNOT_START = (
+        _WARNING,
+        "a container could not start on this node",
+        "Its next start, or its next reboot from inside, fails.",
+    )
+    CT_STRAY = (
+        _ERROR,
+        "a container runs here, but its config is not on this node",
+        "Its config was moved or removed by hand. It cannot be managed, and does not start elsewhere.",
+    )
+    CT_UNCONFINED = (
+        _WARNING,
+        "containers run with less isolation than usual",
+        "AppArmor restricts mounts and kernel interfaces, cgroups enforce the limits, and lxcfs shows them.",
+    )
+    CT_SHARED_IDS = (
+        _WARNING,
+        "a user of the node can map the IDs of unprivileged containers",
+        "That user can kill their processes, and change those of their files that are directories on the node.",
+    )
     MAPPING_INVALID = (
         _WARNING,
         "a resource mapping has an invalid line",

@@ -34,6 +34,7 @@ RIVALS: Final = ("quorate", "pve-cluster", "pve-manager")
 """Debian packages that bring the same services."""
 FOR_VMS: Final = ("qemu-system-x86", "qemu-utils", "bridge-utils")
 """What a VM on a bridge needs. The Debian package recommends them; a host without VMs can do without."""
+FOR_CONTAINERS: Final = ("lxc", "lxcfs", "uidmap", "apparmor")
 RELOADED: Final = ("pvedaemon.service", "pveproxy.service")
 """They replace their workers without refusing anybody."""
 STARTED_ONLY: Final = ("pve-guests-stop.service", "pve-guests-cleanup.service")
@@ -83,6 +84,11 @@ class Installation:
         if "ifupdown2" in installed:  # it creates bridges by itself
             installed.add("bridge-utils")
         return [package for package in FOR_VMS if package not in installed]
+
+    def missing_for_containers(self) -> list[str]:
+        """List the Debian packages that this host still needs to run a container."""
+        installed = self._installed()
+        return [package for package in FOR_CONTAINERS if package not in installed]
 
     def check(self, files: Sequence[HostFile]) -> None:
         """Raises SetupError if something of somebody else's is in the way."""
@@ -144,6 +150,7 @@ class Installation:
         """Undo it. The cluster's data, Debian's packages and the host's name stay. Raises CommandError."""
         host, written = self._host, self._written()
         units = [Path(path).name for path in written if Path(path).parent == Path("etc/systemd/system")]
+        units = [unit for unit in units if "@." not in unit]  # a template is no unit; containers keep running
         if WATCHDOG_UNIT in units:
             self._stop_ha()
         release(host)

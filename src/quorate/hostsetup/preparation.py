@@ -21,6 +21,7 @@ from quorate.node.names import hosts_problem
 
 EXAMPLE: Final = "corosync.conf.example"
 """Where the configuration goes that Debian's package brings, beside its old place."""
+CONTAINER_IDS: Final = "root:100000:65536"
 
 
 def prepare(host: Host) -> None:
@@ -28,6 +29,7 @@ def prepare(host: Host) -> None:
     set_example_aside(host)
     give_name_its_address(host)
     install_filter(host)
+    delegate_container_ids(host)
 
 
 def release(host: Host) -> None:
@@ -47,6 +49,17 @@ def release(host: Host) -> None:
             host.out.error(
                 f"'{link}' stays a link to '{link.readlink()}', which cannot be read - {err.strerror}"
             )
+
+
+def delegate_container_ids(host: Host) -> None:
+    """Let root map the user and group IDs of unprivileged containers."""
+    for path in map(host.settings.at, ("/etc/subuid", "/etc/subgid")):
+        try:
+            lines = path.read_bytes().splitlines() if path.exists() else []
+            if CONTAINER_IDS.encode() not in lines:
+                write_file(path, b"\n".join([*lines, CONTAINER_IDS.encode(), b""]), mode=0o644)
+        except OSError as err:
+            host.out.error(f"unable to add '{CONTAINER_IDS}' to '{path}', which containers need: {err.strerror}")
 
 
 def set_example_aside(host: Host) -> None:

@@ -1,13 +1,17 @@
-"""Checks this node's guests, with the code that would build their QEMU command lines."""
+"""Checks this node's guests, with the code that would build their QEMU command lines or LXC configs."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from quorate.config import cpu_models, ha, storage
 from quorate.config.firewall_model import Level
 from quorate.config.guest import DIRECTORIES, GuestFile, path_of
+from quorate.guests.lxc import options as container_options
+from quorate.guests.lxc.checkup import config_findings
+from quorate.guests.lxc.prerequisites import static_busybox
+from quorate.guests.power import GuestError
 from quorate.guests.qemu import cloud_init, tpm
 from quorate.guests.qemu.changes import coming
 from quorate.guests.qemu.command import build
@@ -40,9 +44,6 @@ def local_guests(subject: Subject, kind: str) -> list[int]:
 
 def check_guests(subject: Subject) -> Iterator[Finding]:
     """Yield the findings of each guest on this node. Raises OSError."""
-    for vmid in local_guests(subject, "lxc"):
-        values = GuestFile(subject.read(path_of(subject.node, "lxc", vmid))).current.values
-        yield blocker(_name("container", vmid, values.get("hostname")), "containers cannot be started")
     models = cpu_models.parse_cpu_models(subject.read(cpu_models.PATH))
     shared = _Shared(
         subject,
@@ -59,13 +60,15 @@ def check_guests(subject: Subject) -> Iterator[Finding]:
         ha.managed_resources(subject.read(ha.RESOURCES_FILE)),
         is_firewall_enabled(subject.read("firewall/cluster.fw")),
     )
+    for vmid in local_guests(subject, "lxc"):
+        yield from _container(shared, vmid, GuestFile(subject.read(path_of(subject.node, "lxc", vmid)), vmid))
     for vmid in local_guests(subject, "qemu"):
         file = GuestFile(subject.read(path_of(subject.node, "qemu", vmid)), vmid)
         conf = coming(file)
         name = _name("VM", vmid, conf.get("name"))
         found = list(_hardware(shared, vmid, name, conf))
         yield from found
-        yield from _disks(shared, vmid, name, conf)
+        yield from _storages(shared, name, ha.resource_id("qemu", vmid), volumes(conf))
         yield from _saved_states(subject, name, file)
         try:
             yield from _network(shared, vmid, name, conf)
@@ -77,6 +80,26 @@ def check_guests(subject: Subject) -> Iterator[Finding]:
 
 def _name(kind: str, vmid: int, name: str | None) -> str:
     return f"{kind} {vmid} ({name})" if name else f"{kind} {vmid}"
+
+
+def _container(shared: _Shared, vmid: int, file: GuestFile) -> Iterator[Finding]:
+    conf = file.current.values
+    name = _name("container", vmid, conf.get("hostname"))
+    try:
+        yield from (warning(name, text) for text in config_findings(vmid, file.current))
+    except ValueError as err:
+        yield blocker(name, str(err))
+        return
+    points = container_options.mount_points(conf)
+    yield from _storages(shared, name, ha.resource_id("lxc", vmid), ((p.key, p.volid) for p in points if p.volid))
+    for nic in container_options.nics(conf):
+        if nic.bridge is not None and nic.bridge in shared.bridges:
+            yield blocker(name, f"'{nic.key}' is on the {shared.bridges[nic.bridge]} '{nic.bridge}'")
+    if "env" in container_options.section_values(file.current):
+        try:
+            static_busybox(shared.subject.settings)
+        except GuestError as err:
+            yield blocker(name, str(err))
 
 
 def _hardware(shared: _Shared, vmid: int, name: str, conf: Mapping[str, str]) -> Iterator[Finding]:
@@ -101,9 +124,9 @@ def _hardware(shared: _Shared, vmid: int, name: str, conf: Mapping[str, str]) ->
             return
 
 
-def _disks(shared: _Shared, vmid: int, name: str, conf: Mapping[str, str]) -> Iterator[Finding]:
+def _storages(shared: _Shared, name: str, sid: str, volids: Iterable[tuple[str, str]]) -> Iterator[Finding]:
     local = []
-    for key, volid in volumes(conf):
+    for key, volid in volids:
         entry = shared.storages.get(volid.partition(":")[0])
         report = warning if key in UNUSED else blocker
         if entry is None:
@@ -112,7 +135,7 @@ def _disks(shared: _Shared, vmid: int, name: str, conf: Mapping[str, str]) -> It
             yield report(name, f"'{key}': '{volid}' is on a storage of type '{entry.kind}': move it first")
         elif not entry.shared and key not in UNUSED:
             local.append(key)
-    if local and ha.resource_id("qemu", vmid) in shared.managed:
+    if local and sid in shared.managed:
         yield blocker(name, f"HA could not recover it on another node: {', '.join(local)} on local storage")
 
 

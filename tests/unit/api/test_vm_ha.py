@@ -157,11 +157,10 @@ def test_relocation_shuts_the_vm_down_only_if_it_can_move(cluster, monkeypatch):
     assert [call[0] for call in cluster.direct] == ["shutdown", "migrate"]
 
 
-def test_container_and_unknown_guest_give_clear_errors(cluster):
+def test_container_is_loaded_and_unknown_guest_gives_a_clear_error(cluster):
     (cluster.mount / "nodes/n1/lxc").mkdir()
     (cluster.mount / "nodes/n1/lxc/200.conf").touch()
-    with pytest.raises(GuestError, match="guest 200 is a container: this version cannot start"):
-        actions.start_task(cluster.host, 200, from_ha=True)
+    assert load_guest(cluster.host, 200).task_types["start"] == "vzstart"
     with pytest.raises(GuestError, match="guest 300 does not exist"):
         load_guest(cluster.host, 300)
 

@@ -70,6 +70,16 @@ def vm(lines):
     return {VM: f"{USUAL_VM}{lines}\n"}
 
 
+def ct(lines):
+    return {"nodes/n1/lxc/101.conf": f"hostname: db\nrootfs: local-lvm:vm-101-disk-0,size=8G\n{lines}\n"}
+
+
+def test_usual_container_has_no_findings(check):
+    status, output = check(ct("features: nesting=1\nnet0: name=eth0,bridge=vmbr0,ip=dhcp\nunprivileged: 1"))
+    assert status == 0
+    assert "container 101" not in output
+
+
 def factors(*kinds):
     entry = {"id": "a", "created": 1, "entry": {}}
     return {"priv/tfa.cfg": json.dumps({"users": {"root@pam": {kind: [entry] for kind in kinds}}})}
@@ -102,7 +112,9 @@ def test_host_that_would_work_has_no_findings(check, files):
 @pytest.mark.parametrize(
     ("files", "expected"),
     [
-        ({"nodes/n1/lxc/101.conf": "hostname: db\n"}, "container 101 (db)"),
+        (ct("lxc.rootfs.path: /srv"), "container 101 (db)\n    'lxc.rootfs.path' is not supported"),
+        (ct("mp0: gone:vm-101-disk-1,mp=/a"), "the storage of 'gone:vm-101-disk-1' is not configured"),
+        (ct("lxc.environment.runtime: A=b"), "busybox-static"),
         (vm("machine: pc-i440fx-8.1"), "'pc-i440fx-8.1' is newer than QEMU 7.2"),
         (vm("cpu: EPYC-Genoa"), "EPYC-Genoa"),
         (vm("amd-sev: type=std"), "AMD SEV is not supported"),

@@ -22,6 +22,7 @@ def _doctor(ctx: Context, node: str) -> dict[str, object]:
     from quorate.doctor.look import Look
     from quorate.doctor.lvm import check_lvm
     from quorate.doctor.rules import by_urgency, troubles
+    from quorate.guests.lxc.checkup import check_containers
     from quorate.guests.qemu.disk_view.checkup import check_filters
     from quorate.guests.qemu.hotplug.checkup import device_mismatches
     from quorate.guests.qemu.layout_review import review_layouts
@@ -45,6 +46,7 @@ def _doctor(ctx: Context, node: str) -> dict[str, object]:
         "the VMs' layouts": Look(partial(review_layouts, host)),
         "the VMs' disk filters": Look(partial(check_filters, host)),
         "the firewall": Look(partial(check_firewall, host)),
+        "the containers": Look(partial(check_containers, host)),
         "passed-through devices": Look(partial(check_passthrough, host)),
         "replication": Look(partial(check_replication, host)),
     }

@@ -136,8 +136,7 @@ OPERATIONS: Final = [
         name="stopall",
         description=(
             "Shut down all running guests of the node, in reverse order. The task ends with a warning if "
-            "some did not stop. Guests that HA manages are left out unless they are named. This version "
-            "cannot shut down containers."
+            "some did not stop. Guests that HA manages are left out unless they are named."
         ),
         handler=_stop,
         parameters={
