@@ -99,6 +99,11 @@ SPARSE_BACKUP = Line("vzdump 1 TiB sparse, CPU", "s", None)
 SPARSE_RESTORE = Line("qmrestore 1 TiB sparse, CPU", "s", None)
 SPARSE_MEMORY = Line("1 TiB sparse, worker RSS", "MB", Goal(200))
 BACKUPS = (ZSTD, BACKUP, UNZSTD, RESTORE, BACKUP_MEMORY, SPARSE_BACKUP, SPARSE_RESTORE, SPARSE_MEMORY)
+LXC_START = Line("lxc-start alone", "ms", None, scale=1e3)
+PCT_START = Line("pct start adds", "ms", Goal(500), scale=1e3)
+PCT_START_CPU = Line("pct start adds, CPU", "ms", None, scale=1e3)
+CONTAINER_CYCLE = Line("status cycle, 100 CTs, CPU", "ms", Goal(1000), scale=1e3)
+PCT = (LXC_START, PCT_START, PCT_START_CPU, CONTAINER_CYCLE)
 UPLOADS = {
     route: (Line(f"{name}, PSS", "MiB", Goal(64)), Line(name, "MB/s", None))
     for route, name in (("direct", "upload"), ("forwarded", "upload via n1"))
@@ -236,6 +241,7 @@ ONCE = (
     STATUS_WALL,
     *QM,
     *BACKUPS,
+    *PCT,
     *(line for group in UPLOADS.values() for line in group),
     *WRITERS.values(),
     GROWN,

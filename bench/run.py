@@ -22,6 +22,7 @@ from bench.ha import ha
 from bench.lines import NODES
 from bench.measure import TREE, Figures, Side
 from bench.migration import migration
+from bench.pct import pct
 from bench.priorities import place, prefer
 from bench.qm import qm
 from bench.storage import storage
@@ -49,7 +50,7 @@ def run(arguments: argparse.Namespace) -> int:
     begin = time.monotonic()
     apart = own and not arguments.together
     figures = {directory: Figures() for directory in directories}
-    if parts - {"migration", "nodes", "ha", "storage", "qm", "upload", "backup"}:
+    if parts - {"migration", "nodes", "ha", "storage", "qm", "pct", "upload", "backup"}:
         with measured_cluster(arguments.nodes) if own else nullcontext(Lab.open(arguments.lab)) as lab:
             _measure(figures, lab, lab.node(arguments.node), parts, arguments)
     if "migration" in parts:
@@ -64,6 +65,8 @@ def run(arguments: argparse.Namespace) -> int:
         _try("qm", lambda: qm(next(iter(figures.values())), arguments.rounds, _say))
     if "backup" in parts:
         _try("backup", lambda: backup(next(iter(figures.values())), arguments.rounds, _say))
+    if "pct" in parts:
+        _try("pct", lambda: pct(next(iter(figures.values())), arguments.rounds, _say, only=arguments.only))
     if "upload" in parts:
         first = next(iter(figures.values()))
         _try("upload", lambda: upload(first, arguments.rounds, _say, mib=arguments.upload_mib))

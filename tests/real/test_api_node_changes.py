@@ -158,14 +158,11 @@ def test_all_guests_are_started_as_far_as_anybody_can(made: tuple[ApiHost, Sessi
     host, root = made
     upid = host.api("POST", f"/nodes/{host.node}/startall", root, form={"vms": "101"}).data
     assert upid.split(":")[5:8] == ["startall", "", "root@pam"]
-    assert _finished(host, root, upid) == (
-        "WARNINGS: 1",
-        [
-            "Starting CT 101",
-            "Starting CT 101 failed: this version cannot start containers",
-            "WARN: 1 of the guests did not start: CT 101",
-        ],
-    )
+    status, (starting, failure, summary) = _finished(host, root, upid)
+    assert (status, starting) == ("WARNINGS: 1", "Starting CT 101")
+    assert failure.startswith("Starting CT 101 failed: startup for container '101' failed: ")
+    assert "containers need systemd" in failure
+    assert summary == "WARN: 1 of the guests did not start: CT 101"
     upid = host.api("POST", f"/nodes/{host.node}/stopall", root, form={}).data
     assert _finished(host, root, upid) == ("OK", [])  # none runs
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping
 
-from quorate.guests.registry import TYPES
 from quorate.ha.guest_facts import GuestFacts
 from quorate.ha.status import is_fresh
 from quorate.ha.store import HaError, HaStore
@@ -20,8 +19,6 @@ def resource_warnings(store: HaStore, sid: str) -> list[str]:
     others = sorted(store.members().keys() - {owner})
     unavailable = _unavailable_nodes(store)
     warnings = []
-    if store.cfs.guests()[int(sid.partition(":")[2])].kind not in TYPES:
-        warnings.append(f"this version cannot start, stop or migrate containers, so HA cannot run {sid}")
     if owner in unavailable:
         warnings.append(f"HA cannot start, stop or protect {sid} on node '{owner}': {unavailable[owner]}")
     if not others:

@@ -141,7 +141,6 @@ def test_add_warns_once_the_dormant_lrm_reports_its_missing_watchdog(run, world,
     status, _, err = run("add 102")
     assert (status, "ct:102" in world.config().resources) == (0, True)
     assert "warning: HA cannot start, stop or protect ct:102 on node 'n1': no device" in err
-    assert "cannot start, stop or migrate containers" in err
 
 
 def test_unknown_vmid_is_refused(run):

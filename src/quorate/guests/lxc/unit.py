@@ -46,6 +46,10 @@ class StartError(GuestError):
 def start(host: Host, vmid: int, *, debug: bool) -> None:
     """Start the unit, relay the launcher's messages, and return once init runs. Hold the config lock."""
     files = RunFiles(host.settings, vmid)
+    if not host.settings.at("/run/systemd/system").is_dir():
+        raise GuestError(
+            f"startup for container '{vmid}' failed: containers need systemd, which is not running"
+        )
     with _holding(files.starting):
         for path in (files.launched, files.lxc_log, files.pid):
             path.unlink(missing_ok=True)
