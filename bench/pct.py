@@ -37,14 +37,14 @@ printf 'lxc.%s\n' 'rootfs.path = /var/lib/lxc/plain/rootfs' 'net.0.type = veth' 
 """The same container for LXC alone: on a directory, and with a veth that LXC creates."""
 
 
-def pct(figures: Figures, rounds: int, report: Report, *, only: str | None = None) -> None:
+def pct(figures: Figures, rounds: int, report: Report, *, only: str = "") -> None:
     """``only``: ``start`` or ``cycle``."""
-    if only in (None, "start"):
+    if only in "start":
         report("a node for pct")
         with Lab(nodes=1) as lab:
             _prepare(lab)
             _measure_starts(figures, lab.nodes[0], rounds, report)
-    if only in (None, "cycle"):
+    if only in "cycle":
         report(f"three nodes with {CONTAINERS} containers")
         with Lab(nodes=3) as lab:
             _prepare(lab)

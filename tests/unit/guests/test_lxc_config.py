@@ -1,0 +1,160 @@
+"""LXC's configuration, ID maps and cpusets of containers. Nothing runs here."""
+
+import random
+import subprocess
+from collections import Counter
+from dataclasses import replace
+
+import pytest
+
+from quorate.config.guest import GuestFile
+from quorate.guests.lxc import catalog, idmap, options
+from quorate.guests.lxc.cpusets import Claim, balance, cpus_text, parse_cpus
+from quorate.guests.lxc.lxc_config import NO_KEYCTL, DeviceNode, NodeFacts, generate
+
+NODE = NodeFacts(
+    directory="/var/lib/lxc/100",
+    stage="/run/stage",
+    helper="/helper",
+    includes=frozenset({"debian.common.conf"}),
+    controllers=frozenset({"memory", "cpu", "cpuset"}),
+    apparmor=3,
+    cpus="2-3",
+    links={"net0": "veth100p0"},
+)
+
+
+def config(text, **facts):
+    return generate(100, GuestFile(text).current, replace(NODE, **facts))
+
+
+@pytest.mark.parametrize(
+    ("text", "present", "absent"),
+    [
+        (
+            "",
+            "cgroup2.memory.swap.max = 0|net.0.type = empty|uts.name = CT100|tty.dir = lxc",
+            "idmap|seccomp",
+        ),
+        ("ostype: debian", "include = /usr/share/lxc/config/debian.common.conf|tty.dir =", "userns"),
+        ("ostype: ../x", "include = /usr/share/lxc/config/common.conf", "../x"),
+        ("unprivileged: 1", "idmap = g 0 100000 65536|mount.auto = sys:mixed", "allow_nesting"),
+        ("unprivileged: 1\nfeatures: force_rw_sys=1", "mount.auto = sys:rw", "sys:mixed"),
+        ("lxc.idmap: b 0 200000 10", "idmap = u 0 200000 10|cgroup2.devices.allow = a", "100000"),
+        ("memory: 128", "cgroup2.memory.max = 134217728|cgroup2.memory.high = 133169152", "cpu"),
+        ("memory: 65536", f"cgroup2.memory.high = {(65536 - 128) << 20}", "cpu"),
+        (
+            "cpulimit: 0.001\ncpuunits: 99999",
+            "cgroup2.cpu.max = 1000 100000|cgroup2.cpu.weight = 10000",
+            "set",
+        ),
+        ("cores: 2", "cgroup2.cpuset.cpus = 2-3", "cpu.max"),
+        ("cores: 2\nlxc.cgroup2.cpuset.cpus: 5", "cgroup2.cpuset.cpus = 5", "2-3"),
+        (
+            "features: nesting=1,mount=nfs",
+            "apparmor.allow_nesting = 1|apparmor.raw = mount fstype=nfs,",
+            "deny",
+        ),
+        ("console: 0", "console.path = none|cgroup2.devices.deny = c 5:1 rwm", "userns"),
+        ("lxc.cap.drop:", "cap.drop =|apparmor.raw = deny mount -> /proc/,", "mqueue"),
+        ("lxc.net.0.type: none", "net.0.type = none", "empty"),
+        ("net0: name=eth0,ip=10.0.0.2/24", "net.0.link = veth100p0|net.0.name = eth0", "10.0.0.2"),
+        ("net0: name=e,ip6=fd00::2/64,gw6=fd00::1,host-managed=1", "net.0.ipv6.gateway = fd00::1", "dhcp"),
+    ],
+)
+def test_options_become_lines(text, present, absent):
+    generated = config(text)
+    assert {f"lxc.{line}" for line in present.split("|")} <= set(generated.text.splitlines())
+    assert [word for word in absent.split("|") if word in generated.text] == []
+    assert generated.warnings == []
+
+
+@pytest.mark.parametrize(
+    ("text", "facts", "warning"),
+    [
+        ("", {"apparmor": None}, "AppArmor disabled"),
+        ("cpulimit: 1", {"controllers": frozenset()}, "controller: memory, cpulimit"),
+        ("", {"systemd": 252}, "nesting=1"),
+        ("lxc.apparmor.profile: unconfined", {}, "replaces the generated profile"),
+        ("lxc.seccomp.profile: /x", {}, "replaces the generated system call filter"),
+        ("tomorrow: 1", {}, "'tomorrow'"),
+    ],
+)
+def test_what_has_no_effect_is_named(text, facts, warning):
+    (found,) = config(text, **facts).warnings
+    assert warning in found
+
+
+def test_rules_for_apparmor_4_and_keyctl_are_conditional():
+    assert "allow userns," in config("features: nesting=1", apparmor=4).text
+    assert "allow userns," not in config("", apparmor=4).text
+    assert NO_KEYCTL in config("unprivileged: 1").seccomp_rules
+    assert NO_KEYCTL not in config("unprivileged: 1\nfeatures: keyctl=1").seccomp_rules
+
+
+def test_device_path_is_escaped_and_write_is_denied():
+    device = DeviceNode(path="/dev/a b", source="/s", kind="c", major=1, minor=2, deny_write=True)
+    text = config("", devices=[device]).text
+    assert "/s dev/a\\040b none" in text
+    assert "devices.deny = c 1:2 w" in text
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("lxc.rootfs.path: /", "not supported"),
+        ("memory: lots", "memory: 'lots'"),
+        ("entrypoint: sh -c 'x", "entrypoint: invalid"),
+        ("features: mount=a]b", "file system types"),
+        ("net0: name=$(id)", "interface name"),
+        ("lxc.idmap: u 0 1000 10\nlxc.idmap: u 5 5000 1", "overlap inside"),
+        ("lxc.idmap: u 0 1000 10", "no gid 0"),
+    ],
+)
+def test_unusable_config_is_refused(text, message):
+    with pytest.raises(ValueError, match=message):
+        config(text)
+
+
+def test_environment_reaches_only_init_and_stays_text():
+    variables = ["PATH=/usr/bin", "A=$(echo x) 'y' \"z\" # w", "B="]
+    file = GuestFile("entrypoint: printenv A B\n")
+    options.set_value(file.current, "env", "\0".join(variables))
+    generated = config(file.to_text())
+    assert "$(echo" not in generated.text + " ".join(generated.argv)
+    done = subprocess.run(["sh", "-c", generated.init_script], capture_output=True, text=True, check=True)
+    assert done.stdout.splitlines() == [variables[1][2:], ""]
+
+
+def test_every_declared_option_is_known_to_the_generator():
+    assert options.KEYS - catalog.OPTIONS.keys() == {"parent"}
+    assert catalog.OPTIONS.keys() <= options.KEYS
+
+
+def test_subordinate_ids_may_span_several_lines():
+    assert idmap.DEFAULT.not_delegated("u", "root:130000:40000\nroot:100000:30000\r\n") == []
+    assert len(idmap.DEFAULT.not_delegated("u", "bob:100000:65536\nroot:100000:65535\n")) == 1
+
+
+def test_mount_map_changes_only_the_named_ids():
+    mapped = idmap.mount_ranges("u:1000:5:2", idmap.DEFAULT)
+    assert [mapped.host_id("u", disk) for disk in (5, 6, 100000, 101002)] == [101000, 101001, 100000, 101002]
+    with pytest.raises(ValueError, match="no uid"):
+        mapped.host_id("u", 101000)
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_cpusets_are_even_and_stable(seed):
+    rng = random.Random(seed)
+    cpus = rng.sample(range(12), rng.randint(1, 8))
+    claims = {
+        vmid: Claim(frozenset(rng.sample(range(12), rng.randint(0, 4))), rng.randint(1, 5))
+        for vmid in range(9)
+    }
+    chosen = balance(cpus, claims)
+    assert all(len(chosen[vmid]) == min(claim.cores, len(cpus)) for vmid, claim in claims.items())
+    load = Counter(cpu for own in chosen.values() for cpu in own)
+    assert load.keys() == set(cpus)
+    assert max(load.values()) - min(load.values()) <= 1
+    assert balance(cpus, {vmid: replace(claims[vmid], cpus=own) for vmid, own in chosen.items()}) == chosen
+    assert parse_cpus(cpus_text(cpus)) == set(cpus)
