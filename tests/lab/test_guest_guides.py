@@ -8,9 +8,11 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from lab import Lab
+from lab.debian_container import ensure_busybox_template
 from lab.shared import share
 from tests.lab.conftest import Laboratories
 from tests.lab.guide import GUESTS, Guide, perform_and_count, read_guides
+from tests.lab.support_running_containers import upload_template
 from tests.unit.guests.test_ovf import VMWARE
 
 GUIDES = [guide for guide in read_guides() if GUESTS in guide.setting]
@@ -34,6 +36,7 @@ def cluster(laboratories: Laboratories, tmp_path_factory: pytest.TempPathFactory
             node.run(["sh", "-ec", "ip link add vmbr0 type bridge; ip link set vmbr0 up"])
         lab.node("n1").run(["sh", "-ec", EXAMPLE_FILES])
         lab.node("n1").run(["sh", "-c", 'printf %s "$0" > /root/shop.ovf', VMWARE])
+        upload_template(lab.node("n1"), ensure_busybox_template(), "local:vztmpl/example.tar.zst")
         yield lab
 
 
@@ -45,6 +48,8 @@ def empty_cluster(cluster: Lab) -> Iterator[Lab]:
     guests = json.loads(n1.read_file("/etc/pve/.vmlist")).get("ids", {})
     for vmid in sorted(guests, key=int, reverse=True):  # linked clones before their template
         script = f"qm stop {vmid} --skiplock 1; qm destroy {vmid} --skiplock 1 --destroy-unreferenced-disks 1"
+        if guests[vmid]["type"] == "lxc":
+            script = f"pct stop {vmid} --skiplock 1; pct destroy {vmid} --destroy-unreferenced-disks 1"
         cluster.node(guests[vmid]["node"]).run(["sh", "-c", script], timeout=COMMAND_SECONDS)
     for node in cluster.nodes:
         node.run(["sh", "-c", "rm -rf /srv/* /mnt/shared/* /var/lib/vz/images/*"])
