@@ -8,7 +8,6 @@ from typing import NamedTuple
 from quorate.config import datacenter
 from quorate.config.lines import decode
 from quorate.node.host import Host
-from quorate.storage.storages import Storages
 
 
 class Limit(NamedTuple):
@@ -48,6 +47,8 @@ def copy_speed(host: Host, operation: str, *volumes: str, limit: Limit | None = 
         cluster = datacenter.parse(decode(host.cfs.read(datacenter.FILE)))[0].get("bwlimit")
     except FileNotFoundError:
         cluster = None
+    from quorate.storage.storages import Storages  # slow, and every start imports this module
+
     storages = [Storages(host).storage(volume.partition(":")[0]).options.get("bwlimit") for volume in volumes]
     first, *others = (limits if isinstance(limits, dict) else {} for limits in (cluster, *storages))
     asked, free = limit or Limit()

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from quorate.api.operations.nodes.nodes import NODE
+from quorate.api.operations.nodes.parameters import NODE
 from quorate.api.operations.nodes.qemu.common import host_of, refusing
 from quorate.guests.config_store import ConfigStore
 from quorate.guests.managed import ManagedGuest, find_managed

@@ -6,11 +6,9 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from quorate.access import changes as access_changes
 from quorate.access.directory import directory_of
-from quorate.access.store import change_users
 from quorate.api.dispatch.caller import Caller
-from quorate.api.operations.nodes.nodes import NODE
+from quorate.api.operations.nodes.parameters import NODE
 from quorate.cfs.client import CfsError
 from quorate.guests.bandwidth import Limit
 from quorate.guests.managed import ManagedGuest, find_managed
@@ -64,6 +62,9 @@ def require_pool(ctx: Context, pool: str) -> None:
 
 def add_to_pool(ctx: Context, pool: str, vmid: str) -> None:
     """A new VM. A pool may still have its number, of a VM whose configuration was removed by hand."""
+    from quorate.access import changes as access_changes  # slow, and every start imports this module
+    from quorate.access.store import change_users
+
     with change_users(ctx.settings) as (config, _):
         if vmid not in access_changes.require_pool(config, pool).vms:
             access_changes.change_members(config, pool, [vmid], [], allow_move=True)
