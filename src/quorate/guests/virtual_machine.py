@@ -120,7 +120,7 @@ class VirtualMachine:
         return blockers.get(target)
 
     def migrate(self, options: MigrationOptions) -> None:
-        task.run(self._host, self.vmid, options, lambda phase: MigrationSteps[phase.name].begin())
+        task.run(self._host, self.vmid, options, lambda phase: MigrationSteps[phase.name].begin(), self)
 
 
 @contextmanager

@@ -91,6 +91,10 @@ class Outgoing(Record):
     may_have_moved: bool = False
     original_text: str | None = None
     """Of a container: its config before it got the names of the target's volumes."""
+    replicated: list[str] = field(default_factory=list)
+    """Volumes that stay here as the replica."""
+    replica_job: str = ""
+    replica_method: str = ""
 
 
 @dataclass(kw_only=True)

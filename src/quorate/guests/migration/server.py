@@ -24,6 +24,7 @@ from quorate.guests.migration.incoming import Incoming
 from quorate.guests.migration.leftovers import serving
 from quorate.guests.migration.processors import missing, own_flags
 from quorate.guests.migration.protocol import MigrationError
+from quorate.guests.migration.replica_target import FEATURE as REPLICAS
 from quorate.guests.migration.target import EXTENSIONS, Destination, Start
 from quorate.guests.migration.tunnel import GREETING, SILENCE_SECONDS
 from quorate.guests.qemu.control import resume
@@ -124,13 +125,21 @@ class _VmAgent(Agent):
 
     def _commands(self) -> dict[str, Callable[..., object]]:
         return super()._commands() | {
-            "describe": lambda: {"features": EXTENSIONS, **offered_hardware(self._host)},
+            "describe": lambda: {"features": (*EXTENSIONS, REPLICAS), **offered_hardware(self._host)},
             "processor": self.processor,
             "start": self.start,
             "sizes": self._node.volume_sizes,
             "flush": self._node.flush,
             "connections": lambda entries: receive_connections(self._vmid, entries),
+            "keep_replica": self._node.keep_volumes,
+            "patch_replica": self._node.replica.allow_patches,
+            "claim_replica": self._node.claim_replica,
+            "hold": self.hold,
         }
+
+    def hold(self) -> None:
+        self._node.replica.complete()
+        self._incoming.hold()
 
     def processor(self, model: str, flags: list[str]) -> dict[str, list[str]]:
         """What this node's lacks for a guest that runs elsewhere, and what it can do."""

@@ -21,6 +21,7 @@ from quorate.guests.migration.disks import (
 from quorate.guests.migration.edges import failing
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.records import Outgoing
+from quorate.guests.migration.replica_plan import ReplicaPlan, replica_plans
 from quorate.guests.qemu.configuration import check_lock, read_config
 from quorate.guests.qemu.passthrough.mobility import mapped_resources, mapping_blockers
 from quorate.guests.qemu.runtime import running_pid
@@ -38,6 +39,8 @@ class Situation:
     storages: dict[str, Storage]
     disks: list[Disk]
     mappings: Mappings = field(default_factory=dict)
+    replicas: dict[str, ReplicaPlan] = field(default_factory=dict)
+    """By node."""
 
     @classmethod
     def of(cls, host: Host, vmid: int) -> Situation:
@@ -49,6 +52,7 @@ class Situation:
                 check_lock(file)
             storages = storages_of(host)
             mappings = read_mappings(host.cfs) if mapped_resources(file.current.values) else {}
+            replicas = replica_plans(host, vmid, file)
         return cls(
             vmid=vmid,
             file=file,
@@ -56,10 +60,13 @@ class Situation:
             storages=storages,
             disks=disks_of(file, storages),
             mappings=mappings,
+            replicas=replicas,
         )
 
-    def plan(self, *, with_local_disks: bool) -> Plan:
-        return plan(self.disks, self.vmid, running=self.running, with_local_disks=with_local_disks)
+    def plan(self, *, with_local_disks: bool, replica: ReplicaPlan | None = None) -> Plan:
+        """Plan the disks that ``replica`` does not have."""
+        disks = [disk for disk in self.disks if replica is None or disk.file not in replica.selection.volumes]
+        return plan(disks, self.vmid, running=self.running, with_local_disks=with_local_disks)
 
     @property
     def resources(self) -> list[str]:
@@ -78,7 +85,13 @@ class Situation:
 
     def obstacles(self, target: str, *, with_local_disks: bool) -> Iterator[str]:
         """As `migrateall` tells them."""
-        plan = self.plan(with_local_disks=True)
+        replica = self.replicas.get(target)
+        try:
+            if replica is not None and replica.reason_against(self.disks, {}, running=self.running):
+                replica = None
+        except MigrationError as err:
+            yield str(err)
+        plan = self.plan(with_local_disks=True, replica=replica)
         if self.running and not with_local_disks and plan.mirrored:
             yield f"Has local disks: {_names(disk.file for disk in plan.mirrored)}"
         yield from plan.refused

@@ -27,6 +27,7 @@ from quorate.guests.migration.protocol import (
     Place,
 )
 from quorate.guests.migration.records import Outgoing
+from quorate.guests.migration.replica_source import ReplicaTransfer, settle_replication
 from quorate.guests.migration.shared_copies import free_shared_copies
 from quorate.guests.migration.target import EXTENSIONS, Start
 from quorate.guests.migration.tls import add_credentials, client_options
@@ -81,6 +82,7 @@ class Journey(OutgoingMigration):
         self.features: list[str] = []
         """Extensions of the protocol that the target knows."""
         self.started: dict[str, Any] = {}
+        self.replica: ReplicaTransfer | None = None
 
 
 class Here(SourceNode):
@@ -94,6 +96,8 @@ class Here(SourceNode):
 
     def copy_disks(self) -> None:
         journey = self._journey
+        if journey.replica is not None:
+            journey.replica.replicate(journey.way.volumes.size_limits)
         if journey.way.plan.copied:
             journey.say("copying local disk images")
         with failing():
@@ -118,6 +122,8 @@ class Here(SourceNode):
     def mirror_disks(self) -> None:
         journey = self._journey
         disks = journey.way.plan.mirrored
+        if journey.replica is not None:
+            journey.replica.catch_up()
         if journey.way.type == "tls":
             with failing():
                 add_credentials(self._host, self._qmp, "client")
@@ -159,6 +165,7 @@ class Here(SourceNode):
                 check=journey.check,
                 say=journey.say,
                 clock=self._host.clock,
+                replica=journey.replica,
             )
         journey.arrived = self._host.clock.monotonic()
         if has_connections and journey.tunnel is not None:
@@ -190,6 +197,7 @@ class Here(SourceNode):
 
     def unlock(self) -> None:
         self._qmp.close()
+        settle_replication(self._host, self._journey.record, has_moved=False)
         self._wait_for_quorum()
         with failing(), config_lock(self._host, self._vmid):
             file = read_config(self._host, self._vmid)
@@ -217,6 +225,7 @@ class Here(SourceNode):
                     f" meanwhile. Once nobody needs the disk: pvesm free {volume}"
                 )
             return
+        settle_replication(self._host, self._journey.record, has_moved=True)
         for volume in self._journey.record.local:
             try:
                 Storages(self._host).free(volume)

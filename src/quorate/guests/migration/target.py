@@ -17,6 +17,7 @@ from quorate.guests.migration.exports import NO_PORT, PORTS as PORTS, Exports, b
 from quorate.guests.migration.memory import capabilities, parameters_of_target
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.records import Outgoing
+from quorate.guests.migration.replica_target import ArrivingReplica
 from quorate.guests.migration.tls import add_credentials
 from quorate.guests.qemu import firmware, hooks
 from quorate.guests.qemu.announce import announce
@@ -73,6 +74,7 @@ class Destination(TargetNode):
         super().__init__(host, vmid)
         self._qmp = KeptMonitor(host, vmid)
         self._exports = Exports(host, vmid, self._qmp)
+        self.replica = ArrivingReplica(host, vmid)
         self._capabilities: list[str] = []
         self.wanted: Start | None = None
         self.started: dict[str, Any] = {}
@@ -99,6 +101,16 @@ class Destination(TargetNode):
             if drives:
                 self.started |= self._exports.start(drives, wanted.address if wanted.nbd_tls else None)
             undo.pop_all()
+
+    def keep_volumes(self, volumes: list[str]) -> None:
+        """Exempt the replica from the cleanup after a failure, even if this migration creates it."""
+        self._known.before = sorted({*self._known.before, *volumes})
+        self._known.save(self._host.settings)
+
+    def claim_replica(self) -> None:
+        if self.wanted is None or self.wanted.config is None:
+            raise MigrationError("the source did not say what to start")
+        self.replica.claim(self.wanted.config)
 
     def volume_sizes(self, volumes: list[str]) -> dict[str, int]:
         """Return the sizes that copied volumes have here."""
@@ -127,6 +139,9 @@ class Destination(TargetNode):
     def cont(self) -> bool:
         if running_pid(self._host.settings, self._vmid) is None:
             return False
+        if self.replica.is_claimed:
+            self.close()
+            self.replica.attach()
         try:
             monitor = self._qmp.open()
         except MonitorError:
@@ -175,6 +190,8 @@ class Destination(TargetNode):
             if not wait_for_end(pid, KILL_SECONDS):
                 raise MigrationError(f"process {pid} does not end: it hangs in the kernel")
         self._exports.stop_servers()
+        if RuntimeFiles(self._host.settings, self._vmid).standby.exists():
+            self.replica.restore()
         RuntimeFiles(self._host.settings, self._vmid).remove()
         release_volumes(self._host, self._vmid)
         tell(self._host)

@@ -15,7 +15,7 @@ from types import FrameType
 from typing import Final
 
 from quorate.base.lock import LockTimeoutError, file_lock
-from quorate.guests.guest import MigrationOptions
+from quorate.guests.guest import Guest, MigrationOptions
 from quorate.guests.migration import disks
 from quorate.guests.migration.addresses import Usual, check_connection, target_address
 from quorate.guests.migration.edges import failing
@@ -27,6 +27,7 @@ from quorate.guests.migration.preflight import plan_volumes
 from quorate.guests.migration.processors import running_model
 from quorate.guests.migration.protocol import MigrationError, Phase, Place, migrate, settle
 from quorate.guests.migration.records import Outgoing
+from quorate.guests.migration.replica_source import ReplicaTransfer, choose_replica
 from quorate.guests.migration.situation import Situation
 from quorate.guests.migration.source import DECISION_SECONDS, Here, Journey, There, Way
 from quorate.guests.migration.trim import trim_there
@@ -54,11 +55,14 @@ Wishes = MigrationOptions
 """Its released name."""
 
 
-def run(host: Host, vmid: int, wishes: Wishes, begin: Begin) -> None:
-    """Migrate a VM, and log how it went. Raises MigrationError with the task's last line."""
+def run(host: Host, vmid: int, wishes: Wishes, begin: Begin, guest: Guest | None = None) -> None:
+    """Migrate a VM, and log how it went. Raises MigrationError with the task's last line.
+
+    ``guest``: the VM, to run its replication job; without it a replica on the target is not used.
+    """
     with logged(host) as say:
         with supervised(host, vmid, say) as (host, supervise):
-            journey = _prepare(host, vmid, wishes, say)
+            journey = _prepare(host, vmid, wishes, say, guest)
             with failing():
                 trim = journey.way.plan.mirrored and trims_copied_disks(
                     read_config(host, vmid).current.values
@@ -123,7 +127,9 @@ def settle_record(
     return place
 
 
-def _prepare(host: Host, vmid: int, wishes: Wishes, say: Callable[[str], None]) -> Journey:
+def _prepare(
+    host: Host, vmid: int, wishes: Wishes, say: Callable[[str], None], guest: Guest | None
+) -> Journey:
     """All that can be known before anything is changed."""
     usual = Usual.of(host)
     kind, network = wishes.type or usual.type, wishes.network or usual.network
@@ -142,7 +148,11 @@ def _prepare(host: Host, vmid: int, wishes: Wishes, say: Callable[[str], None]) 
         if running or not wishes.force:
             raise MigrationError(f"can't migrate VM: {'; '.join(blockers)}")
         say(f"the VM will not start on the target: {'; '.join(blockers)}")
-    plan = situation.plan(with_local_disks=wishes.with_local_disks)
+    replica = None
+    if guest is not None and wishes.target in situation.replicas:
+        address = target_address(host, wishes.target, network)
+        replica = choose_replica(host, situation, wishes.target, address, wishes.mapping, say)
+    plan = situation.plan(with_local_disks=wishes.with_local_disks, replica=replica)
     disks.check(plan.refused)
     lacking = disks.missing(situation.disks, situation.storages, host.node, wishes.target, wishes.mapping)
     disks.check(lacking)
@@ -179,7 +189,12 @@ def _prepare(host: Host, vmid: int, wishes: Wishes, say: Callable[[str], None]) 
         processor=running_model(conf, hardware.cpu) if kvm and hardware is not None else None,
         hardware=hardware,
     )
-    return Journey(host, record, way, say)
+    journey = Journey(host, record, way, say)
+    if guest is not None and replica is not None:
+        record.replicated = [*replica.selection.volumes]
+        record.replica_job, record.replica_method = replica.job.id, replica.selection.method
+        journey.replica = ReplicaTransfer(journey, guest, replica, way.copy_speed)
+    return journey
 
 
 def _speeds(plan: disks.Plan, situation: Situation, wishes: Wishes) -> list[dict[str, float]]:
@@ -213,6 +228,8 @@ def _go(journey: Journey, begin: Begin) -> None:
     finally:
         here.close()  # whoever settles what is left has to talk to QEMU
         there.close()
+        if journey.replica is not None:
+            journey.replica.close()
 
 
 @contextmanager

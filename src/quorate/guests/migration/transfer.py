@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from quorate.base.clock import Clock
 from quorate.guests.migration.edges import failing
@@ -39,6 +39,16 @@ UNBLOCK_SECONDS: Final = 5.0
 ENDED: Final = (None, "none", "completed", "failed", "cancelled")
 
 Say = Callable[[str], None]
+
+
+class Replica(Protocol):
+    """Disks that are sent by replication runs. These need the monitor, so it is closed first."""
+
+    def keep_up(self) -> None:
+        """Called now and then while the end of the transfer is far away."""
+
+    def finish(self) -> None:
+        """Called once the guest is paused, before the switch-over."""
 
 
 def mirror(
@@ -91,6 +101,7 @@ def send_memory(
     check: Callable[[], None],
     say: Say,
     clock: Clock,
+    replica: Replica | None = None,
 ) -> None:
     """Returns when all has arrived and the guest stands still here. ``target``: what its QEMU can do.
 
@@ -99,7 +110,7 @@ def send_memory(
     known = [each["capability"] for each in monitor.execute("query-migrate-capabilities")]
     say("set migration capabilities")
     devices = [device_of(key) for key in mirrored]
-    chosen = capabilities(known, [*target], with_mirrors=bool(devices))
+    chosen = capabilities(known, [*target], with_mirrors=bool(devices) or replica is not None)
     monitor.execute("migrate-set-capabilities", {"capabilities": chosen})
     if limit.speed:
         say(f"migration speed limit: {render_bytes(limit.speed)}/s")
@@ -113,7 +124,8 @@ def send_memory(
     started = clock.monotonic()
     monitor.execute("migrate", {"uri": uri})
     try:
-        answer = _follow(monitor, BlockJobs(monitor, clock, say, devices), check, say, clock)
+        jobs = BlockJobs(monitor, clock, say, devices)
+        answer = _follow(monitor, jobs, check, say, clock, replica, has_mirrors=bool(devices))
     except BlockJobError as err:
         raise MigrationError(str(err)) from err
     for line in summary(answer, clock.monotonic() - started):
@@ -122,7 +134,14 @@ def send_memory(
 
 
 def _follow(
-    monitor: KeptMonitor, jobs: BlockJobs, check: Callable[[], None], say: Say, clock: Clock
+    monitor: KeptMonitor,
+    jobs: BlockJobs,
+    check: Callable[[], None],
+    say: Say,
+    clock: Clock,
+    replica: Replica | None = None,
+    *,
+    has_mirrors: bool = False,
 ) -> Mapping[str, Any]:
     progress, continued = Progress(started=clock.monotonic()), False
     while True:
@@ -130,6 +149,8 @@ def _follow(
         answer: Mapping[str, Any] = monitor.execute("query-migrate", seconds=block_jobs.STALL_SECONDS)
         status = answer.get("status")
         if status == "completed":
+            if replica is not None and not continued:
+                raise MigrationError("QEMU did not wait for the last changes of the replicated disks")
             # QEMU announces the status a moment before it has calculated the times.
             return monitor.execute("query-migrate") if answer.get("total-time") == 0 else answer
         if status in ("failed", "cancelled", None):
@@ -139,6 +160,9 @@ def _follow(
             continued = True
             jobs.finish()
             jobs.release()
+            if replica is not None:
+                monitor.close()
+                replica.finish()
             monitor.execute("migrate-continue", {"state": "pre-switchover"})
         jobs.poll()
         if line := progress.look(answer, clock.monotonic()):
@@ -156,6 +180,8 @@ def _follow(
         check()
         if has_time(answer):
             monitor.close()
+            if replica is not None and not has_mirrors:  # a view cannot be taken beside a block job
+                replica.keep_up()
             clock.sleep(REST_SECONDS)
         else:
             monitor.wait_for_event(EVENT_SECONDS)

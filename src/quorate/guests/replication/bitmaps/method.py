@@ -7,10 +7,13 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Final
 
+from quorate.guests.qemu import drives
+from quorate.guests.qemu.configuration import read_config
 from quorate.guests.qemu.monitor import MonitorError
 from quorate.guests.qemu.write_tracking.bitmaps import store_of, tracking
 from quorate.guests.replication.bitmaps import sender
-from quorate.guests.replication.bitmaps.remote import RemoteTarget
+from quorate.guests.replication.bitmaps.receiver import free_replicas
+from quorate.guests.replication.bitmaps.remote import RESPONSE_TIMEOUT, RemoteTarget
 from quorate.guests.replication.bitmaps.source import VmSource
 from quorate.guests.replication.method import Peer, ReplicationError, Run
 from quorate.guests.replication.throttle import Throttle
@@ -33,6 +36,7 @@ class BitmapMethod:
 
     def replicate(self, run: Run) -> int:
         result = self.send(run)
+        self._free_unused_replicas(run)
         for volid in run.volumes:
             sent, zeroed = render_bytes(result.sent[volid]), render_bytes(result.zeroed[volid])
             run.log(
@@ -41,23 +45,34 @@ class BitmapMethod:
         return sum(result.sent.values())
 
     def send(
-        self, run: Run, *, partial: bool = False, is_paused: bool = False, timeout: float | None = None
+        self,
+        run: Run,
+        *,
+        partial: bool = False,
+        base: str | None = None,
+        is_paused: bool = False,
+        timeout: float | None = None,
     ) -> sender.Result:
         """Make one run.
 
-        ``partial``: the target keeps its other volumes. ``is_paused``: the caller keeps the guest from
-        running. ``timeout``: seconds that the target may be silent, instead of the usual.
+        ``partial``, ``base``: see `sender.Offer`. ``is_paused``: the caller keeps the guest from running.
+        ``timeout``: seconds that the target may be silent, instead of the usual.
         """
         with self._connected(run.vmid, run.peer) as target:
             target.log, target.throttle = run.log, Throttle(run.rate).wait
-            if timeout is not None:
-                target.channel.timeout = timeout
+            target.channel.timeout = timeout or RESPONSE_TIMEOUT
             progress = self._reporter(run, target)
             source = VmSource(
                 self._host, run.vmid, run.volumes, frozen=run.frozen, is_paused=is_paused, progress=progress
             )
             return sender.replicate(
-                source, target, new_state(run.job), log=run.log, compare=run.compare, partial=partial
+                source,
+                target,
+                new_state(run.job),
+                log=run.log,
+                compare=run.compare,
+                partial=partial,
+                base=base,
             )
 
     def remove(self, job: str, vmid: int, volumes: Sequence[str], peer: Peer | None) -> None:
@@ -77,6 +92,16 @@ class BitmapMethod:
         target, self._target = self._target, None
         if target is not None:
             target.close()
+
+    def _free_unused_replicas(self, run: Run) -> None:
+        """Delete this node's old replica of a guest that has arrived with new copies of its disks."""
+        store = store_of(self._host, run.vmid)
+        with store.locked() as record:
+            if not all(entry.written for entry in record.volumes.values()):
+                file = read_config(self._host, run.vmid)
+                sections = (file.current, *(file[name] for name in file))
+                used = {volid for section in sections for _, volid in drives.volumes(section.values)}
+                free_replicas(store, lambda volid: volid not in used, run.log)
 
     @contextmanager
     def _connected(self, vmid: int, peer: Peer) -> Iterator[RemoteTarget]:

@@ -166,6 +166,23 @@ class Receiver:
             self._log(f"overwriting changes to '{volid}' that were never replicated: it has no snapshots")
 
 
+class Patcher(Receiver):
+    """Writes a live migration's changes straight into a replica that is kept by storage snapshots.
+
+    It needs no journal and no record, because a failover returns the volumes to their last snapshot.
+    """
+
+    def prepare(self, offer: Offer) -> dict[str, States]:
+        assert offer.base is not None
+        self._check_sender()
+        self._active = _Run(offer=offer, entries=dict.fromkeys(offer.sizes, Entry(complete=False)), new=set())
+        return dict.fromkeys(offer.sizes, {offer.base: ()})  # noqa: RUF024 - never changed
+
+    def commit(self, outcomes: Mapping[str, Outcome]) -> None:
+        self._run.resources.close()  # flushes
+        self._active = None
+
+
 def free_replicas(store: Store, is_stale: Callable[[str], bool], log: Callable[[str], None]) -> None:
     """Delete the stale volumes that are mere copies. Hold the store's lock."""
     for volid, entry in [*store.record.volumes.items()]:

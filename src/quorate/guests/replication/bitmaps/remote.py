@@ -58,7 +58,7 @@ class RemoteTarget:
         self._resources.close()
 
     def prepare(self, offer: Offer) -> dict[str, States]:
-        fields = {"state": offer.state, "sizes": offer.sizes, "partial": offer.partial}
+        fields = {"state": offer.state, "sizes": offer.sizes, "partial": offer.partial, "base": offer.base}
         self._send("prepare", source=self._source_node, migrating=self.is_migrating, **fields)
         with self._talking():
             states = self._receive()[0]["states"]

@@ -33,6 +33,8 @@ class Offer:
     """By volume."""
     partial: bool = False
     """The guest has further replicated volumes, which stay as they are."""
+    base: str | None = None
+    """For a `Patcher`: the state that the target's volumes have."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -47,8 +49,9 @@ class Outcome:
 
 @dataclass(kw_only=True)
 class Result:
-    """Bytes by volume."""
+    """``sent``, ``zeroed``: bytes by volume."""
 
+    state: str
     sent: dict[str, int] = field(default_factory=dict)
     zeroed: dict[str, int] = field(default_factory=dict)
     compared: list[str] = field(default_factory=list)
@@ -119,10 +122,11 @@ def replicate(
     log: Callable[[str], None],
     compare: bool = False,
     partial: bool = False,
+    base: str | None = None,
 ) -> Result:
-    """Bring the target to a new ``state``. ``compare``: do not trust the tracked changes."""
-    job, sizes, result = job_of(state), source.sizes(), Result()
-    theirs = target.prepare(Offer(state=state, sizes=sizes, partial=partial))
+    """Bring the target to a new ``state``. ``compare``: do not trust the tracked changes; see `Offer`."""
+    job, sizes, result = job_of(state), source.sizes(), Result(state=state)
+    theirs = target.prepare(Offer(state=state, sizes=sizes, partial=partial, base=base))
     common = {volid: set(theirs[volid]).intersection(source.states(volid)) for volid in sizes}
     source.prune(lambda volid, name: name in common[volid] or job_of(name) != job)
     outcomes = {}

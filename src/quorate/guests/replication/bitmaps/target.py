@@ -16,7 +16,7 @@ from quorate.guests.qemu.runtime import RuntimeFiles, running_pid
 from quorate.guests.qemu.write_tracking.bitmaps import store_of
 from quorate.guests.replication.bitmaps import wire
 from quorate.guests.replication.bitmaps.channel import Channel
-from quorate.guests.replication.bitmaps.receiver import Receiver, free_replicas
+from quorate.guests.replication.bitmaps.receiver import Patcher, Receiver, free_replicas
 from quorate.guests.replication.bitmaps.sender import Offer, Outcome
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
@@ -104,9 +104,12 @@ class _Session:
     def _prepare(self, fields: Mapping[str, Any]) -> dict[str, object]:
         self._begin(fields)
         sizes = {volid: _natural(size) for volid, size in fields["sizes"].items()}
-        offer = Offer(state=str(fields["state"]), sizes=sizes, partial=bool(fields["partial"]))
+        offer = Offer(
+            state=str(fields["state"]), sizes=sizes, partial=bool(fields["partial"]), base=fields["base"]
+        )
         lost = f"__lost_{job_of(offer.state)}_{int(self._host.clock.now())}__"
-        self._receiver = Receiver(
+        kind = Patcher if self._is_migrating and offer.base is not None else Receiver
+        self._receiver = kind(
             store_of(self._host, self._vmid), check_sender=self._check_sender, lost_name=lost, log=self._log
         )
         self._resources.callback(self._receiver.abort)
