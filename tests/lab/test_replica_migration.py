@@ -1,0 +1,214 @@
+"""A writing guest migrates to the node that has its replica, and back; the replica is never torn."""
+
+from __future__ import annotations
+
+import itertools
+import re
+import shlex
+
+import pytest
+
+from lab import wait_for
+from lab.checking_guest import check_disks, qemu_arguments
+from lab.checking_vm import ROM
+from tests.lab.support_checked import finish
+from tests.lab.support_moves import PACE, TASK_SECONDS, MovingVM, add_btrfs, listed, sh
+from tests.lab.support_warnings import MEMBERSHIP_CHANGE
+
+RAW, QCOW2 = "local:0.015625", "local:0.015625,format=qcow2"
+SLOW_RAM = ("--bwlimit", "64")
+"""KiB/s: the RAM takes about 20 s."""
+vmids = itertools.count(100)
+
+
+class ReplicatedVM(MovingVM):
+    """The checking guest on the first node, with a job to the second."""
+
+    def boot(self, *disks, **options):
+        first, second = self.nodes
+        guest = shlex.join(qemu_arguments(ROM, self.log, PACE, kvm=False))
+        args = f"{guest} -qmp unix:/run/test-{self.vmid}.qmp,server=on,wait=off"
+        drives = {f"virtio{number}": disk for number, disk in enumerate(disks)}
+        self.create(first, args=args, kvm=0, cpu="qemu64", **drives, **options)
+        self.start(first)
+        sh(first, f"pvesr create-local-job {self.vmid}-0 {second.name}")
+        self.replicate(first)
+
+    def replicate(self, node):
+        return sh(node, f"pvesr run --id {self.vmid}-0 --verbose 1")
+
+    def check_replica(self, owner, node):
+        """Check that a run is incremental, and leaves one moment of the guest's disks on ``node``."""
+        acknowledged = self.acknowledged()
+        assert_incremental(self.replicate(owner))
+        check_disks(self.read_replica(owner, node), acknowledged=acknowledged)
+
+    def read_replica(self, owner, node):
+        volumes = self.volumes(owner)
+        self.volumes = lambda _: volumes
+        try:
+            return self.read_disks(node)
+        finally:
+            del self.volumes
+
+
+def assert_incremental(log):
+    assert not re.search(r"full sync|comparing|never replicated|WARN", log), log
+
+
+@pytest.fixture(scope="module")
+def nodes(laboratories):
+    with laboratories.cluster(nodes=2, token=None) as lab:
+        for node in lab.nodes:
+            node.systemctl("mask", "--now", "pvescheduler")  # the tests decide when a job runs
+        yield lab.nodes
+
+
+@pytest.fixture
+def vm(nodes, allow_warnings):
+    allow_warnings("space of storage")  # a busy machine answers late
+    machine = ReplicatedVM(nodes, next(vmids))
+    yield machine
+    for node in nodes:
+        node.run(["systemctl", "kill", "-s", "KILL", f"{machine.vmid}.scope"], check=False)
+
+
+def test_live_migration_there_and_back_sends_only_changes_and_reverses_the_job(vm, nodes):
+    vm.boot(RAW, QCOW2)
+    volumes = vm.volumes(nodes[0])
+    for source, target in (nodes, nodes[::-1]):
+        log = vm.qm(source, "migrate", target.name, "--online")
+        print(log)
+        assert_incremental(log)
+        assert "replicated the last changes" in log
+        assert vm.volumes(target) == volumes
+        vm.verify(target)
+    vm.check_replica(*nodes)
+
+
+@pytest.mark.long
+def test_offline_migration_and_power_off_stay_incremental(vm, nodes):
+    first, second = nodes
+    vm.boot(RAW, QCOW2, scsi0=RAW)
+    line = "o /h 0x604 0x2000"  # the firmware has not mapped the power management ports yet
+    for port, value in (
+        ("/w 0xcf8", 0x80000B40),
+        ("/w 0xcfc", 0x601),
+        ("/w 0xcf8", 0x80000B80),
+        ("/b 0xcfc", 1),
+    ):
+        vm.qmp(first, "human-monitor-command", **{"command-line": f"o {port} {value:#x}"})
+    vm.qmp(first, "human-monitor-command", **{"command-line": line})
+    wait_for(lambda: "stopped" in vm.qm(first, "status"), timeout=TASK_SECONDS, what="the power-off")
+    vm.qm(first, "set", "--delete", "scsi0")
+    log = vm.qm(first, "migrate", second.name)
+    assert_incremental(log)
+    check_disks(vm.read_disks(second), acknowledged=vm.acknowledged())
+    vm.start(second)
+    vm.check_replica(second, first)
+    assert len(listed(first, "local", vm.vmid)) == 3
+
+
+@pytest.mark.long
+def test_live_migration_with_efi_tpm_cloud_init_and_a_disk_that_is_not_replicated(vm, nodes):
+    extras = {"tpmstate0": "local:1,version=v2.0", "efidisk0": "local:1", "bios": "ovmf", "memory": 128}
+    first, second = nodes
+    options = {**extras, "scsi0": RAW, "scsi1": f"{RAW},replicate=0", "ide2": "local:cloudinit", "kvm": 0}
+    first.run(["qm", "create", str(vm.vmid), *(f"--{key}={value}" for key, value in options.items())])
+    vm.qm(first, "start")
+    sh(first, f"pvesr create-local-job {vm.vmid}-0 {second.name}")
+    for source, target in (nodes, nodes[::-1]):
+        log = vm.qm(source, "migrate", target.name, "--online", "--with-local-disks")
+        assert "scsi1: start migration" in log
+        assert "scsi0: start migration" not in log
+        assert "running" in vm.qm(target, "status")
+        tpm = vm.volume(target, "tpmstate0")
+        assert re.findall(r"comparing '(\S+)'|never replicated", vm.replicate(target)) == [tpm]
+        assert (len(listed(target, "local", vm.vmid)), len(listed(source, "local", vm.vmid))) == (5, 3)
+
+
+@pytest.mark.long
+def test_migration_that_loses_its_target_process_leaves_an_ordinary_replica(vm, nodes, allow_warnings):
+    allow_warnings("qmigrate")
+    first, second = nodes
+    vm.boot(RAW, QCOW2)
+    with first.start_process(["qm", "migrate", str(vm.vmid), second.name, "--online", *SLOW_RAM]) as process:
+        read_until(process, "replicated changes", after="start migrate command")
+        second.systemctl("kill", "-s", "KILL", f"{vm.vmid}.scope")
+        status, log = finish(process)
+    assert status != 0, log
+    vm.verify(first)
+    check_disks(vm.read_replica(first, second))
+    vm.check_replica(first, second)
+
+
+@pytest.mark.long
+def test_vm_with_a_snapshot_is_copied_and_the_old_replica_freed(vm, nodes):
+    first, second = nodes
+    vm.boot(QCOW2)
+    vm.qm(first, "stop")
+    vm.qm(first, "snapshot", "kept")
+    assert "not using the replica" in vm.qm(first, "migrate", second.name)
+    assert "delete stale volume" in vm.replicate(second)
+    assert [*listed(second, "local", vm.vmid)] == [*listed(first, "local", vm.vmid)] == vm.volumes(second)
+    vm.qm(second, "rollback", "kept")
+    assert "comparing" in vm.replicate(second)
+
+
+@pytest.mark.long
+def test_live_migration_onto_a_replica_of_snapshots(vm, nodes):
+    add_btrfs(nodes)
+    vm.boot("btrfs:0.015625", "btrfs:0.015625")
+    for source, target in (nodes, nodes[::-1]):
+        assert_incremental(vm.qm(source, "migrate", target.name, "--online"))
+        vm.verify(target)
+        vm.check_replica(target, source)
+    for node in nodes:
+        assert sh(node, f"find /var/lib/pve-manager/replicas/ -path '*/{vm.vmid}/*' || true") == ""
+
+
+@pytest.mark.long
+def test_source_that_dies_in_a_migration_leaves_a_replica_and_returns_as_one(vm, nodes, allow_warnings):
+    allow_warnings(f"{MEMBERSHIP_CHANGE}|qmigrate|migration of VM")
+    first, second = nodes
+    vm.boot(RAW, QCOW2)
+    acknowledged = vm.acknowledged()
+    with first.start_process(["qm", "migrate", str(vm.vmid), second.name, "--online", *SLOW_RAM]) as process:
+        read_until(process, "start migrate command")
+        first.power_cut()
+    wait_for(
+        lambda: second.run(["pvecm", "expected", "1"], check=False).returncode == 0, timeout=60, what="quorum"
+    )
+    wait_for(
+        lambda: "qemu-system" not in sh(second, "ps ax"), timeout=TASK_SECONDS, what="the target to give up"
+    )
+    sh(second, f"mv /etc/pve/nodes/{first.name}/qemu-server/{vm.vmid}.conf /etc/pve/local/qemu-server/")
+    vm.qm(second, "unlock")
+    check_disks(vm.read_disks(second), acknowledged=acknowledged)
+    vm.start(second)
+
+    first.power_on()
+    log = wait_for(
+        lambda: (
+            second.run(["pvesr", "run", "--id", f"{vm.vmid}-0", "--verbose", "1"], check=False).stdout.count(
+                "sent"
+            )
+            and sh(second, f"cat /var/log/pve/replicate/{vm.vmid}-0")
+        ),
+        timeout=TASK_SECONDS,
+        what="the first run to the returned node",
+    )
+    assert "comparing" in log
+    assert "keeping them in snapshot '__lost_" in log
+    first.run(["truncate", "-s", "0", vm.log])  # its guest had got further
+    vm.verify(second)
+    vm.check_replica(second, first)
+
+
+def read_until(process, text, after=""):
+    seen = ""
+    for line in process.stdout:
+        seen += line
+        if text in seen.partition(after)[2] if after else text in seen:
+            return
+    raise AssertionError(seen)
