@@ -13,6 +13,7 @@ from lab.checking_guest import check_disks, qemu_arguments
 from lab.checking_vm import ROM
 from tests.lab.support_checked import finish
 from tests.lab.support_moves import PACE, TASK_SECONDS, MovingVM, add_btrfs, listed, sh
+from tests.lab.support_vm_life import install_swtpm
 from tests.lab.support_warnings import MEMBERSHIP_CHANGE
 
 RAW, QCOW2 = "local:0.015625", "local:0.015625,format=qcow2"
@@ -35,7 +36,9 @@ class ReplicatedVM(MovingVM):
         self.replicate(first)
 
     def replicate(self, node):
-        return sh(node, f"pvesr run --id {self.vmid}-0 --verbose 1")
+        log = sh(node, f"pvesr run --id {self.vmid}-0 --verbose 1")
+        assert "end replication job" in log
+        return log
 
     def check_replica(self, owner, node):
         """Check that a run is incremental, and leaves one moment of the guest's disks on ``node``."""
@@ -113,6 +116,8 @@ def test_offline_migration_and_power_off_stay_incremental(vm, nodes):
 def test_live_migration_with_efi_tpm_cloud_init_and_a_disk_that_is_not_replicated(vm, nodes):
     extras = {"tpmstate0": "local:1,version=v2.0", "efidisk0": "local:1", "bios": "ovmf", "memory": 128}
     first, second = nodes
+    for node in nodes:
+        install_swtpm(node)
     options = {**extras, "scsi0": RAW, "scsi1": f"{RAW},replicate=0", "ide2": "local:cloudinit", "kvm": 0}
     first.run(["qm", "create", str(vm.vmid), *(f"--{key}={value}" for key, value in options.items())])
     vm.qm(first, "start")

@@ -29,6 +29,8 @@ from quorate.storage.storages import Storages
 VMID = 100
 JOB = "100-0"
 FS_IOC_SHUTDOWN, NO_LOG_FLUSH = 0x8004587D, 2
+MKFS = 'mount --bind "$0" "$0"; mount -o remount,bind,ro /; mke2fs -q -t ext4 "$1" 128M'
+"""The root file system is read-only meanwhile."""
 STEPS = (
     (files._File, "sync"),
     (files.LocalDirectory, "create"),
@@ -72,7 +74,8 @@ class ReplicaNode:
         for name in ("var", "spare"):
             image, directory = self.root / f"{name}.img", self.root / name
             directory.mkdir(exist_ok=True)
-            subprocess.run(["mke2fs", "-q", "-t", "ext4", image, "128M"], check=True, capture_output=True)
+            mkfs = ["unshare", "--mount", "--propagation", "private", "sh", "-ec", MKFS, self.root, image]
+            subprocess.run(mkfs, check=True, capture_output=True)
             self._mounts.append((image, directory))
         self._mount()
 

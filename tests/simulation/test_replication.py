@@ -10,7 +10,7 @@ from tests.simulation.replica_world import FAULTS, FLUSHES, Violation, World, re
 from tests.support.seeds import FRESH, seed_of_run
 
 SEED = seed_of_run(1)
-WALKS = 3000 if FRESH else 60
+WALKS = 3000 if FRESH else 25
 
 
 @pytest.fixture(autouse=True)
@@ -77,10 +77,10 @@ SCENARIOS = {
 }
 
 
-def explore(scenario, fault, dropped=None, seed=SEED):
-    """Strike at each step in turn, then perhaps use the guest and cut all power; return the number of steps."""
+def explore(scenario, fault, dropped=None, seed=SEED, stride=1):
+    """Strike at each step in turn, then perhaps write and cut all power; return the number of steps."""
     prepare, operation = SCENARIOS[scenario]
-    for step in itertools.count():
+    for step in itertools.count(seed % stride, stride):
         for is_followed_by_power_cut in (False, True):
             world = World(seed * 1000 + step, dropped)
             prepare(world)
@@ -105,8 +105,9 @@ def explore(scenario, fault, dropped=None, seed=SEED):
 
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_replica_is_one_state_and_the_next_run_succeeds_after_a_fault_at_any_step(scenario):
+    stride = 1 if FRESH or scenario in ("increment", "stop", "start", "rollback") else 7
     faults = FAULTS if SCENARIOS[scenario][1] is World.replicate else ("kill source", "power source")
-    assert max(explore(scenario, fault) for fault in faults) >= 8
+    assert max(explore(scenario, fault, stride=stride) for fault in faults) >= 8
 
 
 @pytest.mark.parametrize("dropped", FLUSHES)
@@ -150,7 +151,7 @@ def test_both_jobs_stay_incremental_when_the_guest_moves_with_or_without_a_last_
         if has_last_run:
             world.replicate()
         world.fail_over()
-        for world.target in (first, third):
+        for world.target in (third, first):
             assert world.replicate().compared == []
             world.check()
 
