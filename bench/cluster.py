@@ -109,6 +109,11 @@ def used_by_corosync(lab: Lab) -> float:
     return sum(_processor_seconds(lab.record.cgroup / node.name / COROSYNC) for node in lab.nodes)
 
 
+def used_by_nodes(lab: Lab) -> float:
+    """Return the CPU seconds of all processes of all nodes."""
+    return sum(_processor_seconds(lab.record.cgroup / node.name) for node in lab.nodes)
+
+
 def used_by_daemons(lab: Lab) -> dict[str, float]:
     """The same of each node's file system daemon."""
     return {node.name: _processor_seconds(lab.record.cgroup / node.name / DAEMON) for node in lab.nodes}

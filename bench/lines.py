@@ -110,6 +110,19 @@ UPLOADS = {
 }
 """Peak memory that an upload of any size adds to the API's services on all nodes, and its rate."""
 
+_SCATTERED = "replicate 100 x 4 KiB of 1 GiB"
+REPLICATION = {
+    (1, "nothing"): Line("replicate nothing of 1 GiB", "s", None),
+    (1, "100 x 4 KiB"): Line(_SCATTERED, "s", None),
+    (1, "64 MiB"): Line("replicate 64 MiB of 1 GiB", "s", None),
+    (1024, "100 x 4 KiB"): Line(
+        "replicate 100 x 4 KiB of 1 TiB", "s", Goal(1.5, Basis.LINE, line=_SCATTERED)
+    ),
+}
+"""CPU time of one run on both nodes, by the disk's size in GiB and by what has changed."""
+REPLICATION_INTERVAL = Line("10 s schedule, longest interval", "s", Goal(11))
+REPLICATION_DURATION = Line("10 s schedule, one run", "s", None)
+
 WRITERS = {
     writers: Line(f"create_1k, writers {writers}", "1/s", None, 60 * writers, scale=0)
     for writers in (1, 2, 4, 8, 16)
@@ -243,6 +256,9 @@ ONCE = (
     *BACKUPS,
     *PCT,
     *(line for group in UPLOADS.values() for line in group),
+    *REPLICATION.values(),
+    REPLICATION_INTERVAL,
+    REPLICATION_DURATION,
     *WRITERS.values(),
     GROWN,
     *NODES.values(),

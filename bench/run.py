@@ -25,6 +25,7 @@ from bench.migration import migration
 from bench.pct import pct
 from bench.priorities import place, prefer
 from bench.qm import qm
+from bench.replication import replication
 from bench.storage import storage
 from bench.table import as_json, render, render_alone, render_markdown, render_spent
 from bench.token import token
@@ -50,7 +51,7 @@ def run(arguments: argparse.Namespace) -> int:
     begin = time.monotonic()
     apart = own and not arguments.together
     figures = {directory: Figures() for directory in directories}
-    if parts - {"migration", "nodes", "ha", "storage", "qm", "pct", "upload", "backup"}:
+    if parts - {"migration", "nodes", "ha", "storage", "qm", "pct", "upload", "backup", "replication"}:
         with measured_cluster(arguments.nodes) if own else nullcontext(Lab.open(arguments.lab)) as lab:
             _measure(figures, lab, lab.node(arguments.node), parts, arguments)
     if "migration" in parts:
@@ -70,6 +71,8 @@ def run(arguments: argparse.Namespace) -> int:
     if "upload" in parts:
         first = next(iter(figures.values()))
         _try("upload", lambda: upload(first, arguments.rounds, _say, mib=arguments.upload_mib))
+    if "replication" in parts:
+        _try("replication", lambda: replication(next(iter(figures.values())), arguments.rounds, _say))
     if "nodes" in parts:
         _other_sizes(next(iter(figures.values())), arguments.rounds, apart)
     for directory, found in figures.items():
