@@ -14,6 +14,7 @@ import struct
 import subprocess
 import sys
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from quorate.base.settings import Settings
@@ -132,11 +133,13 @@ class ReplicaNode:
             subprocess.run(["mount", "-o", "loop", image, directory], check=True)
 
     def _unmount(self):
-        from lab.waiting import wait_for
+        from lab.waiting import wait_for  # the receiver runs without the lab on its path
+
+        def unmount(directory):
+            return subprocess.run(["umount", directory], capture_output=True).returncode == 0
 
         for _, directory in self._mounts:  # a killed receiver's qemu-nbd exits a moment later
-            unmount = ["umount", directory]
-            wait_for(lambda: not subprocess.run(unmount, capture_output=True).returncode, what="umount")  # noqa: B023
+            wait_for(partial(unmount, directory), timeout=60, what="the file system to be unused")
 
 
 def _serve(root, node, killed_at, vmid):

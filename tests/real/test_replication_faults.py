@@ -121,7 +121,7 @@ def trial(vm, qemu_release, monkeypatch):
 
 def test_replica_is_one_moment_after_a_power_cut_and_a_killed_receiver(trial):
     trial.cut_target_power()
-    trial.run(afterwards=trial.replica.cut_power, killed_at=12)  # while the journal is applied
+    trial.run(afterwards=trial.replica.cut_power, killed_at=14)  # while the journal is applied
     assert trial.counts == {"finished": 2, "recovered": 1}
 
 

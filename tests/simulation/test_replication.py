@@ -100,7 +100,8 @@ def explore(scenario, fault, dropped=None, seed=SEED, stride=1):
             if scenario in ("increment", "recovery") and spares_bitmaps and not is_followed_by_power_cut:
                 require(not result.compared, "the next run was not incremental")
         if not has_struck:
-            return step
+            break
+    return step
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS)
@@ -114,8 +115,7 @@ def test_replica_is_one_state_and_the_next_run_succeeds_after_a_fault_at_any_ste
 def test_control_without_a_flush_fails(dropped):
     cases = itertools.product(range(1, 9), ("rollback", "increment"), ("kill source", "power target"))
     with pytest.raises(Violation):
-        for seed, scenario, fault in cases:  # noqa: PT012
-            explore(scenario, fault, dropped, seed)
+        [explore(scenario, fault, dropped, seed) for seed, scenario, fault in cases]
 
 
 def test_random_lives_on_three_nodes_keep_every_replica_whole():
