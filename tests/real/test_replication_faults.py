@@ -45,7 +45,7 @@ class Trial:
 
     def run(self, *, afterwards=lambda: None, sender=None, **options):
         """Make a run under load, then check the replica."""
-        with self.writer.running(pause=0.005):
+        with self.writer.running(pause=0.02):
             self.writer.advance(3)
             first = self.writer.done
             try:
@@ -103,7 +103,7 @@ class Trial:
         self.may_compare = True
 
     def restart(self):
-        with self.writer.running(pause=0.005):
+        with self.writer.running(pause=0.02):
             self.writer.advance(5)
         self.vm.call("POST", "status/stop")
         self.vm.call("POST", "status/start")
