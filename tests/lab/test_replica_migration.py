@@ -11,6 +11,7 @@ import pytest
 from lab import wait_for
 from lab.checking_guest import check_disks, qemu_arguments
 from lab.checking_vm import ROM
+from tests.lab.guide import PAGES, perform_and_count, read_guide
 from tests.lab.support_checked import finish
 from tests.lab.support_moves import PACE, TASK_SECONDS, MovingVM, add_btrfs, listed, sh
 from tests.lab.support_vm_life import install_swtpm
@@ -208,6 +209,12 @@ def test_source_that_dies_in_a_migration_leaves_a_replica_and_returns_as_one(vm,
     first.run(["truncate", "-s", "0", vm.log])  # its guest had got further
     vm.verify(second)
     vm.check_replica(second, first)
+
+
+@pytest.mark.long
+def test_guide_for_replication_on_any_storage(laboratories, record_property):
+    with laboratories.cluster(nodes=2, token=None) as lab:
+        perform_and_count(lab, read_guide(PAGES / "replication-any-storage.md"), record_property)
 
 
 def read_until(process, text, after=""):

@@ -105,7 +105,7 @@ def explore(scenario, fault, dropped=None, seed=SEED, stride=1):
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS)
-def test_replica_is_one_state_and_the_next_run_succeeds_after_a_fault_at_any_step(scenario):
+def test_bitmap_replica_is_one_state_after_a_fault_at_any_step(scenario):
     stride = 1 if FRESH or scenario in ("increment", "stop", "start", "rollback") else 7
     faults = FAULTS if SCENARIOS[scenario][1] is World.replicate else ("kill source", "power source")
     assert max(explore(scenario, fault, stride=stride) for fault in faults) >= 8
