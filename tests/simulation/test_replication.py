@@ -113,9 +113,10 @@ def test_bitmap_replica_is_one_state_after_a_fault_at_any_step(scenario):
 
 @pytest.mark.parametrize("dropped", FLUSHES)
 def test_control_without_a_flush_fails(dropped):
-    cases = itertools.product(range(1, 9), ("rollback", "increment"), ("kill source", "power target"))
+    is_on_source = dropped == "name of a killed process"
+    scenario, fault = ("rollback", "kill source") if is_on_source else ("increment", "power target")
     with pytest.raises(Violation):
-        [explore(scenario, fault, dropped, seed) for seed, scenario, fault in cases]
+        [explore(scenario, fault, dropped, seed) for seed in range(1, 20)]
 
 
 def test_random_lives_on_three_nodes_keep_every_replica_whole():
