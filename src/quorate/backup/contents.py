@@ -2,27 +2,25 @@
 
 from __future__ import annotations
 
-import hashlib
-import re
 import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
 from quorate.backup import container_archive
-from quorate.backup.directory import BackupDirectory
 from quorate.backup.log import format_size
-from quorate.backup.reading import ArchiveStream, open_archive
+from quorate.backup.reading import (
+    ArchiveStream,
+    DamagedArchiveError as DamagedArchiveError,
+    open_archive,
+    stored_checksum,
+)
 from quorate.backup.source import BackupError
 from quorate.backup.vma import reader as vma
 from quorate.storage.archive_names import CHECKSUM
 
 PROGRESS_INTERVAL: Final = 10.0
 _VMA_MAGIC: Final = b"VMA\0"
-
-
-class DamagedArchiveError(BackupError):
-    """The file is not what was written."""
 
 
 def read_config(path: Path) -> bytes:
@@ -41,19 +39,13 @@ def verify(path: Path, say: Callable[[str], None], bwlimit: int = 0) -> None:
 
     Raises DamagedArchiveError, or BackupError if the archive cannot be read at all.
     """
-    expected = _stored_checksum(path)
-    if expected is None:
+    if stored_checksum(path) is None:
         say(f"there is no '{path.name}{CHECKSUM}': only the compression and the structure can be checked")
     else:
-        digest, buffer = hashlib.sha256(), memoryview(bytearray(1 << 20))
+        buffer = bytearray(1 << 20)
         with open_archive(path, bwlimit, decompress=False, progress=_reporter(say)) as raw:
-            while count := raw.readinto(buffer):
-                digest.update(buffer[:count])
-        if digest.hexdigest() != expected:
-            raise DamagedArchiveError(
-                f"archive '{path}' is damaged: its SHA-256 is {digest.hexdigest()}, but was {expected} when"
-                " it was written. Use another backup"
-            )
+            while raw.readinto(buffer):
+                pass
         say("checksum OK")
     with open_archive(path, bwlimit, progress=_reporter(say)) as stream:
         try:
@@ -81,21 +73,3 @@ def _reporter(say: Callable[[str], None]) -> Callable[[int], None]:
 
 def _is_vma(stream: ArchiveStream) -> bool:
     return stream.peek(len(_VMA_MAGIC)) == _VMA_MAGIC
-
-
-def _stored_checksum(archive: Path) -> str | None:
-    path = archive.with_name(archive.name + CHECKSUM)
-
-    def read() -> bytes | None:
-        try:
-            with path.open("rb") as file:
-                return file.read(256)
-        except FileNotFoundError:
-            return None
-
-    content = BackupDirectory(path.parent).guarded(f"read '{path}'", read)
-    if content is None:
-        return None
-    if (match := re.match(rb"(?:\xef\xbb\xbf)?([0-9a-fA-F]{64})\b", content)) is None:
-        raise BackupError(f"'{path}' does not start with a SHA-256: delete it to check the archive without")
-    return match[1].decode().lower()

@@ -5,8 +5,10 @@ Other processes open the file and decompress it, so a storage that hangs only ma
 
 from __future__ import annotations
 
+import hashlib
 import io
 import os
+import re
 import select
 import subprocess
 from collections.abc import Callable, Iterator
@@ -14,9 +16,11 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from quorate.backup.directory import BackupDirectory
 from quorate.backup.pipes import Stage, Throttle
 from quorate.backup.source import BackupError
 from quorate.storage import stall
+from quorate.storage.archive_names import CHECKSUM
 from quorate.storage.streams import enlarge_pipe
 
 if TYPE_CHECKING:
@@ -33,6 +37,10 @@ _MAGICS: Final = {
 _MAGIC_SIZE: Final = 6
 
 
+class DamagedArchiveError(BackupError):
+    """The file is not what was written."""
+
+
 class ArchiveStream(io.RawIOBase):
     """`read` and `readinto` return less than requested only at the end. All methods raise BackupError."""
 
@@ -40,6 +48,9 @@ class ArchiveStream(io.RawIOBase):
         self.name = name
         self.has_stalled = False
         self.progress: Callable[[int], None] | None = None
+        self.checksum: str | None = None
+        """Compared with what was read, at the end."""
+        self._digest = hashlib.sha256()
         self._total = 0
         self._fd = fd
         self._stages = stages
@@ -76,6 +87,8 @@ class ArchiveStream(io.RawIOBase):
             if not count:
                 self._check_end()
                 break
+            if self.checksum is not None:
+                self._digest.update(view[done : done + count])
             done += count
             self._total += count
             self._throttle.wait(count)
@@ -87,6 +100,11 @@ class ArchiveStream(io.RawIOBase):
         for stage in reversed(self._stages):
             if (failure := stage.finish()) is not None:
                 raise BackupError(f"unable to read archive '{self.name}': {failure}")
+        if self.checksum not in (None, self._digest.hexdigest()):
+            raise DamagedArchiveError(
+                f"archive '{self.name}' is damaged: its SHA-256 is not the one it was written with. Use"
+                f" another backup, or delete '{self.name}{CHECKSUM}' to accept the damage"
+            )
 
 
 @contextmanager
@@ -121,7 +139,28 @@ def open_archive(
             Stage.require(program)
         stream = stack.enter_context(_pipeline(name, commands, 0 if path is None else None, bwlimit))
         stream.progress = progress
+        if path is not None and program is None:  # the compressed formats have checksums of their own
+            stream.checksum = stored_checksum(path)
         yield stream
+
+
+def stored_checksum(archive: Path) -> str | None:
+    """Return the SHA-256 from the file beside an archive, if there is one. Raises BackupError."""
+    path = archive.with_name(archive.name + CHECKSUM)
+
+    def read() -> bytes | None:
+        try:
+            with path.open("rb") as file:
+                return file.read(256)
+        except FileNotFoundError:
+            return None
+
+    content = BackupDirectory(path.parent).guarded(f"read '{path}'", read)
+    if content is None:
+        return None
+    if (match := re.match(rb"(?:\xef\xbb\xbf)?([0-9a-fA-F]{64})\b", content)) is None:
+        raise BackupError(f"'{path}' does not start with a SHA-256: delete it to check the archive without")
+    return match[1].decode().lower()
 
 
 def _decompressor(head: bytes) -> str | None:

@@ -307,6 +307,7 @@ def test_backup_jobs(api):
     _write(api, "jobs.cfg", "vzdump: daily\n\tschedule 02:00\n\tvmid 100, 101\n\tstorage local\n")
     (job,) = api("GET", "/cluster/backup")
     expected = {"id": "daily", "type": "vzdump", "enabled": 1, "vmid": "100,101", "schedule": "02:00"}
+    assert job.pop("next-run") > 0
     assert job == {**expected, "storage": "local"} == api("GET", "/cluster/backup/daily")
     with pytest.raises(ApiError, match="no such backup job 'weekly'"):
         api("GET", "/cluster/backup/weekly")
@@ -363,7 +364,7 @@ def test_high_availability_that_nobody_uses(api):
     assert {entry["id"] for entry in api("GET", "/cluster/ha")} >= {"groups", "resources", "rules", "status"}
     names = {entry["name"] for entry in api("GET", "/cluster/ha/status")}
     assert names >= {"current", "manager_status", "disarm-ha", "arm-ha"}
-    assert api("GET", "/cluster/backup-info") == [{"subdir": "not-backed-up"}]
+    assert api("GET", "/cluster/backup-info") == [{"subdir": "guests"}, {"subdir": "not-backed-up"}]
 
 
 def test_high_availability_as_its_files_say(api):

@@ -46,6 +46,9 @@ def test_pvesm_previews_then_prunes(world, monkeypatch, capsys):
     ]
     assert pvesm.main(["prune-backups", "nas"], world.api.settings) == 255
     assert "no prune-backups options configured for storage 'nas'" in capsys.readouterr().err
-    assert old.exists()
+    preview = world.api(
+        "GET", "/nodes/n1/storage/nas/prunebackups", vmid=100, **{"prune-backups": "keep-all=1"}
+    )
+    assert [row["volid"] for row in preview] == [f"nas:backup/{path.name}" for path in (old, new)]
     world.api("DELETE", "/nodes/n1/storage/nas/prunebackups", **{"prune-backups": "keep-last=1"})
     assert set(world.dump.iterdir()) == {new, foreign}

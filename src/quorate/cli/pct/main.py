@@ -33,6 +33,7 @@ MODULES: Final = {
     "access": "console enter exec push pull",
     # Volumes, snapshots and migration
     # Backups
+    "restore": "restore",
 }
 """Module -> the first words of its commands. The help shows each module as a group, in this order."""
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Final
 
 from quorate.api.operations.nodes.parameters import NODE
@@ -27,10 +27,13 @@ def run_task(
     quorum: bool = False,
     exists: bool = True,
     steps: type[Steps] | None = None,
+    keep: Collection[int] = (),
 ) -> str:
     """Start a task for a container of this node, after the checks of `checked_host`."""
     host, number = checked_host(ctx, vmid, quorum=quorum, exists=exists), int(vmid)
-    return str(start_worker(kind, vmid, ctx.user, lambda _: work(host, number), ctx.settings, steps=steps))
+    return str(
+        start_worker(kind, vmid, ctx.user, lambda _: work(host, number), ctx.settings, steps=steps, keep=keep)
+    )
 
 
 def checked_host(ctx: Context, vmid: str, *, quorum: bool = False, exists: bool = True) -> Host:

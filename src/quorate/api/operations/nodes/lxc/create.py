@@ -9,7 +9,7 @@ from quorate.api.operations.nodes.guest_creation import forget_guest, may_create
 from quorate.api.operations.nodes.lxc.common import ONE, PATH, VMID, checked_host, run_task
 from quorate.api.operations.nodes.lxc.rights import require_new
 from quorate.api.operations.nodes.nodes import NODE
-from quorate.api.operations.nodes.qemu.common import UPID, add_to_pool, refusing
+from quorate.api.operations.nodes.qemu.common import UPID, add_to_pool, bandwidth_limit, refusing
 from quorate.api.operations.nodes.storage_access import authorize
 from quorate.guests import actions, references
 from quorate.guests.config_store import ConfigStore, taken
@@ -31,6 +31,7 @@ from quorate.schema import (
     Operation,
     String,
 )
+from quorate.schema.permissions import Rights, Values
 from quorate.storage.access import Access
 
 
@@ -74,9 +75,22 @@ def _create(
             actions.start_in_task(host, number)
 
     if restore:
-        raise ApiError(
-            400, VERIFICATION_FAILED, {"restore": "backups cannot be restored"}
-        )  # the restore's place
+        from quorate.api.operations.nodes.lxc.restore import start_restore  # creating does not need it
+        from quorate.backup.container_restore import RestoreOptions
+
+        request = RestoreOptions(
+            storage=storage,
+            overwrite=force,
+            unique=unique,
+            ignore_errors=ignore_unpack_errors,
+            limit=bandwidth_limit(ctx, bwlimit),
+            overrides=given,
+        )
+        if password is not None or ssh_public_keys is not None:
+            raise ApiError(
+                400, VERIFICATION_FAILED, {"restore": "a restore keeps the stored password and keys"}
+            )
+        return start_restore(ctx, vmid, ostemplate, request, pool, finish)
     logins = _logins(password, ssh_public_keys)
     values = {"unprivileged": "1", ROOTFS: f"{storage}:{create.DEFAULT_SIZE}", **given}
     authorize(ctx, ostemplate, Access.READ)
@@ -141,6 +155,11 @@ def _destroy(
     return run_task(ctx, "vzdestroy", vmid, work)
 
 
+def _may_create(rights: Rights, values: Values) -> bool:
+    overwrites = bool(values.get("restore") and values.get("force"))
+    return may_create(rights, values) or (overwrites and rights.may(f"/vms/{values['vmid']}", "VM.Backup"))
+
+
 OPERATIONS: Final = [
     Operation(
         method="POST",
@@ -191,9 +210,10 @@ OPERATIONS: Final = [
         returns=UPID,
         permission=Named(
             "/vms/{vmid}, VM.Allocate",
-            "VM.Allocate on /vms/ID or on the pool; options, template, storages and bridges need their own",
-            may_create,
-            frozenset({"vmid", "pool"}),
+            "VM.Allocate on /vms/ID or on the pool, or VM.Backup to restore over an existing container;"
+            " options, template, storages and bridges need their own",
+            _may_create,
+            frozenset({"vmid", "pool", "restore", "force"}),
         ),
         protected=True,
         proxyto_node=True,

@@ -1,0 +1,111 @@
+"""Restoring a container: ``POST /nodes/N/lxc`` with ``restore`` (backup 8, 10)."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack
+from dataclasses import dataclass, replace
+
+from quorate.api.dispatch.caller import Caller
+from quorate.api.operations.nodes.backup_access import resolve_archive
+from quorate.api.operations.nodes.lxc.common import checked_host, run_task
+from quorate.api.operations.nodes.lxc.rights import OptionRights, require_privileged
+from quorate.api.operations.nodes.storage_access import authorize
+from quorate.backup.container_restore import RestoreOptions, restore_container
+from quorate.backup.source import BackupError
+from quorate.guests.config_store import ConfigStore, taken
+from quorate.guests.lxc import create
+from quorate.guests.lxc.catalog import checked_text
+from quorate.guests.lxc.options import MOUNT_POINTS, MountPoint, is_unprivileged
+from quorate.node.host import Host
+from quorate.schema import ApiError, Context
+from quorate.schema.permissions import ROOT
+from quorate.storage.access import Access
+
+
+def start_restore(
+    ctx: Context,
+    vmid: str,
+    archive: str,
+    request: RestoreOptions,
+    pool: str | None,
+    then: Callable[[Host, int], None],
+) -> str:
+    """Check what can be known before the archive is read, and start the task. ``then`` runs at its end."""
+    config = ConfigStore(checked_host(ctx, vmid, quorum=True, exists=False), int(vmid), "lxc")
+    conflict = taken(config.host, config.vmid)
+    # Privileges on a pool count for a new container in it, never for one that exists elsewhere
+    authority = _CallerAuthority(ctx, config.vmid, pool if conflict is None else None, request.storage)
+    if (conflict is None or pool is not None or not authority.may("VM.Backup")) and not authority.may(
+        "VM.Allocate"
+    ):
+        raise ApiError(403, f"Permission check failed (/vms/{vmid}, VM.Allocate)")
+    if conflict is not None:
+        if not request.overwrite or config.owner() != ctx.node:
+            raise ApiError(500, f"unable to restore CT {vmid} - {conflict}")
+        create.check_replaceable(config)
+    request = replace(request, overwrite=conflict is not None)  # not one that appears before the task starts
+    path = resolve_archive(ctx, archive, config.vmid)
+    with ExitStack() as stack:
+        inherited = [os.dup(0)] if path is None else []  # a task's own standard input is empty
+        for fd in inherited:
+            stack.callback(os.close, fd)
+
+        def work(host: Host, number: int) -> None:
+            for fd in inherited:
+                os.dup2(fd, 0)
+            restore_container(host, number, path, request, authority)
+            then(host, number)
+
+        return run_task(ctx, "vzrestore", vmid, work, exists=False, keep=inherited)
+
+
+@dataclass(frozen=True, slots=True)
+class _CallerAuthority:
+    """Gives a stored config the checks that the same options get in a request."""
+
+    ctx: Context
+    vmid: int
+    pool: str | None
+    storage: str
+
+    @property
+    def is_root(self) -> bool:
+        return self.ctx.user == ROOT
+
+    def check_config(self, values: Mapping[str, str], old: Mapping[str, str]) -> None:
+        if self.is_root:
+            return
+        unprivileged = is_unprivileged(values)
+        rights = OptionRights(
+            ctx=self.ctx, vmid=self.vmid, unprivileged=unprivileged, pool=self.pool, storage=self.storage
+        )
+        try:
+            if not unprivileged and (not old or is_unprivileged(old)):
+                require_privileged(self.ctx)
+                old = {}  # what root granted to an unprivileged container means more in a privileged one
+            for key, value in values.items():
+                if value == old.get(key):
+                    continue
+                checked_text(key, value)
+                if key in MOUNT_POINTS and (point := MountPoint.parse(key, value)).new is not None:
+                    authorize(self.ctx, point.new[0] or self.storage, Access.ALLOCATE)
+                    if key in old and _mount_options(point) == _mount_options(
+                        MountPoint.parse(key, old[key])
+                    ):
+                        continue
+                rights.require(key, old.get(key), value)
+        except ApiError as err:
+            raise BackupError(f"the configuration is not allowed: {err.message.strip()}") from err
+
+    def may_set_firewall(self) -> bool:
+        return self.may("VM.Allocate")
+
+    def may(self, privilege: str) -> bool:
+        paths = [f"/vms/{self.vmid}", *([f"/pool/{self.pool}"] if self.pool else [])]
+        return self.is_root or any(Caller.of(self.ctx).may(path, privilege) for path in paths)
+
+
+def _mount_options(point: MountPoint) -> Mapping[str, str]:
+    return point.with_options(size=None).options

@@ -1,0 +1,140 @@
+"""Backing up and restoring stopped containers, with real volumes, tar and user namespaces."""
+
+import subprocess
+import tarfile
+
+import pytest
+
+from quorate.api.operations.nodes import vzdump
+from quorate.backup import report, run
+from quorate.backup.container_archive import write_head
+from quorate.schema import ApiError
+from tests.real.support_templates import BASE, tar
+from tests.real.support_volumes import DESCRIBE, SAMPLES, api as api, node as node
+
+# This machine knows the user 1 as 'daemon', and the archive must not
+FILES = SAMPLES + "setfacl -m u:100001:r srv/acl; chown 100000:100000 etc srv srv/[!ol]* -h"
+
+
+@pytest.fixture(autouse=True)
+def backups(node, monkeypatch):
+    storages = node.host.settings.mountpoint / "storage.cfg"
+    storages.write_text(f"{storages.read_text()}\ndir: nas\n\tpath /nas\n\tcontent backup\n")
+    for module in (run, vzdump):
+        monkeypatch.setattr(module, "start_worker", lambda _kind, _id, _user, work, *_, **__: work("UPID"))
+    monkeypatch.setattr(report, "notify", lambda *_: None)
+
+
+def back_up(node, **options):
+    node.api("POST", "/nodes/n1/vzdump", vmid=100, storage="nas", **options)
+    return node.volids("nas")[-1]
+
+
+def restore(node, archive, vmid, **options):
+    node.api(
+        "POST",
+        "/nodes/n1/lxc",
+        **{"vmid": vmid, "ostemplate": archive, "restore": 1, "storage": "spare", **options},
+    )
+
+
+def planted(node, config, name="vzdump-lxc-100-2020_01_01-00_00_00.tar"):
+    """An archive with any config, as someone who can write to the storage can make."""
+    path = node.storages.directory("nas", "backup") / name
+    path.write_bytes(write_head(config.encode(), b"[OPTIONS]\n", 0) + tar(files=BASE))
+    return f"nas:backup/{name}"
+
+
+@pytest.mark.parametrize(("unprivileged", "size"), [(1, 0.05), (0, 0)])
+def test_restored_container_has_the_same_owners_acls_and_attributes(node, unprivileged, size):
+    points = {"mp0": f"disks:{size},mp=/srv,backup=1", "mp1": "disks:0.01,mp=/cache"}
+    net0 = "name=eth0,bridge=vmbr0,hwaddr=BC:24:11:00:00:01,type=veth"
+    node.create(rootfs=f"disks:{size}", unprivileged=unprivileged, ostype="unmanaged", net0=net0, **points)
+    node.inside(FILES)
+    expected = node.inside(DESCRIBE, keys=["mp0"])
+    node.inside(
+        "touch cache/big etc/a.log srv/a.log srv/skip; chown --reference=. cache/big */a.log srv/skip"
+    )
+    archive = back_up(node, compress="zstd", **{"exclude-path": ["*.log", "/srv/skip/"]})
+    plain = node.at("/plain.tar")
+    subprocess.run(["zstd", "-qd", node.storages.path(archive), "-o", plain], check=True)
+    with tarfile.open(plain) as members:
+        names = members.getnames()
+        assert names[:3] == ["./etc/vzdump/pct.conf", "./etc/vzdump/pct.fw", "."]
+        assert names.count("./srv/acl") == 1
+        assert members.getmember("./srv/owned").uid == (1000 if unprivileged else 101000)
+        acl = members.getmember("./srv/acl").pax_headers["SCHILY.acl.access"]
+        assert f"user:{1 if unprivileged else 100001}:r--" in acl
+    node.api("POST", "/nodes/n1/vzdump/verify", volume=archive)
+    restore(node, archive, 101, unique=1, memory=256)
+    assert node.inside(DESCRIBE, 101, keys=["mp0"]) == expected
+    assert node.inside("ls cache", 101).split() == ["lost+found"]
+    values, before = node.values(101), node.values()
+    assert values["mp0"].partition(",")[2] == before["mp0"].partition(",")[2]
+    assert (values["memory"], values["unprivileged"]) == ("256", str(unprivileged))
+    assert values["net0"] != before["net0"]
+
+
+def test_damaged_archive_leaves_the_old_container_and_a_good_one_frees_only_what_it_replaces(node):
+    node.create(rootfs="disks:0", mp0="disks:0,mp=/cache", ostype="unmanaged")
+    node.inside("echo saved > file; echo mine > cache/file; chown 100000:100000 file")
+    archive, before = back_up(node), node.values()
+    node.inside("echo newer > file")
+    path = node.storages.directory("nas", "backup") / archive.partition("/")[2]
+    intact = path.read_bytes()
+    for content, error in ((intact.replace(b"saved", b"saves"), "SHA-256"), (intact[:3072], "damaged")):
+        path.write_bytes(content)
+        with pytest.raises(ApiError, match=error):
+            restore(node, archive, 100, force=1)
+        assert (node.values(), node.volids("spare"), node.inside("cat file")) == (before, [], "newer\n")
+    path.write_bytes(intact)
+    with pytest.raises(ApiError, match="unable to restore CT 100 - CT 100 already exists"):
+        restore(node, archive, 100)
+    restore(node, archive, 100, force=1)
+    assert node.inside("cat file") == "saved\n"
+    unused = [value for key, value in node.values().items() if key.startswith("unused")]
+    assert unused == node.volids("disks") == [before["mp0"].partition(",")[0]]
+
+
+def test_unreadable_file_fails_the_backup_with_advice(node, capsys):
+    node.create(rootfs="disks:0")
+    node.inside("echo secret > foreign; chmod 600 foreign")
+    with pytest.raises(ApiError, match="job errors"):
+        back_up(node)
+    assert "outside the container's ID map" in capsys.readouterr().out
+    assert node.volids("nas") == []
+
+
+def test_stored_config_gets_the_callers_permission_checks(node):
+    node.create(rootfs="disks:0", ostype="unmanaged", cores=2)
+    (node.host.settings.mountpoint / "user.cfg").write_text(
+        "user:eve@pve:1:0::::::\nrole:B:VM.Backup,Datastore.AllocateSpace:\nacl:1:/vms:eve@pve:B:\n"
+        "acl:1:/storage/spare:eve@pve:B:\n"
+    )
+    base = "rootfs: disks:100/x.subvol,size=0T\nostype: unmanaged\n"
+    before = node.values()
+    for config, error in (
+        (base, r"Sys.Modify\) for a privileged container"),
+        (f"{base}unprivileged: 1\ncores: 8\n", "VM.Config.CPU"),
+        (f"{base}unprivileged: 1\nfeatures: mknod=1\n", "features other than nesting"),
+        (f"{base}unprivileged: 1\ndev0: /dev/null\n", "set 'dev0'"),
+        (f"{base}unprivileged: 1\nnovelty: 1\n", "unknown option 'novelty'"),
+    ):
+        with pytest.raises(ApiError, match=error):
+            restore(node, planted(node, config), 100, force=1, user="eve@pve")
+        assert node.values() == before
+    archive = planted(
+        node, f"{base}unprivileged: 1\ncores: 2\nmp0: /srv,mp=/host\nlxc.apparmor.profile: unconfined\n"
+    )
+    with pytest.raises(ApiError, match=r"/vms/101, VM.Allocate"):
+        restore(node, archive, 101, force=1, user="eve@pve")
+    with pytest.raises(ApiError, match="/storage/disks"):
+        restore(node, archive, 100, force=1, user="eve@pve", storage="disks")
+    restore(node, archive, 100, force=1, user="eve@pve")
+    text = node.config().to_text()
+    assert ("cores: 2" in text, "mp0" in text, "lxc." in text) == (True, False, False)
+    assert not (node.host.settings.mountpoint / "firewall/100.fw").exists()
+    restore(node, archive, 101)
+    assert "mp0: /srv,mp=/host\n" in node.config(101).to_text()
+    assert "lxc.apparmor.profile: unconfined" in node.config(101).to_text()
+    assert (node.host.settings.mountpoint / "firewall/101.fw").read_text() == "[OPTIONS]\n"
