@@ -12,6 +12,7 @@ from tests.lab.guide import PAGES, Command, perform_and_count, place, read_guide
 
 PROCEDURES = read_guides()
 TOPICS = {
+    "backup.md",
     "cluster-network.md",
     "change-the-network.md",
     "cold-start.md",
@@ -48,7 +49,7 @@ def test_sections_of_the_manual_lead_to_procedures() -> None:
     """Those that are marked as such."""
     lines = (PAGES / "proxmox-ve-manual.md").read_text().splitlines()
     marked = {match[1] for line in lines if (match := re.search(r"▸ \[[^]]+\]\(([\w-]+\.md)", line))}
-    assert marked == TOPICS - {"doctor.md", "notifications.md"}
+    assert marked == TOPICS - {"backup.md", "doctor.md", "notifications.md"}
 
 
 @pytest.mark.parametrize(

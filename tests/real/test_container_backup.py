@@ -8,6 +8,8 @@ import pytest
 from quorate.api.operations.nodes import vzdump
 from quorate.backup import report, run
 from quorate.backup.container_archive import write_head
+from quorate.backup.guest_backup import GuestBackup
+from quorate.guests.container import Container
 from quorate.schema import ApiError
 from tests.real.support_templates import BASE, tar
 from tests.real.support_volumes import DESCRIBE, SAMPLES, api as api, node as node
@@ -138,3 +140,26 @@ def test_stored_config_gets_the_callers_permission_checks(node):
     assert "mp0: /srv,mp=/host\n" in node.config(101).to_text()
     assert "lxc.apparmor.profile: unconfined" in node.config(101).to_text()
     assert (node.host.settings.mountpoint / "firewall/101.fw").read_text() == "[OPTIONS]\n"
+
+
+def test_snapshot_mode_saves_the_state_at_its_start_and_removes_the_snapshot(node, monkeypatch, capsys):
+    node.mount_btrfs()
+    node.create(
+        rootfs="tree:0.05", mp0="tree:0,mp=/srv,backup=1", mp1="disks:0,mp=/cache", ostype="unmanaged"
+    )
+    node.inside("echo saved | tee file > srv/file; chown 100000:100000 file srv/file")
+    volids = node.volids("tree")
+    node.storages.snapshot(volids[0], "create", "vzdump")  # as a power cut leaves it
+
+    def write_after_the_snapshot(_session, phase):
+        if phase == "post-restart":
+            node.inside("echo newer | tee file > srv/file")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Container, "is_stopped", lambda _: False)
+        patch.setattr(GuestBackup, "hook", write_after_the_snapshot)
+        archive = back_up(node)
+    assert "INFO: backup mode: snapshot\n" in capsys.readouterr().out
+    assert [node.storages.snapshots(volid) for volid in volids] == [[], []]
+    restore(node, archive, 101)
+    assert [node.inside("cat file srv/file", vmid) for vmid in (100, 101)] == ["newer\n" * 2, "saved\n" * 2]

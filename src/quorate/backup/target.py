@@ -10,6 +10,7 @@ from typing import Any, Final
 from quorate.backup.directory import BackupDirectory, Listing
 from quorate.backup.options import Options
 from quorate.backup.source import BackupError
+from quorate.config.storage import Storage
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
@@ -37,20 +38,28 @@ def open_target(host: Host, options: Options) -> Target:
 
 def open_storage(host: Host, name: str) -> Target:
     """Raises BackupError."""
-    storages = Storages(host)
+    storage = check_storage(host, name)
     try:
-        storage = storages.storage(name)
-        if storage.kind == "pbs":
-            raise BackupError(f"can't use storage '{name}' - Proxmox Backup Server is not supported")
-        if "backup" not in storage.contents:
-            raise BackupError(
-                f"can't use storage '{name}' for backups - wrong content type"
-                f" (add 'backup' with 'pvesm set {name} --content')"
-            )
-        path = storages.directory(name, "backup")
+        path = Storages(host).directory(name, "backup")
     except StorageError as err:
         raise BackupError(f"could not activate storage '{name}': {err}") from err
     return Target(BackupDirectory(path, name), storage.options, storage.shared)
+
+
+def check_storage(host: Host, name: str) -> Storage:
+    """Return a storage whose configuration lets this node put backups on it. Raises BackupError."""
+    try:
+        storage = Storages(host).storage(name)
+    except StorageError as err:
+        raise BackupError(f"could not activate storage '{name}': {err}") from err
+    if storage.kind == "pbs":
+        raise BackupError(f"can't use storage '{name}' - Proxmox Backup Server is not supported")
+    if "backup" not in storage.contents:
+        raise BackupError(
+            f"can't use storage '{name}' for backups - wrong content type"
+            f" (add 'backup' with 'pvesm set {name} --content')"
+        )
+    return storage
 
 
 def check_protection_limit(target: Target, listing: Listing, *, is_storage_admin: bool) -> None:

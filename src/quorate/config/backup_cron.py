@@ -51,7 +51,7 @@ def _job(name: str, match: re.Match[str]) -> Job:
     days = re.sub(r"[0-7]", lambda digit: WEEKDAYS[int(digit[0]) % 7], match["days"].replace("0-7", "*"))
     time = f"{int(match['hour']):02}:{int(match['minute']):02}"
     values["schedule"] = time if days == "*" else f"{days.lower().replace('-', '..')} {time}"
-    return Job(name, {**values, "enabled": not match["disabled"]}, tuple(problems))
+    return Job(name, {**values, "enabled": not match["disabled"]}, tuple(problems), is_in_cron=True)
 
 
 def _options(argv: list[str]) -> dict[str, Any]:

@@ -53,6 +53,7 @@ class Job:
     id: str
     values: dict[str, Any]
     problems: tuple[str, ...] = ()
+    is_in_cron: bool = False
 
     @property
     def enabled(self) -> bool:

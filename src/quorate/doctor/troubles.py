@@ -415,6 +415,31 @@ class Kind(Enum):
         "a user of the node can map the IDs of unprivileged containers",
         "That user can kill their processes, and change those of their files that are directories on the node.",
     )
+    BACKUP_NOT_SCHEDULED = (
+        _WARNING,
+        "the service that starts backup jobs is not running",
+        "No job backs up the guests of this node, and no notification says so.",
+    )
+    BACKUP_JOB_INVALID = (
+        _WARNING,
+        "a backup job or default cannot be used as it is written",
+        "A job with a bad value or an unusable storage fails. Unknown keys and bad defaults are ignored.",
+    )
+    BACKUP_FAILED = (
+        _WARNING,
+        "a guest's newest backup failed",
+        "Its older backups were not pruned. What changed since the last good one is not saved.",
+    )
+    BACKUP_OVERDUE = (
+        _WARNING,
+        "a guest's backup is overdue",
+        "Its job did not get to it: the node was down, the job failed before, or it runs for too long.",
+    )
+    BACKUP_INTERRUPTED = (
+        _WARNING,
+        "an interrupted backup left a guest locked",
+        "The guest cannot be started, stopped, changed or migrated.",
+    )
     MAPPING_INVALID = (
         _WARNING,
         "a resource mapping has an invalid line",

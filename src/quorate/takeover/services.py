@@ -8,10 +8,11 @@ from typing import Final
 
 from quorate.access.domains import BUILTIN, parse_domains
 from quorate.access.factors import SUPPORTED, FactorError, Factors
-from quorate.config import backup_jobs, node as node_config, storage
+from quorate.backup.options import merge
+from quorate.config import backup_cron, backup_jobs, node as node_config, storage
+from quorate.config.backup_options import DEFAULTS_FILE, parse_defaults
 from quorate.config.firewall import parse_firewall
 from quorate.config.firewall_model import CLUSTER_FILE, Level, host_file
-from quorate.config.lines import split_lines
 from quorate.config.sections import Section, SectionFile
 from quorate.node.interfaces import kind_of, parse_interfaces
 from quorate.schema import parse_boolean
@@ -65,12 +66,20 @@ def _storages(subject: Subject) -> Iterator[Finding]:
 
 def _backups(subject: Subject) -> Iterator[Finding]:
     text = subject.read(backup_jobs.FILE)
-    for name, job in backup_jobs.backup_sections(text).items():
-        if job.get("enabled", True) and str(job.get("node", subject.node)).lower() == subject.node.lower():
-            yield blocker(f"backup job {name}", "it would not back up the guests of this node")
-    for number, line in enumerate(split_lines(subject.read("vzdump.cron")), 1):
-        if "vzdump" in line.partition("#")[0].split():
-            yield blocker(f"backup job in vzdump.cron, line {number}", "there is no 'vzdump' command")
+    storages = storage.parse_storages(subject.read(storage.FILE))
+    defaults, _ = parse_defaults(subject.read(DEFAULTS_FILE))
+    jobs = backup_jobs.parse_jobs(text) | backup_cron.parse_cron_jobs(subject.read(backup_cron.FILE))
+    for name, job in jobs.items():
+        if not job.enabled or job.values.get("node", subject.node).lower() != subject.node.lower():
+            continue
+        label = (
+            f"backup job {job.values['schedule']} in vzdump.cron" if job.is_in_cron else f"backup job {name}"
+        )
+        target = storages.get(merge(job.options, defaults).get("storage", ""))
+        if target is not None and target.kind not in DRIVERS:
+            yield blocker(label, f"its storage of type '{target.kind}' is not supported")
+        for problem in job.problems:
+            yield blocker(label, problem)
     for section in SectionFile(text):
         if section.type != "vzdump" and _is_enabled(section):
             yield blocker(f"{section.type} job {section.name}", "it would not run on this node")

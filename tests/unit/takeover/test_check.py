@@ -94,6 +94,7 @@ def factors(*kinds):
         {"nodes/n2/lxc/101.conf": "hostname: db\n", "nodes/n2/qemu-server/102.conf": "arch: aarch64\n"},
         {"storage.cfg": f"{STORAGES}{DIRECT}\tnodes n2\n"},
         {"jobs.cfg": "vzdump: off\n\tall 1\n\tenabled 0\n\nvzdump: far\n\tall 1\n\tnode n2\n"},
+        {"jobs.cfg": "vzdump: nightly\n\tschedule 21:00\n\tall 1\n"},
         {"vzdump.cron": '# cluster wide vzdump cron schedule\n\nPATH="/usr/sbin:/usr/bin"\n'},
         {"replication.cfg": "local: 100-0\n\ttarget n2\n\nlocal: 102-0\n\ttarget n1\n"},
         {"firewall/cluster.fw": "[OPTIONS]\nenable: 0\n", "firewall/100.fw": ENABLED},
@@ -128,9 +129,15 @@ def test_host_that_would_work_has_no_findings(check, files):
         ({"ha/resources.cfg": "vm: 100\n"}, "scsi0 on local storage"),
         ({"storage.cfg": f"{STORAGES}pbs: far\n\tserver a\n\tdatastore b\n"}, "storage far\n    type 'pbs'"),
         ({"storage.cfg": f"{STORAGES}lvmthin: half\n\tvgname a\n"}, "storage half"),
-        ({"jobs.cfg": "vzdump: nightly\n\tschedule 21:00\n\tall 1\n"}, "backup job nightly"),
+        ({"jobs.cfg": "vzdump: nightly\n\tschedule 24:00\n\tall 1\n"}, "invalid calendar event"),
         ({"jobs.cfg": "realm-sync: sync\n\trealm corp\n"}, "realm-sync job sync"),
-        ({"vzdump.cron": "\n0 2 * * 6 root vzdump 100 --quiet 1\n"}, "vzdump.cron, line 2"),
+        (
+            {
+                "vzdump.cron": "\n0 2 * * 6 root vzdump 100 --storage far\n",
+                "storage.cfg": "pbs: far\n\tserver a\n\tdatastore b\n",
+            },
+            "its storage of type 'pbs' is not supported",
+        ),
         ({"firewall/cluster.fw": "\ufeff[options]\r\nEnable: 1 # on\r\n[rules]\r\nIN DORP"}, "line 4"),
         (
             {"firewall/cluster.fw": ENABLED, "firewall/100.fw": f"{ENABLED}[RULES]\nIN DROP -x"},

@@ -15,6 +15,7 @@ from quorate.schema import Array, Check, Context, Object, Operation, String
 
 
 def _doctor(ctx: Context, node: str) -> dict[str, object]:
+    from quorate.backup.checkup import check_backups
     from quorate.base.findings import Severity
     from quorate.doctor.ceph import CEPH_SECONDS, diagnose
     from quorate.doctor.firewall import check_firewall
@@ -47,6 +48,7 @@ def _doctor(ctx: Context, node: str) -> dict[str, object]:
         "the VMs' disk filters": Look(partial(check_filters, host)),
         "the firewall": Look(partial(check_firewall, host)),
         "the containers": Look(partial(check_containers, host)),
+        "backups": Look(partial(check_backups, host)),
         "passed-through devices": Look(partial(check_passthrough, host)),
         "replication": Look(partial(check_replication, host)),
     }

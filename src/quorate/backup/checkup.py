@@ -1,0 +1,110 @@
+"""Finds what keeps this node's guests from being backed up, for ``pvecm doctor``. Touches no storage."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+
+from quorate.backup.jobs import next_run, read_jobs
+from quorate.backup.log import TIME_FORMAT
+from quorate.backup.options import Options
+from quorate.backup.overview import Protection, read_protection
+from quorate.backup.source import BackupError
+from quorate.backup.target import check_storage
+from quorate.base.lock import try_lock
+from quorate.cfs.state import cluster_state_of
+from quorate.config.backup_jobs import Job
+from quorate.config.backup_options import DEFAULTS_FILE, selection_problems
+from quorate.doctor.troubles import Kind, Trouble
+from quorate.guests.config_store import TOOLS
+from quorate.guests.local import BACKUP_LOCK
+from quorate.node.host import Host
+
+
+def check_backups(host: Host) -> list[Trouble]:
+    """Raises CfsError, BackupError."""
+    jobs = {name: job for name, job in read_jobs(host.cfs).items() if job.enabled}
+    troubles = [
+        Trouble(Kind.BACKUP_JOB_INVALID, warning, (f"edit {DEFAULTS_FILE}",))
+        for warning in Options.load(host.settings, {}).warnings
+    ]
+    if jobs:
+        guests = [guest for guest in read_protection(host.settings) if guest.node == host.node]
+        troubles += _job_troubles(host, jobs, guests)
+        troubles += filter(None, (_result_trouble(guest, jobs, host.clock.now()) for guest in guests))
+    return [*troubles, *_stale_locks(host)]
+
+
+def job_problems(job: Job) -> list[str]:
+    """Return why a job cannot run on any node."""
+    if job.problems:
+        return list(job.problems)
+    problems = [f"{key}: {text}" for key, text in selection_problems(job.values).items()]
+    return problems if "schedule" in job.values else [*problems, "it has no schedule"]
+
+
+def _job_troubles(host: Host, jobs: Mapping[str, Job], guests: Sequence[Protection]) -> Iterator[Trouble]:
+    units = set()
+    for name, job in jobs.items():
+        if job.values.get("node", host.node).lower() != host.node.lower():
+            continue
+        units.add("cron" if job.is_in_cron else "pvescheduler")
+        problems = [*job_problems(job), *job.warnings]
+        has_work = job.values.get("cluster-config") or any(name in guest.jobs for guest in guests)
+        if has_work and (storage := Options.load(host.settings, job.options)["storage"]) is not None:
+            try:
+                check_storage(host, storage)
+            except BackupError as err:
+                problems.append(str(err))
+        if problems:
+            evidence = f"job '{name}': {'; '.join(problems)}"
+            yield Trouble(Kind.BACKUP_JOB_INVALID, evidence, (f"pvesh get /cluster/backup/{name}",))
+    for unit in sorted(units):
+        if host.run(["systemctl", "is-active", "--quiet", unit], check=False).status != 0:
+            commands = ("apt install cron",) if unit == "cron" else ()
+            evidence = f"'{unit}' is not running on node '{host.node}'"
+            yield Trouble(Kind.BACKUP_NOT_SCHEDULED, evidence, (*commands, f"systemctl enable --now {unit}"))
+
+
+def _result_trouble(guest: Protection, jobs: Mapping[str, Job], now: float) -> Trouble | None:
+    backup, own = guest.backup, [jobs[name] for name in guest.jobs if name in jobs]
+    last = (
+        "none is recorded" if backup.time is None else time.strftime(TIME_FORMAT, time.localtime(backup.time))
+    )
+    commands = (f"less /var/log/vzdump/{guest.kind}-{guest.vmid}.log",)
+    if own and backup.error is not None:
+        evidence = f"guest {guest.vmid}: {backup.error}; last good backup: {last}"
+        return Trouble(Kind.BACKUP_FAILED, evidence, commands)
+    if own and backup.time is not None and all(_has_missed_two(job, backup.time, now) for job in own):
+        evidence = f"guest {guest.vmid}: job '{own[0].id}' was due twice since its last good backup: {last}"
+        return Trouble(Kind.BACKUP_OVERDUE, evidence, ("pvenode task list --typefilter vzdump",))
+    return None
+
+
+def _has_missed_two(job: Job, since: int, now: float) -> bool:
+    """One run may still be waiting for its turn."""
+    first = next_run(job, since)
+    second = None if first is None else next_run(job, first)
+    return second is not None and second < now
+
+
+def _stale_locks(host: Host) -> Iterator[Trouble]:
+    state = cluster_state_of(host.settings).state()
+    for vmid, guest in sorted(state.guests.items()):
+        is_locked = guest.node == host.node and state.properties.get(vmid, {}).get("lock") == "backup"
+        if is_locked and not _is_backup_running(host):
+            evidence = f"guest {vmid} has 'lock: backup', but no backup is running on node '{host.node}'"
+            unlock = f"{TOOLS[guest.kind]} unlock {vmid}  # if it is still locked then"
+            yield Trouble(Kind.BACKUP_INTERRUPTED, evidence, ("vzdump --stop", unlock))
+
+
+def _is_backup_running(host: Host) -> bool:
+    with suppress(FileNotFoundError):
+        fd = os.open(host.settings.at(BACKUP_LOCK), os.O_RDONLY | os.O_CLOEXEC)
+        try:
+            return not try_lock(fd)
+        finally:
+            os.close(fd)
+    return False

@@ -1,0 +1,78 @@
+"""What ``pvecm doctor`` and the metrics say about backups."""
+
+import time
+
+from quorate.api.http.exposition import exposition
+from quorate.api.operations.nodes.metrics import guest_protection
+from quorate.backup import status
+from quorate.backup.checkup import check_backups
+from quorate.base.commands import Result
+from quorate.base.lock import file_lock
+from quorate.cfs.state import ClusterState, State
+from quorate.guests.replication.replicas import Replica, record_replica
+from quorate.node.host import Host
+from quorate.schema import Context
+from tests.unit.backup.backup_world import api as api, world as world
+
+DAY = 86400
+
+
+def host_of(world, scheduler=0):
+    return Host(settings=world.api.settings, node="n1", run=lambda *_, **__: Result(scheduler))
+
+
+def findings(host):
+    return [(trouble.kind.name, trouble.evidence) for trouble in check_backups(host)]
+
+
+def set_state(monkeypatch, host, **parts):
+    state = State(members=host.cfs.members(), guests=host.cfs.guests(), **parts)
+    monkeypatch.setattr(ClusterState, "state", lambda _: state)
+
+
+def test_doctor_reports_jobs_that_cannot_run_and_backups_that_failed_or_are_overdue(world):
+    host, jobs = host_of(world), world.mount / "jobs.cfg"
+    jobs.write_text("vzdump: a\n\tschedule daily UTC\n\tall 1\n\tstorage nas\n")
+    for vmid in (100, 101):
+        status.record_success(host.cfs, vmid, time.time() - DAY + 60, "nas:backup/x", "n1")
+    assert findings(host) == []
+    status.record_success(host.cfs, 100, time.time() - 3 * DAY, "nas:backup/x", "n1")
+    status.record_failure(host.cfs, 101, time.time(), "disk is gone")
+    jobs.write_text(f"{jobs.read_text()}\nvzdump: b\n\tvmid 101\n\tstorage disks\n")
+    invalid, stopped, overdue, failed = findings(host_of(world, scheduler=3))
+    assert "job 'b': it has no schedule; can't use storage 'disks'" in invalid[1]
+    assert [kind for kind, _ in (stopped, overdue)] == ["BACKUP_NOT_SCHEDULED", "BACKUP_OVERDUE"]
+    assert failed[1].startswith("guest 101: disk is gone")
+
+
+def test_doctor_reports_a_backup_lock_only_without_a_running_backup(world, monkeypatch):
+    host = host_of(world)
+    set_state(monkeypatch, host, properties={100: {"lock": "backup"}, 200: {"lock": "backup"}})
+    with file_lock(world.at("/var/run/vzdump.lock"), 0):
+        assert findings(host) == []
+    assert [kind for kind, _ in findings(host)] == ["BACKUP_INTERRUPTED"]
+
+
+def test_overview_and_metrics_have_ha_state_replica_and_backup(world, monkeypatch):
+    host, now = host_of(world), 1_800_000_000
+    set_state(monkeypatch, host, ha={"vm:100": "started"})
+    (world.mount / "replication.cfg").write_text("local: 100-0\n\ttarget n2\n")
+    record_replica(host.cfs, 100, Replica(node="n2", job="100-0", time=now - 30, volumes=()))
+    status.record_success(host.cfs, 100, now - 900, "nas:backup/x", "n1")
+    monkeypatch.setattr(time, "time", lambda: now)
+    row = world.protection()
+    assert (row["ha-state"], row["replica-node"], row["replica-age"], row["backup-age"]) == (
+        "started",
+        "n2",
+        30,
+        900,
+    )
+    text = exposition(guest_protection(Context(settings=host.settings, user="root@pam", node="n1")))
+    lines = [line for line in text.splitlines() if 'vmid="100"' in line]
+    assert [(line.partition("{")[0], float(line.split()[-1])) for line in lines] == [
+        ("quorate_guest_ha_state", 1),
+        ("quorate_guest_replica_age_seconds", 30),
+        ("quorate_guest_backup_age_seconds", 900),
+        ("quorate_guest_backup_failed", 0),
+        ("quorate_guest_in_backup_job", 0),
+    ]
