@@ -9,6 +9,8 @@ import pytest
 
 from quorate.guests.qemu import control
 from quorate.guests.qemu.monitor import ask
+from quorate.guests.replication.bitmaps.remote import RemoteTarget
+from quorate.guests.replication.bitmaps.sender import Offer
 from quorate.guests.replication.method import ReplicationError
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
@@ -80,6 +82,42 @@ def test_runs_stay_incremental_across_stop_start_resize_and_power_off(vm, replic
     assert vm.state == "stopped"
     assert_incremental(vm, replica, 1)
     assert_incremental(vm, replica, 0)
+
+
+@pytest.mark.long
+def test_runs_stay_incremental_across_hibernation_and_a_snapshot(vm, replica):
+    disks = {"virtio1": "qcow2"}
+    writer = Writer(add_disks(vm, disks), seed=1)
+    start(vm)
+    replica.replicate()
+    writer.request("virtio1", 0, 512, 1)
+    vm.call("POST", "snapshot", snapname="one")
+    vm.call("POST", "status/suspend", todisk="1")
+    start(vm)
+    writer.request("virtio1", MIB, 512, 2)
+    assert_incremental(vm, replica, 2, disks)
+
+
+@pytest.mark.long
+def test_new_run_replaces_the_receiver_of_a_source_that_vanished(vm, replica, writer):
+    with contextlib.closing(RemoteTarget(vm.host, VMID, replica.peer())) as abandoned:
+        abandoned.prepare(Offer(state=f"{JOB}.old", sizes={}, partial=True))
+        replica.replicate()
+        with pytest.raises(ReplicationError, match="connection to node 'n2' failed"):
+            abandoned.commit({})
+    assert_equal(vm, replica)
+
+
+@pytest.mark.long
+def test_linked_clone_arrives_as_a_full_disk(vm, replica, writer):
+    storages = Storages(vm.host)
+    base = storages.allocate("spare", 900, 4 * MIB, format="qcow2")
+    storages.copy(replica.volid("virtio1"), base)
+    vm.call("PUT", "config", virtio2=storages.clone(storages.make_base(base), VMID))
+    start(vm)
+    replica.replicate()
+    writer.request("virtio2", 0, 512, 1)
+    assert_incremental(vm, replica, 1, ["virtio2"])
 
 
 def test_killed_qemu_costs_a_comparison_that_sends_only_differences(vm, replica, writer):

@@ -6,6 +6,7 @@ import os
 import signal
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
 from typing import Any, Final
 
 from quorate.base.lock import lock_within, try_lock
@@ -156,12 +157,10 @@ class _Session:
                 fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
                 stack.callback(os.close, fd)
                 if not try_lock(fd):
-                    with suppress(ValueError, ProcessLookupError):
-                        os.kill(int(os.pread(fd, 32, 0)), signal.SIGKILL)
+                    _kill_holder(fd)
                     if not lock_within(fd, TAKEOVER_TIMEOUT):
                         raise StorageError("the previous run is still blocked: check the storage")
                 os.pwrite(fd, f"{os.getpid():<16}".encode(), 0)
-                stack.callback(os.ftruncate, fd, 0)
             except OSError as err:
                 raise StorageError(f"unable to lock '{path}': {err.strerror}") from err
             yield
@@ -171,6 +170,15 @@ class _Session:
 
     def _log(self, text: str) -> None:
         self._respond({"log": text})
+
+
+def _kill_holder(lock: int) -> None:
+    """Kill the process that a lock file names, unless its PID has been reused."""
+    with suppress(ValueError, FileNotFoundError, ProcessLookupError):
+        pid = int(os.pread(lock, 32, 0))
+        files = Path(f"/proc/{pid}/fd").iterdir()
+        if pid != os.getpid() and any(os.path.samestat(file.stat(), os.fstat(lock)) for file in files):
+            os.kill(pid, signal.SIGKILL)
 
 
 def _natural(value: object) -> int:
