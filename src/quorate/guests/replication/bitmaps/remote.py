@@ -97,7 +97,7 @@ class RemoteTarget:
         self._send("remove", source=self._source_node)
         self._receive()
 
-    def _send(self, request: str, payload: bytes = b"", **fields: object) -> None:
+    def _send(self, request: str, payload: bytes = b"", /, **fields: object) -> None:
         with self._talking():
             try:
                 self.channel.write(wire.encode_message({"request": request, **fields}, payload))
