@@ -20,6 +20,7 @@ SECONDS = 1800.0
 COPIES = 3
 """Of the node's /usr in the guest's file system: about 2 GiB of real data."""
 _CREATE = """
+mkdir -p /etc/pve/nodes/n1/qemu-server
 pvesm add dir bench --path /srv/bench --content images
 qm create 100 --kvm 0 --memory 32 --freeze 1 --scsihw virtio-scsi-pci {disks}
 qm create 101 --kvm 0 --memory 32 --freeze 1 --virtio0 bench:1024,format=raw
