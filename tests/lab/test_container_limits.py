@@ -12,18 +12,24 @@ MOUNT_PROC = "mkdir -p /p; mount -t proc proc /p; echo mounted"
 
 
 @pytest.fixture(scope="module")
-def ct(laboratories):
+def node(laboratories):
     with laboratories.lab(nodes=1, kernel="qemu", daemons=False) as lab:
         node = lab.node("n1")
         node.systemctl("unmask", "pve-cluster")
         node.systemctl("start", "pve-cluster")
         wait_mounted(node)
         node.run(["/usr/libexec/lxc/lxc-apparmor-load"], timeout=120)  # lxc.service is masked in the lab
+        node.run(["mkdir", "-p", "/etc/pve/nodes/n1/lxc", "/etc/pve/priv/lock", "/var/lib/vz"])
         prepare_node(node)
-        ct = Ct(node, 100).create(*("--memory", "48", "--swap", "0", "--cores", "1", "--cpulimit", "0.9"))
-        started = ct.pct("start")
-        assert "WARN" not in started.stdout + started.stderr
-        yield ct
+        yield node
+
+
+@pytest.fixture(scope="module")
+def ct(node):
+    ct = Ct(node, 100).create("--memory", "48", "--swap", "0", "--cores", "1", "--cpulimit", "0.9")
+    started = ct.pct("start")
+    assert "WARN" not in started.stdout + started.stderr
+    return ct
 
 
 def cgroup(ct, name):

@@ -164,7 +164,7 @@ def test_config_with_raw_lines_and_unallocated_pending_volume_starts(ct):
     output = ct.pct("start")
     assert "'mknod' has no effect" in output.stdout + output.stderr
     assert "'future'" in output.stdout + output.stderr
-    ct.sh(": > /dev/net/tun; test -c /dev/fuse; mountpoint /new; ip link show eth0")
+    ct.sh(": > /dev/net/tun; test -c /dev/fuse; grep ' /new ' /proc/mounts; ip link show eth0")
     assert "hwaddr=" in ct.config()
 
 

@@ -32,7 +32,10 @@ def main(argv: Sequence[str]) -> int:
     action, vmid, *script = argv
     config = ConfigStore(Host(out=_TaskOutput()), int(vmid), "lxc")
     try:
-        {"launch": _launch, "relaunch": _relaunch, "cleanup": _clean_up}[action](config, *script)
+        if action == "cleanup":
+            _clean_up(config)
+        else:
+            {"launch": _launch, "relaunch": _relaunch}[action](config, *script)
     except (GuestError, CfsError) as err:
         print(f"{unit.ERROR}{err}", file=sys.stderr, flush=True)
         return 1

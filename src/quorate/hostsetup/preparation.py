@@ -55,11 +55,13 @@ def delegate_container_ids(host: Host) -> None:
     """Let root map the user and group IDs of unprivileged containers."""
     for path in map(host.settings.at, ("/etc/subuid", "/etc/subgid")):
         try:
-            lines = path.read_bytes().splitlines() if path.exists() else []
+            lines = path.read_bytes().splitlines()
             if CONTAINER_IDS.encode() not in lines:
                 write_file(path, b"\n".join([*lines, CONTAINER_IDS.encode(), b""]), mode=0o644)
         except OSError as err:
-            host.out.error(f"unable to add '{CONTAINER_IDS}' to '{path}', which containers need: {err.strerror}")
+            host.out.error(
+                f"unable to add '{CONTAINER_IDS}' to '{path}', which containers need: {err.strerror}"
+            )
 
 
 def set_example_aside(host: Host) -> None:

@@ -12,7 +12,6 @@ from typing import Any, Final
 
 from quorate.base.commands import CommandError, Runner, run_command
 from quorate.base.settings import Settings
-from quorate.guests import usage
 from quorate.guests.lxc import paths
 from quorate.guests.power import GuestError
 from quorate.node.addresses import parse_links
@@ -144,6 +143,8 @@ def init_pid(settings: Settings, vmid: int, run: Runner = run_command) -> int | 
 
 def _listening(settings: Settings) -> set[int]:
     """Find containers by LXC's command socket; this includes those that Proxmox VE started."""
+    from quorate.guests import usage  # the launcher does without
+
     try:
         return usage.running_containers(settings.at("/proc/net/unix").read_text("utf-8", "replace"))
     except FileNotFoundError:

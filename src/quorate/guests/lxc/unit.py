@@ -112,7 +112,8 @@ def _is_active(host: Host, vmid: int) -> bool:
 
 
 def _wait_for_init(host: Host, files: RunFiles) -> None:
-    deadline, errors = host.clock.monotonic() + START_TIMEOUT, []
+    deadline = host.clock.monotonic() + START_TIMEOUT
+    errors: list[str] = []
     with files.messages.open(errors="replace") as messages:
         while True:
             is_launched, is_active = files.launched.exists(), _is_active(host, files.vmid)

@@ -6,14 +6,22 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, NoReturn
 
-from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.nodes.lxc.common import ONE, PATH, checked_host, ha_resource, run_task
 from quorate.api.operations.nodes.qemu.common import SKIPLOCK, UPID, refusing
 from quorate.guests import actions
 from quorate.guests.guest import StartOptions
 from quorate.guests.lxc import control
 from quorate.guests.lxc.runtime import is_running
-from quorate.schema import VERIFICATION_FAILED, ApiError, Boolean, Check, Context, Integer, Operation, Parameter
+from quorate.schema import (
+    VERIFICATION_FAILED,
+    ApiError,
+    Boolean,
+    Check,
+    Context,
+    Integer,
+    Operation,
+    Parameter,
+)
 
 MAX_TIMEOUT: Final = 24 * 3600
 
@@ -38,7 +46,11 @@ def _stop(ctx: Context, node: str, vmid: str, skiplock: bool = False, overrule_s
             control.require_running(host, int(vmid))
         if overrule_shutdown:
             if is_managed:
-                raise ApiError(400, VERIFICATION_FAILED, {"overrule-shutdown": "Not applicable for HA resources."})
+                raise ApiError(
+                    400, VERIFICATION_FAILED, {"overrule-shutdown": "Not applicable for HA resources."}
+                )
+            from quorate.api.dispatch.caller import Caller  # slow to import
+
             may_abort_all = Caller.of(ctx).may(f"/nodes/{ctx.node}", "Sys.Modify")
             actions.abort_shutdowns(host, int(vmid), None if may_abort_all else ctx.user)
         return str(actions.stop_task(host, int(vmid), skiplock=skiplock, owner=elsewhere, user=ctx.user))

@@ -1,4 +1,7 @@
-"""What the operations on VMs have in common: parameters, checks before a task, and the task itself."""
+"""What the operations on VMs have in common: parameters, checks before a task, and the task itself.
+
+Every start imports this module, so the code for users and privileges is imported on use.
+"""
 
 from __future__ import annotations
 
@@ -6,8 +9,6 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from quorate.access.directory import directory_of
-from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.nodes.parameters import NODE
 from quorate.cfs.client import CfsError
 from quorate.guests.bandwidth import Limit
@@ -41,6 +42,8 @@ def host_of(ctx: Context) -> Host:
 
 def require_privilege(ctx: Context, path: str, *privileges: str) -> None:
     """Raises ApiError unless the caller has one of them."""
+    from quorate.api.dispatch.caller import Caller
+
     if not Caller.of(ctx).may(path, *privileges):
         raise ApiError(403, f"Permission check failed ({path}, {'|'.join(privileges)})")
 
@@ -49,12 +52,16 @@ def bandwidth_limit(ctx: Context, bwlimit: float | None) -> Limit:
     """Return a request's limit. It overrides the configured ones only for a caller who could change those."""
     if bwlimit is None or ctx.user == ROOT:
         return Limit(bwlimit, unrestricted=True)
+    from quorate.api.dispatch.caller import Caller
+
     caller = Caller.of(ctx)
     return Limit(bwlimit, caller.may("/storage", "Datastore.Allocate") or caller.may("/", "Sys.Modify"))
 
 
 def require_pool(ctx: Context, pool: str) -> None:
     """Raises ApiError, before the disks of a VM are made that may not or could not get into it."""
+    from quorate.access.directory import directory_of
+
     require_privilege(ctx, f"/pool/{pool}", "VM.Allocate")
     if pool not in directory_of(ctx.settings).users.pools:
         raise ApiError(400, VERIFICATION_FAILED, {"pool": f"no such pool '{pool}'"})
@@ -62,7 +69,7 @@ def require_pool(ctx: Context, pool: str) -> None:
 
 def add_to_pool(ctx: Context, pool: str, vmid: str) -> None:
     """A new VM. A pool may still have its number, of a VM whose configuration was removed by hand."""
-    from quorate.access import changes as access_changes  # slow, and every start imports this module
+    from quorate.access import changes as access_changes
     from quorate.access.store import change_users
 
     with change_users(ctx.settings) as (config, _):
