@@ -77,6 +77,7 @@ _GRAPH: Final = {**_HOUR, "ds": "cpu"}
 QUERIES: Final = {
     "GET /cluster/jobs/schedule-analyze": {"schedule": "daily"},
     "GET /nodes/{node}/qemu/{vmid}/feature": {"feature": "copy"},
+    "GET /nodes/{node}/lxc/{vmid}/feature": {"feature": "copy"},
     "GET /nodes/{node}/rrddata": _HOUR,
     "GET /nodes/{node}/rrd": _GRAPH,
     "GET /nodes/{node}/qemu/{vmid}/rrddata": _HOUR,
@@ -290,6 +291,21 @@ WITHOUT_SUCCESS: Final = {
     "DELETE /nodes/{node}/lxc/{vmid}": "would remove the container; test_container_create.py does it",
     "GET /nodes/{node}/storage/{storage}/import-metadata": "needs an OVA; test_vm_import_ovf.py has one",
     f"POST {_CONTENT}/{{volume}}": "needs a disk; test_storage_copy.py has one",
+    **{
+        call.replace(" ", " /nodes/{node}/lxc/{vmid}/"): "needs volumes; test_container_volumes.py has some"
+        for call in (
+            *(
+                "POST move_volume",
+                "PUT resize",
+                "POST clone",
+                "POST template",
+                "POST migrate",
+                "POST snapshot",
+            ),
+            *("DELETE snapshot/{snapname}", "PUT snapshot/{snapname}/config"),
+            "POST snapshot/{snapname}/rollback",
+        )
+    },
     "POST /nodes/{node}/qemu/{vmid}/move_disk": "needs a disk; test_vm_disks.py has one",
     "POST /nodes/{node}/certificates/custom": "needs a key of its own; test_own_certificates.py does it",
     "POST /nodes/{node}/apt/update": "would change this machine; test_apt.py has a repository",

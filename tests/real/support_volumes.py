@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
+import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -11,8 +13,9 @@ import pytest
 from quorate.api.operations.nodes.lxc import common
 from quorate.api.operations.nodes.qemu import common as vm_common
 from quorate.cfs.client import Cfs, Guest
+from quorate.guests import actions
 from quorate.guests.config_store import ConfigStore
-from quorate.guests.lxc import mounts, volumes
+from quorate.guests.lxc import mount_calls, mounts, volumes
 from quorate.guests.lxc.idmap import id_map
 from quorate.node.host import Host
 from quorate.storage.storages import Storages
@@ -38,7 +41,7 @@ btrfs: tree
 """
 SAMPLES = """
 mkdir -p etc srv; echo owned > srv/owned; chown 101000:101001 srv/owned; chmod 2750 srv/owned
-ln srv/owned srv/link; ln -s /etc/passwd srv/symlink; mkfifo srv/fifo; truncate -s 1G srv/sparse
+ln srv/owned srv/link; ln -s /etc/passwd srv/symlink; mkfifo srv/fifo; truncate -s 8M srv/sparse
 touch srv/acl srv/xattr; setfacl -m u:101234:rw srv/acl; setfacl -d -m g:100033:rx etc
 setfattr -n user.note -v kept srv/xattr
 setfattr -n security.capability -v 0x0100000300200000000000000000000000000000a0860100 srv/owned
@@ -112,6 +115,19 @@ class Node:
 
 
 @pytest.fixture
+def read_only_machine(node, tmp_path, monkeypatch):
+    """For tests that run ``rsync --delete``: whatever the product does, only ``tmp_path`` is writable."""
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    sh(f"mount --rbind {tmp_path} {tmp_path}")
+    root = os.open("/", os.O_PATH)
+    mount_calls.set_attributes(root, mount_calls.Attribute.RO, recursive=True)
+    os.close(root)
+    sh(f"for path in /proc {tmp_path} {node.at('/')}; do mount -o remount,bind,rw $path; done")
+    assert not os.access("/", os.W_OK)
+
+
+@pytest.fixture
 def node(api, monkeypatch):
     """Afterwards, nothing may be left mounted or attached."""
 
@@ -123,6 +139,7 @@ def node(api, monkeypatch):
     monkeypatch.setattr(Cfs, "guests_fresh", guests)
     monkeypatch.setattr(Cfs, "guests", guests)
     monkeypatch.setattr(common, "start_worker", vm_common.start_worker)
+    monkeypatch.setattr(common, "start_worker", actions.start_worker)  # which runs a task at once here
     settings = api.settings
     (settings.mountpoint / "storage.cfg").write_text(STORAGES)
     for name in ("n1", "n2"):

@@ -78,7 +78,7 @@ def test_idmap_shows_other_owners_and_leaves_the_disk(node):
     with mounts.open_mount(
         node.host, 100, volumes.MountPoint.parse("mp1", node.values()["mp1"]), None
     ) as raw:
-        os.chown(raw.path, 0, 0)
+        os.chown(".", 0, 0, dir_fd=raw.fd)
     owners = node.inside("stat -c %u:%g srv/a srv/b pass pass/below").split()
     assert owners == ["100033:100034", "100005:100005", "100000:100000", "100000:100000"]
     assert node.at("/srv/a").stat().st_uid == 1000

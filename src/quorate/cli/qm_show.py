@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shlex
 import sys
-import time
 from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
@@ -19,13 +18,14 @@ from quorate.cli.guest_output import one_line, print_pending
 from quorate.cli.operation_commands import by_name, call
 from quorate.cli.qm_command import own_command
 from quorate.cli.qm_status import status_command
+from quorate.cli.snapshot_tree import print_snapshot_tree
 from quorate.guests.qemu.command import build, pretty
 from quorate.guests.qemu.configuration import read_config
 from quorate.guests.qemu.launch import machine_of
 from quorate.guests.qemu.passthrough.review import preview_devices
 from quorate.guests.qemu.runtime import running_pid
 from quorate.guests.qemu.saved_state import SavedState
-from quorate.guests.shown_config import CURRENT, snapshots
+from quorate.guests.shown_config import snapshots
 from quorate.node.host import Host
 from quorate.schema import Boolean, String
 from quorate.tasks import local_node
@@ -74,20 +74,7 @@ def show_commands(settings: Settings) -> Iterator[Command]:
 def _snapshots(settings: Settings, params: dict[str, Any]) -> int:
     """As a tree: each below the one that it was made from."""
     found: Any = call(settings, _BY_NAME[f"GET {_VM}/snapshot"], {"node": local_node(), **params})
-    names = {row["name"] for row in found}
-
-    def show(parent: str | None, depth: int) -> None:
-        for row in sorted(found, key=lambda row: row.get("snaptime", sys.maxsize)):
-            if (row["parent"] if row.get("parent") in names else None) != parent:
-                continue
-            taken = row.get("snaptime")
-            when = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(taken)) if taken else ""
-            text = str(row["description"]).split("\n")[0] or "no-description"
-            print(f"{'  ' * depth}`-> {row['name']:<{max(1, 27 - 2 * depth)}} {when:<23} {text}")
-            if row["name"] != CURRENT:
-                show(row["name"], depth + 1)
-
-    show(None, 0)
+    print_snapshot_tree(found)
     return 0
 
 

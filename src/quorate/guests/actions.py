@@ -14,10 +14,10 @@ from typing import Final
 
 from quorate.config.guest import GuestFile, path_of
 from quorate.config.lines import decode
+from quorate.guests.config_store import check_lock
 from quorate.guests.guest import Guest, MigrationOptions, StartOptions
 from quorate.guests.managed import ManagedGuest, find_managed
 from quorate.guests.power import GuestError
-from quorate.guests.config_store import check_lock
 from quorate.guests.registry import load_guest
 from quorate.guests.startup import StartupError, is_true, parse_startup
 from quorate.node.host import Host
@@ -128,6 +128,7 @@ def migrate_task(
             "migration_type": options.type,
             "migration_network": options.network,
             "bwlimit": options.bwlimit,
+            "timeout": options.timeout,
         }
         return _request(
             host, guest, "hamigrate", user, partial(_request_migration, managed, target, wait=wait), unused
@@ -166,7 +167,9 @@ def _start_for_ha(host: Host, guest: Guest) -> None:
 
 
 def _migrate_for_ha(host: Host, guest: Guest, options: MigrationOptions) -> None:
-    if not options.online and not guest.is_stopped():
+    if guest.kind == "lxc":  # its migration is a restart anyway, and copies local volumes before the shutdown
+        options = replace(options, online=True)
+    elif not options.online and not guest.is_stopped():
         if blocker := guest.relocation_blocker(options.target):
             raise GuestError(f"cannot relocate guest {guest.vmid} to node '{options.target}': {blocker}")
         host.out.line(f"shutting down guest {guest.vmid} to relocate it")

@@ -38,10 +38,12 @@ def allowed_speed(
     return int(min((limit for limit in (asked, *found) if limit), default=0))
 
 
-def copy_speed(host: Host, operation: str, *volumes: str, limit: Limit | None = None) -> int:
-    """Return the bytes per second for a ``move`` or ``clone`` between volumes, 0 for no limit.
+def copy_speed(
+    host: Host, operation: str, *volumes: str, limit: Limit | None = None, node: str | None = None
+) -> int:
+    """Return the bytes per second for a ``move``, ``clone`` or ``migration`` between volumes, 0 for no limit.
 
-    Raises StorageError.
+    ``node``: has the last of the volumes, if that is another node. Raises StorageError.
     """
     try:
         cluster = datacenter.parse(decode(host.cfs.read(datacenter.FILE)))[0].get("bwlimit")
@@ -49,7 +51,10 @@ def copy_speed(host: Host, operation: str, *volumes: str, limit: Limit | None = 
         cluster = None
     from quorate.storage.storages import Storages  # slow, and every start imports this module
 
-    storages = [Storages(host).storage(volume.partition(":")[0]).options.get("bwlimit") for volume in volumes]
+    places = zip(volumes, [*(None for _ in volumes[1:]), node], strict=False)
+    storages = [
+        Storages(host).storage(name.partition(":")[0], on).options.get("bwlimit") for name, on in places
+    ]
     first, *others = (limits if isinstance(limits, dict) else {} for limits in (cluster, *storages))
     asked, free = limit or Limit()
     return 1024 * allowed_speed(asked, others, first, free=free, operation=operation)

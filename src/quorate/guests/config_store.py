@@ -21,10 +21,12 @@ from quorate.config.guest import GuestFile, path_of
 from quorate.config.lines import decode, encode
 from quorate.guests.power import GuestError
 from quorate.guests.replication.snapshots.marker import recover_replica
+from quorate.node.files import digest_of
 from quorate.node.host import ClusterError, Host
 from quorate.node.locks import local_lock
 
 LOCK_SECONDS: Final = 10.0
+CHANGED_MEANWHILE: Final = "checksum mismatch (file change by other user?)"
 LABELS: Final = {"qemu": "VM", "lxc": "CT"}
 TOOLS: Final = {"qemu": "qm", "lxc": "pct"}
 
@@ -73,25 +75,27 @@ class ConfigStore:
             raise GuestError(f"{err}{why}") from err
 
     @contextmanager
-    def opened(self, *, skiplock: bool = False) -> Iterator[GuestFile]:
-        """Hold `lock` and yield the config, after checking quorum and the ``lock`` key."""
+    def opened(self, *, skiplock: bool = False, digest: str | None = None) -> Iterator[GuestFile]:
+        """Hold `lock` and yield the config, after checking quorum, the ``lock`` key and the ``digest``."""
         with self.lock():
             try:
                 self.host.cfs.require_quorate()
             except CfsError as err:
                 raise GuestError(str(err)) from err
+            if digest is not None and digest != digest_of(self.read_content()):
+                raise GuestError(CHANGED_MEANWHILE)
             file = self.read()
             if not skiplock:
                 self.check_lock(file)
             yield file
 
     @contextmanager
-    def locked_as(self, name: str) -> Iterator[GuestFile]:
+    def locked_as(self, name: str, *, digest: str | None = None) -> Iterator[GuestFile]:
         """Keep ``lock: NAME`` in the config during a long operation, without holding `lock`.
 
         Yields the config as it was written. Fails if the guest already has a ``lock`` key.
         """
-        with self.opened() as file:
+        with self.opened(digest=digest) as file:
             recover_replica(self.host, self.vmid, file)
             file.current.values["lock"] = name
             self.write(file)

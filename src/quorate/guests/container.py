@@ -9,6 +9,8 @@ from typing import Final
 from quorate.guests.config_store import ConfigStore
 from quorate.guests.guest import Action, GuestVolume, MigrationOptions, StartOptions
 from quorate.guests.lxc import control, runtime
+from quorate.guests.migration.protocol import MigrationError
+from quorate.guests.migration.records import Arriving, Outgoing
 from quorate.guests.power import GuestError
 from quorate.node.host import Host
 from quorate.tasks import Steps
@@ -19,7 +21,18 @@ TASK_TYPES: Final[Mapping[Action, str]] = {
     "stop": "vzstop",
     "migrate": "vzmigrate",
 }
-_NO_MIGRATION: Final = "this version cannot migrate containers"
+
+
+class MigrationSteps(Steps):
+    """One step for each `Phase`."""
+
+    LOCK = "Lock the container and check the target"
+    COPY = "Copy volumes that are not in use"
+    START = "Prepare the target"
+    MIRROR = "Copy volumes while it runs"
+    MEMORY = "Shut down and copy the changes"
+    SWITCH = "Switch over"
+    FINISH = "Start and clean up"
 
 
 class Container:
@@ -27,7 +40,7 @@ class Container:
 
     kind = "lxc"
     task_types = TASK_TYPES
-    migration_steps: type[Steps] = Steps
+    migration_steps: type[Steps] = MigrationSteps
 
     def __init__(self, host: Host, vmid: int) -> None:
         self._host = host
@@ -61,9 +74,11 @@ class Container:
         return not runtime.is_running(self._host.settings, self.vmid)
 
     def start(self, options: StartOptions) -> None:
+        self._resolve_migration(unattended=False)
         control.start(self._host, self.vmid, skiplock=options.skiplock, debug=options.debug)
 
     def ensure_running(self) -> None:
+        self._resolve_migration(unattended=True)
         control.start(self._host, self.vmid, unattended=True)
 
     def shutdown(self, *, timeout: int | None, force: bool, skiplock: bool) -> None:
@@ -76,10 +91,30 @@ class Container:
         control.ensure_stopped(self._host, self.vmid, timeout=timeout)
 
     def migration_blockers(self, target: str, *, with_local_disks: bool) -> list[str]:
-        return [_NO_MIGRATION]
+        from quorate.guests.migration.container import task
+
+        return task.blockers(self._host, self.vmid, target)
 
     def relocation_blocker(self, target: str) -> str | None:
-        return _NO_MIGRATION
+        return "; ".join(self.migration_blockers(target, with_local_disks=True)) or None
 
     def migrate(self, options: MigrationOptions) -> None:
-        raise GuestError(_NO_MIGRATION)
+        from quorate.guests.migration.container import task
+
+        task.run(self._host, self, options, lambda phase: MigrationSteps[phase.name].begin())
+
+    def _resolve_migration(self, *, unattended: bool) -> None:
+        """Discard what an HA recovery has outdated; for HA, also resolve an interrupted migration."""
+        host, vmid = self._host, self.vmid
+        is_recorded = any(kind.path(host.settings, vmid).exists() for kind in (Outgoing, Arriving))
+        if not (unattended or is_recorded):
+            return
+        from quorate.guests.migration import recovery
+
+        try:
+            if unattended:
+                recovery.settle_owned(host, vmid, self.kind)
+            else:
+                recovery.discard_after_recovery(host, vmid)
+        except MigrationError as err:
+            raise GuestError(str(err)) from err

@@ -32,6 +32,9 @@ class MigrationOptions:
 
     target: str
     online: bool = False
+    """A running VM is migrated live, and a running container by a restart."""
+    timeout: int | None = None
+    """Seconds for a container's shutdown."""
     type: str | None = None
     network: str | None = None
     with_local_disks: bool = False

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
-from itertools import count
 from typing import Final
 
 from quorate.config.guest import PENDING, GuestFile
@@ -179,13 +178,18 @@ class History:
         named = self._volids([self.file.current, *(self.file[name] for name in self.file)])
         for volid in volids:
             if volid not in named and guest_of(volid) == self.config.vmid:
-                number = next(number for number in count() if f"unused{number}" not in current)
-                if number >= MAX_UNUSED:
-                    raise GuestError(f"the guest has {MAX_UNUSED} unused disks: remove some of them first")
-                current[f"unused{number}"] = volid
+                current[free_unused_key(current)] = volid
 
     def _volids(self, sections: Iterable[KeyValues]) -> list[str]:
         return [*dict.fromkeys(volid for section in sections for _, volid in self.volumes(section.values))]
+
+
+def free_unused_key(conf: Mapping[str, str]) -> str:
+    """Return the first ``unusedN`` that is not set."""
+    for number in range(MAX_UNUSED):
+        if f"unused{number}" not in conf:
+            return f"unused{number}"
+    raise GuestError(f"the guest has {MAX_UNUSED} unused disks: remove some of them first")
 
 
 def copy_raw_lines(source: KeyValues, target: KeyValues) -> None:

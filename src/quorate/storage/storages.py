@@ -302,8 +302,10 @@ class Storages:
         driver, volume = self._ready(volid)
         storage, name = parse_volume_id(new)
         target = driver.parse_name(name)
-        if volume.content != "images" or volume.format == "subvol" or volume.is_base or target.is_base:
-            raise StorageError(f"volume '{volid}' cannot be renamed: only disks of VMs, and no base images")
+        if volume.content != "images" or volume.is_base or target.is_base:
+            raise StorageError(
+                f"volume '{volid}' cannot be renamed: only disks of guests, and no base images"
+            )
         if (storage, target.content, target.format) != (driver.name, "images", volume.format):
             raise StorageError(f"volume '{volid}' cannot be renamed to '{new}': storage and format must stay")
         driver.info(volume)

@@ -394,6 +394,19 @@ EXPECTED: Final[dict[str, Expected]] = {
     },
     "POST /nodes/{node}/qemu/{vmid}/agent": needs("/vms/100", "VM.GuestAgent.Unrestricted"),
     "GET /nodes/{node}/lxc/{vmid}/interfaces": needs("/vms/100", "VM.Audit"),
+    "GET /nodes/{node}/lxc/{vmid}/feature": needs("/vms/100", "VM.Audit"),
+    "POST /nodes/{node}/lxc/{vmid}/move_volume": needs("/vms/100", "VM.Config.Disk"),
+    "PUT /nodes/{node}/lxc/{vmid}/resize": needs("/vms/100", "VM.Config.Disk"),
+    "POST /nodes/{node}/lxc/{vmid}/snapshot": needs("/vms/100", "VM.Snapshot"),
+    "DELETE /nodes/{node}/lxc/{vmid}/snapshot/{snapname}": needs("/vms/100", "VM.Snapshot"),
+    "PUT /nodes/{node}/lxc/{vmid}/snapshot/{snapname}/config": needs("/vms/100", "VM.Snapshot"),
+    "POST /nodes/{node}/lxc/{vmid}/snapshot/{snapname}/rollback": needs(
+        "/vms/100", "VM.Snapshot", "VM.Snapshot.Rollback"
+    ),
+    "POST /nodes/{node}/lxc/{vmid}/template": VM_ALLOCATE,
+    "POST /nodes/{node}/lxc/{vmid}/clone": needs("", "/vms/100:VM.Clone & /vms/100:VM.Allocate"),
+    "GET /nodes/{node}/lxc/{vmid}/migrate": needs("/vms/100", "VM.Migrate"),
+    "POST /nodes/{node}/lxc/{vmid}/migrate": needs("/vms/100", "VM.Migrate"),
     "POST /nodes/{node}/qemu": VM_ALLOCATE,  # or on the pool; the handler: options, storages, bridges
     "DELETE /nodes/{node}/qemu/{vmid}": VM_ALLOCATE,
     "POST /nodes/{node}/lxc": VM_ALLOCATE,  # or on the pool; the handler: template, options, storages

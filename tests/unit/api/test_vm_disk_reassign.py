@@ -7,9 +7,10 @@ from pathlib import Path
 import pytest
 
 from quorate.cfs.client import Cfs
+from quorate.guests.config_store import ConfigStore
 from quorate.guests.qemu.configuration import read_config
 from quorate.guests.qemu.drives import volumes
-from quorate.guests.qemu.importing import reassign
+from quorate.guests.volume_handover import Handover
 from quorate.schema import ApiError
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
@@ -125,7 +126,7 @@ def crash_after(api, monkeypatch, steps):
             return step
 
         try:
-            monkeypatch.setattr(reassign, "write_config", counted(reassign.write_config))
+            monkeypatch.setattr(ConfigStore, "write", counted(ConfigStore.write))
             monkeypatch.setattr(Storages, "rename", counted(Storages.rename))
             api("POST", MOVE, **REQUEST)
         finally:
@@ -141,7 +142,7 @@ def crash_after(api, monkeypatch, steps):
     [(1, (100, "scsi0")), (2, (100, "unused0")), (3, (101, "unused0")), (4, (101, "unused0"))],
 )
 def test_power_loss_at_any_step_leaves_the_disk_with_exactly_one_vm(api, monkeypatch, steps, holder):
-    monkeypatch.setattr(reassign._Transfer, "recover", lambda _: None)
+    monkeypatch.setattr(Handover, "_recover", lambda _: None)
     crash_after(api, monkeypatch, steps)
     assert holders(api) == [holder]
 

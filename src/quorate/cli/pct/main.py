@@ -32,6 +32,9 @@ MODULES: Final = {
     # Access to a running container
     "access": "console enter exec push pull",
     # Volumes, snapshots and migration
+    "volumes": "resize move-volume move_volume df mount unmount fsck fstrim rescan",
+    "snapshots": "listsnapshot snapshot rollback delsnapshot clone template",
+    "migration": "migrate remote-migrate mtunnel",
     # Backups
     "restore": "restore",
 }

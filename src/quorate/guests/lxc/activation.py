@@ -65,7 +65,7 @@ def unmounted_device(host: Host, vmid: int, volid: str) -> Iterator[Path]:
     volume = ActiveVolume(volid)
     try:
         with activating(host, vmid, volume) as path:
-            if _is_mounted(path) or (path.is_file() and Storages(host).is_open(volid)):
+            if is_mounted(path) or (path.is_file() and Storages(host).is_open(volid)):
                 raise VolumeInUseError(f"volume '{volid}' is in use: stop the container, or unmount it")
             yield path
     finally:
@@ -79,7 +79,7 @@ def release(host: Host, vmid: int, volume: ActiveVolume) -> bool:
         return True
     with _locked(host, volume):
         path = _read(record)[1]
-        if path is not None and _is_mounted(path):
+        if path is not None and is_mounted(path):
             return False
         deadline = host.clock.monotonic() + CLOSE_TIMEOUT
         while not _deactivate(host, volume, path):
@@ -128,7 +128,7 @@ def recorded_volumes(settings: Settings, vmid: int) -> list[ActiveVolume]:
 def mounted_device(host: Host, volid: str) -> Path | None:
     """Return the block device through which a raw volume is mounted on this node, if it is."""
     for record in host.settings.at(RECORDS).glob(f"*-{ActiveVolume(volid).file_name}"):
-        if (path := _read(record)[1]) is not None and _is_mounted(path):
+        if (path := _read(record)[1]) is not None and is_mounted(path):
             return find_loop_device(path) if path.is_file() else path
     return None
 
@@ -144,7 +144,8 @@ def is_claimed(device: Path) -> bool:
     return False
 
 
-def _is_mounted(path: Path) -> bool:
+def is_mounted(path: Path) -> bool:
+    """Return whether an image or a block device is mounted on this node."""
     try:
         device = find_loop_device(path) if path.is_file() else path
         return device is not None and is_claimed(device)

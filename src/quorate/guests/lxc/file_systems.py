@@ -64,18 +64,19 @@ def check(device: Path, what: str, *, force: bool, repair_all: bool = False) -> 
 
     ``force``: also if it is marked clean. ``repair_all``: also make the repairs that can lose files.
     """
-    _require_ext4(device, what)
+    require_ext4(device, what)
     flags = ["-y" if repair_all else "-p", *(["-f"] if force else [])]
     return run_tool(["e2fsck", *flags, "--", str(device)], what, timeout=None, accept=_FSCK_CORRECTED).stdout
 
 
 def grow(device: Path, what: str) -> None:
     """Grow the file system to the size of its device; it must be mounted here or freshly checked."""
-    _require_ext4(device, what)
+    require_ext4(device, what)
     run_tool(["resize2fs", "--", str(device)], what, timeout=None)
 
 
-def _require_ext4(device: Path, what: str) -> None:
+def require_ext4(device: Path, what: str) -> None:
+    """Refuse any other file system."""
     if (kind := identify(device, what).kind) != EXT4:
         raise StorageError(f"{what}: it has {kind or 'no known file system'}, and only ext4 is supported")
 

@@ -1,4 +1,4 @@
-"""The kernel's mount API, which works on descriptors instead of paths (Linux 5.12). All raise OSError.
+"""The kernel's mount API, which works on descriptors instead of paths (Linux 5.14). All raise OSError.
 
 A detached mount is in no namespace, and disappears when its descriptor is closed: it cannot leak.
 """
@@ -25,6 +25,7 @@ _AT_EMPTY_PATH, _AT_RECURSIVE = 0x1000, 0x8000
 _ATIME_BITS: Final = 0x70
 _IDMAP: Final = 0x100000
 _SLAVE: Final = 1 << 19
+_NEW_NAMESPACE: Final = 0x20000
 _DETACH, _NOFOLLOW = 2, 8
 
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -40,6 +41,7 @@ class Attribute(IntFlag):
     NODEV = 0x4
     NOEXEC = 0x8
     NOATIME = 0x10
+    NOSYMFOLLOW = 0x200000
 
 
 class RejectedOptionError(OSError):
@@ -108,6 +110,18 @@ def detach_tree(path: Path) -> bool:
     if code in (errno.EINVAL, errno.ENOENT):
         return False
     raise OSError(code, os.strerror(code), str(path))
+
+
+def enter_own_namespace() -> None:
+    """Give this process a copy of its mount namespace, from which nothing propagates back."""
+    if _libc.unshare(_NEW_NAMESPACE) != 0:
+        code = ctypes.get_errno()
+        raise OSError(code, os.strerror(code))
+    root = os.open("/", os.O_PATH | os.O_CLOEXEC)
+    try:
+        _set(root, 0, 0, _SLAVE, 0, _AT_RECURSIVE)
+    finally:
+        os.close(root)
 
 
 def sync_file_system(directory: int) -> None:

@@ -36,17 +36,15 @@ _NO_ACL: Final = "noacl"
 
 @dataclass(frozen=True, slots=True)
 class Mount:
-    """A detached mount. It is gone when ``fd`` is closed, unless it was attached."""
+    """A detached mount. It is gone when ``fd`` is closed, unless it was attached.
+
+    It has no path: a tool gets it through `sandbox`.
+    """
 
     point: MountPoint
     fd: int
     device: Path | None = None
     """The block device, if it has one. With ``quota``, the container needs it."""
-
-    @property
-    def path(self) -> Path:
-        """A path to its root for the node's root, valid while ``fd`` is open."""
-        return Path(f"/proc/{os.getpid()}/fd/{self.fd}")
 
 
 @contextmanager

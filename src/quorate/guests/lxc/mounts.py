@@ -11,7 +11,7 @@ import fcntl
 import os
 import stat
 import tempfile
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final
@@ -27,6 +27,8 @@ from quorate.guests.lxc.tree_walk import open_directory, reopen
 from quorate.guests.lxc.volumes import failing
 from quorate.guests.power import GuestError
 from quorate.node.host import Host
+from quorate.storage.location import BlockDevice, File
+from quorate.storage.storages import Storages
 
 TREES: Final = "/run/pve/lxc-trees"
 """Holds the trees that `mounted` provides."""
@@ -91,6 +93,12 @@ def attach(mount: Mount, root: int, ids: IdMap) -> None:
         raise GuestError(f"unable to mount {point.key} on '{point.path}': {err.strerror}") from err
 
 
+def detach(host: Host, vmid: int) -> None:
+    """Undo `mount_all` in this namespace, while the running container keeps using the volumes."""
+    with failing():
+        _detach(paths.rootfs(host.settings, vmid))
+
+
 def unmount_all(host: Host, vmid: int, root: Path | None = None, *, strict: bool = False) -> None:
     """Undo `mount_all`, and release every volume that was activated for the container. Idempotent.
 
@@ -112,6 +120,17 @@ def release_abandoned(host: Host, vmid: int) -> None:
         _remove_abandoned_trees(host, vmid)
         for volume in activation.recorded_volumes(host.settings, vmid):
             activation.release_or_warn(host, vmid, volume)
+
+
+def require_unmounted(host: Host, volids: Iterable[str]) -> None:
+    """Refuse raw volumes that are mounted on this node, also for another container or by hand."""
+    storages = Storages(host)
+    with failing():
+        for volid in volids:
+            location = storages.location(volid)
+            is_mounted = isinstance(location, BlockDevice | File) and activation.is_mounted(location.path)
+            if is_mounted or activation.mounted_device(host, volid) is not None:
+                raise GuestError(f"volume '{volid}' is still mounted on node '{host.node}'")
 
 
 @contextmanager

@@ -15,7 +15,7 @@ from quorate.guests.sizes import size_text
 from quorate.node.host import Host
 from quorate.schema.properties import properties
 from quorate.storage.location import Directory
-from quorate.storage.names import StorageError, VolumeInUseError, parse_volume_id
+from quorate.storage.names import StorageError, VolumeInUseError, VolumeName, parse_any_name, parse_volume_id
 from quorate.storage.storages import Storages
 
 CONTENT: Final = "rootdir"
@@ -82,7 +82,12 @@ def with_real_size(host: Host, point: MountPoint) -> MountPoint:
     """Return the mount point with the size that its volume has on the storage."""
     with failing():
         size = Storages(host).info(point.volume).size
-    return point.with_options(size=size_text(size) if size else "0T")
+    return point.with_options(size=volume_size_text(size))
+
+
+def volume_size_text(size: int) -> str:
+    """Return a mount point's ``size``; Proxmox VE writes ``0T`` for a tree without a limit."""
+    return size_text(size) if size else "0T"
 
 
 def check_storage(host: Host, storage: str, node: str | None = None) -> None:
@@ -132,6 +137,23 @@ def guest_volumes(conf: Mapping[str, str]) -> list[GuestVolume]:
 def attached_volumes(conf: Mapping[str, str]) -> dict[str, str]:
     """Return the IDs of the volumes that a section mounts, by key."""
     return {volume.key: volume.volid for volume in guest_volumes(conf) if volume.in_use}
+
+
+def volume_at(conf: Mapping[str, str], key: str) -> MountPoint:
+    """Return the mount point or unused volume ``key``, which must be on a storage."""
+    if key not in conf:
+        raise GuestError(f"the container has no '{key}'")
+    with failing():
+        point = MountPoint.parse(key, conf[key])
+    if point.volid is None:
+        raise GuestError(f"'{key}' is not a volume on a storage, but '{point.volume}'")
+    return point
+
+
+def volume_name(volid: str) -> VolumeName:
+    """Return what a volume's ID says about it, on a storage of any type."""
+    with failing():
+        return parse_any_name(parse_volume_id(volid).name)
 
 
 def is_tree(host: Host, volid: str) -> bool:

@@ -40,18 +40,20 @@ def copy_disk(
     say: Callable[[str], None],
     route: Route | None = None,
     allow_rename: bool = True,
+    snapshot: str | None = None,
+    base: str | None = None,
 ) -> str:
     """Copy a volume to a storage of another node; return its volume ID there, where it is flushed.
 
     ``speed``: bytes per second, 0 for no limit. ``route``: None between two directories. Raises
     MigrationError, also if the transfer stalls. An exception from a signal handler stops both ends, and the
-    target deletes the partial volume.
+    target deletes the partial volume. ``snapshot``, ``base``: as in `Transfer`; the target has the ``base``.
     """
     route = route or file_route(volume, storage)
     ssh = member_command(host, node, address)
     ssh = [*ssh[:-1], *ALIVE, ssh[-1]]
     try:
-        supported = _import_formats(host, ssh) or FORMATS.values()
+        supported = route.streams if base else _import_formats(host, ssh) or FORMATS.values()
         form = next((form for form in route.streams if form in supported), None)
         if form is None:
             raise MigrationError(f"node '{node}' cannot import format {route.streams[0]}: upgrade it first")
@@ -61,6 +63,7 @@ def copy_disk(
             say(f"using a bandwidth limit of {speed} bytes per second for transferring '{volume}'")
         is_cloud_init = Drive(volume).is_cloud_init
         options = [form, "-", "-with-snapshots", str(int(route.with_snapshots))]
+        options += [*(("-snapshot", snapshot) if snapshot else ()), *(("-base", base) if base else ())]
         send = [*own_command("pvesm"), "export", volume, *options]
         receive = [
             *ssh,

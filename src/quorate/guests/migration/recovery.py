@@ -9,15 +9,15 @@ from typing import Final
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
 from quorate.guests import recovery_notes
+from quorate.guests.config_store import ConfigStore
+from quorate.guests.migration.destinations import recorded_destination
 from quorate.guests.migration.edges import failing
 from quorate.guests.migration.incoming import Incoming
 from quorate.guests.migration.leftovers import discard_outdated, is_held, is_served
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.records import Arriving, Outgoing, recorded
-from quorate.guests.migration.target import Destination
 from quorate.guests.migration.task import LOCK, migration_lock, settle_record
 from quorate.guests.migration.tunnel import SILENCE_SECONDS
-from quorate.guests.qemu.configuration import config_lock, read_config, read_content, write_config
 from quorate.guests.qemu.runtime import RuntimeFiles
 from quorate.node.host import Host
 
@@ -62,11 +62,11 @@ def discard_after_recovery(host: Host, vmid: int) -> None:
             discard_outdated(host, vmid)
 
 
-def settle_owned(host: Host, vmid: int) -> None:
-    """Resolve any interrupted migration of a VM that this node owns. Raises MigrationError."""
+def settle_owned(host: Host, vmid: int, kind: str = "qemu") -> None:
+    """Resolve any interrupted migration of a guest that this node owns. Raises MigrationError."""
     with failing():
         host.cfs.require_quorate()
-        read_content(host, vmid)
+        ConfigStore(host, vmid, kind).read_content()
     discard_after_recovery(host, vmid)
     deadline = host.clock.monotonic() + AGENT_SECONDS
     while Arriving.path(host.settings, vmid).exists() and is_served(host.settings, vmid):
@@ -79,7 +79,7 @@ def settle_owned(host: Host, vmid: int) -> None:
 def _settle(host: Host, vmid: int) -> None:
     with migration_lock(host, vmid):
         discard_outdated(host, vmid)
-        with closing(Destination(host, vmid)) as destination:
+        with closing(recorded_destination(host, vmid)) as destination:
             is_decided = Incoming(destination, running=destination.running).decide()
         settle_record(host, vmid, host.out.line, PATIENCE)
         with failing():
@@ -90,11 +90,12 @@ def _settle(host: Host, vmid: int) -> None:
 def _finish_recovery_in_place(host: Host, vmid: int) -> None:
     """Remove the ``migrate`` lock that the recovery left to this node, if no record has accounted for it."""
     guest = host.cfs.guests_fresh().get(vmid)
-    if guest is not None and (guest.node, guest.kind) == (host.node, "qemu"):
-        with config_lock(host, vmid):
-            file = read_config(host, vmid)
+    if guest is not None and guest.node == host.node:
+        config = ConfigStore(host, vmid, guest.kind)
+        with config.lock():
+            file = config.read()
             if file.current.values.get("lock") == "migrate":
                 del file.current.values["lock"]
-                write_config(host, vmid, file)
-                host.out.line(f"removed left over lock 'migrate' from VM {vmid}")
+                config.write(file)
+                host.out.line(f"removed left over lock 'migrate' from {config.label} {vmid}")
     recovery_notes.remove_note(host.cfs, vmid, host.node)

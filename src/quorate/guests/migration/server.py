@@ -18,6 +18,7 @@ from typing import Any, Final
 
 from quorate.guests.migration.agent import Agent
 from quorate.guests.migration.connections import receive_connections
+from quorate.guests.migration.destinations import recorded_destination
 from quorate.guests.migration.edges import failing
 from quorate.guests.migration.hardware import offered_hardware
 from quorate.guests.migration.incoming import Incoming
@@ -107,7 +108,7 @@ def decide(host: Host, vmid: int, seconds: float = UNDECIDED_SECONDS) -> int:
     problem = "the place of its file is not known"
     while True:
         try:
-            with closing(Destination(host, vmid)) as destination:
+            with closing(recorded_destination(host, vmid)) as destination:
                 if Incoming(destination, running=destination.running).decide():
                     return 0
         except MigrationError as err:

@@ -9,12 +9,13 @@ from __future__ import annotations
 import signal
 import time
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
 from dataclasses import replace
 from types import FrameType
 from typing import Final
 
 from quorate.base.lock import LockTimeoutError, file_lock
+from quorate.guests.config_store import LABELS
 from quorate.guests.guest import Guest, MigrationOptions
 from quorate.guests.migration import disks
 from quorate.guests.migration.addresses import Usual, check_connection, target_address
@@ -115,15 +116,19 @@ def settle_record(
     record = Outgoing.load(host.settings, vmid)
     if record is None:
         return None
-    say(f"settling an interrupted migration of VM {vmid} to node '{record.target}'")
+    label = LABELS[record.kind]
+    say(f"settling an interrupted migration of {label} {vmid} to node '{record.target}'")
     journey = Journey(host, record, Way(), say, patience)
-    there = There(journey)
-    try:
-        place = settle(Here(journey), there)
-    finally:
-        there.close()
+    if record.kind == "qemu":
+        with closing(There(journey)) as there:
+            place = settle(Here(journey), there)
+    else:
+        from quorate.guests.migration.container.source import ContainerSource, ContainerTarget  # not for VMs
+
+        with closing(ContainerTarget(journey)) as target:
+            place = settle(ContainerSource(journey), target)
     where = {Place.TARGET: f"on node '{record.target}'", Place.SOURCE: "on this node"}
-    say(f"VM {vmid} is {where.get(place, 'on neither of the two nodes')}")
+    say(f"{label} {vmid} is {where.get(place, 'on neither of the two nodes')}")
     return place
 
 
@@ -241,7 +246,7 @@ def migration_lock(host: Host, vmid: int) -> Iterator[None]:
             )
         except LockTimeoutError as err:
             raise MigrationError(
-                f"another migration or replication of VM {vmid} is under way: {err}"
+                f"another migration or replication of guest {vmid} is under way: {err}"
             ) from err
         yield
 

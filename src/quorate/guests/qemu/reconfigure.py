@@ -12,6 +12,7 @@ from typing import Final
 
 from quorate.config.guest import GuestFile
 from quorate.config.lines import decode
+from quorate.guests.config_store import CHANGED_MEANWHILE as CHANGED_MEANWHILE
 from quorate.guests.power import GuestError
 from quorate.guests.qemu import cloud_drive, hooks
 from quorate.guests.qemu.changes import (
@@ -45,7 +46,6 @@ from quorate.storage.driver import Feature
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 
-CHANGED_MEANWHILE: Final = "checksum mismatch (file change by other user?)"
 BLOCK: Final = 4096
 """Disk sizes are multiples of the largest sector size."""
 

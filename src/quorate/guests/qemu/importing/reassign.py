@@ -1,43 +1,27 @@
-"""Gives a disk to another VM of the same node by renaming its volume. Raises GuestError.
-
-Two configs and a storage cannot change at once. So before the rename, the source lists the old name and the
-target the new name, both as unused disks. The rename is atomic: after a crash at any moment the data is an
-unused disk of exactly one VM, and the other VM has at most an entry for a volume that does not exist.
-"""
+"""Gives a disk to another VM of the same node by renaming its volume. Raises GuestError."""
 
 from __future__ import annotations
 
 from contextlib import ExitStack
-from dataclasses import dataclass
 
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile
+from quorate.guests.config_store import ConfigStore
 from quorate.guests.local import user_of_disk
 from quorate.guests.power import GuestError
 from quorate.guests.qemu import firmware, tpm
 from quorate.guests.qemu.boot_order import explicit_order
 from quorate.guests.qemu.changes import SECTION, coming
-from quorate.guests.qemu.configuration import write_config
-from quorate.guests.qemu.drives import UNUSED, Drive, free_unused, image_id, is_own_disk, volumes
+from quorate.guests.qemu.drives import UNUSED, Drive, image_id, is_own_disk, volumes
 from quorate.guests.qemu.options import OPTIONS
 from quorate.guests.qemu.reconfigure import Change, change, opened
 from quorate.guests.qemu.runtime import running_pid
 from quorate.guests.qemu.snapshots import failing
 from quorate.guests.startup import is_true
-from quorate.guests.watcher import watched
+from quorate.guests.volume_handover import Handover, Slot as Slot
 from quorate.node.host import Host
 from quorate.schema import PropertyString
-from quorate.storage.names import VolumeMissingError
 from quorate.storage.storages import Storages
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Slot:
-    """A drive or unused disk of a VM. ``digest``: of its config, if that must not have changed."""
-
-    vmid: int
-    key: str
-    digest: str | None = None
 
 
 def reassign_disk(host: Host, source: Slot, target: Slot, *, skiplock: bool = False) -> None:
@@ -54,11 +38,17 @@ def reassign_disk(host: Host, source: Slot, target: Slot, *, skiplock: bool = Fa
             _check_target(source, target, files[target])
             Storages(host).info(drive.file)
             new = Storages(host).reassigned_id(drive.file, target.vmid)
-        texts = files[source].to_text(), files[target].to_text()
-        transfer = _Transfer(host, source, target, drive.file, new, *texts)
         host.out.line(f"moving disk '{source.key}' ({drive.to_text()}) to VM {target.vmid} as '{new}'")
-        with watched(transfer.recover, handled=(), log=host.out.line), failing():
-            transfer.run()
+        Handover(
+            source=ConfigStore(host, source.vmid, "qemu"),
+            target=ConfigStore(host, target.vmid, "qemu"),
+            source_before=files[source].to_text(),
+            source_after=_without_disk(files[source], source.key),
+            target_before=files[target].to_text(),
+            target_key=target.key,
+            old=drive.file,
+            new=new,
+        ).run()
     _attach(host, target, drive.with_options(new), skiplock=skiplock)
 
 
@@ -113,60 +103,13 @@ def _check_free(target: Slot, file: GuestFile) -> None:
         raise GuestError(f"target disk key '{target.key}' is already in use for VM {target.vmid}")
 
 
-@dataclass(frozen=True)
-class _Transfer:
-    """The rename, under the locks of both VMs. The texts are their configs before it."""
-
-    host: Host
-    source: Slot
-    target: Slot
-    old: str
-    new: str
-    source_text: str
-    target_text: str
-
-    def run(self) -> None:
-        target = GuestFile(self.target_text, self.target.vmid)
-        conf = target.current.values
-        conf[self.target.key if self.target.key in UNUSED else free_unused(conf)] = self.new
-        source = self._source_without_disk()
-        source.current.values[free_unused(source.current.values)] = self.old
-        write_config(self.host, self.target.vmid, target)
-        write_config(self.host, self.source.vmid, source)
-        Storages(self.host).rename(self.old, self.new)
-        write_config(self.host, self.source.vmid, self._source_without_disk())
-
-    def recover(self) -> None:
-        """Roll back or finish, depending on the name that the volume has. If that is unknown, do neither."""
-        try:
-            with failing():
-                if self._exists(self.old):
-                    write_config(self.host, self.source.vmid, GuestFile(self.source_text, self.source.vmid))
-                    write_config(self.host, self.target.vmid, GuestFile(self.target_text, self.target.vmid))
-                    return
-                Storages(self.host).info(self.new)
-                write_config(self.host, self.source.vmid, self._source_without_disk())
-            self.host.out.warning(f"'{self.new}' is now an unused disk of VM {self.target.vmid}: attach it")
-        except GuestError as err:
-            self.host.out.warning(
-                f"the disk is either '{self.old}' of VM {self.source.vmid} or '{self.new}' of VM"
-                f" {self.target.vmid}, and may be listed as unused in both; attach the one that exists: {err}"
-            )
-
-    def _exists(self, volid: str) -> bool:
-        try:
-            Storages(self.host).info(volid)
-        except VolumeMissingError:
-            return False
-        return True
-
-    def _source_without_disk(self) -> GuestFile:
-        file = GuestFile(self.source_text, self.source.vmid)
-        del file.current.values[self.source.key]
-        for conf in (file.current.values, *([file[SECTION].values] if SECTION in file else [])):
-            if self.source.key in (order := explicit_order(conf) or []):
-                conf["boot"] = f"order={';'.join(key for key in order if key != self.source.key)}"
-        return file
+def _without_disk(original: GuestFile, disk: str) -> str:
+    file = GuestFile(original.to_text(), original.vmid)
+    del file.current.values[disk]
+    for conf in (file.current.values, *([file[SECTION].values] if SECTION in file else [])):
+        if disk in (order := explicit_order(conf) or []):
+            conf["boot"] = f"order={';'.join(key for key in order if key != disk)}"
+    return file.to_text()
 
 
 def _attach(host: Host, target: Slot, drive: Drive, *, skiplock: bool) -> None:

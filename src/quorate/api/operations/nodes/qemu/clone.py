@@ -6,6 +6,7 @@ from functools import partial
 from typing import Final
 
 from quorate.api.operations.nodes.qemu.common import (
+    MAY_CLONE,
     ONE,
     PATH,
     UPID,
@@ -29,19 +30,16 @@ from quorate.guests.qemu.runtime import running_pid
 from quorate.guests.shown_config import snapshots
 from quorate.node.host import Host
 from quorate.schema import (
-    And,
     ApiError,
     Array,
     Boolean,
     Check,
     Context,
     Integer,
-    Named,
     Object,
     Operation,
     String,
 )
-from quorate.schema.permissions import Rights, Values
 
 
 def _clone(
@@ -127,13 +125,6 @@ def _feature(
         raise ApiError(500, str(err)) from err
 
 
-def _may_create(rights: Rights, values: Values) -> bool:
-    pool = values.get("pool")
-    return rights.may(f"/vms/{values['newid']}", "VM.Allocate") or (
-        pool is not None and rights.may(f"/pool/{pool}", "VM.Allocate")
-    )
-
-
 # -- declarations ---------------------------------------------------------------------------------------
 
 OPERATIONS: Final = [
@@ -206,16 +197,7 @@ OPERATIONS: Final = [
             ),
         },
         returns=UPID,
-        permission=And(
-            Check("/vms/{vmid}", ("VM.Clone",)),
-            Named(
-                "/vms/{newid}, VM.Allocate",
-                "VM.Allocate on /vms/NEWID or on the pool; Datastore.AllocateSpace on the storages; SDN.Use"
-                " on the bridges",
-                _may_create,
-                frozenset({"newid", "pool"}),
-            ),
-        ),
+        permission=MAY_CLONE,
         protected=True,
         proxyto_node=True,
     ),

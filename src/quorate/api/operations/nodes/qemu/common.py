@@ -17,8 +17,18 @@ from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.power import GuestError
 from quorate.guests.qemu.configuration import read_content
 from quorate.node.host import Host
-from quorate.schema import VERIFICATION_FAILED, ApiError, Boolean, Context, Parameter, String
-from quorate.schema.permissions import ROOT
+from quorate.schema import (
+    VERIFICATION_FAILED,
+    And,
+    ApiError,
+    Boolean,
+    Check,
+    Context,
+    Named,
+    Parameter,
+    String,
+)
+from quorate.schema.permissions import ROOT, Rights, Values
 from quorate.tasks import Steps, start_worker
 
 PATH: Final = "/nodes/{node}/qemu/{vmid}"
@@ -119,3 +129,22 @@ def refusing() -> Iterator[None]:
         yield
     except (CfsError, GuestError, MigrationError) as err:
         raise ApiError(500, str(err)) from err
+
+
+def _may_create(rights: Rights, values: Values) -> bool:
+    pool = values.get("pool")
+    return rights.may(f"/vms/{values['newid']}", "VM.Allocate") or (
+        pool is not None and rights.may(f"/pool/{pool}", "VM.Allocate")
+    )
+
+
+MAY_CLONE: Final = And(
+    Check("/vms/{vmid}", ("VM.Clone",)),
+    Named(
+        "/vms/{newid}, VM.Allocate",
+        "VM.Allocate on /vms/NEWID or on the pool; Datastore.AllocateSpace on the storages; SDN.Use"
+        " on the bridges",
+        _may_create,
+        frozenset({"newid", "pool"}),
+    ),
+)

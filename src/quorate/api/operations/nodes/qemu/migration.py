@@ -7,19 +7,17 @@ from typing import Final
 
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.cluster.options import options_of
+from quorate.api.operations.nodes.migration_targets import ha_blockers, ha_previews, storage_map
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.api.operations.nodes.qemu.common import (
     ONE,
     PATH,
     UPID,
-    ha_resource,
     host_of,
     refusing,
 )
-from quorate.api.operations.nodes.storage_access import authorize
 from quorate.base.clock import Clock
 from quorate.cfs.client import Cfs
-from quorate.config.ha import resource_id
 from quorate.guests import actions
 from quorate.guests.guest import MigrationOptions
 from quorate.guests.local import local_guests
@@ -37,8 +35,7 @@ from quorate.guests.qemu.passthrough.mobility import (
     unavailable_resources,
 )
 from quorate.guests.sizes import parse_size
-from quorate.ha.moves import MovePlanner, MovePreview
-from quorate.ha.store import HaStore
+from quorate.ha.moves import MovePreview
 from quorate.node.host import Host
 from quorate.schema import (
     AnyValue,
@@ -55,7 +52,6 @@ from quorate.schema import (
 )
 from quorate.schema.permissions import Rights, Values
 from quorate.schema.properties import properties
-from quorate.storage.access import Access
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 from quorate.tasks import start_worker, warn
@@ -68,7 +64,7 @@ def _preconditions(ctx: Context, node: str, vmid: str, target: str | None = None
         with failing():
             members = host.cfs.members().nodes
     others = [other for other in sorted(members) if other != ctx.node and target in (None, other)]
-    previews = _preview_ha_moves(ctx, vmid, others)
+    previews = ha_previews(ctx, "qemu", vmid, others)
     lacking = {
         other: _lack(situation, other, previews.get(other), is_online=members[other].online)
         for other in others
@@ -114,16 +110,6 @@ def _size(host: Host, situation: Situation, disk: disks.Disk) -> int:
         return 0
 
 
-def _preview_ha_moves(ctx: Context, vmid: str, nodes: list[str]) -> dict[str, MovePreview]:
-    """Return what the HA rules mean for a move to each node; nothing for a VM that HA does not manage."""
-    managed = ha_resource(ctx, vmid)
-    if managed is None:
-        return {}
-    store = HaStore(host_of(ctx))
-    planner = MovePlanner(store.config(), store.manager(), store.members(), store.owners())
-    return {node: planner.preview(managed.sid, node) for node in nodes}
-
-
 def _lack(
     situation: Situation, node: str, preview: MovePreview | None, *, is_online: bool
 ) -> dict[str, object]:
@@ -133,12 +119,8 @@ def _lack(
         found["unavailable_storages"] = storages
     if keys := unavailable_resources(situation.file.current.values, situation.mappings, node):
         found["unavailable-resources"] = keys
-    if preview is not None:
-        blocking = [{"sid": sid, "cause": "resource-affinity"} for sid in preview.blocking]
-        if preview.forbidden_by is not None:
-            blocking.append({"sid": resource_id("qemu", situation.vmid), "cause": "node-affinity"})
-        if blocking:
-            found["blocking-ha-resources"] = blocking
+    if blocking := ha_blockers(preview, "qemu", situation.vmid):
+        found["blocking-ha-resources"] = blocking
     return found
 
 
@@ -159,12 +141,7 @@ def _migrate(
     host = host_of(ctx)
     if target == ctx.node:
         raise _wrong({"target": "target is local node."})
-    try:
-        mapping = disks.parse_map(targetstorage or "1")
-    except ValueError as err:
-        raise _wrong({"targetstorage": f"failed to parse storage map: {err}"}) from err
-    for storage in mapping.values():
-        authorize(ctx, storage, Access.ALLOCATE)
+    mapping = storage_map(ctx, "targetstorage", targetstorage)
     with refusing():
         check_target(host, target)
         situation = Situation.of(host, int(vmid))

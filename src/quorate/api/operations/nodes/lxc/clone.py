@@ -1,0 +1,185 @@
+"""Clones of containers, and templates for them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Final
+
+from quorate.api.operations.nodes.lxc.common import ONE, PATH, VMID, checked_host, ha_resource, run_task
+from quorate.api.operations.nodes.lxc.rights import require_bridge, require_privileged
+from quorate.api.operations.nodes.lxc.snapshots import SNAPSHOT_NAME
+from quorate.api.operations.nodes.lxc.volumes import BWLIMIT, require_volume
+from quorate.api.operations.nodes.qemu.common import (
+    MAY_CLONE,
+    UPID,
+    add_to_pool,
+    bandwidth_limit,
+    refusing,
+    require_pool,
+)
+from quorate.api.operations.nodes.storage_access import authorize
+from quorate.guests.config_store import ConfigStore, taken
+from quorate.guests.lxc import clone
+from quorate.guests.lxc.catalog import OPTIONS
+from quorate.guests.lxc.options import devices, is_unprivileged, mount_points, nics
+from quorate.guests.lxc.volumes import attached_volumes, failing
+from quorate.guests.power import GuestError
+from quorate.guests.shown_config import snapshots
+from quorate.node.host import Host
+from quorate.schema import ApiError, Boolean, Check, Context, Object, Operation, String
+from quorate.schema.permissions import ROOT
+from quorate.storage.access import Access
+
+
+def _clone(
+    ctx: Context,
+    node: str,
+    vmid: str,
+    newid: str,
+    hostname: str | None = None,
+    description: str | None = None,
+    pool: str | None = None,
+    snapname: str | None = None,
+    storage: str | None = None,
+    full: bool | None = None,
+    target: str | None = None,
+    bwlimit: float | None = None,
+) -> str:
+    if pool is not None:
+        require_pool(ctx, pool)
+    host = checked_host(ctx, vmid, quorum=True)
+    with refusing(), failing():
+        if target not in (None, ctx.node) and target not in host.cfs.members().nodes:
+            raise GuestError(f"no such cluster node '{target}'")
+        if (why := taken(host, int(newid))) is not None:
+            raise GuestError(f"unable to create CT {newid} - {why}")
+        _require_clone(ctx, vmid, _section(host, vmid, snapname), storage)
+    options = clone.CloneOptions(
+        hostname=hostname,
+        description=description,
+        full=full,
+        storage=storage,
+        snapshot=snapname,
+        node=target,
+        limit=bandwidth_limit(ctx, bwlimit),
+    )
+
+    def work(host: Host, number: int) -> None:
+        clone.clone(host, number, int(newid), options)
+        if pool is not None:
+            add_to_pool(ctx, pool, newid)
+
+    return run_task(ctx, "vzclone", vmid, work)
+
+
+def _require_clone(ctx: Context, vmid: str, conf: Mapping[str, str], storage: str | None) -> None:
+    """VM.Clone covers the container's own volumes and options, but not what it has of the node or others."""
+    if ctx.user == ROOT:
+        return
+    if not is_unprivileged(conf):
+        require_privileged(ctx)
+    for device in devices(conf):
+        raise ApiError(403, f"Permission check failed (only {ROOT} can clone the device '{device.key}')")
+    for nic in nics(conf):
+        require_bridge(ctx, nic)
+    for point in mount_points(conf):
+        if point.volid is not None:
+            authorize(ctx, storage or point.volid.partition(":")[0], Access.ALLOCATE)
+            require_volume(ctx, vmid, point.volid)
+
+
+def _make_template(ctx: Context, node: str, vmid: str) -> None:
+    host = checked_host(ctx, vmid, quorum=True)
+    if ha_resource(ctx, vmid) is not None:
+        advice = f"run 'ha-manager remove ct:{vmid}' first"
+        raise ApiError(500, f"unable to create template, because HA manages the container: {advice}")
+    with refusing():
+        file = ConfigStore(host, int(vmid), "lxc").read()
+        clone.check_convertible(host, int(vmid), file)
+    for volid in attached_volumes(file.current.values).values():
+        require_volume(ctx, vmid, volid)
+    run_task(ctx, "vztemplate", vmid, clone.make_template)
+
+
+def _feature(
+    ctx: Context, node: str, vmid: str, feature: str, snapname: str | None = None
+) -> dict[str, object]:
+    host = checked_host(ctx, vmid)
+    with refusing():
+        return {"hasFeature": clone.has_feature(host, _section(host, vmid, snapname), feature, snapname)}
+
+
+def _section(host: Host, vmid: str, snapshot: str | None) -> Mapping[str, str]:
+    file = ConfigStore(host, int(vmid), "lxc").read()
+    if snapshot is not None and snapshot not in snapshots(file):
+        raise GuestError(f"snapshot '{snapshot}' does not exist")
+    return (file.current if snapshot is None else file[snapshot]).values
+
+
+_STATE: Final = replace(SNAPSHOT_NAME, description="Use this snapshot, not the current state.", optional=True)
+
+OPERATIONS: Final = [
+    Operation(
+        method="GET",
+        path=f"{PATH}/feature",
+        name="vm_feature",
+        description="Check whether a container's volumes allow a snapshot, a linked clone or a full clone.",
+        handler=_feature,
+        parameters={
+            **ONE,
+            "feature": String(description="'clone' is linked, 'copy' is full.", enum=clone.FEATURES),
+            "snapname": _STATE,
+        },
+        returns=Object(properties={"hasFeature": Boolean(description="Whether the operation is possible.")}),
+        permission=Check("/vms/{vmid}", ("VM.Audit",)),
+        protected=True,
+        proxyto_node=True,
+    ),
+    Operation(
+        method="POST",
+        path=f"{PATH}/clone",
+        name="clone_vm",
+        description="Clone a stopped container, a snapshot or a template. The clone of a privileged container"
+        " needs Sys.Modify on /.",
+        handler=_clone,
+        parameters={
+            **ONE,
+            "newid": replace(VMID, description="ID of the clone."),
+            "hostname": OPTIONS["hostname"],
+            "description": OPTIONS["description"],
+            "pool": String(description="Add the clone to this pool.", format="pve-poolid", optional=True),
+            "snapname": _STATE,
+            "storage": String(
+                description="Storage for a full clone. Default: that of each volume.",
+                format="pve-storage-id",
+                optional=True,
+            ),
+            "full": Boolean(
+                description="Copy all volumes. Default: link those of a template, if their storage can.",
+                optional=True,
+            ),
+            "bwlimit": BWLIMIT,
+            "target": String(
+                description="Node for the clone, if its volumes are on shared storage.",
+                format="pve-node",
+                optional=True,
+            ),
+        },
+        returns=UPID,
+        permission=MAY_CLONE,
+        protected=True,
+        proxyto_node=True,
+    ),
+    Operation(
+        method="POST",
+        path=f"{PATH}/template",
+        name="template",
+        description="Turn a stopped container into a template, in a task. This cannot be undone.",
+        handler=_make_template,
+        parameters=ONE,
+        permission=Check("/vms/{vmid}", ("VM.Allocate",)),
+        protected=True,
+        proxyto_node=True,
+    ),
+]

@@ -1,0 +1,143 @@
+"""Resizing and moving a container's volumes."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import partial
+from typing import Final
+
+from quorate.api.operations.nodes.lxc.common import ONE, PATH, VMID, checked_host, run_task
+from quorate.api.operations.nodes.qemu.common import (
+    DIGEST,
+    UPID,
+    bandwidth_limit,
+    refusing,
+    require_privilege,
+)
+from quorate.api.operations.nodes.storage_access import authorize
+from quorate.guests.config_store import ConfigStore
+from quorate.guests.lxc import move_volume
+from quorate.guests.lxc.options import MOUNT_POINTS, UNUSED, MountPoint
+from quorate.guests.lxc.resize import resize
+from quorate.guests.lxc.volumes import volume_at
+from quorate.guests.volume_handover import Slot
+from quorate.node.host import Host
+from quorate.schema import VERIFICATION_FAILED, ApiError, Boolean, Check, Context, Number, Operation, String
+from quorate.schema.permissions import ROOT
+from quorate.storage.access import Access
+from quorate.storage.names import guest_of
+
+
+def require_volume(ctx: Context, vmid: str, volid: str) -> None:
+    """Authorize copying or converting a volume of the container that belongs to another guest."""
+    if guest_of(volid) != int(vmid):
+        authorize(ctx, volid, Access.WRITE)
+
+
+def _resize(ctx: Context, node: str, vmid: str, disk: str, size: str, digest: str | None = None) -> str:
+    authorize(ctx, _volume(ctx, vmid, disk).volume.partition(":")[0], Access.ALLOCATE)
+    return run_task(ctx, "resize", vmid, partial(resize, key=disk, text=size, digest=digest), quorum=True)
+
+
+def _move(
+    ctx: Context,
+    node: str,
+    vmid: str,
+    volume: str,
+    storage: str | None = None,
+    delete: bool = False,
+    digest: str | None = None,
+    bwlimit: float | None = None,
+    target_vmid: str | None = None,
+    target_volume: str | None = None,
+    target_digest: str | None = None,
+) -> str:
+    if (storage is None) == (target_vmid is None):
+        text = "either set 'storage' or 'target-vmid', but not both"
+        raise ApiError(400, VERIFICATION_FAILED, dict.fromkeys(("storage", "target-vmid"), text))
+    source, point = Slot(vmid=int(vmid), key=volume, digest=digest), _volume(ctx, vmid, volume)
+    require_volume(ctx, vmid, point.volume)
+    if storage is not None:
+        authorize(ctx, storage, Access.ALLOCATE)
+        limit = bandwidth_limit(ctx, bwlimit)
+
+        def move(host: Host, _vmid: int) -> None:
+            move_volume.move_to_storage(host, source, storage, delete=delete, limit=limit)
+
+        return run_task(ctx, "move_volume", vmid, move, quorum=True)
+    target = Slot(vmid=int(str(target_vmid)), key=target_volume or volume, digest=target_digest)
+    require_privilege(ctx, f"/vms/{target.vmid}", "VM.Config.Disk")
+    if point.idmap is not None and ctx.user != ROOT:
+        raise ApiError(403, f"Permission check failed (only {ROOT} can give away a volume with 'idmap')")
+    checked_host(ctx, str(target.vmid))
+    return run_task(ctx, "move_volume", vmid, partial(_reassign, source=source, target=target), quorum=True)
+
+
+def _reassign(host: Host, _vmid: int, *, source: Slot, target: Slot) -> None:
+    point = move_volume.reassign(host, source, target)
+    if target.key not in UNUSED:
+        move_volume.attach(host, target.vmid, point)
+
+
+def _volume(ctx: Context, vmid: str, key: str) -> MountPoint:
+    host = checked_host(ctx, vmid)
+    with refusing():
+        return volume_at(ConfigStore(host, int(vmid), "lxc").read().current.values, key)
+
+
+BWLIMIT: Final = Number(
+    description="Limit in KiB/s. Default: that of the storages or the cluster.", minimum=0, optional=True
+)
+_KEY: Final = String(
+    description="The volume.", enum=(*MOUNT_POINTS, *UNUSED), typetext="<rootfs | mpN | unusedN>"
+)
+_PERMISSION: Final = Check("/vms/{vmid}", ("VM.Config.Disk",))
+
+OPERATIONS: Final = [
+    Operation(
+        method="PUT",
+        path=f"{PATH}/resize",
+        name="resize_vm",
+        description="Grow a container's volume and its file system, also while it runs. Needs"
+        " Datastore.AllocateSpace on the volume's storage.",
+        handler=_resize,
+        parameters={
+            **ONE,
+            "disk": String(description="The mount point.", enum=MOUNT_POINTS, typetext="<rootfs | mpN>"),
+            "size": String(description="New size, or +SIZE.", pattern=r"\+?\d+(\.\d+)?[KMGT]?"),
+            "digest": DIGEST,
+        },
+        returns=UPID,
+        permission=_PERMISSION,
+        protected=True,
+        proxyto_node=True,
+    ),
+    Operation(
+        method="POST",
+        path=f"{PATH}/move_volume",
+        name="move_volume",
+        description="Move a stopped container's volume to another storage, which needs"
+        " Datastore.AllocateSpace there; or to another container of the node, which needs VM.Config.Disk on"
+        " both.",
+        handler=_move,
+        parameters={
+            **ONE,
+            "volume": _KEY,
+            "storage": String(description="Its new storage.", format="pve-storage-id", optional=True),
+            "delete": Boolean(
+                description="Delete the old volume instead of keeping it as an unused one.",
+                default=False,
+                optional=True,
+            ),
+            "bwlimit": BWLIMIT,
+            "digest": DIGEST,
+            "target-vmid": replace(VMID, description="Give the volume to this container.", optional=True),
+            "target-volume": replace(_KEY, description="Its key there. Default: the same.", optional=True),
+            "target-digest": replace(DIGEST, description="Refuse if that container has another digest."),
+        },
+        returns=UPID,
+        permission=_PERMISSION,
+        protected=True,
+        proxyto_node=True,
+    ),
+]

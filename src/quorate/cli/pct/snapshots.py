@@ -1,0 +1,38 @@
+"""``pct snapshot``, ``listsnapshot``, ``rollback``, ``delsnapshot``, ``clone`` and ``template``."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, Final
+
+from quorate.api.operations.nodes.lxc.clone import OPERATIONS as CLONE
+from quorate.api.operations.nodes.lxc.snapshots import OPERATIONS as SNAPSHOTS
+from quorate.base.settings import Settings
+from quorate.cli.commandtree import Command
+from quorate.cli.operation_commands import Entry
+from quorate.cli.pct.declare import CT, api_commands, own_command
+from quorate.cli.snapshot_tree import print_snapshot_tree
+from quorate.guests.config_store import ConfigStore
+from quorate.guests.lxc.runtime import is_running
+from quorate.guests.shown_config import snapshot_entries
+from quorate.node.host import Host
+
+_ENTRIES: Final = {
+    "snapshot": Entry(f"POST {CT}/snapshot", ("vmid", "snapname")),
+    "rollback": Entry(f"POST {CT}/snapshot/{{snapname}}/rollback", ("vmid", "snapname")),
+    "delsnapshot": Entry(f"DELETE {CT}/snapshot/{{snapname}}", ("vmid", "snapname")),
+    "clone": Entry(f"POST {CT}/clone", ("vmid", "newid")),
+    "template": Entry(f"POST {CT}/template", ("vmid",)),
+}
+
+
+def commands(settings: Settings) -> Iterator[Command]:
+    yield own_command(settings, "listsnapshot", "Show the snapshots of a container.", _list)
+    yield from api_commands(settings, _ENTRIES, [*SNAPSHOTS, *CLONE])
+
+
+def _list(settings: Settings, params: dict[str, Any]) -> int:
+    vmid = int(params["vmid"])
+    file = ConfigStore(Host(settings=settings), vmid, "lxc").read()
+    print_snapshot_tree(list(snapshot_entries(file, "lxc", running=is_running(settings, vmid))))
+    return 0

@@ -1,0 +1,237 @@
+"""Templates, and full and linked clones of containers. Raises GuestError; a failed clone leaves nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from typing import Final
+
+from quorate.config.guest import PENDING, GuestFile, path_of
+from quorate.config.keyvalue import KeyValues
+from quorate.guests import lifecycle
+from quorate.guests.bandwidth import Limit, copy_speed
+from quorate.guests.cluster_defaults import new_mac
+from quorate.guests.config_store import ConfigStore
+from quorate.guests.lxc import mounts, setup
+from quorate.guests.lxc.idmap import id_map
+from quorate.guests.lxc.options import UNUSED, MountPoint, mount_points, nics
+from quorate.guests.lxc.runtime import is_running
+from quorate.guests.lxc.snapshots import mark_unmounted, snapshot_blocker
+from quorate.guests.lxc.tree_copy import copy_volume
+from quorate.guests.lxc.volumes import attached_volumes, check_storage, failing, free_volumes, volume_name
+from quorate.guests.power import GuestError
+from quorate.guests.shown_config import snapshots
+from quorate.guests.snapshots import BOOKKEEPING, copy_raw_lines
+from quorate.guests.startup import is_true
+from quorate.node.host import Host
+from quorate.storage.driver import Feature
+from quorate.storage.location import File
+from quorate.storage.names import parse_volume_id
+from quorate.storage.storages import Storages
+
+FEATURES: Final = ("snapshot", "clone", "copy")
+"""``clone`` is a linked clone, ``copy`` a full one."""
+
+_NOT_COPIED: Final = frozenset((*UNUSED, *BOOKKEEPING, "template"))
+
+
+@dataclass(frozen=True, kw_only=True)
+class CloneOptions:
+    """``full``: None links what a template allows. ``node``: gets the clone; None for this one."""
+
+    hostname: str | None = None
+    description: str | None = None
+    full: bool | None = None
+    storage: str | None = None
+    snapshot: str | None = None
+    node: str | None = None
+    limit: Limit | None = None
+
+
+def make_template(host: Host, vmid: int) -> None:
+    """Turn a stopped container into a template. An interrupted conversion can be repeated."""
+    config, storages = ConfigStore(host, vmid, "lxc"), Storages(host)
+    with config.opened() as file, failing():
+        check_convertible(host, vmid, file)
+        conf = file.current.values
+        volumes = attached_volumes(conf)
+        if not any(volume_name(volid).is_base for volid in volumes.values()):
+            # Base images are read-only: replay their journals, and create the mount points, while possible
+            with mounts.mounted(host, vmid, file.current, keys=volumes):
+                pass
+        for key, volid in volumes.items():
+            if volume_name(volid).is_base:
+                continue
+            if Feature.TEMPLATE in storages.features(volid):
+                conf[key] = MountPoint.parse(key, conf[key]).with_options(storages.make_base(volid)).to_text()
+                config.write(file)
+            if not _can_link(host, MountPoint.parse(key, conf[key]).volume, None):
+                host.out.line(f"{key}: its storage has no linked clones of containers, so clones get a copy")
+        conf["template"] = "1"
+        config.write(file)
+
+
+def check_convertible(host: Host, vmid: int, file: GuestFile) -> None:
+    """Raise unless the container can become a template."""
+    if snapshots(file):
+        raise GuestError("unable to create template, because CT contains snapshots")
+    if is_true(file.current.values.get("template")):
+        raise GuestError("you can't convert a template to a template")
+    if is_running(host.settings, vmid):
+        raise GuestError("you can't convert a CT to template if the CT is running")
+    if PENDING["lxc"] in file and file[PENDING["lxc"]].values:
+        raise GuestError("unable to create template: apply or revert the pending changes first")
+
+
+def clone(host: Host, vmid: int, new_vmid: int, options: CloneOptions) -> None:
+    """Create container ``new_vmid`` as a copy of ``vmid``, with its own MAC addresses and machine ID."""
+    config = ConfigStore(host, new_vmid, "lxc")
+    with _source(host, vmid, options.snapshot) as source, failing():
+        points = list(mount_points(source.values))
+        linked = _keys_to_link(host, source.values, options)
+        places = {point.key: _storage_for(point, point.key in linked, options) for point in points}
+        _check_storages(host, places.values(), options.node)
+        file = _new_config(host, new_vmid, source, options)
+        with config.lock(lifecycle.VMID_TIMEOUT), ExitStack() as undo:
+            lifecycle.reserve_vmid(config)
+            undo.callback(lifecycle.remove_config, config)
+            created: list[str] = []
+            undo.callback(free_volumes, host, created)
+            for point in points:
+                if point.key in linked:
+                    copy = _link(host, point, new_vmid, options.snapshot)
+                else:
+                    copy = _copy(host, vmid, point, new_vmid, places[point.key], options)
+                created.append(copy.volume)
+                lifecycle.write_placeholder(config, "create", created)
+                file.current.values[point.key] = copy.to_text()
+            _give_identity(host, new_vmid, file.current)
+            undo.callback(host.cfs.remove, f"firewall/{new_vmid}.fw")
+            _copy_firewall_rules(host, vmid, new_vmid)
+            undo.pop_all()  # a write that fails may still take effect
+            config.write(file)
+            if options.node not in (None, host.node):
+                _hand_over(host, new_vmid, str(options.node))
+
+
+def has_feature(host: Host, conf: Mapping[str, str], feature: str, snapshot: str | None) -> bool:
+    """Return whether one of `FEATURES` is possible. ``conf``: the snapshot's, if any. No I/O."""
+    is_template = is_true(conf.get("template"))
+    if feature == "snapshot":
+        return not is_template and snapshot_blocker(host, conf) is None
+    with failing():
+        volids = [point.volid for point in mount_points(conf)]
+    if None in volids or (feature == "clone" and not is_template and snapshot is None):
+        return False
+    return feature == "copy" or all(_can_link(host, str(volid), snapshot) for volid in volids)
+
+
+@contextmanager
+def _source(host: Host, vmid: int, snapshot: str | None) -> Iterator[KeyValues]:
+    """A template cannot change, so its clones are made in parallel and without a lock."""
+    config = ConfigStore(host, vmid, "lxc")
+    with ExitStack() as stack:
+        with config.opened() as file:
+            is_template = is_true(file.current.values.get("template"))
+        if not is_template:
+            file = stack.enter_context(config.locked_as("disk"))
+        if snapshot is None and is_running(host.settings, vmid):
+            raise GuestError(
+                "Full clone of a running container is only possible from a snapshot: stop it, or use"
+                " 'snapname'"
+            )
+        if snapshot is not None and (snapshot not in snapshots(file) or "snapstate" in file[snapshot].values):
+            raise GuestError(f"snapshot '{snapshot}' does not exist, or is incomplete")
+        yield file.current if snapshot is None else file[snapshot]
+
+
+def _keys_to_link(host: Host, conf: Mapping[str, str], options: CloneOptions) -> set[str]:
+    for point in mount_points(conf):
+        if point.volid is None:
+            raise GuestError(
+                f"unable to clone mountpoint '{point.key}' (type {point.type.value}): remove it for the clone"
+            )
+    is_template = is_true(conf.get("template"))
+    if options.full or (options.full is None and not is_template):
+        return set()
+    if not is_template and options.snapshot is None:
+        raise GuestError("linked clones need a template, or a snapshot on some storages: use 'full'")
+    volumes = attached_volumes(conf)
+    linked = {key for key, volid in volumes.items() if _can_link(host, volid, options.snapshot)}
+    if options.full is False and (rest := sorted(volumes.keys() - linked)):
+        raise GuestError(f"Linked clone feature for '{volumes[rest[0]]}' is not available: use 'full'")
+    if linked and options.storage:
+        raise GuestError("a linked clone stays on its template's storage: use 'full' for another one")
+    return linked
+
+
+def _can_link(host: Host, volid: str, snapshot: str | None) -> bool:
+    """The linked clone of a plain file would be a qcow2 image, which cannot be mounted."""
+    storages = Storages(host)
+    with failing():
+        features = storages.features(volid, snapshot)
+        is_plain_file = isinstance(storages.location(volid), File) and Feature.SNAPSHOT not in features
+    return Feature.LINKED_CLONE in features and not is_plain_file
+
+
+def _storage_for(point: MountPoint, is_linked: bool, options: CloneOptions) -> str:
+    return (None if is_linked else options.storage) or parse_volume_id(point.volume).storage
+
+
+def _check_storages(host: Host, names: Iterable[str], node: str | None) -> None:
+    for name in names:
+        check_storage(host, name)
+        if node not in (None, host.node) and not Storages(host).storage(name, node).shared:
+            raise GuestError(f"can't clone CT to node '{node}' (CT uses local storage '{name}')")
+
+
+def _new_config(host: Host, vmid: int, source: KeyValues, options: CloneOptions) -> GuestFile:
+    file = GuestFile("", vmid)
+    values = file.current.values
+    values.update({key: value for key, value in source.values.items() if key not in _NOT_COPIED})
+    values.update({nic.key: nic.with_options(hwaddr=new_mac(host)).to_text() for nic in nics(source.values)})
+    if options.hostname:
+        values["hostname"] = options.hostname
+    copy_raw_lines(source, file.current)
+    file.current.notes = options.description or (source.notes if options.snapshot is None else None)
+    return file
+
+
+def _link(host: Host, point: MountPoint, vmid: int, snapshot: str | None) -> MountPoint:
+    host.out.line(f"create linked clone of mountpoint {point.key} ({point.volume})")
+    volid = Storages(host).clone(point.volume, vmid, snapshot)
+    if snapshot is not None:
+        mark_unmounted(host, vmid, volid)
+    return point.with_options(volid)
+
+
+def _copy(
+    host: Host, vmid: int, point: MountPoint, new_vmid: int, storage: str, options: CloneOptions
+) -> MountPoint:
+    host.out.line(f"create full clone of mountpoint {point.key} ({point.volume})")
+    speed = copy_speed(host, "clone", point.volume, storage, limit=options.limit)
+    return copy_volume(
+        host, vmid, point, storage=storage, new_vmid=new_vmid, speed=speed, snapshot=options.snapshot
+    )
+
+
+def _give_identity(host: Host, vmid: int, section: KeyValues) -> None:
+    points = list(mount_points(section.values))
+    if section.values.get("ostype") != "unmanaged" and not points[0].read_only:
+        with mounts.mounted(host, vmid, section) as root:
+            setup.after_clone(host, vmid, section.values, root, id_map(section))
+
+
+def _copy_firewall_rules(host: Host, vmid: int, new_vmid: int) -> None:
+    if (rules := host.cfs.read_fresh(f"firewall/{vmid}.fw")) is not None:
+        host.cfs.write(f"firewall/{new_vmid}.fw", rules)
+
+
+def _hand_over(host: Host, vmid: int, node: str) -> None:
+    mounts.unmount_all(host, vmid, strict=True)
+    old, new = (host.cfs.root / path_of(name, "lxc", vmid) for name in (host.node, node))
+    try:
+        old.rename(new)
+    except OSError as err:
+        raise GuestError(f"CT {vmid} was created, but not moved to node '{node}': {err.strerror}") from err

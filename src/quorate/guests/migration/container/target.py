@@ -1,0 +1,204 @@
+"""What a container's migration does on the node that it comes to. Everything raises MigrationError."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import ExitStack, suppress
+from dataclasses import asdict
+from typing import Final
+
+from quorate.config.guest import GuestFile
+from quorate.guests import recovery_notes
+from quorate.guests.lxc import control, mounts, tree_copy, volumes
+from quorate.guests.lxc.idmap import id_map
+from quorate.guests.lxc.options import MountPoint, devices, mount_points, nics
+from quorate.guests.lxc.prerequisites import node_problems
+from quorate.guests.lxc.runtime import is_running
+from quorate.guests.lxc.sandbox import sandbox
+from quorate.guests.managed import find_managed
+from quorate.guests.migration.arrival import TargetNode
+from quorate.guests.migration.container.transfers import delete_temporary_snapshots
+from quorate.guests.migration.edges import failing
+from quorate.guests.migration.incoming import Stage
+from quorate.guests.migration.protocol import MigrationError
+from quorate.guests.migration.records import Arriving, Outgoing
+from quorate.guests.power import GuestError
+from quorate.guests.replication.snapshots.target import after_direct_writes
+from quorate.node.host import Host
+from quorate.storage.driver import Feature
+from quorate.storage.names import StorageError, guest_of, parse_volume_id
+from quorate.storage.storages import Storages
+from quorate.storage.tools import require_tool
+
+START_TIMEOUT: Final = 300.0
+"""Seconds that a second connection waits for the start that the first one began."""
+
+
+class ContainerDestination(TargetNode):
+    """This node, for `Incoming`."""
+
+    kind = "lxc"
+
+    def __init__(self, host: Host, vmid: int) -> None:
+        super().__init__(host, vmid)
+        self._mounts = ExitStack()
+        self._filling: dict[str, mounts.Mount] = {}
+        self._bases: set[str] = set()
+        self._is_served = False
+        """The migration's source is connected to this process, and waits for the start."""
+        self._is_first_start = False
+
+    def prepare(
+        self, text: str, storages: list[str], shared: list[str], replicated: list[str], needs_rsync: bool
+    ) -> None:
+        """Refuse, before anything is copied or stopped, a container that could not arrive or start here."""
+        self._is_served = True
+        with failing(), volumes.failing():
+            if needs_rsync:
+                require_tool("rsync", f"node '{self._host.node}' cannot receive files")
+            for name in storages:
+                Storages(self._host).activate(name)
+            problems = list(self._start_problems(GuestFile(text, self._vmid), shared)) if self.running else []
+        if problems:
+            raise MigrationError(
+                f"CT {self._vmid} could not start on node '{self._host.node}': {'; '.join(problems)}"
+            )
+        if replicated:
+            self._known.before += replicated  # they stay if the migration fails
+            self._known.save(self._host.settings)
+
+    def allocate(self, storage: str, size: int, is_base: bool) -> dict[str, object]:
+        """Create a volume for the source's files, and keep it mounted for this process's lifetime at most."""
+        self._require_receiving()
+        with failing(), volumes.failing(), ExitStack() as undo:
+            volid = volumes.allocate(self._host, storage, self._vmid, size, owner=(0, 0))
+            undo.callback(volumes.free_volumes, self._host, [volid])
+            opened = tree_copy.opened_volume(self._host, self._vmid, MountPoint("copy", volid), writable=True)
+            undo.callback(self.close)
+            mount = self._filling[volid] = self._mounts.enter_context(opened)
+            box = self._mounts.enter_context(sandbox(self._host.settings, {tree_copy.TARGET: mount.fd}))
+            undo.pop_all()
+        if is_base:
+            self._bases.add(volid)
+        return {"volid": volid, "sandbox": asdict(box)}
+
+    def flush(self) -> None:
+        with failing():
+            for mount in self._filling.values():
+                tree_copy.flush(mount)
+
+    def seal(self, copies: list[str]) -> dict[str, dict[str, object]]:
+        """Flush and unmount the complete copies; return the final ID and the size of each."""
+        self._require_receiving()
+        self.flush()
+        self.close()
+        storages, sealed = Storages(self._host), {}
+        with failing():
+            mounts.unmount_all(self._host, self._vmid, strict=True)
+            for copy in copies:
+                delete_temporary_snapshots(self._host, copy)
+                is_base = copy in self._bases and Feature.TEMPLATE in storages.features(copy)
+                volid = storages.make_base(copy) if is_base else copy
+                sealed[copy] = {"volid": volid, "size": storages.info(volid).size}
+            after_direct_writes(self._host, self._vmid)
+        self._known.is_sealed = True  # `hold` records it
+        return sealed
+
+    def has_process(self) -> bool:
+        return is_running(self._host.settings, self._vmid)
+
+    def record(self, stage: Stage, *, durable: bool = True) -> None:
+        """Always durable: unlike a VM's memory, the copies survive a power failure and must then be kept."""
+        self._is_first_start = stage is Stage.OWNED
+        super().record(stage)
+
+    def start(self) -> None:
+        """Nothing runs before the config is here."""
+
+    def is_complete(self) -> bool:
+        return self._known.is_sealed
+
+    def cont(self) -> bool:
+        """Start the container. If its first start fails, it is left unmounted and goes back to the source."""
+        host, vmid = self._host, self._vmid
+        with failing(), self._config.lock(START_TIMEOUT):
+            if self.has_process() or self._config.read().current.values.get("lock") != "migrate":
+                return True
+            if not self._is_first_start and self._stored_stage() is not Stage.OWNED:
+                return False
+            if not self._is_served and find_managed(host, self.kind, vmid) is not None:
+                return True  # only HA may start it, under its watchdog
+            host.out.line("start container on target node")
+            try:
+                control.start_locked(host, vmid, unattended=True)
+            except GuestError as err:
+                with suppress(OSError):  # the source may be gone
+                    host.out.line(f"ERROR: {err}")
+                if self.has_process() or not self._is_first_start:
+                    return True
+                mounts.unmount_all(host, vmid, strict=True)
+                self._known.is_sealed = False
+                self.record(Stage.HELD)  # under the lock, for the `unlock` of a second connection
+                return False
+        return True
+
+    def unlock(self) -> None:
+        if self._record is None and Outgoing.path(self._host.settings, self._vmid).exists():
+            return  # a late request: the lock is that of the container's next migration
+        with failing(), self._config.lock(START_TIMEOUT):
+            file = self._config.read()
+            if file.current.values.get("lock") != "migrate":
+                return
+            if self._record is not None:
+                if self._stored_stage() is not Stage.OWNED:
+                    raise MigrationError(f"CT {self._vmid} did not start on node '{self._host.node}'")
+                recovery_notes.hand_over(self._host.cfs, self._vmid, self._record.source, self._host.node)
+            del file.current.values["lock"]
+            self._config.write(file)
+
+    def kill(self) -> None:
+        self.close()
+        if not self.has_process():
+            with failing():
+                mounts.unmount_all(self._host, self._vmid, strict=True)
+
+    def check_disks(self) -> None:
+        storages = Storages(self._host)
+        with failing():
+            named = [volume.volid for volume in volumes.guest_volumes(self._config.read().current.values)]
+        shared = {name for name in storages.names() if storages.storage(name).shared}
+        own = (volid for volid in named if guest_of(volid) == self._vmid)
+        self._require_volumes(volid for volid in own if parse_volume_id(volid).storage not in shared)
+
+    def close(self) -> None:
+        self._filling.clear()
+        self._mounts.close()
+
+    def _free(self, volume: str) -> None:
+        volumes.free_volume(self._host, volume)
+
+    def _stored_stage(self) -> Stage:
+        record = Arriving.load(self._host.settings, self._vmid)
+        return Stage.NONE if record is None else Stage(record.stage)
+
+    def _require_receiving(self) -> None:
+        if self._stored_stage() is not Stage.RECEIVING:
+            raise MigrationError("the target has given the migration up")
+
+    def _start_problems(self, file: GuestFile, shared: list[str]) -> Iterator[str]:
+        conf, at = file.current.values, self._host.settings.at
+        yield from node_problems(self._host.settings, id_map(file.current))
+        for nic in nics(conf):
+            if nic.bridge is not None and not at(f"/sys/class/net/{nic.bridge}").exists():
+                yield f"bridge '{nic.bridge}' of {nic.key} does not exist"
+        for device in devices(conf):
+            if not at(device.path).exists():
+                yield f"device '{device.path}' of {device.key} does not exist"
+        for point in mount_points(conf):
+            if point.volid is None and not at(point.volume).exists():
+                yield f"'{point.volume}' of {point.key} does not exist"
+            elif point.volid in shared:
+                try:
+                    Storages(self._host).info(point.volume)
+                except StorageError as err:
+                    yield str(err)

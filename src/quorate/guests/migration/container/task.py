@@ -1,0 +1,147 @@
+"""One migration of a container, from its checks to the last line of its log. Raises MigrationError."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import closing
+from typing import Final
+
+from quorate.config.guest import GuestFile
+from quorate.guests.bandwidth import Limit, copy_speed
+from quorate.guests.config_store import ConfigStore
+from quorate.guests.guest import Guest, MigrationOptions
+from quorate.guests.lxc.runtime import is_running
+from quorate.guests.migration.addresses import Usual, target_address
+from quorate.guests.migration.container.plan import Method, Plan, plan_migration
+from quorate.guests.migration.container.source import ContainerSource, ContainerTarget, Work
+from quorate.guests.migration.container.transfers import VolumeTransfer
+from quorate.guests.migration.edges import failing
+from quorate.guests.migration.outgoing import OutgoingMigration, Say
+from quorate.guests.migration.protocol import MigrationError, migrate
+from quorate.guests.migration.records import Outgoing
+from quorate.guests.migration.routes import stored_snapshots, warn_of_lost_snapshots
+from quorate.guests.migration.task import Begin, logged, supervised
+from quorate.guests.replication import jobs
+from quorate.guests.replication.method import ReplicationError
+from quorate.guests.replication.run import run_locked
+from quorate.guests.replication.volumes import replicated_volumes
+from quorate.node.host import Host
+from quorate.storage.names import StorageError
+from quorate.storage.storages import Storages
+from quorate.storage.tools import require_tool
+
+SHUTDOWN_TIMEOUT: Final = 180
+
+
+def run(host: Host, guest: Guest, options: MigrationOptions, begin: Begin) -> None:
+    """Migrate a container. ``options.online`` allows restarting a running one."""
+    with logged(host) as say, supervised(host, guest.vmid, say) as (host, supervise):
+        with failing():
+            journey, work = _prepare(host, guest, options, say)
+        with supervise(journey), closing(ContainerTarget(journey, work)) as target:
+            migrate(ContainerSource(journey, work), target, running=journey.record.running, begin=begin)
+
+
+def blockers(host: Host, vmid: int, target: str) -> list[str]:
+    """Return why a migration to ``target`` would be refused, as far as the config and storage.cfg tell."""
+    try:
+        with failing():
+            file, running = _unlocked_config(host, vmid), is_running(host.settings, vmid)
+            replicated = _replicated(host, vmid, target)
+    except MigrationError as err:
+        return [str(err)]
+    return plan_migration(host, file, target, running=running, replicated=replicated).blockers
+
+
+def _prepare(host: Host, guest: Guest, options: MigrationOptions, say: Say) -> tuple[OutgoingMigration, Work]:
+    """Check all that can be known here before anything is changed."""
+    vmid, target = guest.vmid, options.target
+    file, running = _unlocked_config(host, vmid), is_running(host.settings, vmid)
+    if running and not options.online:
+        raise MigrationError("running container can only be migrated in restart mode")
+    replicated = _replicated(host, vmid, target)
+    if replicated and options.mapping:
+        raise MigrationError(f"CT {vmid} is replicated to node '{target}': it cannot change its storage")
+    plan = plan_migration(host, file, target, running=running, mapping=options.mapping, replicated=replicated)
+    if problems := plan.blockers or _storage_blockers(host, plan):
+        raise MigrationError("\n".join([*problems, "can't migrate CT - check log"]))
+    network = options.network or Usual.of(host).network
+    address = target_address(host, target, network)
+    if network is not None:
+        say(f"use dedicated network address for sending migration traffic ({address})")
+    say(f"starting migration of CT {vmid} to node '{target}' ({address})")
+    for volid in plan.shared:
+        say(f"volume '{volid}' is on shared storage '{volid.partition(':')[0]}'")
+    local = [move.volume.volid for move in plan.moves]
+    record = Outgoing(
+        vmid=vmid,
+        kind="lxc",
+        target=target,
+        address=address,
+        running=running,
+        local=local,
+        replicated=replicated,
+    )
+    journey, limit, transfers = OutgoingMigration(host, record, say), Limit(options.bwlimit, options.free), []
+    for move in plan.moves:
+        say(f"found local volume '{move.volume.volid}' ({move.volume.why})")
+        speed = copy_speed(host, "migration", move.volume.volid, move.storage, limit=limit, node=target)
+        transfers.append(VolumeTransfer(journey=journey, move=move, speed=speed))
+    work = Work(
+        text=file.to_text(),
+        timeout=SHUTDOWN_TIMEOUT if options.timeout is None else options.timeout,
+        transfers=transfers,
+        shared=plan.shared,
+        replicate=_replication(host, guest, target, say) if replicated else None,
+    )
+    return journey, work
+
+
+def _unlocked_config(host: Host, vmid: int) -> GuestFile:
+    config = ConfigStore(host, vmid, "lxc")
+    host.cfs.require_quorate()
+    file = config.read()
+    if Outgoing.load(host.settings, vmid) is None:  # otherwise the next migration resolves that lock first
+        config.check_lock(file)
+    return file
+
+
+def _storage_blockers(host: Host, plan: Plan) -> list[str]:
+    storages, problems = Storages(host), []
+    for move in plan.moves:
+        volid = move.volume.volid
+        try:
+            storages.info(volid)
+            storages.check_unused(volid)
+            if move.method is Method.FILES:
+                require_tool("rsync", "its files cannot be copied")
+            if move.route is None or not move.route.with_snapshots:
+                warn_of_lost_snapshots(host, volid, stored_snapshots(storages, volid))
+        except StorageError as err:
+            problems.append(f"can't migrate volume '{volid}': {err}")
+    return problems
+
+
+def _replicated(host: Host, vmid: int, target: str) -> list[str]:
+    """Return the volumes that a replication job keeps on the target."""
+    try:
+        if (job := jobs.job_to(host, vmid, target)) is None:
+            return []
+        if job.remove_job:
+            raise MigrationError("refusing to migrate a CT whose replication job is marked for removal")
+        return list(replicated_volumes(host, vmid).volumes)
+    except ReplicationError as err:
+        raise MigrationError(str(err)) from err
+
+
+def _replication(host: Host, guest: Guest, target: str, say: Say) -> Callable[[], None]:
+    def replicate() -> None:
+        try:
+            with failing():
+                if (job := jobs.job_to(host, guest.vmid, target)) is None:
+                    raise ReplicationError("the job was deleted")
+                run_locked(host, guest, job, log=say)
+        except ReplicationError as err:
+            raise MigrationError(f"replication to node '{target}' failed: {err}") from err
+
+    return replicate
