@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from bench import lines
 from bench.agents import HERE, NODE_PYTHON
 from bench.measure import Figures, Report
+from bench.pct_migration import measure_downtime
 from lab import Lab, Node, wait_for
 from lab.cluster import form_cluster
 from lab.debian_container import ensure_busybox_template
@@ -38,7 +39,7 @@ printf 'lxc.%s\n' 'rootfs.path = /var/lib/lxc/plain/rootfs' 'net.0.type = veth' 
 
 
 def pct(figures: Figures, rounds: int, report: Report, *, only: str = "") -> None:
-    """``only``: ``start`` or ``cycle``."""
+    """``only``: ``start``, ``cycle`` or ``downtime``."""
     if only in "start":
         report("a node for pct")
         with Lab(nodes=1) as lab:
@@ -49,6 +50,8 @@ def pct(figures: Figures, rounds: int, report: Report, *, only: str = "") -> Non
         with Lab(nodes=3) as lab:
             _prepare(lab)
             _measure_cycles(figures, lab, rounds, report)
+    if only in "downtime":
+        measure_downtime(figures, rounds, report)
 
 
 def _prepare(lab: Lab) -> None:
