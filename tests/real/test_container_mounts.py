@@ -9,8 +9,10 @@ import struct
 
 import pytest
 
+from quorate.cfs.client import Cfs, Member, Members
 from quorate.guests.lxc import file_systems, mounts, volumes
 from quorate.guests.power import GuestError
+from quorate.guests.recovery_notes import Note, Role, write_note
 from tests.real.support_volumes import api as api, node as node, sh
 
 IMAGE = "/disks/images/100/vm-100-disk-0.raw"
@@ -101,12 +103,19 @@ def test_second_mount_on_one_node_shares_the_file_system(node):
         (first / "still").write_text("writable")
 
 
-def test_image_that_another_node_has_locked_is_not_mounted(node):
+def test_image_that_another_node_has_locked_is_mounted_only_while_that_node_is_fenced(node, monkeypatch):
+    members = {"n1": Member(1, online=True), "n2": Member(2, online=True)}
+    monkeypatch.setattr(Cfs, "members", lambda _: Members("n1", 1, members, "lab", quorate=True))
     node.create(rootfs="disks:0.02")
     with node.at(IMAGE).open("rb") as file:
         fcntl.fcntl(file, fcntl.F_OFD_SETLK, struct.pack("hhqqi4x", fcntl.F_RDLCK, 0, 100, 1, 0))
         with pytest.raises(GuestError, match="another node or program has it open"):
             node.inside("true")
+        write_note(node.host.cfs, Note(vmid=100, node="n2", role=Role.FENCED, owner="n1"))
+        with pytest.raises(GuestError, match="has it open"):
+            node.inside("true")
+        members["n2"] = Member(2, online=False)
+        node.inside("touch file")
 
 
 @pytest.mark.long

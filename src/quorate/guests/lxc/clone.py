@@ -9,6 +9,7 @@ from typing import Final
 
 from quorate.config.guest import PENDING, GuestFile, path_of
 from quorate.config.keyvalue import KeyValues
+from quorate.firewall.files import copy_guest_rules
 from quorate.guests import lifecycle
 from quorate.guests.bandwidth import Limit, copy_speed
 from quorate.guests.cluster_defaults import new_mac
@@ -108,7 +109,7 @@ def clone(host: Host, vmid: int, new_vmid: int, options: CloneOptions) -> None:
                 file.current.values[point.key] = copy.to_text()
             _give_identity(host, new_vmid, file.current)
             undo.callback(host.cfs.remove, f"firewall/{new_vmid}.fw")
-            _copy_firewall_rules(host, vmid, new_vmid)
+            copy_guest_rules(host.cfs, vmid, new_vmid)
             undo.pop_all()  # a write that fails may still take effect
             config.write(file)
             if options.node not in (None, host.node):
@@ -221,11 +222,6 @@ def _give_identity(host: Host, vmid: int, section: KeyValues) -> None:
     if section.values.get("ostype") != "unmanaged" and not points[0].read_only:
         with mounts.mounted(host, vmid, section) as root:
             setup.after_clone(host, vmid, section.values, root, id_map(section))
-
-
-def _copy_firewall_rules(host: Host, vmid: int, new_vmid: int) -> None:
-    if (rules := host.cfs.read_fresh(f"firewall/{vmid}.fw")) is not None:
-        host.cfs.write(f"firewall/{new_vmid}.fw", rules)
 
 
 def _hand_over(host: Host, vmid: int, node: str) -> None:

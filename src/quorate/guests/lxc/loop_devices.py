@@ -11,7 +11,7 @@ import errno
 import fcntl
 import os
 import struct
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final
@@ -32,17 +32,23 @@ class ImageBusyError(OSError):
 
 
 @contextmanager
-def loop_device(image: Path, *, read_only: bool) -> Iterator[Path]:
+def loop_device(
+    image: Path, *, read_only: bool, is_lock_stale: Callable[[], bool] = lambda: False
+) -> Iterator[Path]:
     """Yield the image's loop device, which stays attached after the block only if it was mounted.
 
-    Callers must not attach one image concurrently.
+    Callers must not attach one image concurrently. ``is_lock_stale``: asked if another node has the lock.
     """
     with ExitStack() as stack:
         device = _open_existing(image, stack)
         if device is None:
             backing = os.open(image, (os.O_RDONLY if read_only else os.O_RDWR) | os.O_CLOEXEC)
             stack.callback(os.close, backing)
-            _lock(backing, read_only)
+            try:
+                _lock(backing, read_only)
+            except ImageBusyError:
+                if not is_lock_stale():
+                    raise
             device = _attach(backing, image, read_only, stack)
         yield device
 

@@ -13,10 +13,13 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from quorate.base.commands import CommandError, start
+from quorate.cfs.client import CfsError
+from quorate.guests import recovery_notes
 from quorate.guests.lxc import activation, file_systems, mount_calls
 from quorate.guests.lxc.activation import ActiveVolume
 from quorate.guests.lxc.idmap import IdMap, mount_ranges
@@ -26,7 +29,7 @@ from quorate.guests.lxc.options import MountPoint, MountType
 from quorate.guests.lxc.tree_walk import open_directory
 from quorate.guests.power import GuestError
 from quorate.node.host import Host
-from quorate.storage.names import StorageError, parse_volume_id
+from quorate.storage.names import StorageError, guest_of, parse_volume_id
 from quorate.storage.storages import Storages
 from quorate.storage.tools import run_tool
 
@@ -99,8 +102,22 @@ def _open(
             return _bind(host, point, path, follow_links=True)
         if not path.is_file():
             return _mount_device(host, point, path, ids, what, read_only=read_only)
-        with loop_device(path, read_only=read_only) as device:
+        is_stale = partial(_is_locked_by_fenced_node, host, vmid, volid)
+        with loop_device(path, read_only=read_only, is_lock_stale=is_stale) as device:
             return _mount_device(host, point, device, ids, what, read_only=read_only)
+
+
+def _is_locked_by_fenced_node(host: Host, vmid: int, volid: str) -> bool:
+    """A file server keeps a dead node's lock, with NFS 3 until that node returns. MMP still applies."""
+    try:
+        fenced, members = recovery_notes.fenced_nodes(host.cfs, vmid, host.node), host.cfs.members().nodes
+    except CfsError:
+        return False
+    offline = [node for node in fenced if node not in members or not members[node].online]
+    if not offline or guest_of(volid) != vmid:
+        return False
+    host.out.warning(f"ignoring the lock on '{volid}': node '{offline[0]}' is fenced and has not returned")
+    return True
 
 
 def _bind(host: Host, point: MountPoint, source: Path, *, follow_links: bool) -> Mount:
