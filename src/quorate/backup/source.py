@@ -12,12 +12,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal, Protocol
 
+from quorate.backup.errors import BackupError as BackupError
+
 Mode = Literal["snapshot", "suspend", "stop"]
 SourcePhase = Literal["pre-stop", "pre-restart", "post-restart"]
-
-
-class BackupError(Exception):
-    """A backup, restore or verification failed; the text says why and what to do."""
 
 
 class Log(Protocol):

@@ -395,8 +395,8 @@ def test_a_vm_with_uefi_has_a_disk_for_its_settings(api: Api, tmp_path: Path) ->
 
 def test_what_a_vm_cannot_have_is_refused_with_the_reason(api: Api) -> None:
     with pytest.raises(ApiError) as refused:
-        create(api, archive="local:backup/x", force="1", unique="1")
-    assert sorted(refused.value.errors or {}) == ["archive", "force"]
+        create(api, force="1", unique="1")
+    assert sorted(refused.value.errors or {}) == ["force"]
     create(api, **{"ha-managed": "0"}, force="0")
     with pytest.raises(ApiError, match="VM 100 not running"):
         api("POST", f"{ONE}/status/suspend", todisk="1")

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-from quorate.backup.source import BackupError
+from quorate.backup.errors import BackupError
 
 MAGIC: Final = b"VMA\0"
 EXTENT_MAGIC: Final = b"VMAE"
