@@ -108,6 +108,18 @@ CT_RESTART = Line("CT down: restart migration", "s", None, scale=1)
 CT_RESTART_SHARE = Line("CT down: ratio of the two", "x", Goal(0.2))
 CT_MOVES = (CT_OFFLINE, CT_RESTART, CT_RESTART_SHARE)
 PCT = (*CT_MOVES, LXC_START, PCT_START, PCT_START_CPU, CONTAINER_CYCLE)
+PCT = (LXC_START, PCT_START, PCT_START_CPU, CONTAINER_CYCLE)
+FIREWALL_CHANGE = Line("firewall change, all nodes", "ms", Goal(1000), scale=1e3)
+FIREWALL_ONE = Line("rules of 1 guest, frames", "k/s", None)
+FIREWALL = (
+    FIREWALL_CHANGE,
+    Line("load 1,000 guests, CPU", "s", Goal(3)),
+    Line("load 1,000 guests, wall", "s", Goal(3)),
+    FIREWALL_ONE,
+    Line(
+        "rules of 1,000 guests, frames", "k/s", Goal(0.9, Basis.LINE, Better.HIGHER, line=FIREWALL_ONE.name)
+    ),
+)
 UPLOADS = {
     route: (Line(f"{name}, PSS", "MiB", Goal(64)), Line(name, "MB/s", None))
     for route, name in (("direct", "upload"), ("forwarded", "upload via n1"))
@@ -259,6 +271,7 @@ ONCE = (
     *QM,
     *BACKUPS,
     *PCT,
+    *FIREWALL,
     *(line for group in UPLOADS.values() for line in group),
     *REPLICATION.values(),
     REPLICATION_INTERVAL,

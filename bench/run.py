@@ -18,6 +18,7 @@ from bench.arguments import PARTS
 from bench.backup import backup
 from bench.cluster import calm, measured_cluster, used_by_daemons
 from bench.compare import compare
+from bench.firewall import firewall
 from bench.ha import ha
 from bench.lines import NODES
 from bench.measure import TREE, Figures, Side
@@ -51,7 +52,7 @@ def run(arguments: argparse.Namespace) -> int:
     begin = time.monotonic()
     apart = own and not arguments.together
     figures = {directory: Figures() for directory in directories}
-    if parts - {"migration", "nodes", "ha", "storage", "qm", "pct", "upload", "backup", "replication"}:
+    if parts - {"migration", "nodes", "ha", "storage", "qm", "pct", "firewall", "upload", "backup", "replication"}:
         with measured_cluster(arguments.nodes) if own else nullcontext(Lab.open(arguments.lab)) as lab:
             _measure(figures, lab, lab.node(arguments.node), parts, arguments)
     if "migration" in parts:
@@ -68,6 +69,9 @@ def run(arguments: argparse.Namespace) -> int:
         _try("backup", lambda: backup(next(iter(figures.values())), arguments.rounds, _say))
     if "pct" in parts:
         _try("pct", lambda: pct(next(iter(figures.values())), arguments.rounds, _say, only=arguments.only))
+    if "firewall" in parts:
+        first = next(iter(figures.values()))
+        _try("firewall", lambda: firewall(first, arguments.rounds, _say, arguments.only))
     if "upload" in parts:
         first = next(iter(figures.values()))
         _try("upload", lambda: upload(first, arguments.rounds, _say, mib=arguments.upload_mib))

@@ -1,4 +1,4 @@
-"""Guests' rules on kernels that track bridged connections. User-Mode Linux has no table for the host itself."""
+"""Guests' rules on kernels that track bridged connections. User-Mode Linux cannot load the host's table."""
 
 import gzip
 import shutil

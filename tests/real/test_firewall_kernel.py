@@ -4,7 +4,7 @@ import json
 import socket
 import subprocess
 import sys
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 
 import pytest
@@ -30,6 +30,8 @@ from quorate.firewall.daemon import serve
 logging.basicConfig(level=logging.INFO)
 serve(Settings(root=pathlib.Path(sys.argv[1])))
 """
+pytestmark = [pytest.mark.real, pytest.mark.timeout(600)]
+
 FAR = "192.0.2.9"
 
 
@@ -44,7 +46,8 @@ def node(tmp_path):
     node.write("corosync.conf", "")
     with private_mounts(), private_network(node.settings.at("/sys")):
         sh(
-            "ip link add out up type veth peer name far; ip link set far up; ip address add 10.1.1.1/24 dev out"
+            "ip link add out up type veth peer name far; ip link set far up;"
+            " ip address add 10.1.1.1/24 dev out"
         )
         sh("ip neigh add 10.1.1.254 lladdr 02:00:00:00:00:02 dev out; ip route add default via 10.1.1.254")
         yield node
@@ -70,7 +73,7 @@ def may_send(port):
 
 
 def until(look, what):
-    wait_for(look, timeout=120, what=what)
+    wait_for(look, timeout=60, what=what)
 
 
 def test_real_packets_get_the_simulated_verdicts():
@@ -82,6 +85,7 @@ def test_real_packets_get_the_simulated_verdicts():
 def test_daemon_follows_the_files_counts_logs_and_repairs(node):
     state, rules = State(node.settings), "OUT DROP -p udp -dport 1 -log warning\nOUT DROP -p udp -dport 2\n"
     state.log.parent.mkdir(parents=True)
+    state.pidfile.parent.mkdir()
     sh("nft add table inet other")
 
     def hits():
@@ -132,14 +136,16 @@ def test_guest_is_not_connected_if_its_rules_cannot_be_loaded(node):
 
 
 def test_connections_of_one_guest_are_copied(node):
-    for source, mark in (("10.0.0.1", 100), ("fd00::1", 100), ("10.0.0.2", 101)):
-        dest = source[:-1] + "9"
-        sh(
-            f"conntrack -I -p tcp -s {source} -d {dest} --sport 1 --dport 2 -t 999 -m {mark} --state ESTABLISHED -u SEEN_REPLY,ASSURED"
-        )
-    entries = json.loads(json.dumps(export_connections(100)))
-    sh("conntrack -F")
-    assert import_connections(100, entries) == import_connections(100, entries) == 2
-    lines = sh("conntrack -L").splitlines()
+    marks = "ct state new ct mark set tcp dport map { 1 : 100, 2 : 101 }"
+    sh(f"nft 'table inet t {{ chain c {{ type filter hook output priority 0; {marks}; }}; }}'")
+    with ExitStack() as sockets:
+        for address, port in (("127.0.0.1", 1), ("::1", 1), ("127.0.0.1", 2)):
+            family = socket.AF_INET6 if ":" in address else socket.AF_INET
+            sockets.enter_context(socket.create_server((address, port), family=family))
+            sockets.enter_context(socket.create_connection((address, port)))
+        entries = json.loads(json.dumps(export_connections(100)))
+        sh("conntrack -F")
+        assert import_connections(100, entries) == import_connections(100, entries) == 2
+        lines = sh("conntrack -L").splitlines()
     assert len(lines) == 2
     assert all("ESTABLISHED" in line and "[ASSURED] mark=100" in line for line in lines)

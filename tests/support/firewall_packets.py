@@ -1,7 +1,7 @@
 """Compares the kernel's verdicts on real packets with the simulator's, for random rule sets.
 
-Run it in an empty network namespace: ``python FILE host|guests SEED ROUNDS``. It needs only quorate, so that a
-lab node can read it from standard input. Frames enter and leave through the far ends of veth pairs.
+Run it in an empty network namespace: ``python FILE host|guests SEED ROUNDS``. It needs only quorate, so that
+a lab node can read it from standard input. Frames enter and leave through the far ends of veth pairs.
 """
 
 import os

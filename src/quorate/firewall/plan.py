@@ -6,8 +6,10 @@ none, the compiler applies the faulty lines in their strictest meaning.
 
 from __future__ import annotations
 
+import gc
 import hashlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
@@ -202,6 +204,16 @@ class Planner:
         if declaration not in self._features:
             self._features[declaration] = is_supported(self._host, family, declaration)
         return self._features[declaration]
+
+
+@contextmanager
+def paused_collector() -> Iterator[None]:
+    """Suspend the cycle collector, which would spend a third of a large compilation finding no cycles."""
+    gc.disable()
+    try:
+        yield
+    finally:
+        gc.enable()
 
 
 def _findings(path: str, file: FirewallFile) -> list[Finding]:

@@ -30,7 +30,8 @@ def load_port(host: Host, port: GuestPort) -> None:
                 host.out.warning(f"{port.nic} is not filtered until 'pve-firewall start' is run on this node")
                 return
             if not loader.add(Rendered(plan.tables[GUESTS])):
-                plan = planner.plan(Texts.read(host, running_ports(host)), None)
+                others = [other for other in running_ports(host) if other.name != port.name]
+                plan = planner.plan(Texts.read(host, [*others, port]), None)
                 if GUESTS in plan.tables:
                     loader.load(Rendered(plan.tables[GUESTS]))
             plan.remember_safe_texts()

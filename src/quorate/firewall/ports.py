@@ -41,7 +41,7 @@ def protect_port(host: Host, name: str, options: Mapping[str, str], mac: str | N
     directory = host.settings.at(RECORDS)
     try:
         directory.mkdir(parents=True, exist_ok=True)
-        record = json.dumps({"version": RECORD_VERSION, **asdict(port)})
+        record = json.dumps({"version": RECORD_VERSION, "time": host.clock.monotonic(), **asdict(port)})
         write_file(directory / name, record.encode(), mode=0o644, durable=False)
     except OSError as err:
         raise FirewallError(
@@ -82,8 +82,8 @@ def configured_port(host: Host, name: str) -> GuestPort | None:
 def _read_record(host: Host, name: str, *, exists: bool) -> GuestPort | None:
     path = host.settings.at(RECORDS) / name
     with suppress(OSError, ValueError, KeyError):
-        if exists or abs(host.clock.now() - path.stat().st_mtime) < GRACE_SECONDS:
-            record = json.loads(path.read_bytes())
+        record = json.loads(path.read_bytes())
+        if exists or host.clock.monotonic() - record["time"] < GRACE_SECONDS:
             return GuestPort(
                 name, record["firewall"], record["mac"], record["bridge"], tuple(record["addresses"])
             )

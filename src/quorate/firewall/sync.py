@@ -20,7 +20,7 @@ from quorate.firewall.loader import Loader, locked
 from quorate.firewall.log import start_logger
 from quorate.firewall.membership_guard import MembershipGuard
 from quorate.firewall.nft_text import Rendered
-from quorate.firewall.plan import Plan, Planner, Texts
+from quorate.firewall.plan import Plan, Planner, Texts, paused_collector
 from quorate.firewall.ports import RECORDS, FirewallError, running_ports
 from quorate.firewall.ruleset import GUESTS, HOST
 from quorate.firewall.state import State, read_json, store_json, store_text
@@ -150,7 +150,7 @@ class Synchronizer:
         if host.node != self._planned_for:
             self._planner, self._planned_for = Planner(host), host.node
         errors = []
-        with locked(host) as loader:
+        with locked(host) as loader, paused_collector():
             # Read under the lock, or a port that has just been loaded could be removed again
             texts = Texts.read(host, running_ports(host))
             if self._is_being_saved(host, texts):

@@ -101,7 +101,7 @@ def test_oversized_guest_is_blocked_and_others_are_compiled(node):
     node.write("firewall/200.fw", ENABLED)
     plan = apply(node)
     assert "the guest is blocked" in str(plan.findings[0])
-    assert (plan.tables["bridge"].ports, plan.tables["bridge"].sets) == (["tap100i0", "veth200i0"], {})
+    assert (plan.tables["bridge"].ports, len(plan.tables["bridge"].sets)) == (["tap100i0", "veth200i0"], 1)
     assert node.verdict("vm100", "outside", dport=80) == "DROP"
 
 

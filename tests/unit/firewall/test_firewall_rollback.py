@@ -36,8 +36,9 @@ def test_log_line_has_the_format_of_proxmox_ve():
     packet = LoggedPacket(":100:6:tap100i0-IN: policy DROP: ", {"IN": "vmbr0"}, b"\1\2", payload)
     line = format_line(packet, WHEN)
     assert line == (
-        "100 6 tap100i0-IN 25/Dec/2026:03:20:00 +0100 policy DROP: IN=vmbr0 MAC=01:02 SRC=10.0.0.9 DST=10.0.0.5"
-        " LEN=48 TOS=0x00 PREC=0x00 TTL=64 ID=0 PROTO=TCP SPT=40000 DPT=22 SEQ=1 ACK=0 WINDOW=1000 SYN"
+        "100 6 tap100i0-IN 25/Dec/2026:03:20:00 +0100 policy DROP: IN=vmbr0 MAC=01:02"
+        " SRC=10.0.0.9 DST=10.0.0.5 LEN=48 TOS=0x00 PREC=0x00 TTL=64 ID=0"
+        " PROTO=TCP SPT=40000 DPT=22 SEQ=1 ACK=0 WINDOW=1000 SYN"
     )
     assert line_time(line) == WHEN.timestamp()
 
