@@ -63,7 +63,7 @@ def test_closed_cluster_joins_migrates_and_boots_without_quorum(laboratories, al
         sh(n1, "qm stop 100", timeout=120)
 
         n1.write_file(CLUSTER_FW, f"{CLOSED}[RULES]\nIN DROP -p udp\nOUT DROP -p udp\n")
-        wait_for(lambda: "l4proto udp counter" in sh(n3, "nft list ruleset"), timeout=60, what="the rule")
+        wait_for(lambda: "jump cluster-in" in sh(n3, "nft list ruleset"), timeout=60, what="the rule")
         sh(n3, "conntrack --flush; systemctl restart corosync")
         wait_quorate(lab.nodes)
         links = lambda: sh(n3, "corosync-cfgtool -s").split().count("connected")  # noqa: E731
@@ -73,7 +73,7 @@ def test_closed_cluster_joins_migrates_and_boots_without_quorum(laboratories, al
         n2.power_cut()
         sh(n3, "systemctl disable pve-firewall; systemctl mask pve-firewall")
         n3.reboot()
-        assert "l4proto udp counter" in sh(n3, "nft list ruleset")
+        assert "jump cluster-in" in sh(n3, "nft list ruleset")
         sh(n3, "systemctl unmask pve-firewall; pve-firewall start")
         wait_for(lambda: is_loaded(n3), timeout=120, what="the daemon to take over without quorum")
         sh(n3, "pve-firewall restart")

@@ -21,6 +21,7 @@ TOPICS = {
     "doctor.md",
     "edit-corosync-conf.md",
     "external-vote.md",
+    "firewall.md",
     "lost-quorum.md",
     "notifications.md",
     "remove-a-node.md",
