@@ -108,7 +108,6 @@ CT_RESTART = Line("CT down: restart migration", "s", None, scale=1)
 CT_RESTART_SHARE = Line("CT down: ratio of the two", "x", Goal(0.2))
 CT_MOVES = (CT_OFFLINE, CT_RESTART, CT_RESTART_SHARE)
 PCT = (*CT_MOVES, LXC_START, PCT_START, PCT_START_CPU, CONTAINER_CYCLE)
-PCT = (LXC_START, PCT_START, PCT_START_CPU, CONTAINER_CYCLE)
 FIREWALL_CHANGE = Line("firewall change, all nodes", "ms", Goal(1000), scale=1e3)
 FIREWALL_ONE = Line("rules of 1 guest, frames", "k/s", None)
 FIREWALL = (

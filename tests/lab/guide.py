@@ -29,7 +29,8 @@ SETTLE_SECONDS = 60.0
 """How long a look at the state may need to show what the page says: elections, restarts, propagation."""
 LOOKS = re.compile(
     r"(pvecm (status|nodes|doctor|links)|cat|ls|grep|systemctl (is-active|status)|corosync-cfgtool -s"
-    r"|pve-firewall status|corosync-cmapctl|ha-manager (fence )?status|pvesr (status|replicas)|journalctl|touch|mountpoint|ssh)\b"
+    r"|pve-firewall status|corosync-cmapctl|ha-manager (fence )?status"
+    r"|pvesr (status|replicas)|journalctl|touch|mountpoint|ssh)\b"
 )
 """Commands that may be repeated until they show what they should."""
 
