@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import re
 import shlex
+from dataclasses import replace
 
 import pytest
 
@@ -18,17 +19,17 @@ from tests.lab.support_vm_life import install_swtpm
 from tests.lab.support_warnings import MEMBERSHIP_CHANGE
 
 RAW, QCOW2 = "local:0.015625", "local:0.015625,format=qcow2"
-SLOW_RAM = ("--bwlimit", "64")
-"""KiB/s: the RAM takes about 20 s."""
+SLOW_RAM = {"pace": replace(PACE, ballast_mib=48), "memory": 64, "migrate_speed": 1}
+"""The RAM takes 48 s."""
 vmids = itertools.count(100)
 
 
 class ReplicatedVM(MovingVM):
     """The checking guest on the first node, with a job to the second."""
 
-    def boot(self, *disks, **options):
+    def boot(self, *disks, pace=PACE, **options):
         first, second = self.nodes
-        guest = shlex.join(qemu_arguments(ROM, self.log, PACE, kvm=False))
+        guest = shlex.join(qemu_arguments(ROM, self.log, pace, kvm=False))
         args = f"{guest} -qmp unix:/run/test-{self.vmid}.qmp,server=on,wait=off"
         drives = {f"virtio{number}": disk for number, disk in enumerate(disks)}
         self.create(first, args=args, kvm=0, cpu="qemu64", **drives, **options)
@@ -137,8 +138,8 @@ def test_live_migration_with_efi_tpm_cloud_init_and_a_disk_that_is_not_replicate
 def test_migration_that_loses_its_target_process_leaves_an_ordinary_replica(vm, nodes, allow_warnings):
     allow_warnings("qmigrate")
     first, second = nodes
-    vm.boot(RAW, QCOW2)
-    with first.start_process(["qm", "migrate", str(vm.vmid), second.name, "--online", *SLOW_RAM]) as process:
+    vm.boot(RAW, QCOW2, **SLOW_RAM)
+    with first.start_process(["qm", "migrate", str(vm.vmid), second.name, "--online"]) as process:
         read_until(process, "replicated changes", after="start migrate command")
         second.systemctl("kill", "-s", "KILL", f"{vm.vmid}.scope")
         status, log = finish(process)
@@ -177,9 +178,9 @@ def test_live_migration_onto_a_replica_of_snapshots(vm, nodes):
 def test_source_that_dies_in_a_migration_leaves_a_replica_and_returns_as_one(vm, nodes, allow_warnings):
     allow_warnings(f"{MEMBERSHIP_CHANGE}|qmigrate|migration of VM")
     first, second = nodes
-    vm.boot(RAW, QCOW2)
+    vm.boot(RAW, QCOW2, **SLOW_RAM)
     acknowledged = vm.acknowledged()
-    with first.start_process(["qm", "migrate", str(vm.vmid), second.name, "--online", *SLOW_RAM]) as process:
+    with first.start_process(["qm", "migrate", str(vm.vmid), second.name, "--online"]) as process:
         read_until(process, "start migrate command")
         first.power_cut()
     wait_for(
