@@ -21,6 +21,8 @@ _log = logging.getLogger(__name__)
 
 POLL_INTERVAL: Final = 5.0
 """Seconds until 'schedule-now' or a guest's arrival is noticed, and between two starts of the same child."""
+BUSY_INTERVAL: Final = 20.0
+"""Seconds between rounds while the same jobs stay due, because their guests are locked."""
 TIDY_INTERVAL: Final = 60.0
 """Seconds between rounds that have no due job, and only clean up."""
 
@@ -31,6 +33,7 @@ class ReplicationPlanner:
     def __init__(self, settings: Settings) -> None:
         self._host = Host(settings=settings)
         self._started: dict[str, float] = {}
+        self._tried: list[int] = []
 
     def poll(self, now: float, children: Spawner) -> float | None:
         statuses = read_status(self._host)
@@ -39,7 +42,8 @@ class ReplicationPlanner:
             self._spawn(children, now, POLL_INTERVAL, job.id)
         due = [status.next_sync for status in active if status.next_sync and not plan.is_fast(status.job)]
         if due and min(due) <= now:
-            self._spawn(children, now, POLL_INTERVAL, None)
+            if self._spawn(children, now, BUSY_INTERVAL if due == self._tried else POLL_INTERVAL, None):
+                self._tried = due
         elif self._needs_tidying(statuses):
             self._spawn(children, now, TIDY_INTERVAL, None)
         return min([now + POLL_INTERVAL, *(time for time in due if time > now)])
@@ -55,11 +59,13 @@ class ReplicationPlanner:
         guests = host.cfs.guests() if marked else {}
         return any(vmid in guests and guests[vmid].node == host.node for vmid in marked)
 
-    def _spawn(self, children: Spawner, now: float, pause: float, job: str | None) -> None:
+    def _spawn(self, children: Spawner, now: float, pause: float, job: str | None) -> bool:
         name = "replication" if job is None else f"replication {job}"
         is_paused = 0 <= now - self._started.get(name, -pause) < pause
-        if not is_paused and children.spawn(name, partial(_work, self._host, job)):
-            self._started[name] = now
+        if is_paused or not children.spawn(name, partial(_work, self._host, job)):
+            return False
+        self._started[name] = now
+        return True
 
 
 def _work(host: Host, job: str | None) -> None:

@@ -1,6 +1,9 @@
 """Jobs through the API and the scheduler, on a directory in place of /etc/pve and without a target."""
 
 import json
+import os
+import signal
+import time
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -9,6 +12,7 @@ import pytest
 from quorate.base.clock import Clock
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
+from quorate.cli import pvesr
 from quorate.doctor.troubles import Kind
 from quorate.guests.replication import run, service
 from quorate.guests.replication.checkup import check_replication
@@ -286,3 +290,44 @@ def test_schedule_of_seconds_has_a_worker_that_exits_with_its_job(cluster):
 
     service.run_worker(replace(cluster.host, clock=replace(cluster.host.clock, sleep=sleep)), "100-0")
     assert [last_sync % 100 for _, _, last_sync in cluster.calls] == [0, 1, 10, 20, 30]
+
+
+def test_import_whose_source_has_died_is_killed_before_the_guest_uses_its_volumes(cluster):
+    host, volume = replace(cluster.host, clock=Clock()), "zfs:vm-102-disk-0"
+    target.before_direct_writes(host, 102, "102-0", [volume])
+    reader, writer = os.pipe()
+    if (pid := os.fork()) == 0:
+        try:
+            with target.importing(host, volume, None):
+                os.write(writer, b"receiving")
+                time.sleep(30)
+        finally:
+            os._exit(0)
+    os.close(writer)
+    assert os.read(reader, 16) == b"receiving"
+    os.close(reader)
+    target.after_direct_writes(host, 102)
+    assert os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]) == -signal.SIGKILL
+
+
+def test_pvesr_prints_the_tables_of_proxmox_ve(cluster, monkeypatch, capsys):
+    monkeypatch.setattr("quorate.tasks.local_node", lambda: "n1")
+    monkeypatch.setattr(pvesr, "Host", lambda settings: cluster.host)
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    for line in (
+        "create-local-job 100-0 n2 --rate 10",
+        "disable 100-0",
+        "list",
+        "status",
+        "delete 100-0 --force",
+    ):
+        assert pvesr.main(line.split(), cluster.settings) == 0
+    assert capsys.readouterr().out.splitlines() == [
+        "JobID                Target                 Schedule  Rate  Enabled",
+        "100-0                local/n2                   */15    10       no",
+        "JobID      Enabled    Target                           LastSync             NextSync   Duration"
+        "  FailCount State",
+        "100-0      No         local/n2                                -                    -          -"
+        "          0 OK",
+    ]
+    assert cluster.api("GET", JOBS) == []

@@ -108,9 +108,9 @@ def run_worker(host: Host, job_id: str) -> None:
                 )
                 continue
             runner = runner or stack.enter_context(closing(Runner(host, load_guest(host, status.job.guest))))
-            _attempt(host, runner, status.job, None, True, int(now))
+            was_busy = _attempt(host, runner, status.job, None, True, int(now)) is None
             # A run that outlasts the interval must still let a migration or snapshot take the lock
-            host.clock.sleep(WORKER_POLL / 4)
+            host.clock.sleep(WORKER_POLL if was_busy else WORKER_POLL / 4)
 
 
 def is_due(status: JobStatus, now: float) -> bool:
