@@ -34,6 +34,13 @@ lvmthin: mine\n\tvgname local\n\tthinpool data\n\tnodes n1\n
 zfspool: zfs\n\tpool tank\n
 nfs: nas\n\tserver nas\n\texport /x\n\tcontent images\n
 """
+TABLES = """\
+JobID                Target                 Schedule  Rate  Enabled
+100-0                local/n2                   */15    10       no
+JobID      Enabled    Target                           LastSync             NextSync   Duration  FailCount \
+State
+100-0      No         local/n2                                -                    -          -          0 OK
+"""
 
 
 class Cluster:
@@ -322,12 +329,5 @@ def test_pvesr_prints_the_tables_of_proxmox_ve(cluster, monkeypatch, capsys):
         "delete 100-0 --force",
     ):
         assert pvesr.main(line.split(), cluster.settings) == 0
-    assert capsys.readouterr().out.splitlines() == [
-        "JobID                Target                 Schedule  Rate  Enabled",
-        "100-0                local/n2                   */15    10       no",
-        "JobID      Enabled    Target                           LastSync             NextSync   Duration"
-        "  FailCount State",
-        "100-0      No         local/n2                                -                    -          -"
-        "          0 OK",
-    ]
+    assert capsys.readouterr().out == TABLES
     assert cluster.api("GET", JOBS) == []
