@@ -15,12 +15,13 @@ export interface NodeView<T> {
 /** Nobody has answered yet where a node is missing. */
 export type NodeViews<T> = Readonly<Record<string, NodeView<T>>>;
 
-type Path = "/nodes/{node}/corosync/links" | "/nodes/{node}/corosync/qdevice";
+type Path = "/nodes/{node}/corosync/links" | "/nodes/{node}/corosync/qdevice" | "/nodes/{node}/replication";
 
 /** What each is asked besides its node. */
 const PARAMETERS: Readonly<Record<Path, object>> = {
   "/nodes/{node}/corosync/links": { measure: 1 },
   "/nodes/{node}/corosync/qdevice": {},
+  "/nodes/{node}/replication": {},
 };
 
 const PERIOD_MS = 5000;

@@ -16,6 +16,7 @@ const Cluster = lazy(() => import("./Cluster"));
 const Options = lazy(() => import("./Options"));
 const HighAvailability = lazy(() => import("../ha/HighAvailability"));
 const Storages = lazy(() => import("../storage/Storages"));
+const Replication = lazy(() => import("../replication/Replication"));
 const Mappings = lazy(() => import("../mappings/Mappings"));
 const Notifications = lazy(() => import("../notifications/Notifications"));
 const Pools = lazy(() => import("../pools/Pools"));
@@ -39,6 +40,7 @@ export function DatacenterPage({ tab, live }: { tab: string; live: Live }): Reac
   if (["Datastore.Audit", "Datastore.AllocateSpace"].some((privilege) => may("storage", privilege))) {
     tabs.push(["storage", "Storage", () => <Storages live={live} />]);
   }
+  if (may("vms", "VM.Audit")) tabs.push(["replication", "Replication", () => <Replication live={live} />]);
   if (["Mapping.Audit", "Mapping.Modify", "Mapping.Use"].some((privilege) => may("mapping", privilege))) {
     tabs.push(["mappings", "Mappings", () => <Mappings live={live} />]);
     tabs.push(["notifications", "Notifications", () => <Notifications />]);

@@ -26,6 +26,7 @@ const Hardware = lazy(() => import("./hardware/Hardware"));
 const CloudInit = lazy(() => import("./options/CloudInit"));
 const Options = lazy(() => import("./options/Options"));
 const Permissions = lazy(() => import("../access/Permissions"));
+const Replication = lazy(() => import("../replication/Replication"));
 const Tasks = lazy(() => import("./Tasks"));
 const Snapshots = lazy(() => import("./Snapshots"));
 
@@ -41,6 +42,7 @@ export default function GuestPage({ id, tab, live }: { id: string; tab: string; 
     tabs.push(["cloud-init", "Cloud-init", (shown) => <CloudInit key={id} guest={shown} />]);
     tabs.push(["options", "Options", (shown) => <Options key={id} guest={shown} />]);
     tabs.push(["snapshots", "Snapshots", (shown) => <Snapshots guest={shown} />]);
+    tabs.push(["replication", "Replication", (shown) => <Replication key={id} live={live} vmid={shown.vmid} />]);
     tabs.push(["tasks", "Tasks", (shown) => <Tasks key={id} guest={shown} />]);
     const path = `/vms/${guest.vmid ?? ""}`;
     if (rights.on(path, "Permissions.Modify") || rights.on("/access", "Sys.Audit")) tabs.push(["permissions", "Permissions", () => <Permissions key={id} path={path} />]);

@@ -30,6 +30,12 @@ export function duration(seconds: number | undefined): string {
   return days > 0 ? `${days} d ${time}` : time;
 }
 
+/** Seconds in their largest unit that gives at least 2, such as `90 s` or `3 h`. */
+export function age(seconds: number): string {
+  const [size, unit] = seconds < 120 ? [1, "s"] : seconds < 7200 ? [60, "min"] : seconds < 172_800 ? [3600, "h"] : [86_400, "d"];
+  return `${Math.max(0, Math.floor(seconds / size))} ${unit}`;
+}
+
 /** Seconds since 1970 as local date and time. */
 export function time(epoch: number | undefined): string {
   if (!epoch) return "–";

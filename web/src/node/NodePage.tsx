@@ -19,6 +19,7 @@ import { Power } from "./Power";
 const Network = lazy(() => import("./Network"));
 const Disks = lazy(() => import("../storage/Disks"));
 const Ceph = lazy(() => import("../ceph/Ceph"));
+const Replication = lazy(() => import("../replication/Replication"));
 const Services = lazy(() => import("./Services"));
 const History = lazy(() => import("./TaskHistory"));
 const SystemLog = lazy(() => import("./SystemLog"));
@@ -34,6 +35,7 @@ export default function NodePage({ node, tab, live }: { node: string; tab: strin
     ["network", "Network", () => <Network node={node} />],
     ["disks", "Disks", () => <Disks node={node} />],
     ["ceph", "Ceph", () => <Ceph node={node} />],
+    ["replication", "Replication", () => <Replication key={node} live={live} node={node} />],
     ["services", "Services", () => <Services node={node} />],
     ["tasks", "Task History", () => <History node={node} />],
     ["certificates", "Certificates", () => <Certificates node={node} />],

@@ -1,0 +1,53 @@
+/* Replication jobs: what a job's status means, and what its dialog sends. */
+
+export const DEFAULT_SCHEDULE = "*/15";
+
+interface Job {
+  disable?: unknown;
+  remove_job?: string;
+}
+
+interface Status {
+  pid?: number;
+  error?: string;
+  last_sync: number;
+  next_sync: number;
+}
+
+export type JobState = "removing" | "running" | "disabled" | "unknown" | "failed" | "waiting" | "ok";
+
+/** `status` is missing while the guest's node does not answer. */
+export function stateOf(job: Job, status: Status | undefined): JobState {
+  if (job.remove_job) return "removing";
+  if (status?.pid) return "running";
+  if (job.disable) return "disabled";
+  if (!status) return "unknown";
+  if (status.error) return "failed";
+  return status.last_sync ? "ok" : "waiting";
+}
+
+/** The lowest ID that none of the guest's jobs has. */
+export function freeJobId(guest: string, taken: readonly string[]): string {
+  let number = 0;
+  while (taken.includes(`${guest}-${number}`)) number += 1;
+  return `${guest}-${number}`;
+}
+
+export function rateFault(text: string): string | undefined {
+  const isValid = text.trim() === "" || (/^\d+(\.\d+)?$/.test(text.trim()) && Number(text) >= 1);
+  return isValid ? undefined : "Enter a number of at least 1, or nothing for no limit.";
+}
+
+export interface JobForm {
+  schedule: string;
+  rate: string;
+  comment: string;
+  isEnabled: boolean;
+}
+
+/** The options that the form sets, and the names of those that it leaves empty. */
+export function jobOptions(form: JobForm): { values: { schedule?: string; rate?: number; comment?: string; disable?: boolean }; unset: string[] } {
+  const [schedule, rate, comment] = [form.schedule.trim(), form.rate.trim(), form.comment.trim()];
+  const values = { ...(schedule && { schedule }), ...(rate && { rate: Number(rate) }), ...(comment && { comment }), ...(!form.isEnabled && { disable: true }) };
+  return { values, unset: ["schedule", "rate", "comment", "disable"].filter((key) => !(key in values)) };
+}
