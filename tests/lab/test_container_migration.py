@@ -87,6 +87,7 @@ def test_stopped_container_and_its_clone_move_with_all_their_volumes(lab, ct):
     ct.pct("set", "--delete", "mp1")
     shell(lab.node("n2"), "pvesm alloc local 100 vm-100-disk-0.raw 4M")
     ct.pct("clone", "101")
+    assert "template: 1" in Ct(ct.node, 102).create("--template", "1").config()
     migrate(ct, lab.node("n2"))
     assert (
         len(set(re.findall(r"local:100/\S+?\.(?:raw|subvol)", ct.config())) - {"local:100/vm-100-disk-0.raw"})
@@ -128,11 +129,11 @@ def test_container_that_does_not_start_on_the_target_runs_on_the_source_again(la
 @long
 def test_container_runs_on_the_source_again_if_the_task_is_killed_after_the_shutdown(lab, ct, allow_warnings):
     allow_warnings(r"vzmigrate")
-    ct.create("--start", "1")
-    late = "head -c 8388608 /dev/urandom > /srv/late"  # written at the shutdown, so it slows the last copy
+    ct.create("--start", "1", rootfs="local:0.1")
+    late = "head -c 25000000 /dev/urandom > /srv/late"  # written at the shutdown, so it slows the last copy
     ct.sh(f"(trap '{late}; exit' TERM; while :; do sleep 0.1; done) >/dev/null 2>&1 </dev/null &")
     init = ct.init()
-    shell(ct.node, "systemd-run --quiet pct migrate 100 n2 --restart --bwlimit 300")
+    shell(ct.node, "systemd-run --quiet pct migrate 100 n2 --restart --bwlimit 500")
     sending = "! lxc-info -n 100 -s | grep -q RUNNING && pgrep -x rsync"
     ct.wait(lambda: ct.node.run(["sh", "-c", sending], check=False).returncode == 0, "the last copy")
     task = re.search(r"UPID:n1:(\w+):\S+:vzmigrate:", ct.node.read_file("/var/log/pve/tasks/active"))

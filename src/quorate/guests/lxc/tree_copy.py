@@ -75,6 +75,7 @@ class TreeCopy:
         if remote is not None:
             user, _, address = remote.ssh[-1].partition("@")
             address = f"[{address}]" if ":" in address else address
+            self._options += ["--compress", "--compress-choice=lz4"]  # rsync sends holes as zeros
             self._options.append(f"--rsh={shlex.join(remote.ssh[:-1])}")
             self._options.append(f"--rsync-path={shlex.join([*remote.sandbox.enter, 'rsync'])}")
             self._remote_target = f"{user}@{address}:{remote.sandbox.directory}/{TARGET}/"

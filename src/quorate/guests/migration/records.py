@@ -89,8 +89,6 @@ class Outgoing(Record):
     local: list[str] = field(default_factory=list)
     """Volumes that are freed here once the guest is gone."""
     may_have_moved: bool = False
-    replicated: list[str] = field(default_factory=list)
-    """Volumes that a replication job keeps on the target: neither copied nor freed."""
     original_text: str | None = None
     """Of a container: its config before it got the names of the target's volumes."""
     replicated: list[str] = field(default_factory=list)

@@ -56,7 +56,7 @@ def _create(
     given = {key: value for key, value in config_values(options).items() if value and key not in UNUSED}
     is_template = given.get("template") == "1"
     refused = {
-        "template": "create the container first, then convert it" if is_template else None,
+        "template": "restore the container first, then convert it" if is_template and restore else None,
         "start": "a template cannot be started" if start and is_template else None,
         "ha-managed": "HA cannot manage a template" if ha_managed and is_template else None,
     }
@@ -105,6 +105,10 @@ def _create(
         create.create(
             host, number, ostemplate, conf, storage=storage, logins=logins, ignore_errors=ignore_unpack_errors
         )
+        if is_template:
+            from quorate.guests.lxc.clone import make_template  # most containers are none
+
+            make_template(host, number)
         finish(host, number)
 
     return run_task(ctx, "vzcreate", vmid, work, exists=False)
