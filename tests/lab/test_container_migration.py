@@ -40,7 +40,7 @@ def ct(lab):
     assert [shell(node, NODE_STATE) for node in lab.nodes] == before
     for node in lab.nodes:
         for vmid in shell(node, "ls /etc/pve/local/lxc").replace(".conf", "").split():
-            shell(node, f"pct stop {vmid} --skiplock 1; pct unlock {vmid} || true; pct destroy {vmid}")
+            shell(node, f"pct stop {vmid} --skiplock 1 || true; pct unlock {vmid} || true; pct destroy {vmid}")
         wait_for(lambda node=node: not leftovers(node), timeout=60, what="no record, volume or mount left")
 
 
@@ -149,9 +149,9 @@ def test_debian_container_is_snapshotted_migrated_and_recovered_by_ha(new_cluste
     allow_warnings(NODE_FAILURE)
     lab = new_cluster(token=STEADY_TOKEN)
     n1, n2, n3 = lab.nodes
-    ha = HaCluster(lab, tmp_path)
     for node in lab.nodes:
         prepare_node(node)
+    ha = HaCluster(lab, tmp_path)
     for node in (n1, n2):
         mount_btrfs(node, "/srv/tree", gib=3)
     shell(n1, f"pvesm set {STORAGE} --content rootdir; pvesm add btrfs tree --path /srv/tree --nodes n1,n2")

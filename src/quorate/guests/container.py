@@ -53,9 +53,9 @@ class Container:
         return guest_volumes(section)
 
     def frozen(self) -> AbstractContextManager[None]:
-        from quorate.guests.lxc import snapshots
+        from quorate.guests.lxc.freezing import frozen
 
-        return snapshots.frozen(self._host, self.vmid)
+        return frozen(self._host, self.vmid)
 
     def snapshot_volumes(self, volumes: Mapping[str, str], name: str) -> None:
         from quorate.guests.lxc import snapshots
