@@ -138,14 +138,20 @@ def test_guest_is_not_connected_if_its_rules_cannot_be_loaded(node):
 def test_connections_of_one_guest_are_copied(node):
     marks = "ct state new ct mark set tcp dport map { 1 : 100, 2 : 101 }"
     sh(f"nft 'table inet t {{ chain c {{ type filter hook output priority 0; {marks}; }}; }}'")
+    pairs = []
     with ExitStack() as sockets:
         for address, port in (("127.0.0.1", 1), ("::1", 1), ("127.0.0.1", 2)):
             family = socket.AF_INET6 if ":" in address else socket.AF_INET
-            sockets.enter_context(socket.create_server((address, port), family=family))
-            sockets.enter_context(socket.create_connection((address, port)))
+            server = sockets.enter_context(socket.create_server((address, port), family=family))
+            client = sockets.enter_context(socket.create_connection((address, port), timeout=60))
+            pairs.append((client, sockets.enter_context(server.accept()[0])))
         entries = json.loads(json.dumps(export_connections(100)))
         sh("conntrack -F")
         assert import_connections(100, entries) == import_connections(100, entries) == 2
         lines = sh("conntrack -L").splitlines()
+        sh("nft add rule inet t c ct state != established drop")
+        for client, server in pairs[:2]:
+            server.sendall(b"x")
+            assert client.recv(1) == b"x"
     assert len(lines) == 2
     assert all("ESTABLISHED" in line and "[ASSURED] mark=100" in line for line in lines)

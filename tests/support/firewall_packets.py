@@ -21,7 +21,7 @@ from quorate.firewall.environment import collect
 from quorate.firewall.loader import locked
 from quorate.firewall.nft_text import Rendered
 from quorate.firewall.plan import Planner, Texts
-from quorate.firewall.ports import running_ports
+from quorate.firewall.ports import protect_port, running_ports
 from quorate.firewall.report import Question, ask
 from quorate.firewall.simulator import describe
 from quorate.node.host import Host
@@ -340,6 +340,19 @@ def check_guest_options(host, network):
         assert network.deliver("vm100", "outside", data) == expected, (options, data.hex())
 
 
+def check_new_ports(host, network):
+    """Load two ports as their starts do, without a daemon: one creates the table, and one is merged."""
+    with locked(host) as loader:
+        loader.remove("bridge")
+    for sport, (zone, vmid) in enumerate((("vm100", 100), ("ct200", 200)), 1):
+        rules = f"[OPTIONS]\nenable: 1\n[RULES]\nIN ACCEPT -p tcp -dport {vmid}\n"
+        (host.settings.mountpoint / f"firewall/{vmid}.fw").write_text(rules)
+        protect_port(host, PORTS[zone], {"firewall": "1", "bridge": "vmbr0"}, MACS[zone])
+        for dport, expected in ((vmid, "ACCEPT"), (1, "DROP")):
+            data = frame(MACS["outside"], MACS[zone], ip_packet("10.9.9.1", "10.9.9.2", "tcp", sport, dport))
+            assert network.deliver("outside", zone, data) == expected, (zone, dport)
+
+
 def main(mode, seed, rounds):
     rng, network, totals = random.Random(seed), Network(), Counter()
     sports = rng.sample(range(2000, 65000), PACKETS * rounds)  # no packet belongs to an earlier connection
@@ -349,6 +362,7 @@ def main(mode, seed, rounds):
             compare(host, network, mode, rng, sports, totals)
         if mode == "guests":
             check_guest_options(host, network)
+            check_new_ports(host, network)
     print(sorted(totals.items()))
     assert len(totals) == 6, "each verdict must come from a user's rule and from a built-in one"
 

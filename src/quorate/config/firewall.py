@@ -33,7 +33,7 @@ from quorate.config.firewall_model import (
 )
 from quorate.config.firewall_options import HELPERS, MAX_OPTION, OPTIONS, declared_option
 from quorate.config.firewall_rules import REFERENCE, Scope, blocked_directions, parse_rule, resolve_rule
-from quorate.config.firewall_values import parse_ethertypes, parse_network, short_cidr
+from quorate.config.firewall_values import parse_ethertypes, parse_network, parse_plain_addresses, short_cidr
 from quorate.config.lines import split_mark
 from quorate.schema.parameters import Boolean, Integer
 
@@ -193,7 +193,9 @@ def _read_alias(file: FirewallFile, line: str, number: int) -> None:
 
 def _read_entry(file: FirewallFile, ipset: IpSet, line: str, number: int) -> None:
     body, _, comment = line.partition("#")
-    if body:
+    if body == line and line[0] != "!" and "/" not in line:  # most lines of a large set
+        ipset.entries.append(Entry(line, line=number))
+    elif body:
         cidr = short_cidr(body.removeprefix("!").strip())
         ipset.entries.append(Entry(cidr, body[0] == "!", comment.strip(), number))
     else:
@@ -246,6 +248,10 @@ def _resolve_rules(file: FirewallFile, rules: RuleList, level: Level, scope: Sco
 
 
 def _resolve_ipset(file: FirewallFile, ipset: IpSet, scope: Scope) -> None:
+    plain = parse_plain_addresses(entry.cidr for entry in ipset.entries if not entry.nomatch)
+    if len(plain) == len(ipset.entries):
+        ipset.addresses = Addresses(merge(zip(plain, plain, strict=True)))
+        return
     exceptions: dict[Network, bool] = {}
     seen = set()
     for entry in ipset.entries:

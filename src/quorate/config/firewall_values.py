@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import re
 import socket
+from collections.abc import Iterable
+from contextlib import suppress
 from functools import lru_cache
 from typing import Final
 
@@ -95,6 +97,14 @@ def parse_network(text: str, *, strict: bool = False) -> Network:
     return Network(version, number & ~host_bits, number | host_bits)
 
 
+def parse_plain_addresses(texts: Iterable[str]) -> list[int]:
+    """Quickly parse a block list into sorted, distinct numbers; empty unless all are IPv4 addresses."""
+    try:
+        return sorted({int.from_bytes(socket.inet_pton(socket.AF_INET, text)) for text in texts})
+    except (OSError, ValueError):
+        return []
+
+
 def short_cidr(text: str) -> str:
     """Remove the prefix length from a single address."""
     return text.removesuffix("/128" if ":" in text else "/32")
@@ -103,6 +113,11 @@ def short_cidr(text: str) -> str:
 @lru_cache(CACHED)
 def parse_addresses(text: str) -> Addresses:
     """Parse a rule's list of addresses and networks, or one range."""
+    if "," not in text and "-" not in text:  # the usual case
+        with suppress(ValueError):
+            version, *span = parse_network(text, strict=True)
+            ranges = ((span[0], span[1]),)
+            return Addresses(v4=ranges) if version == 4 else Addresses(v6=ranges)
     parts = text.split(",")
     if len(parts) > 1 and "-" in text:
         raise ValueError("you can't use a range in a list")

@@ -7,7 +7,6 @@ rules with a port list would take minutes to load. Short lists become several ru
 from __future__ import annotations
 
 import hashlib
-from collections import Counter
 from collections.abc import Iterable, Iterator
 from itertools import product
 from typing import Final
@@ -64,10 +63,10 @@ _NOT_UNICAST: Final = ((Match("meta pkttype", "broadcast"),), (Match("meta pktty
 
 def counter_keys(rules: Iterable[Rule]) -> Iterator[tuple[Rule, str]]:
     """Pair rules with the keys of their hit counts, which survive moves and changes of comments."""
-    seen: Counter[str] = Counter()
+    seen: dict[str, int] = {}
     for rule in rules:
         text = rule.text
-        seen[text] += 1
+        seen[text] = seen.get(text, 0) + 1
         yield rule, hashlib.blake2s(f"{seen[text]} {text}".encode(), digest_size=6).hexdigest()
 
 
@@ -96,6 +95,8 @@ class Builder:
 
     def one_of(self, name: str, ranges: Ranges, kind: str) -> list[Match]:
         """Return disjoint alternatives that together match the ranges. ``kind``: their type in nft."""
+        if len(ranges) == 1:
+            return [Match(name, ranges)]
         if len(ranges) <= MAX_INLINE:
             return [Match(name, (span,)) for span in ranges]
         parts = [ranges]
@@ -133,10 +134,10 @@ class Builder:
             else:
                 network = []
                 for version in (only,) if only else (4, 6):
-                    sides = (("saddr", source), ("daddr", dest))
-                    network += product(
-                        *(self.addresses(side, a, version) for side, a in sides if a is not None)
-                    )
+                    sides = [] if source is None else [self.addresses("saddr", source, version)]
+                    if dest is not None:
+                        sides.append(self.addresses("daddr", dest, version))
+                    network += product(*sides)
             for first in network:
                 for second in self._service(service):
                     yield first + second

@@ -73,7 +73,7 @@ class Resolver:
 
     def _resolve(self, name: str) -> None:
         with suppress(OSError):
-            self.known = {**self.known, name: self._lookup(name)}
+            self.known = {**self.known, name: list(self._lookup(name))}
 
 
 def read_sources(host: Host) -> dict[str, bytes]:
@@ -233,7 +233,8 @@ def _storage_servers(text: str, node: str, resolver: Resolver) -> Iterator[Serve
 
 def _fence_devices(text: str, resolver: Resolver) -> Iterator[Server]:
     config = parse_fence_config(text)
-    entries = [entry.options for entry in (*config.devices.values(), *config.connections)]
+    entries = [device.options for device in config.devices.values()]
+    entries += [connection.options for connection in config.connections]
     names = [options[key] for options in entries for key in ("ip", "ipaddr") if key in options]
     addresses = _networks(address for name in names for address in resolver(split_endpoint(name)[0]))
     yield Server("fence device", _ALL_PORTS, addresses)

@@ -17,6 +17,8 @@ from quorate.firewall.ruleset import TABLE, Match, NftRule, Table, Verdict
 Counts = Mapping[tuple[str, str], tuple[int, int]]
 """Packets and bytes, by chain and counter key."""
 
+_BYTES = [str(number) for number in range(256)]
+
 
 @dataclass(slots=True)
 class Inventory:
@@ -137,13 +139,17 @@ def _match(match: Match) -> str:
 
 def _set(name: str, kind: str, ranges: Ranges) -> str:
     is_interval = any(first != last for first, last in ranges)
-    elements = ", ".join([format_range(kind, first, last) for first, last in ranges])
+    if kind == "ipv4_addr" and not is_interval:  # the large ones
+        elements = ",".join([_ipv4(number) for number, _ in ranges])
+    else:
+        elements = ", ".join([format_range(kind, first, last) for first, last in ranges])
     layout = "flags interval" if is_interval else f"size {len(ranges)}"
     return f"\tset {name} {{ type {kind}; {layout}; elements = {{ {elements} }}; }}\n"
 
 
 def _ipv4(number: int) -> str:
-    return f"{number >> 24}.{number >> 16 & 255}.{number >> 8 & 255}.{number & 255}"
+    a, b, c, d = number.to_bytes(4)
+    return f"{_BYTES[a]}.{_BYTES[b]}.{_BYTES[c]}.{_BYTES[d]}"
 
 
 def _ipv6(number: int) -> str:
