@@ -163,3 +163,11 @@ def test_snapshot_mode_saves_the_state_at_its_start_and_removes_the_snapshot(nod
     assert [node.storages.snapshots(volid) for volid in volids] == [[], []]
     restore(node, archive, 101)
     assert [node.inside("cat file srv/file", vmid) for vmid in (100, 101)] == ["newer\n" * 2, "saved\n" * 2]
+
+
+def test_template_is_restored_as_a_template(node):
+    config = "rootfs: disks:100/x.raw,size=16M\nostype: unmanaged\nunprivileged: 1\ntemplate: 1\n"
+    restore(node, planted(node, config), 100)
+    assert (node.values()["template"], node.volids("spare")) == ("1", ["spare:100/base-100-disk-0.raw"])
+    restore(node, back_up(node), 101)
+    assert node.values(101)["template"] == "1"

@@ -20,6 +20,7 @@ from quorate.config.lines import decode
 from quorate.guests.bandwidth import Limit, copy_speed
 from quorate.guests.config_store import ConfigStore
 from quorate.guests.lxc import create, options, volumes
+from quorate.guests.lxc.clone import make_template
 from quorate.guests.lxc.options import MOUNT_POINTS, NICS, ROOTFS, UNUSED, MountPoint, MountType, Nic
 from quorate.guests.power import GuestError
 from quorate.guests.startup import is_true
@@ -86,7 +87,7 @@ def restore_container(
     _restore_firewall(host, vmid, head.firewall, authority)
     _free_replaced(config, {old.values[key] for key in saved if key in old.values})
     if is_template:
-        host.out.warning(f"the container was a template: convert it with 'pct template {vmid}'")
+        make_template(host, vmid)
 
 
 def _plan(

@@ -101,9 +101,9 @@ def parse_jobs(text: str) -> dict[str, Job]:
     """Return the backup jobs by ID, and log what is wrong with the file."""
     file = SectionFile(text, _GRAMMAR)
     paths = {}
-    for section in file:
-        lines = section.values.lines
-        paths[section.name] = [line.value for line in lines if line.key == _REPEATED and line.value]
+    for raw in file:
+        lines = raw.values.lines
+        paths[raw.name] = [line.value for line in lines if line.key == _REPEATED and line.value]
         lines[:] = [line for line in lines if line.key != _REPEATED]
     sections, warnings = check_sections(file, {TYPE: _VZDUMP}, others=_OTHER)
     complain(FILE, warnings)

@@ -164,7 +164,7 @@ def _analyze(
     ctx: Context, schedule: str, starttime: int | None = None, iterations: int = 10
 ) -> list[dict[str, object]]:
     time.tzset()  # the node's time zone may have changed since this daemon started
-    parsed, events = parse_schedule(schedule), []
+    parsed, events = parse_schedule(schedule), list[dict[str, object]]()
     due: int | None = int(time.time()) if starttime is None else starttime
     while len(events) < iterations and due is not None and (due := parsed.next_after(due)) is not None:
         events.append({"timestamp": due, "utc": time.asctime(time.gmtime(due))})
