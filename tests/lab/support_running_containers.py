@@ -11,7 +11,7 @@ PREPARE = f"""
 ip link add vmbr0 type bridge
 ip address add {NODE_ADDRESS}/24 dev vmbr0
 ip link set vmbr0 up
-printf 'dir: local\\n\\tpath /var/lib/vz\\n\\tcontent rootdir,images,vztmpl,snippets\\n' > /etc/pve/storage.cfg
+printf 'dir: local\\n\\tpath /var/lib/vz\\n\\tcontent rootdir,vztmpl,snippets\\n' > /etc/pve/storage.cfg
 """
 
 

@@ -1,4 +1,4 @@
-"""The Python half of the script ``pve-container``: ``launch ID SCRIPT``, ``relaunch ID SCRIPT``, ``cleanup ID``."""
+"""The Python half of the script ``pve-container``: ``launch|relaunch ID SCRIPT``, and ``cleanup ID``."""
 
 from __future__ import annotations
 

@@ -58,6 +58,8 @@ def delegate_container_ids(host: Host) -> None:
             lines = path.read_bytes().splitlines()
             if CONTAINER_IDS.encode() not in lines:
                 write_file(path, b"\n".join([*lines, CONTAINER_IDS.encode(), b""]), mode=0o644)
+        except FileNotFoundError:
+            continue  # Debian creates both; without them the administrator has turned subordinate IDs off
         except OSError as err:
             host.out.error(
                 f"unable to add '{CONTAINER_IDS}' to '{path}', which containers need: {err.strerror}"

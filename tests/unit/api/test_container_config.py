@@ -7,6 +7,7 @@ import pytest
 from quorate.cfs.client import Cfs, Guest
 from quorate.config.guest import GuestFile
 from quorate.guests.lxc import changes, reconfigure, volumes
+from quorate.guests.lxc.catalog import OPTIONS
 from quorate.guests.lxc.checkup import check_containers
 from quorate.hostsetup.preparation import delegate_container_ids
 from quorate.node.host import Host
@@ -130,6 +131,24 @@ def test_admin_of_the_container_cannot_reach_the_node(api, file, extra, given, m
     assert file.read_text() == before
 
 
+def test_every_option_that_accepts_a_path_or_a_foreign_volume_is_authorized(api, file):
+    """A new option that takes such a value fails here until it is authorized, or listed as plain text."""
+    unauthorized = set()
+    for key, declared in OPTIONS.items():
+        if re.search(r"[1-9]\d*$", key):
+            continue
+        for probe in ("/dev/sda", "/srv", "private:300/vm-300-disk-0.raw", "private:snippets/a", "private:1"):
+            value = f"{probe},mp=/a" if key == "mp0" else probe
+            if declared.check(key, value)[1] is None:
+                try:
+                    put(api, user="bob@pve", **{key: value})
+                except ApiError as err:
+                    assert err.status in (400, 403), (key, value, err.message)  # noqa: PT017
+                else:
+                    unauthorized.add(key)
+    assert unauthorized <= {"description", "entrypoint", "tags"}
+
+
 def test_client_may_repeat_what_it_could_not_set(api, file):
     file.write_text(f"{CONFIG}dev0: /dev/kvm\nmp0: /srv,mp=/a\n")
     features = "fuse=0,keyctl=0,nesting=1,mknod=0"
@@ -210,6 +229,7 @@ def test_stopped_container_cannot_be_stopped(api, file, action):
 def test_doctor_names_what_a_start_lacks_and_setup_delegates_the_ids(api, file):
     host = Host(settings=api.settings, node="n1")
     api.settings.at("/etc/subuid").write_text("first:100000:65536")
+    api.settings.at("/etc/subgid").touch()
     found = "\n".join(f"{trouble.kind.name} {trouble.evidence}" for trouble in check_containers(host))
     for text in (
         "apt install lxc uidmap",

@@ -12,6 +12,7 @@ import pytest
 from quorate.api.operations.all import all_operations
 from quorate.api.operations.nodes import storage_access
 from quorate.api.operations.nodes.qemu import config, rights
+from quorate.guests.lxc import catalog
 from quorate.guests.qemu import options
 from quorate.guests.qemu.drives import MODELS
 from quorate.schema import ROOT_ONLY, Boolean, Integer, Number, PropertyString, String
@@ -81,6 +82,9 @@ STORAGE_PARAMETERS = {
     ("POST", "/nodes/{node}/qemu/{vmid}/status/suspend", "statestorage"): {"todisk": "1"},
 }
 """Parameters that handlers authorize, each with the rest of a valid call."""
+
+CONTAINER_OPTIONS = catalog.OPTIONS
+"""test_container_config.py probes each of them."""
 
 LISTINGS = ("/nodes/{node}/storage", "/nodes/{node}/storage/{storage}")
 """The first filters its entries by privilege; the second is a fixed index."""
@@ -182,6 +186,7 @@ def test_every_operation_parameter_is_classified():
     for operation in OPERATIONS:
         for name, declared in operation.parameters.items():
             is_option = "scsi0" in operation.parameters and declared is options.OPTIONS.get(name)
+            is_option |= "rootfs" in operation.parameters and name in CONTAINER_OPTIONS
             if operation.permission is ROOT_ONLY:
                 continue
             if is_option or declared.root_only or not is_free_text(declared) or name in PLAIN_PARAMETERS:

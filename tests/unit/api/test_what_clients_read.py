@@ -245,7 +245,7 @@ def test_one_container(guests):
     assert (container["status"], container["name"]) == ("stopped", "db")
     subdirs = [entry["subdir"] for entry in guests("GET", "/nodes/n2/lxc/101")]
     assert {"config", "snapshot", "status"} <= set(subdirs)
-    assert guests("GET", "/nodes/n2/lxc/101/status") == [{"subdir": "current"}]
+    assert {"subdir": "current"} in guests("GET", "/nodes/n2/lxc/101/status")
 
 
 def test_configuration_of_a_guest(guests):

@@ -55,6 +55,8 @@ def start_locked(host: Host, vmid: int, *, debug: bool = False, unattended: bool
             raise
         reports.announce(host, vmid, file)
     syslog.syslog(syslog.LOG_INFO, f"CT {vmid} started.")
+    if not is_running(host.settings, vmid):  # it exited so soon that the unit left the cleanup to this task
+        _stop(config, 0, force=True)
 
 
 def startable_config(config: ConfigStore, *, unattended: bool = False) -> GuestFile:
