@@ -45,3 +45,7 @@ def build_command(settings: Settings) -> Command:
     parameters = {name: command.parameters[name] for name in _OPTIONS}
     parameters["archive"] = replace(command.parameters["archive"], optional=False)
     return replace(command, parameters=parameters, description="Restore a VM from a backup archive.")
+
+
+if __name__ == "__main__":
+    entry()

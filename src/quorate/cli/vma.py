@@ -138,3 +138,7 @@ def _write_all(fd: int, data: memoryview, offset: int) -> None:
 def _remove_if_empty(directory: Path) -> None:
     with suppress(OSError):
         directory.rmdir()
+
+
+if __name__ == "__main__":
+    entry()
