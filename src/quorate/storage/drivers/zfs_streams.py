@@ -15,7 +15,7 @@ from quorate.storage.driver import Transfer
 from quorate.storage.drivers import zfs_datasets as zfs
 from quorate.storage.names import StorageError, VolumeMissingError
 from quorate.storage.stall import kill_process
-from quorate.storage.tools import run_tool
+from quorate.storage.tools import ToolError, run_tool
 
 FORMAT: Final = "zfs"
 MAX_HEADER: Final = 256 << 20
@@ -92,22 +92,26 @@ def receive_increment(
     snapshots = remove_abandoned_snapshots(host, dataset, what)
     if transfer.base not in snapshots:
         raise StorageError(f"{what}: base snapshot '{base}' doesn't exist")
-    if snapshots[-1] != transfer.base or zfs.properties(dataset, "written", what)["written"] != "0":
-        raise StorageError(
-            f"{what}: it has changed since snapshot '{transfer.base}': to discard those changes and any later"
-            f" snapshots, run 'zfs rollback -r {base}'"
-        )
+    changed = StorageError(
+        f"{what}: it has changed since snapshot '{transfer.base}': to discard those changes and any later"
+        f" snapshots, run 'zfs rollback -r {base}'"
+    )
+    # ZFS itself refuses changed data. The property "written" cannot tell: a rollback may leave it above 0.
+    if snapshots[-1] != transfer.base:
+        raise changed
     header, is_compound = read_header(source, what)
     try:
         with _prefixed(header, source) as stream:
             run_tool(_receive_command(dataset, excluded), what, timeout=None, stdin=stream)
         check_snapshot(dataset, transfer.snapshot, what)
-    except BaseException:
+    except BaseException as failure:
         try:
             if list(zfs.list_snapshots(dataset, what))[-1:] != [transfer.base]:
                 zfs.change_when_idle(host, ["rollback", "-r", base], f"unable to roll back to '{base}'")
         except StorageError as err:
             host.out.error(str(err))
+        if isinstance(failure, ToolError) and "has been modified" in failure.stderr:
+            raise changed from failure
         raise
     if is_compound:
         with TemporaryFile() as file:
