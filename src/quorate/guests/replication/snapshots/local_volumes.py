@@ -39,7 +39,7 @@ class LocalVolumes:
         for volume in volumes:
             self.stream_format(volume)
             required.add(parse_volume_id(volume).storage)
-        found = []
+        found: list[str] = []
         for storage in sorted(required | (set(scan) & set(self.capable_storages()))):
             try:
                 listed = [str(entry["volid"]) for entry in self._storages.volumes(storage, vmid=self._vmid)]

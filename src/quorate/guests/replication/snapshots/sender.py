@@ -96,7 +96,8 @@ class _Run:
     def choose_bases(self, remote: dict[str, Snapshots]) -> dict[str, str | None]:
         """Return each volume's base, None for a full copy. Removes from ``remote`` what it deletes."""
         request, bases = self._request, {}
-        replaced, unrelated = [], []
+        replaced: list[str] = []
+        unrelated: list[str] = []
         for volume in request.volumes:
             local, there = self._local.snapshots(volume), remote.get(volume)
             bases[volume] = common_base(
