@@ -160,8 +160,8 @@ def test_all_guests_are_started_as_far_as_anybody_can(made: tuple[ApiHost, Sessi
     assert upid.split(":")[5:8] == ["startall", "", "root@pam"]
     status, (starting, failure, summary) = _finished(host, root, upid)
     assert (status, starting) == ("WARNINGS: 1", "Starting CT 101")
-    assert failure.startswith("Starting CT 101 failed: startup for container '101' failed: ")
-    assert "containers need systemd" in failure
+    assert failure.startswith("Starting CT 101 failed: ")
+    assert "is pmxcfs running?" in failure  # this host has only a directory in its place
     assert summary == "WARN: 1 of the guests did not start: CT 101"
     upid = host.api("POST", f"/nodes/{host.node}/stopall", root, form={}).data
     assert _finished(host, root, upid) == ("OK", [])  # none runs
