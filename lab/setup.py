@@ -88,6 +88,10 @@ TESTS = (
     "busybox-static",
     "gpg",
     "gpgv",
+    "gpg-agent",
+    "skopeo",
+    "bzip2",
+    "xz-utils",
     "conntrack",
     # file servers, and the mount helpers that a test guest borrows
     "samba",

@@ -22,6 +22,7 @@ PROBES: Final = tuple(
         *("apt/changelog", "apt/update", "apt/versions"),
         "hardware/pci/{pci-id-or-mapping}/mdev",
         "query-url-metadata",
+        "query-oci-repo-tags",
     )
 )
 """These would query this machine, or servers with generated names: never called with privileges."""
@@ -287,6 +288,8 @@ WITHOUT_SUCCESS: Final = {
     "PUT /access/tfa/{userid}/{id}": "recovery keys cannot be described; test_api_access.py changes others",
     "POST /nodes/{node}/storage/{storage}/upload": "needs a file; test_api_proxmoxer.py sends one",
     "POST /nodes/{node}/storage/{storage}/download-url": "needs a server; test_storage_download.py has one",
+    "POST /nodes/{node}/aplinfo": "needs a server; test_pveam.py has one",
+    "POST /nodes/{node}/storage/{storage}/oci-registry-pull": "needs a registry; test_pveam.py has one",
     "POST /nodes/{node}/lxc": "needs a template; test_container_create.py has some",
     "DELETE /nodes/{node}/lxc/{vmid}": "would remove the container; test_container_create.py does it",
     "GET /nodes/{node}/storage/{storage}/import-metadata": "needs an OVA; test_vm_import_ovf.py has one",

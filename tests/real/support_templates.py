@@ -8,7 +8,10 @@ import io
 import json
 import subprocess
 import tarfile
+import tempfile
+from contextlib import contextmanager
 
+PAST = "--faked-system-time=20200101T000000!"
 BASE = {
     "etc/os-release": "ID=debian\nVERSION_ID=12\n",
     "etc/passwd": "root:x:0:0::/root:/bin/sh\napp:x:1000:1001::/home/app:/bin/sh\n",
@@ -94,3 +97,41 @@ def oci_files(layers, config=None, architecture="amd64"):
 
 def oci(layers, config=None, architecture="amd64"):
     return tar(files=oci_files(layers, config, architecture))
+
+
+@contextmanager
+def publisher():
+    """Yield a function that runs gpg with the keys ``ours``, ``other`` and ``expired``."""
+    with tempfile.TemporaryDirectory() as home:  # short enough for the agent's socket
+
+        def gpg(*arguments, data=b""):
+            argv = ["gpg", "--homedir", home, "--batch", "--passphrase", "", "--pinentry-mode", "loopback"]
+            return subprocess.run([*argv, *arguments], input=data, capture_output=True, check=True).stdout
+
+        try:
+            for name, expiry in (("ours", "never"), ("other", "never"), ("expired", "30d")):
+                gpg(PAST, "--quick-generate-key", name, "ed25519", "sign", expiry)
+            yield gpg
+        finally:
+            subprocess.run(["gpgconf", "--homedir", home, "--kill", "gpg-agent"], check=True)
+
+
+def index_record(location, content, section="system", **fields):
+    fields = {
+        "Package": location.rpartition("/")[2].partition("_")[0],
+        "Version": "1",
+        "Type": "lxc",
+        "Section": section,
+        "Architecture": "amd64",
+        "Location": location,
+        "sha512sum": hashlib.sha512(content).hexdigest(),
+        **fields,
+        "Description": "A template\n for tests.",
+    }
+    return "".join(f"{name}: {value}\n" for name, value in fields.items() if value) + "\n"
+
+
+def signed_index(gpg, text, key="ours"):
+    """Return the two files of the index ``aplinfo.dat``."""
+    signature = gpg(PAST, "--local-user", key, "--armor", "--detach-sign", data=text.encode())
+    return {"aplinfo.dat.gz": gzip.compress(text.encode()), "aplinfo.dat.asc": signature}

@@ -128,6 +128,9 @@ PURE = [
     "quorate.guests.qemu.options",
     "quorate.guests.qemu.volume_access",
     "quorate.guests.qemu.command",
+    *(f"quorate.guests.lxc.setup.{name}" for name in ("detect", "identity", "ifupdown", "names", "network")),
+    "quorate.guests.lxc.oci.image_config",
+    "quorate.config.template_sources",
 ]
 
 

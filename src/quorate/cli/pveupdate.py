@@ -1,4 +1,4 @@
-"""``pveupdate``: what a node does once a day (pvecm 11): renew its certificate, remove leftovers."""
+"""``pveupdate``: what a node does once a day (pvecm 11): certificate, leftovers, template indexes."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from quorate.config.lines import decode
 from quorate.config.storage import FILE as STORAGE_FILE, parse_storages
 from quorate.node.host import ClusterError, Host
 from quorate.rrd.leftovers import remove_leftovers
+from quorate.storage.names import StorageError
 from quorate.tasks import TaskStore, TaskStoreError
 
 
@@ -24,12 +25,13 @@ def update(host: Host) -> int:
         ("remove old task logs", _clean),
         ("remove files of killed programs", _remove_temporary),
         ("remove graphs of what is gone", _remove_graphs),
+        ("update the indexes of container templates", _update_templates),
     )
     status = 0
     for what, job in jobs:
         try:
             job(host)
-        except (ClusterError, CfsError, CommandError, TaskStoreError, OSError) as err:
+        except (ClusterError, CfsError, CommandError, StorageError, TaskStoreError, OSError) as err:
             host.out.error(f"unable to {what}: {err}")
             status = 1
     return status
@@ -68,6 +70,12 @@ def _remove_graphs(host: Host) -> None:
     removed = remove_leftovers(host.settings.rrd_dir, guests, nodes, storages, host.clock.now())
     if removed:
         host.out.line(f"removed the graphs of {removed} guests, nodes or storages that are gone")
+
+
+def _update_templates(host: Host) -> None:
+    from quorate.storage.template_index import update_indexes
+
+    update_indexes(host)
 
 
 def main(arguments: Sequence[str]) -> int:

@@ -201,6 +201,11 @@ class Kind(Enum):
         "a VM's cloud-init keys contain a private key",
         "The guest and every user with VM.Audit can read it. Set the public key, and replace that key pair.",
     )
+    TEMPLATE_INDEX = (
+        _WARNING,
+        "the list of container templates is missing or outdated",
+        "This node does not offer new templates, and listed ones may be gone. The update says why it fails.",
+    )
     VM_CANNOT_START = (
         _WARNING,
         "a VM's hook script, CPU model or host CPUs are missing",

@@ -23,6 +23,7 @@ MAX_SHOWN: Final = 40
 """Characters of what a server tells."""
 QUERY_SECONDS: Final = 15.0
 """Longest silence of the server while an API call waits."""
+FETCH_SECONDS: Final = 60.0
 MAX_NAME: Final = 255
 _HEAD_REFUSED: Final = (403, 405, 501)
 """Signed URLs of object stores, and some other servers, only allow GET."""
@@ -74,6 +75,19 @@ def download(
         received.discard()
         raise UploadError(f"'{url}' ended early: {received.size} of {length} bytes")
     return received
+
+
+def fetch(url: str, limit: int, *, proxy: str = "") -> bytes:
+    """Return a small file of at most ``limit`` bytes, within `FETCH_SECONDS`. Raises UploadError."""
+    deadline, content = time.monotonic() + FETCH_SECONDS, bytearray()
+    with _explaining(url), _opener(True, proxy).open(url, timeout=QUERY_SECONDS) as answer:
+        while piece := answer.read1(1 << 16):
+            content += piece
+            if len(content) > limit:
+                raise UploadError(f"'{url}' is larger than {limit >> 10} KiB")
+            if time.monotonic() > deadline:
+                raise UploadError(f"unable to download '{url}' within {FETCH_SECONDS:g} s")
+    return bytes(content)
 
 
 def query_metadata(url: str, *, verify: bool = True, proxy: str = "") -> dict[str, object]:

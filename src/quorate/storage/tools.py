@@ -9,7 +9,7 @@ import shlex
 import shutil
 import subprocess
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from tempfile import TemporaryFile
 from typing import Final
 
@@ -42,6 +42,7 @@ _TOOLS: Final = {
     "cifs-utils": "mount.cifs",
     "e2fsprogs": "chattr e2fsck mkfs.ext4 resize2fs tune2fs",
     "fdisk": "sfdisk",
+    "gpgv": "gpgv",
     "kmod": "modprobe",
     "lvm2": "lvchange lvconvert lvcreate lvextend lvm lvmconfig lvremove lvrename lvs pvcreate pvremove pvs"
     " vgchange vgcreate vgremove vgs vgscan",
@@ -49,6 +50,7 @@ _TOOLS: Final = {
     "open-iscsi": "iscsiadm",
     "qemu-utils": "qemu-img qemu-io qemu-nbd",
     "rsync": "rsync",
+    "skopeo": "skopeo",
     "smartmontools": "smartctl",
     "smbclient": "smbclient",
     "thin-provisioning-tools": "thin_check thin_dump",
@@ -95,6 +97,7 @@ def run_tool(
     stdin: int | str = "",
     stdout: int | None = None,
     progress: Callable[[], object] | None = None,
+    environment: Mapping[str, str] | None = None,
 ) -> Result:
     """Run a tool and return its output. Raises MissingToolError, ToolError, StalledError.
 
@@ -102,6 +105,7 @@ def run_tool(
     no failure. ``stdin``: text (use it for secrets) or a descriptor. ``stdout``: a descriptor that receives
     the output instead. ``timeout``: None for long work, which fails only if it makes no progress for
     `stall.STALL_TIMEOUT`; ``progress`` then replaces the process's CPU and I/O counters as the indicator.
+    ``environment``: further variables.
     """
     require_tool(argv[0], what)
     with TemporaryFile() as given, TemporaryFile() as out, TemporaryFile() as errors:
@@ -114,6 +118,7 @@ def run_tool(
                 stdin=given if isinstance(stdin, str) else stdin,
                 stdout=out if stdout is None else stdout,
                 stderr=errors,
+                environment=environment,
             )
         except CommandError as err:
             raise StorageError(f"{what}: {err}") from err

@@ -10,8 +10,10 @@ import errno
 import hashlib
 import os
 import re
+import shutil
 import tempfile
 import time
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Final
@@ -24,7 +26,7 @@ from quorate.storage.ova import list_members
 ALGORITHMS: Final = ("md5", "sha1", "sha224", "sha256", "sha384", "sha512")
 ENDINGS: Final = {
     "iso": re.compile(r".+\.(?:iso|img)", re.IGNORECASE),
-    "vztmpl": re.compile(r".+\.tar\.(?:gz|xz|zst|bz2)", re.IGNORECASE),
+    "vztmpl": re.compile(r".+\.tar(?:\.(?:gz|xz|zst|bz2))?", re.IGNORECASE),
     "import": re.compile(r".+\.(?:ova|qcow2|raw|vmdk)"),
 }
 """By content: how the names of its files end."""
@@ -145,8 +147,16 @@ def receive(source: IO[bytes], directory: Path, length: int, algorithm: str | No
     return received
 
 
+@contextlib.contextmanager
+def scratch_directory(directory: Path) -> Iterator[Path]:
+    """Yield a private directory, on the same storage, for a tool that assembles a file."""
+    _remove_old(directory, time.time())
+    with tempfile.TemporaryDirectory(prefix=_PREFIX, dir=directory) as name:
+        yield Path(name)
+
+
 def _remove_old(directory: Path, now: float) -> None:
     for path in directory.glob(f"{_PREFIX}*"):
         with contextlib.suppress(OSError):
             if abs(now - path.lstat().st_mtime) > KEPT_SECONDS:
-                path.unlink()
+                shutil.rmtree(path) if path.is_dir() else path.unlink()

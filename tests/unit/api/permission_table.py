@@ -193,6 +193,9 @@ SAMPLES_OF: Final[dict[str, dict[str, str]]] = {
     "POST /nodes/{node}/qemu/{vmid}/agent/file-write": {"file": "/etc/hostname"},
     "POST /storage": {"type": "dir"},
     "GET /cluster/jobs/schedule-analyze": {"schedule": "daily"},
+    "POST /nodes/{node}/aplinfo": {"template": "any.tar.zst"},
+    "GET /nodes/{node}/query-oci-repo-tags": {"reference": "registry.invalid/app"},
+    "POST /nodes/{node}/storage/{storage}/oci-registry-pull": {"reference": "registry.invalid/app:1"},
     "GET /nodes/{node}/ceph/cmd-safety": {"action": "stop", "service": "osd"},
     "PUT /cluster/ceph/flags/{flag}": {"value": "1"},
     "GET /nodes/{node}/disks/smart": {"disk": "/dev/none"},
@@ -480,6 +483,12 @@ EXPECTED: Final[dict[str, Expected]] = {
     "POST /nodes/{node}/storage/{storage}/content/{volume}": ROOT,
     "GET /nodes/{node}/storage/{storage}/import-metadata": needs(
         "/storage/local", "Datastore.Allocate", "Datastore.AllocateSpace", "Datastore.Audit"
+    ),
+    "GET /nodes/{node}/aplinfo": LOGGED_IN,
+    "POST /nodes/{node}/aplinfo": needs("/storage/local", "Datastore.AllocateTemplate"),
+    "GET /nodes/{node}/query-oci-repo-tags": needs("/nodes/n1", "Sys.AccessNetwork"),
+    "POST /nodes/{node}/storage/{storage}/oci-registry-pull": needs(
+        "", "/storage/local:Datastore.AllocateTemplate & /nodes/n1:Sys.AccessNetwork"
     ),
     "GET /nodes/{node}/query-url-metadata": needs(
         "", "/:Sys.Audit & /:Sys.Modify", "/nodes/n1:Sys.AccessNetwork"

@@ -60,6 +60,7 @@ _MODULES: Final = {
     "nodes.lxc.create": "nodes/*/lxc",
     "nodes.guests": "nodes/*/startall nodes/*/stopall",
     "nodes.console": "nodes/*/termproxy nodes/*/vncshell nodes/*/vncwebsocket",
+    "nodes.container_templates": "nodes/*/aplinfo nodes/*/query-oci-repo-tags nodes/*/storage",
     "nodes.disks": "nodes/*/disks",
     "nodes.disks_storages": "nodes/*/disks",
     "nodes.doctor": "nodes/*/doctor",

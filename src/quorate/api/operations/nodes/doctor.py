@@ -23,6 +23,7 @@ def _doctor(ctx: Context, node: str) -> dict[str, object]:
     from quorate.doctor.look import Look
     from quorate.doctor.lvm import check_lvm
     from quorate.doctor.rules import by_urgency, troubles
+    from quorate.doctor.templates import check_template_indexes
     from quorate.guests.lxc.checkup import check_containers
     from quorate.guests.qemu.disk_view.checkup import check_filters
     from quorate.guests.qemu.hotplug.checkup import device_mismatches
@@ -44,6 +45,7 @@ def _doctor(ctx: Context, node: str) -> dict[str, object]:
     lvm = Look(partial(check_lvm, host))
     vm_checks = {
         "the VMs' requirements": Look(partial(review_requirements, host)),
+        "the template indexes": Look(partial(check_template_indexes, host)),
         "the VMs' layouts": Look(partial(review_layouts, host)),
         "the VMs' disk filters": Look(partial(check_filters, host)),
         "the firewall": Look(partial(check_firewall, host)),

@@ -1,0 +1,181 @@
+"""Container templates from the signed indexes (``aplinfo``) and from OCI registries (containers 4, 8)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+from quorate.api.operations.nodes.nodes import NODE
+from quorate.cfs.client import CfsError
+from quorate.node.host import Host
+from quorate.schema import (
+    ALL,
+    VERIFICATION_FAILED,
+    And,
+    ApiError,
+    Array,
+    Check,
+    Context,
+    Object,
+    Operation,
+    String,
+)
+from quorate.storage import oci_registry
+from quorate.storage.names import StorageError
+from quorate.storage.storages import Storages
+from quorate.storage.template_index import available_templates, download_template, http_proxy
+from quorate.tasks import start_worker
+
+CONTENT: Final = "vztmpl"
+
+
+def _list(ctx: Context, node: str) -> list[dict[str, str]]:
+    with _on_node(ctx) as host:
+        return [template.fields for _, template in sorted(available_templates(host).items())]
+
+
+def _download(ctx: Context, node: str, storage: str, template: str) -> str:
+    with _on_node(ctx) as host:
+        wanted = available_templates(host).get(template)
+        if wanted is None:
+            problem = "no such template: 'pveam update' fetches the list, and 'pveam available' shows it"
+            raise ApiError(400, VERIFICATION_FAILED, {"template": problem})
+        directory, proxy = Storages(host).directory(storage, CONTENT), http_proxy(host)
+
+    def work(_upid: object) -> None:
+        download_template(wanted, directory, host.out.line, proxy)
+
+    return str(start_worker("download", template, ctx.user, work, ctx.settings))
+
+
+def _pull(ctx: Context, node: str, storage: str, reference: str, filename: str | None = None) -> str:
+    name = oci_registry.archive_name(reference, filename)
+    with _on_node(ctx) as host:
+        directory, proxy = Storages(host).directory(storage, CONTENT), http_proxy(host)
+
+    def work(_upid: object) -> None:
+        host.out.line(f"pulling {reference}")
+        oci_registry.pull_image(reference, directory / name, proxy, host.out.line)
+        host.out.line(f"stored as {storage}:{CONTENT}/{name}")
+
+    return str(start_worker("ociregistrypull", name, ctx.user, work, ctx.settings))
+
+
+def _tags(ctx: Context, node: str, reference: str) -> list[str]:
+    with _on_node(ctx) as host:
+        return oci_registry.list_tags(reference, http_proxy(host))
+
+
+@contextmanager
+def _on_node(ctx: Context) -> Iterator[Host]:
+    try:
+        yield Host(settings=ctx.settings, node=ctx.node)
+    except (StorageError, CfsError) as err:
+        raise ApiError(500, str(err)) from err
+
+
+_STORAGE: Final = String(description="The storage that gets the template.", format="pve-storage-id")
+_TASK: Final = String(description="Task ID.")
+_MAY_STORE: Final = Check("/storage/{storage}", ("Datastore.AllocateTemplate",))
+_NETWORK_ACCESS: Final = Check("/nodes/{node}", ("Sys.AccessNetwork",))
+_FIELDS: Final = {
+    "template": "File name; pass it to download the template.",
+    "package": "Name without the version.",
+    "version": "Version of the template.",
+    "type": "Kind of guest: lxc.",
+    "os": "Distribution and release.",
+    "section": "Category, such as system.",
+    "architecture": "Architecture of its programs.",
+    "headline": "First line of the description.",
+    "description": "The other lines.",
+    "maintainer": "Its publisher.",
+    "infopage": "URL of its documentation.",
+    "location": "URL of the file.",
+    "source": "URL of the index.",
+    "md5sum": "Checksum of the file.",
+    "sha512sum": "Checksum of the file.",
+}
+
+OPERATIONS: Final = [
+    Operation(
+        method="GET",
+        path="/nodes/{node}/aplinfo",
+        name="aplinfo",
+        description="List the container templates that the configured sources offer.",
+        handler=_list,
+        parameters={"node": NODE},
+        returns=Array(
+            items=Object(
+                properties={
+                    name: String(description=text, optional=name != "template")
+                    for name, text in _FIELDS.items()
+                }
+            )
+        ),
+        permission=ALL,
+        protected=True,
+        proxyto_node=True,
+    ),
+    Operation(
+        method="POST",
+        path="/nodes/{node}/aplinfo",
+        name="apl_download",
+        description="Download a container template, and verify it against the signed index.",
+        handler=_download,
+        parameters={
+            "node": NODE,
+            "storage": _STORAGE,
+            "template": String(description="File name of the template.", max_length=255),
+        },
+        returns=_TASK,
+        permission=_MAY_STORE,
+        protected=True,
+        proxyto_node=True,
+    ),
+    Operation(
+        method="POST",
+        path="/nodes/{node}/storage/{storage}/oci-registry-pull",
+        name="oci_registry_pull",
+        description="Pull an image from an OCI registry, and store it as a container template.",
+        handler=_pull,
+        parameters={
+            "node": NODE,
+            "storage": _STORAGE,
+            "reference": String(
+                description="The image, as [HOST/]REPOSITORY:TAG.",
+                pattern=oci_registry.REFERENCE_PATTERN,
+                max_length=512,
+            ),
+            "filename": String(
+                description="Name of the template, without .tar; by default from the reference.",
+                min_length=1,
+                max_length=255,
+                optional=True,
+            ),
+        },
+        returns=_TASK,
+        permission=And(_MAY_STORE, _NETWORK_ACCESS),
+        protected=True,
+        proxyto_node=True,
+    ),
+    Operation(
+        method="GET",
+        path="/nodes/{node}/query-oci-repo-tags",
+        name="query_oci_repo_tags",
+        description="List the tags of a repository in an OCI registry.",
+        handler=_tags,
+        parameters={
+            "node": NODE,
+            "reference": String(
+                description="The repository, as [HOST/]REPOSITORY.",
+                pattern=oci_registry.REPOSITORY_PATTERN,
+                max_length=512,
+            ),
+        },
+        returns=Array(items=String()),
+        permission=_NETWORK_ACCESS,
+        protected=True,
+        proxyto_node=True,
+    ),
+]
