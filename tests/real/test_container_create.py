@@ -78,7 +78,7 @@ def test_api_creates_a_container_with_owners_acls_and_attributes_then_destroys_i
     assert node.inside("stat -c '%u %a' etc/shadow root/.ssh/authorized_keys") == "100000 640\n100000 600\n"
     assert check_password("secret", node.inside("cat etc/shadow").split(":")[1])
     assert f"\n{KEY}\n" in node.inside("cat root/.ssh/authorized_keys")
-    assert "\taddress 192.0.2.5/24\n" in node.inside("cat etc/network/interfaces")
+    assert "\taddress 192.0.2.5\n" in node.inside("cat etc/network/interfaces")
 
     (node.host.settings.mountpoint / "firewall").mkdir(exist_ok=True)
     (firewall := node.host.settings.mountpoint / "firewall/100.fw").write_text("[OPTIONS]\n")

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
 from quorate.api.operations.nodes.lxc.create import OPERATIONS
 from quorate.base.settings import Settings
 from quorate.cli.commandtree import Command
-from quorate.cli.operation_commands import Entry
+from quorate.cli.operation_commands import ASK, Entry
 from quorate.cli.pct.declare import CT, api_commands
 
 
@@ -29,3 +29,13 @@ def commands(settings: Settings) -> Iterator[Command]:
 
     yield replace(create, run=run, new_names=frozenset({"vmid"}))
     yield destroy
+
+
+def with_password_prompt(argv: Sequence[str]) -> list[str]:
+    """Turn a ``--password`` without a value into the request to ask for it."""
+    options = {dashes + name for name in OPERATIONS[0].parameters for dashes in ("-", "--")}
+    words = []
+    for word, following in zip(argv, [*argv[1:], None], strict=True):
+        is_bare = following is None or following.partition("=")[0] in options
+        words += [word, ASK] if word in ("-password", "--password") and is_bare else [word]
+    return words

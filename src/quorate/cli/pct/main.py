@@ -45,6 +45,10 @@ def main(argv: Sequence[str], settings: Settings | None = None) -> int:
     """Run ``pct`` with the arguments after its name; return the exit status."""
     settings = settings or Settings()
     modules = [name for name, commands in MODULES.items() if argv and argv[0] in commands.split()]
+    if modules == ["create"]:
+        from quorate.cli.pct.create import with_password_prompt
+
+        argv = with_password_prompt(argv)
     return run_tree(_tree(settings, modules or MODULES), argv, settings, guests="lxc")
 
 

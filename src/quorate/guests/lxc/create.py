@@ -20,11 +20,11 @@ from quorate.guests.config_store import ConfigStore, taken
 from quorate.guests.lxc import destroy, options, setup, volumes
 from quorate.guests.lxc.confined import run_confined
 from quorate.guests.lxc.credentials import Logins, preparing_identity
-from quorate.guests.lxc.destroy import is_running
 from quorate.guests.lxc.idmap import id_map
 from quorate.guests.lxc.mounts import mounted
 from quorate.guests.lxc.options import ROOTFS, MountPoint
 from quorate.guests.lxc.preparation import prepare_values
+from quorate.guests.lxc.runtime import is_running
 from quorate.guests.lxc.setup.inputs import Identity
 from quorate.guests.lxc.setup.steps import Occasion
 from quorate.guests.lxc.unpack import MAX_TEMPLATE, Destination, detect_compression, unpack_tar

@@ -6,13 +6,12 @@ import shutil
 from collections.abc import Callable
 from contextlib import suppress
 
-from quorate.base.settings import Settings
 from quorate.config.guest import GuestFile
 from quorate.guests import lifecycle
 from quorate.guests.config_store import ConfigStore
 from quorate.guests.lxc import paths, volumes
 from quorate.guests.lxc.mounts import unmount_all
-from quorate.guests.lxc.runtime import control_group
+from quorate.guests.lxc.runtime import is_running
 from quorate.guests.power import GuestError
 from quorate.node.host import Host
 from quorate.storage.names import guest_of
@@ -67,7 +66,3 @@ def _remove_runtime_files(host: Host, vmid: int) -> None:
             path.rmdir() if path.is_dir() and not path.is_symlink() else path.unlink()
         directory.rmdir()
     shutil.rmtree(paths.run_directory(host.settings, vmid), ignore_errors=True)
-
-
-def is_running(settings: Settings, vmid: int) -> bool:
-    return control_group(settings, vmid) is not None

@@ -127,9 +127,7 @@ class OpenEuler(Distribution):
 
     def fix_template(self) -> None:
         super().fix_template()
-        if gettys.has_systemd(self.tree):
-            for unit in gettys.KERNEL_MOUNTS:
-                self.tree.link(f"{gettys.UNITS}/{unit}", "/dev/null")
+        gettys.mask_kernel_mounts(self.tree)
         self._default_locale()
 
 

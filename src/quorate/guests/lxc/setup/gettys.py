@@ -61,6 +61,13 @@ def write_preset(tree: Tree, *, networkd: bool | None) -> None:
     tree.write_lines("/etc/systemd/system-preset/00-pve.preset", lines)
 
 
+def mask_kernel_mounts(tree: Tree) -> None:
+    """sysinit.target wants them regardless of presets, and their failure leaves systemd degraded."""
+    if has_systemd(tree):
+        for unit in KERNEL_MOUNTS:
+            tree.link(f"{UNITS}/{unit}", "/dev/null")
+
+
 def set_inittab_gettys(tree: Tree, count: int, getty: Callable[[int], str], *, power: bool = False) -> None:
     """Replace the gettys of an existing inittab. ``power``: halt on SIGPWR, LXC's request to shut down."""
     if not (old := tree.lines("/etc/inittab")):

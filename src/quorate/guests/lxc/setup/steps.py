@@ -7,7 +7,7 @@ from enum import Enum, auto
 from functools import partial
 
 from quorate.guests.lxc.options import tty_directory
-from quorate.guests.lxc.setup import identity, names
+from quorate.guests.lxc.setup import gettys, identity, names
 from quorate.guests.lxc.setup.detect import Detected
 from quorate.guests.lxc.setup.distributions import DISTRIBUTIONS, Distribution
 from quorate.guests.lxc.setup.files import SetupError, Tree
@@ -56,6 +56,7 @@ def _steps(distribution: Distribution, occasion: Occasion, own: Identity) -> lis
             return [
                 distribution.fix_template,
                 distribution.renew_secrets,
+                partial(gettys.mask_kernel_mounts, tree),
                 partial(identity.clear_machine_id, tree, clone=False),
                 partial(identity.set_root_password, tree, own),
                 partial(identity.authorize_keys, tree, own),

@@ -15,8 +15,8 @@ from quorate.guests import actions, references
 from quorate.guests.config_store import ConfigStore, taken
 from quorate.guests.lxc import create, credentials, destroy
 from quorate.guests.lxc.catalog import OPTIONS, config_values
-from quorate.guests.lxc.destroy import is_running
 from quorate.guests.lxc.options import MOUNT_POINTS, ROOTFS, UNUSED
+from quorate.guests.lxc.runtime import is_running
 from quorate.guests.managed import add_to_ha
 from quorate.guests.registry import load_guest
 from quorate.node.host import Host
