@@ -250,7 +250,8 @@ def test_ifupdown_rewrites_its_stanzas_in_place_and_keeps_the_rest() -> None:
             FAR,
             "/etc/systemd/network/eth0.network",
             (
-                "Address = 192.0.2.5/32|Gateway = 198.51.100.1|Address = 2001:db8::5/128|Gateway = 2001:db8:1::1|"
+                "Address = 192.0.2.5/32|Gateway = 198.51.100.1|Address = 2001:db8::5/128|"
+                "Gateway = 2001:db8:1::1|"
                 "DHCP = no|IPv6AcceptRA = false||[Route]|Destination = 198.51.100.1/32|Scope = link||"
                 "[Route]|Destination = 2001:db8:1::1/128|Scope = link"
             ),
