@@ -6,6 +6,7 @@ from lab import wait_for
 from lab.base import ROOT_PASSWORD
 from lab.cluster import fingerprint, join, wait_api, wait_mounted, wait_writable
 from lab.handmade import wait_quorate
+from tests.lab.guide import PAGES, perform_and_count, place, read_guide
 
 CLUSTER_FW = "/etc/pve/firewall/cluster.fw"
 CLOSED = "[OPTIONS]\nenable: 1\npolicy_in: DROP\npolicy_out: DROP\n"
@@ -36,6 +37,13 @@ def close(*nodes):
     nodes[0].write_file(CLUSTER_FW, CLOSED)
     for node in nodes:
         wait_for(lambda node=node: has_table(node), timeout=60, what=f"the rules on {node.name}")
+
+
+def test_firewall_guide(laboratories, allow_warnings, record_property):
+    allow_warnings(r"cluster\.fw.*(-sorce|its last valid version applies)")
+    guide = read_guide(PAGES / "firewall.md")
+    with place(laboratories, guide) as lab:
+        perform_and_count(lab, guide, record_property)
 
 
 @pytest.mark.long

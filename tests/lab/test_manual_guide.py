@@ -21,7 +21,6 @@ TOPICS = {
     "doctor.md",
     "edit-corosync-conf.md",
     "external-vote.md",
-    "firewall.md",
     "lost-quorum.md",
     "notifications.md",
     "remove-a-node.md",
@@ -31,6 +30,7 @@ LONG = {"cold-start.md", "doctor.md", "lost-quorum.md"}
 """CI covers their subjects in test_cold_start.py, test_doctor.py and test_missed_changes.py."""
 RUN_ELSEWHERE = {
     "ceph.md",
+    "firewall.md",
     "lvm.md",
     "replication.md",
     "watchdog.md",
