@@ -240,7 +240,8 @@ def test_options_for_root_are_refused_to_others(gate: Gate, name: str, option: s
         assert _ask(gate, operation, caller, **{option: value}) == WRONG
         if value == "1":
             assert _ask(gate, operation, caller, **{option: "0"}) == ALLOWED
-    assert _ask(gate, operation, "nothing@pve", **{option: value}) == FORBIDDEN
+    refusal = WRONG if EXPECTED[name].kind == "logged in" else FORBIDDEN  # the gate's rule comes first
+    assert _ask(gate, operation, "nothing@pve", **{option: value}) == refusal
 
 
 def test_monitor_commands_that_reach_the_node_are_for_root_alone(gate: Gate) -> None:
