@@ -54,7 +54,7 @@ def _read(ctx: Context, id: str) -> dict[str, object]:  # noqa: A002
 def _job(ctx: Context, name: str) -> Job:
     job = jobs.read_jobs(Cfs(ctx.settings)).get(name)
     if job is None:
-        raise ApiError(500, f"No such job '{name}'")
+        raise ApiError(500, f"no such backup job '{name}'")
     return job
 
 
