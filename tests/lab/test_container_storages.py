@@ -31,6 +31,7 @@ def single_node(laboratories, **options):
         node.systemctl("unmask", "pve-cluster")
         node.systemctl("start", "pve-cluster")
         wait_mounted(node)
+        node.run(["mkdir", "-p", "/etc/pve/nodes/n1/lxc", "/etc/pve/priv/lock"])  # no daemon does it here
         prepare_node(node)
         yield node
 
