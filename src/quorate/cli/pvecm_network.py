@@ -110,15 +110,22 @@ def _rename_elsewhere(host: Host, params: Mapping[str, Any]) -> int | None:
     """The same command on the node that is to be renamed; None if that is this one."""
     from quorate.base.commands import CommandError
     from quorate.cluster import node_rename, ssh
-    from quorate.node.host import ClusterError
+    from quorate.node.host import AddressError, ClusterError
 
     old, new = params["node"], params["name"]
     if (other := node_rename.other_node(host, old, new)) is None:
         return None
     command = ["pvecm", "node", "rename", old, new, *(["--dry-run"] if params.get("dry-run") else [])]
-    program, *login = ssh.member_command(host, other, host.node_ip(other))
-    argv = [program, *KEEP_ALIVE, *login, "-n", f"{' '.join(command)} || exit 1"]
     member = host.cfs.members().nodes.get(other)
+    is_offline = member is None or not member.online
+    offline = ClusterError(
+        f"'{other}' is offline, and the rename runs there: start it and repeat the command"
+    )
+    try:
+        program, *login = ssh.member_command(host, other, host.node_ip(other))
+    except AddressError as e:  # the others learn a new name only near the end of the rename
+        raise offline if is_offline else e from None
+    argv = [program, *KEEP_ALIVE, *login, "-n", f"{' '.join(command)} || exit 1"]
     try:
         status = host.run(argv, timeout=RENAME_SECONDS, check=False, interactive=True).exit_status
     except KeyboardInterrupt:
@@ -128,10 +135,8 @@ def _rename_elsewhere(host: Host, params: Mapping[str, Any]) -> int | None:
     else:
         if status != FAILED:
             return FAILED if status else 0
-        if member is None or not member.online:
-            raise ClusterError(
-                f"'{other}' is offline, and the rename runs there: start it and repeat the command"
-            )
+        if is_offline:
+            raise offline
         problem = f"the SSH connection to '{other}' failed; the rename may be unfinished or still running"
     if params.get("dry-run"):
         raise ClusterError(f"no plan was received from '{other}'; nothing was changed")
