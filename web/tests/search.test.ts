@@ -56,13 +56,13 @@ describe("bulk actions", () => {
 
   it("give a reason for each guest that they skip", () => {
     const { byNode, skipped } = planBulk("start", guests, may);
-    expect(vmids(byNode)).toEqual({ n1: [100] });
-    expect(vmids(skipped)).toEqual({ "already started": [101], template: [102], "containers are not supported": [103], "state unknown": [104], "no permission": [105] });
+    expect(vmids(byNode)).toEqual({ n1: [100, 103] });
+    expect(vmids(skipped)).toEqual({ "already started": [101], template: [102], "state unknown": [104], "no permission": [105] });
   });
 
   it("send nothing to a node without affected guests", () => {
     expect(vmids(planBulk("shutdown", guests, may).byNode)).toEqual({ n2: [101] });
-    expect(vmids(planBulk("migrate", guests, may, "n2").byNode)).toEqual({ n1: [100, 102] });
+    expect(vmids(planBulk("migrate", guests, may, "n2").byNode)).toEqual({ n1: [100, 102, 103] });
   });
 
   it("shorten long lists", () => {

@@ -5,8 +5,10 @@ import { useEffect, useLayoutEffect, useRef, useState, type ReactElement } from 
 
 import type { Live } from "../api/live";
 import { mayCreateGuest, useRights } from "../api/rights";
+import CreateContainerDialog from "../container/CreateDialog";
 import { CreateDialog } from "../guest/CreateDialog";
 import { useGuestActions } from "../guest/useGuestActions";
+import type { Kind } from "../logic/guest";
 import { isRemoved } from "../logic/tree";
 import { Failure } from "../shared/Failure";
 import type { RowAction } from "../shared/RowMenu";
@@ -25,13 +27,17 @@ export function TreeMenu({ place, live, onClose }: { place: Place; live: Live; o
   const rights = useRights();
   const box = useRef<HTMLDivElement>(null);
   const [isOpen, setOpen] = useState(true);
-  const [creates, setCreates] = useState(false);
+  const [creates, setCreates] = useState<Kind>();
   const { actions: ofGuest, failure, dialog } = useGuestActions(
     live.resources.find(({ id, node }) => id === place.id && !isRemoved(node ?? "", live.members, live.resources)),
   );
   const named = place.id.startsWith("node/") ? place.id.slice("node/".length) : undefined;
   const node = named !== undefined && !isRemoved(named, live.members, live.resources) ? named : undefined;
-  const actions: RowAction[] = node !== undefined && mayCreateGuest(rights, live.resources) ? [{ title: "Create VM", onClick: () => setCreates(true) }] : ofGuest;
+  const ofNode: RowAction[] = [
+    { title: "Create VM", onClick: () => setCreates("qemu") },
+    { title: "Create container", onClick: () => setCreates("lxc") },
+  ];
+  const actions = node !== undefined && mayCreateGuest(rights, live.resources) ? ofNode : ofGuest;
   useLayoutEffect(() => {
     // Near the bottom of the window, move the menu up instead of cutting it off
     const menu = box.current;
@@ -74,8 +80,9 @@ export function TreeMenu({ place, live, onClose }: { place: Place; live: Live; o
           </Menu>
         </div>
       )}
-      {creates && node !== undefined && <CreateDialog node={node} onClose={onClose} />}
-      <Failure failure={failure} title="The VM could not be changed" />
+      {creates === "qemu" && node !== undefined && <CreateDialog node={node} onClose={onClose} />}
+      {creates === "lxc" && node !== undefined && <CreateContainerDialog node={node} onClose={onClose} />}
+      <Failure failure={failure} title="The guest could not be changed" />
       {dialog}
     </>
   );

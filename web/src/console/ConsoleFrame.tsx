@@ -3,6 +3,7 @@
 import { Alert, Button } from "@patternfly/react-core";
 import { useEffect, useRef, useState, type ReactElement, type ReactNode } from "react";
 
+import type { Kind } from "../logic/guest";
 import { AreaField } from "../shared/fields";
 import { isConsoleWindow, openConsoleWindow } from "./address";
 import "./console.css";
@@ -17,6 +18,7 @@ interface Paste {
 interface Props {
   node: string;
   vmid: string | undefined;
+  kind?: Kind;
   buttons: ReactNode;
   status: ReactNode;
   /** Undefined while nothing can be pasted. */
@@ -27,7 +29,7 @@ interface Props {
   children: ReactNode;
 }
 
-export function ConsoleFrame({ node, vmid, buttons, status, paste, focus, onWindowOpened, children }: Props): ReactElement {
+export function ConsoleFrame({ node, vmid, kind, buttons, status, paste, focus, onWindowOpened, children }: Props): ReactElement {
   const frame = useRef<HTMLDivElement>(null);
   const [isFull, setFull] = useState(false);
   const [problem, setProblem] = useState<string>();
@@ -42,7 +44,7 @@ export function ConsoleFrame({ node, vmid, buttons, status, paste, focus, onWind
     (isFull ? document.exitFullscreen() : frame.current?.requestFullscreen())?.then(focus, () => setProblem("The browser does not allow full screen."));
   };
   const openWindow = (): void => {
-    const isOpened = openConsoleWindow(node, vmid);
+    const isOpened = openConsoleWindow(node, vmid, kind);
     setProblem(isOpened ? undefined : "The browser has blocked the window. Allow pop-ups for this site.");
     if (isOpened) onWindowOpened?.();
   };

@@ -15,7 +15,7 @@ export default function ConsoleWindow(): ReactElement {
   const live = useLive();
   // From the live resources, so that the console follows a migration
   const guest = route.place === "guest" ? live.resources.find(({ id }) => id === route.id) : undefined;
-  const title = route.place === "node" ? `Shell on ${route.node}` : guest ? `VM ${guest.vmid ?? ""}${guest.name ? ` (${guest.name})` : ""}` : "Console";
+  const title = route.place === "node" ? `Shell on ${route.node}` : guest ? `${guest.type === "lxc" ? "Container" : "VM"} ${guest.vmid ?? ""}${guest.name ? ` (${guest.name})` : ""}` : "Console";
   useEffect(() => {
     document.title = `${title} - quorate`;
   }, [title]);
@@ -25,7 +25,7 @@ export default function ConsoleWindow(): ReactElement {
       <Suspense fallback={<Spinner className="q-waiting" aria-label="Loading the console" />}>
         {route.place === "node" && <Shell key={route.node} node={route.node} />}
         {guest && <Console key={guest.id} guest={guest} />}
-        {route.place !== "node" && !guest && <p>{live.unread.has("resources") ? "Loading …" : "This VM does not exist, or you may not see it."}</p>}
+        {route.place !== "node" && !guest && <p>{live.unread.has("resources") ? "Loading …" : "This guest does not exist, or you may not see it."}</p>}
       </Suspense>
     </main>
   );

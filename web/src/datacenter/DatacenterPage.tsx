@@ -15,6 +15,8 @@ import { Summary } from "./Summary";
 const Cluster = lazy(() => import("./Cluster"));
 const Options = lazy(() => import("./Options"));
 const HighAvailability = lazy(() => import("../ha/HighAvailability"));
+const Backup = lazy(() => import("../backup/Backup"));
+const Firewall = lazy(() => import("../firewall/Firewall"));
 const Storages = lazy(() => import("../storage/Storages"));
 const Replication = lazy(() => import("../replication/Replication"));
 const Mappings = lazy(() => import("../mappings/Mappings"));
@@ -36,6 +38,8 @@ export function DatacenterPage({ tab, live }: { tab: string; live: Live }): Reac
     tabs.push(["cluster", "Cluster", () => <Cluster live={live} />]);
     tabs.push(["options", "Options", () => <Options />]);
     tabs.push(["ha", "HA", () => <HighAvailability tab={tab} live={live} />]);
+    tabs.push(["backup", "Backup", () => <Backup live={live} />]);
+    tabs.push(["firewall", "Firewall", () => <Firewall place={{ level: "cluster" }} />]);
   }
   if (["Datastore.Audit", "Datastore.AllocateSpace"].some((privilege) => may("storage", privilege))) {
     tabs.push(["storage", "Storage", () => <Storages live={live} />]);

@@ -1,4 +1,4 @@
-/* A new VM like one that is there: with its own disks, or sharing those of a template. */
+/* A new guest like one that is there: with its own disks, or sharing those of a template. */
 
 import { useEffect, useState, type ReactElement } from "react";
 
@@ -7,11 +7,13 @@ import { usePolled } from "../api/hooks";
 import { useLive } from "../api/live";
 import { useRights } from "../api/rights";
 import { useTasks } from "../app/tasksContext";
+import { nounOf, type Kind } from "../logic/guest";
 import { checkName, checkVmid } from "../logic/newVm";
 import { CheckField, ChoiceField, TextField } from "../shared/fields";
 import { FormDialog } from "../shared/FormDialog";
 
 interface Props {
+  kind: Kind;
   node: string;
   vmid: string;
   label: string;
@@ -19,13 +21,16 @@ interface Props {
   onClose: () => void;
 }
 
-export function CloneDialog({ node, vmid, label, isTemplate, onClose }: Props): ReactElement {
+export function CloneDialog({ kind, node, vmid, label, isTemplate, onClose }: Props): ReactElement {
   const tasks = useTasks();
-  const storages = usePolled("/nodes/{node}/storage", { node, enabled: true, content: "images" });
+  const storages = usePolled("/nodes/{node}/storage", { node, enabled: true, content: kind === "lxc" ? "rootdir" : "images" });
   const [newid, setId] = useState("");
   const [name, setName] = useState("");
   const [isLinked, setLinked] = useState(isTemplate);
   const [storage, setStorage] = useState("");
+  const nameKey = kind === "lxc" ? "hostname" : "name";
+  const snapshots = usePolled(isTemplate ? null : `/nodes/{node}/${kind}/{vmid}/snapshot`, { node, vmid }).data?.filter((row) => row.name !== "current") ?? [];
+  const [snapshot, setSnapshot] = useState("");
   const rights = useRights();
   const pools = useLive().resources.flatMap(({ type, pool }) => (type === "pool" && pool && rights.on(`/pool/${pool}`, "VM.Allocate") ? [pool] : []));
   const needsPool = pools.length > 0 && !rights.on(`/vms/${newid.trim()}`, "VM.Allocate");
@@ -41,22 +46,32 @@ export function CloneDialog({ node, vmid, label, isTemplate, onClose }: Props): 
   return (
     <FormDialog
       title={`Clone ${label}`}
-      description={isTemplate ? undefined : "It may run while it is copied."}
+      description={isTemplate ? undefined : kind === "lxc" ? "A running container can only be cloned from a snapshot." : "It may run while it is copied."}
       submitLabel="Clone"
       canSubmit={newid !== "" && !faults.vmid && !faults.name}
       onSubmit={async () => {
         const place = isLinked || storage === "" ? {} : { storage };
-        const more = name.trim() === "" ? {} : { name: name.trim() };
-        tasks.notify(await change("POST", "/nodes/{node}/qemu/{vmid}/clone", { node, vmid, newid: newid.trim(), full: !isLinked, pool, ...place, ...more }));
+        const more = name.trim() === "" ? {} : { [nameKey]: name.trim() };
+        const source = snapshot === "" ? {} : { snapname: snapshot };
+        tasks.notify(await change("POST", `/nodes/{node}/${kind}/{vmid}/clone`, { node, vmid, newid: newid.trim(), full: !isLinked, pool, ...place, ...more, ...source }));
         return undefined;
       }}
       onClose={onClose}
-      fields={["newid", "name", "storage"]}
+      fields={["newid", nameKey, "storage", "snapname"]}
     >
       {(errors) => (
         <>
-          <TextField label="ID of the new VM" value={newid} onChange={setId} inputMode="numeric" isRequired fault={faults.vmid ?? errors["newid"]} />
-          <TextField label="Name" value={name} onChange={setName} autoFocus fault={faults.name ?? errors["name"]} />
+          <TextField label={`ID of the new ${nounOf(kind)}`} value={newid} onChange={setId} inputMode="numeric" isRequired fault={faults.vmid ?? errors["newid"]} />
+          <TextField label="Name" value={name} onChange={setName} autoFocus fault={faults.name ?? errors[nameKey]} />
+          {snapshots.length > 0 && (
+            <ChoiceField
+              label="State to copy"
+              value={snapshot}
+              onChange={setSnapshot}
+              choices={[["", "Current"], ...snapshots.map((row) => [row.name, `Snapshot ${row.name}`] as const)]}
+              fault={errors["snapname"]}
+            />
+          )}
           {pools.length > 0 && (
             <ChoiceField
               label="Pool"

@@ -1,9 +1,7 @@
 /* Create VM: one form for Linux, Windows 11 and cloud images, with the defaults of logic/newVm. */
 
-import { useEffect, useState, type ReactElement } from "react";
+import { useState, type ReactElement } from "react";
 
-import { get } from "../api/client";
-import { useLive } from "../api/live";
 import { useRights } from "../api/rights";
 import { useTasks } from "../app/tasksContext";
 import { createOptions, defaultsFor, fieldsByParameter, validate, type Faults, type NewVm } from "../logic/newVm";
@@ -12,7 +10,7 @@ import { FormDialog } from "../shared/FormDialog";
 import "./create/create.css";
 import { createVm } from "./create/createVm";
 import { CloudInitFields, HardwareFields, SystemFields, type Update } from "./create/sections";
-import { usePools } from "./create/usePools";
+import { usePlacement } from "./create/usePlacement";
 
 interface Props {
   /** The initial choices. */
@@ -25,25 +23,12 @@ export function CreateDialog({ node: initialNode, pool: initialPool, onClose }: 
   const tasks = useTasks();
   const rights = useRights();
   const [node, setNode] = useState(initialNode);
-  const nodes = useOnlineNodes();
   // Only what was entered: the other fields follow the defaults of the chosen system
   const [entered, setEntered] = useState<Partial<NewVm>>({ pool: initialPool ?? "" });
   const [isTried, setTried] = useState(false);
   const update: Update = (values) => setEntered((old) => ({ ...old, ...values }));
-  useEffect(() => {
-    // Reserved for two minutes. Without a suggestion, the user enters an ID.
-    get("/cluster/nextid", {}).then(
-      (vmid) => setEntered((old) => ({ vmid, ...old })),
-      () => undefined,
-    );
-  }, []);
-
   const form = { ...defaultsFor(entered.system ?? "linux"), ...entered };
-  const path = `/vms/${form.vmid.trim() || "new"}`;
-  const allowedPools = usePools();
-  const pools = allowedPools.length === 0 || rights.on(path, "VM.Allocate") ? ["", ...allowedPools] : allowedPools;
-  const pool = pools.includes(form.pool) ? form.pool : (pools[0] ?? "");
-  const mayStart = rights.on(path, "VM.PowerMgmt") || (pool !== "" && rights.on(`/pool/${pool}`, "VM.PowerMgmt"));
+  const { nodes, pools, pool, mayStart } = usePlacement(form.vmid, form.pool, (vmid) => setEntered((old) => ({ vmid, ...old })));
   const vm = { ...form, pool, start: form.start && mayStart };
   const fields = fieldsByParameter(vm.system);
   return (
@@ -84,11 +69,4 @@ export function CreateDialog({ node: initialNode, pool: initialPool, onClose }: 
       }}
     </FormDialog>
   );
-}
-
-function useOnlineNodes(): string[] {
-  const { members, resources } = useLive();
-  if (members.length > 0) return members.filter((member) => member.online).map((member) => member.name);
-  // Users without Sys.Audit cannot read the members
-  return resources.filter((row) => row.type === "node" && row.status !== "offline").map((row) => row.node ?? "");
 }

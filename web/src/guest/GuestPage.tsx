@@ -1,4 +1,4 @@
-/* One guest: its state and usage, and for VMs what can be done with them. */
+/* One guest: its state and usage, and what can be done with it. */
 
 import { Spinner, Tab, Tabs, TabTitleText, Title } from "@patternfly/react-core";
 import { Suspense, type ReactElement } from "react";
@@ -8,6 +8,7 @@ import type { Resource } from "../api/model";
 import { useRights } from "../api/rights";
 import { may } from "../api/session";
 import { go } from "../app/useRoute";
+import { kindOf } from "../logic/guest";
 import { formatRoute } from "../logic/route";
 import { isRemoved } from "../logic/tree";
 import { Boundary } from "../shared/Boundary";
@@ -25,6 +26,10 @@ const Console = lazy(() => import("./Console"));
 const Hardware = lazy(() => import("./hardware/Hardware"));
 const CloudInit = lazy(() => import("./options/CloudInit"));
 const Options = lazy(() => import("./options/Options"));
+const Resources = lazy(() => import("../container/Resources"));
+const ContainerOptions = lazy(() => import("../container/Options"));
+const Backups = lazy(() => import("../backup/GuestBackups"));
+const Firewall = lazy(() => import("../firewall/Firewall"));
 const Permissions = lazy(() => import("../access/Permissions"));
 const Replication = lazy(() => import("../replication/Replication"));
 const Tasks = lazy(() => import("./Tasks"));
@@ -36,13 +41,20 @@ export default function GuestPage({ id, tab, live }: { id: string; tab: string; 
   const { actions, failure, dialog } = useGuestActions(isLeft ? undefined : guest);
   const rights = useRights();
   const tabs: [key: string, label: string, show: (guest: Resource) => ReactElement][] = [["summary", "Summary", (shown) => <Summary guest={shown} />]];
-  if (guest?.type === "qemu" && !isLeft) {
+  if (guest && !isLeft) {
     if (may("vms", "VM.Console")) tabs.push(["console", "Console", (shown) => <Console guest={shown} />]);
-    tabs.push(["hardware", "Hardware", (shown) => <Hardware key={id} guest={shown} />]);
-    tabs.push(["cloud-init", "Cloud-init", (shown) => <CloudInit key={id} guest={shown} />]);
-    tabs.push(["options", "Options", (shown) => <Options key={id} guest={shown} />]);
+    if (guest.type === "lxc") {
+      tabs.push(["resources", "Resources", (shown) => <Resources key={id} guest={shown} />]);
+      tabs.push(["options", "Options", (shown) => <ContainerOptions key={id} guest={shown} />]);
+    } else {
+      tabs.push(["hardware", "Hardware", (shown) => <Hardware key={id} guest={shown} />]);
+      tabs.push(["cloud-init", "Cloud-init", (shown) => <CloudInit key={id} guest={shown} />]);
+      tabs.push(["options", "Options", (shown) => <Options key={id} guest={shown} />]);
+    }
     tabs.push(["snapshots", "Snapshots", (shown) => <Snapshots guest={shown} />]);
     tabs.push(["replication", "Replication", (shown) => <Replication key={id} live={live} vmid={shown.vmid} />]);
+    if (rights.on(`/vms/${guest.vmid ?? ""}`, "VM.Backup")) tabs.push(["backups", "Backups", (shown) => <Backups key={id} guest={shown} />]);
+    tabs.push(["firewall", "Firewall", (shown) => <Firewall key={id} place={{ level: "guest", kind: kindOf(shown), node: shown.node ?? "", vmid: String(shown.vmid) }} />]);
     tabs.push(["tasks", "Tasks", (shown) => <Tasks key={id} guest={shown} />]);
     const path = `/vms/${guest.vmid ?? ""}`;
     if (rights.on(path, "Permissions.Modify") || rights.on("/access", "Sys.Audit")) tabs.push(["permissions", "Permissions", () => <Permissions key={id} path={path} />]);

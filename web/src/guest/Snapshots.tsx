@@ -1,4 +1,4 @@
-/* A VM's snapshots: taking one, going back to one, removing one. */
+/* A guest's snapshots: taking one, going back to one, removing one. */
 
 import { Button } from "@patternfly/react-core";
 import { useState, type ReactElement } from "react";
@@ -9,6 +9,7 @@ import type { Resource } from "../api/model";
 import { useRights } from "../api/rights";
 import { useTasks } from "../app/tasksContext";
 import { time } from "../logic/format";
+import { kindOf, nounOf, type Kind } from "../logic/guest";
 import { DataTable } from "../shared/DataTable";
 import { DeleteDialog } from "../shared/DeleteDialog";
 import { Failure } from "../shared/Failure";
@@ -20,7 +21,9 @@ type Dialog = { kind: "take" } | { kind: "back" | "remove"; name: string };
 
 export default function Snapshots({ guest }: { guest: Resource }): ReactElement {
   const one = { node: guest.node ?? "", vmid: String(guest.vmid) };
-  const found = usePolled("/nodes/{node}/qemu/{vmid}/snapshot", one, 10, ["resources", "tasks"]);
+  const kind = kindOf(guest);
+  const noun = nounOf(kind);
+  const found = usePolled(`/nodes/{node}/${kind}/{vmid}/snapshot`, one, 10, ["resources", "tasks"]);
   const tasks = useTasks();
   const rights = useRights();
   const [dialog, setDialog] = useState<Dialog>();
@@ -48,21 +51,21 @@ export default function Snapshots({ guest }: { guest: Resource }): ReactElement 
           { label: "Name", show: (row) => row.name, by: (row) => row.name },
           { label: "Time", show: (row) => time(row.snaptime), by: (row) => row.snaptime ?? 0 },
           { label: "Made after", show: (row) => row.parent ?? "–" },
-          { label: "Memory", show: (row) => (row.vmstate ? "saved" : "–") },
+          ...(kind === "qemu" ? [{ label: "Memory", show: (row: object) => ("vmstate" in row && row.vmstate ? "saved" : "–") }] : []),
           { label: "Notes", show: (row) => row.description || "–", isLong: true },
         ]}
         actions={(row) => actions(row.name)}
       />
-      {dialog?.kind === "take" && <TakeDialog {...one} isRunning={guest.status === "running"} onTaken={found.reload} onClose={close} />}
+      {dialog?.kind === "take" && <TakeDialog {...one} kind={kind} isRunning={guest.status === "running"} onTaken={found.reload} onClose={close} />}
       {dialog?.kind === "back" && (
         <DeleteDialog
           verb="Roll back to"
           submitLabel="Roll back"
           what={`the snapshot ${dialog.name}`}
-          detail="The VM is stopped, and what it has written since then is lost. If the snapshot has its memory, the VM runs on from there."
+          detail={`The ${noun} is stopped, and what it has written since then is lost.${kind === "qemu" ? " If the snapshot has its memory, the VM runs on from there." : ""}`}
           onDelete={async () => {
             const start = guest.status === "running" && rights.on(`/vms/${guest.vmid}`, "VM.PowerMgmt");
-            tasks.notify(await change("POST", "/nodes/{node}/qemu/{vmid}/snapshot/{snapname}/rollback", { ...one, snapname: dialog.name, start }), reload);
+            tasks.notify(await change("POST", `/nodes/{node}/${kind}/{vmid}/snapshot/{snapname}/rollback`, { ...one, snapname: dialog.name, start }), reload);
           }}
           onClose={close}
         />
@@ -70,9 +73,9 @@ export default function Snapshots({ guest }: { guest: Resource }): ReactElement 
       {dialog?.kind === "remove" && (
         <DeleteDialog
           what={`the snapshot ${dialog.name}`}
-          detail="The VM stays as it is."
+          detail={`The ${noun} stays as it is.`}
           onDelete={async () =>
-            tasks.notify(await change("DELETE", "/nodes/{node}/qemu/{vmid}/snapshot/{snapname}", { ...one, snapname: dialog.name }), reload)
+            tasks.notify(await change("DELETE", `/nodes/{node}/${kind}/{vmid}/snapshot/{snapname}`, { ...one, snapname: dialog.name }), reload)
           }
           onClose={close}
         />
@@ -82,6 +85,7 @@ export default function Snapshots({ guest }: { guest: Resource }): ReactElement 
 }
 
 interface TakeProps {
+  kind: Kind;
   node: string;
   vmid: string;
   isRunning: boolean;
@@ -89,7 +93,7 @@ interface TakeProps {
   onClose: () => void;
 }
 
-function TakeDialog({ node, vmid, isRunning, onTaken, onClose }: TakeProps): ReactElement {
+function TakeDialog({ kind, node, vmid, isRunning, onTaken, onClose }: TakeProps): ReactElement {
   const tasks = useTasks();
   const [name, setName] = useState("");
   const [description, setDescription] = useState("");
@@ -97,13 +101,14 @@ function TakeDialog({ node, vmid, isRunning, onTaken, onClose }: TakeProps): Rea
   const isRight = /^[a-z][a-z0-9_-]{1,39}$/i.test(name.trim());
   return (
     <FormDialog
-      title={`Take a snapshot of VM ${vmid}`}
-      description="It has the VM's disks and options. A running VM goes on."
+      title={`Take a snapshot of ${nounOf(kind)} ${vmid}`}
+      description={`It has the disks and options. A running ${nounOf(kind)} goes on.`}
       submitLabel="Take"
       canSubmit={isRight}
       onSubmit={async () => {
+        const memory = kind === "qemu" ? { vmstate: withMemory } : {};
         const notes = description.trim() === "" ? {} : { description: description.trim() };
-        tasks.notify(await change("POST", "/nodes/{node}/qemu/{vmid}/snapshot", { node, vmid, snapname: name.trim(), vmstate: withMemory, ...notes }), { onSuccess: onTaken });
+        tasks.notify(await change("POST", `/nodes/{node}/${kind}/{vmid}/snapshot`, { node, vmid, snapname: name.trim(), ...memory, ...notes }), { onSuccess: onTaken });
         return undefined;
       }}
       onClose={onClose}
@@ -120,7 +125,7 @@ function TakeDialog({ node, vmid, isRunning, onTaken, onClose }: TakeProps): Rea
             fault={errors["snapname"] ?? (name === "" || isRight ? undefined : "A letter, then letters, digits, hyphens and underscores.")}
           />
           <TextField label="Notes" value={description} onChange={setDescription} fault={errors["description"]} />
-          {isRunning && (
+          {isRunning && kind === "qemu" && (
             <CheckField label="Save the memory as well" hint="After a rollback the VM runs on from there." value={withMemory} onChange={setWithMemory} />
           )}
         </>

@@ -9,7 +9,7 @@ import type { Resource } from "../api/model";
 import { may } from "../api/session";
 import { HaState } from "../ha/HaState";
 import { bytes, duration, percent } from "../logic/format";
-import { isOn } from "../logic/guest";
+import { isOn, kindOf } from "../logic/guest";
 import { explain } from "../logic/ha";
 import { formatRoute } from "../logic/route";
 import { Section } from "../shared/Section";
@@ -23,10 +23,11 @@ const CONFIG_SECONDS = 15;
 export default function Summary({ guest }: { guest: Resource }): ReactElement {
   const node = guest.node ?? "";
   const vmid = String(guest.vmid);
+  const kind = kindOf(guest);
   // The node of a guest in an unknown state does not respond
-  const isReadable = guest.type === "qemu" && guest.status !== "unknown";
+  const isReadable = guest.status !== "unknown";
   const isTemplate = guest.template === 1;
-  const config = usePolled(isReadable ? "/nodes/{node}/qemu/{vmid}/config" : null, { node, vmid, current: true }, CONFIG_SECONDS);
+  const config = usePolled(isReadable ? `/nodes/{node}/${kind}/{vmid}/config` : null, { node, vmid, current: true }, CONFIG_SECONDS);
   const on = isOn(guest.status);
   const cpus = `${guest.maxcpu ?? "?"} ${guest.maxcpu === 1 ? "CPU" : "CPUs"}`;
   return (
@@ -49,13 +50,19 @@ export default function Summary({ guest }: { guest: Resource }): ReactElement {
             <Fact term="Memory">
               {on ? <Usage label="Memory usage" share={(guest.mem ?? 0) / (guest.maxmem || 1)} text={`${bytes(guest.mem)} of ${bytes(guest.maxmem)}`} /> : bytes(guest.maxmem)}
             </Fact>
-            <Fact term="Boot disk">{bytes(guest.maxdisk || undefined)}</Fact>
+            <Fact term={kind === "lxc" ? "Root disk" : "Boot disk"}>
+              {kind === "lxc" && on && guest.maxdisk ? (
+                <Usage label="Root disk usage" share={(guest.disk ?? 0) / guest.maxdisk} text={`${bytes(guest.disk)} of ${bytes(guest.maxdisk)}`} />
+              ) : (
+                bytes(guest.maxdisk || undefined)
+              )}
+            </Fact>
           </DescriptionList>
         </Section>
-        {isReadable && !isTemplate && <Addresses node={node} vmid={vmid} isRunning={guest.status === "running"} config={config.data} />}
-        {isReadable && <Notes node={node} vmid={vmid} config={config} />}
+        {isReadable && !isTemplate && <Addresses kind={kind} node={node} vmid={vmid} isRunning={guest.status === "running"} config={config.data} />}
+        {isReadable && <Notes kind={kind} node={node} vmid={vmid} config={config} />}
       </div>
-      {isReadable && !isTemplate && <Graphs node={node} vmid={vmid} />}
+      {isReadable && !isTemplate && <Graphs kind={kind} node={node} vmid={vmid} />}
     </>
   );
 }

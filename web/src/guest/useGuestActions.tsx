@@ -1,4 +1,4 @@
-/* What can be done with a VM, for its page and for the tree: the same actions, and the dialogs that some of them ask. */
+/* What can be done with a guest, for its page and for the tree: the same actions, and the dialogs that some of them ask. */
 
 import { Suspense, useState, type ReactElement } from "react";
 
@@ -9,7 +9,8 @@ import type { Resource } from "../api/model";
 import { mayCreateGuest, useRights } from "../api/rights";
 import { useTasks } from "../app/tasksContext";
 import { go } from "../app/useRoute";
-import { CONFIRMATIONS, isOn, powerActions, type Command } from "../logic/guest";
+import { MigrateContainerDialog } from "../container/MigrateDialog";
+import { CONFIRMATIONS, isOn, kindOf, nounOf, powerActions, type Command } from "../logic/guest";
 import { parseRoute, resourceId } from "../logic/route";
 import { Boundary } from "../shared/Boundary";
 import { DeleteDialog } from "../shared/DeleteDialog";
@@ -34,9 +35,10 @@ export function useGuestActions(guest: Resource | undefined): Found {
   const { resources, members } = useLive();
   const submit = useSubmit();
   const [asked, setAsked] = useState<Command | "remove" | "migrate" | "clone" | "template" | "ha">();
-  if (guest?.type !== "qemu" || guest.vmid === undefined || !guest.node) return { actions: [], failure: undefined, dialog: null };
+  if (guest?.vmid === undefined || !guest.node) return { actions: [], failure: undefined, dialog: null };
   const one = { node: guest.node, vmid: String(guest.vmid) };
-  const label = `VM ${guest.vmid}${guest.name ? ` (${guest.name})` : ""}`;
+  const kind = kindOf(guest);
+  const label = `${nounOf(kind)} ${guest.vmid}${guest.name ? ` (${guest.name})` : ""}`;
   const may = (privilege: string): boolean => rights.on(`/vms/${guest.vmid}`, privilege);
   const send = async (command: Command): Promise<void> => {
     if (command === "hibernate") {
@@ -45,7 +47,8 @@ export function useGuestActions(guest: Resource | undefined): Found {
     }
     // A shutdown that the guest does not react to would hold up its end. HA refuses the parameter.
     const more = command === "stop" && (guest.hastate ?? "ignored") === "ignored" ? { "overrule-shutdown": true } : {};
-    tasks.notify(await change("POST", `/nodes/{node}/qemu/{vmid}/status/${command}`, { ...one, ...more }));
+    const path = command === "reset" ? "/nodes/{node}/qemu/{vmid}/status/reset" : (`/nodes/{node}/${kind}/{vmid}/status/${command}` as const);
+    tasks.notify(await change("POST", path, { ...one, ...more }));
   };
   const actions: RowAction[] = [];
   if (may("VM.PowerMgmt")) {
@@ -68,18 +71,20 @@ export function useGuestActions(guest: Resource | undefined): Found {
   if (may("VM.Allocate")) actions.push({ title: "Remove", onClick: () => setAsked("remove"), isDisabled: guest.status !== "stopped" });
   const close = (): void => setAsked(undefined);
   let dialog: ReactElement | null = null;
-  if (asked === "migrate") {
+  if (asked === "migrate" && kind === "lxc") {
+    dialog = <MigrateContainerDialog {...one} label={label} onClose={close} />;
+  } else if (asked === "migrate") {
     dialog = <MigrateDialog {...one} label={label} onClose={close} />;
   } else if (asked === "ha") {
     dialog = (
       <Boundary place={guest.id} what="The HA dialog">
         <Suspense>
-          <ManageGuestDialog sid={`vm:${guest.vmid}`} onClose={close} />
+          <ManageGuestDialog sid={`${kind === "lxc" ? "ct" : "vm"}:${guest.vmid}`} onClose={close} />
         </Suspense>
       </Boundary>
     );
   } else if (asked === "clone") {
-    dialog = <CloneDialog {...one} label={label} isTemplate={guest.template === 1} onClose={close} />;
+    dialog = <CloneDialog {...one} kind={kind} label={label} isTemplate={guest.template === 1} onClose={close} />;
   } else if (asked === "template") {
     dialog = (
       <DeleteDialog
@@ -87,7 +92,10 @@ export function useGuestActions(guest: Resource | undefined): Found {
         submitLabel="Make template"
         what={label}
         detail="It never runs again: it is there for clones, which share its disks. This cannot be undone."
-        onDelete={async () => tasks.notify(await change("POST", "/nodes/{node}/qemu/{vmid}/template", one))}
+        onDelete={async () => {
+          const upid = await change("POST", `/nodes/{node}/${kind}/{vmid}/template`, one);
+          if (typeof upid === "string") tasks.notify(upid); // the call for containers does not name its task
+        }}
         onClose={close}
       />
     );
@@ -97,7 +105,7 @@ export function useGuestActions(guest: Resource | undefined): Found {
         what={label}
         detail={`Its disks are removed as well${guest.hastate ? ", and so is its place in HA, rules and jobs" : ""}. This cannot be undone.`}
         onDelete={async () => {
-          tasks.notify(await change("DELETE", "/nodes/{node}/qemu/{vmid}", { ...one, purge: guest.hastate ? true : undefined }));
+          tasks.notify(await change("DELETE", `/nodes/{node}/${kind}/{vmid}`, { ...one, purge: guest.hastate ? true : undefined }));
           if (resourceId(parseRoute(location.hash)) === guest.id) go({ place: "datacenter", tab: "summary" });
         }}
         onClose={close}

@@ -49,7 +49,6 @@ export function listGuests(guests: readonly Resource[], limit = 20): string {
 
 function skipReason(action: BulkAction, guest: Resource, may: May, target: string | undefined): string | undefined {
   if (!may(`/vms/${guest.vmid}`, BULK_ACTIONS[action].privilege)) return "no permission";
-  if (guest.type !== "qemu") return "containers are not supported";
   if (!guest.node || (guest.status ?? "unknown") === "unknown") return "state unknown";
   if (action === "migrate") return guest.node === target ? `already on ${target}` : undefined;
   if (guest.template) return "template";

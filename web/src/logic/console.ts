@@ -1,5 +1,7 @@
 /* What a console is told: who is there, what is typed, how large the window is (guests 9.3). */
 
+import type { Kind } from "./guest";
+
 /** The server answers the first line with these bytes; what follows is the terminal's. */
 export const ACCEPTED = "OK";
 /** A sign of life, and how often the server wants one. */
@@ -29,10 +31,10 @@ export function resized(columns: number, rows: number): Uint8Array {
   return encoder.encode(`1:${columns}:${rows}:`);
 }
 
-/** The address of a console's WebSocket; `origin` is the page's, `vmid` a VM's. */
-export function socketAddress(origin: string, node: string, port: number, ticket: string, vmid?: string): string {
+/** The address of a console's WebSocket; `origin` is the page's, `vmid` a guest's. */
+export function socketAddress(origin: string, node: string, port: number, ticket: string, vmid?: string, kind: Kind = "qemu"): string {
   const query = new URLSearchParams({ port: String(port), vncticket: ticket });
-  const path = `${encodeURIComponent(node)}${vmid === undefined ? "" : `/qemu/${vmid}`}`;
+  const path = `${encodeURIComponent(node)}${vmid === undefined ? "" : `/${kind}/${vmid}`}`;
   return `${origin.replace(/^http/, "ws")}/api2/json/nodes/${path}/vncwebsocket?${query}`;
 }
 

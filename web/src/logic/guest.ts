@@ -2,6 +2,18 @@
 
 import type { Resource } from "../api/model";
 
+/** A guest's type, as in the API's paths. */
+export type Kind = "qemu" | "lxc";
+
+export function kindOf(guest: Pick<Resource, "type">): Kind {
+  return guest.type === "lxc" ? "lxc" : "qemu";
+}
+
+/** For the middle of a sentence. */
+export function nounOf(kind: Kind): string {
+  return kind === "lxc" ? "container" : "VM";
+}
+
 export type Command = "start" | "shutdown" | "reboot" | "stop" | "suspend" | "hibernate" | "resume" | "reset";
 
 export interface PowerAction {
@@ -20,6 +32,8 @@ const WHILE_RUNNING: readonly PowerAction[] = [
   { command: "reset", title: "Reset", isHard: true },
 ];
 
+const CONTAINER_COMMANDS: readonly Command[] = ["shutdown", "reboot", "stop"];
+
 const DATA_LOSS = "The guest is not asked: it may lose what it has not written to its disks.";
 
 /** The commands that end the guest's programs, and so need a confirmation. */
@@ -36,8 +50,9 @@ export function isOn(status: string | undefined): boolean {
 }
 
 /** What a guest in its present state can be told. */
-export function powerActions(guest: Pick<Resource, "status" | "template" | "lock">): readonly PowerAction[] {
+export function powerActions(guest: Pick<Resource, "status" | "template" | "lock"> & Partial<Pick<Resource, "type">>): readonly PowerAction[] {
   if (guest.template === 1) return [];
+  if (guest.type === "lxc" && isOn(guest.status)) return WHILE_RUNNING.filter(({ command }) => CONTAINER_COMMANDS.includes(command));
   if (guest.lock === "suspended") return [{ command: "resume", title: "Resume" }];
   if (guest.status === "running") return WHILE_RUNNING;
   if (isOn(guest.status)) return [{ command: "resume", title: "Resume" }, ...WHILE_RUNNING.filter((action) => action.isHard)];
@@ -49,9 +64,9 @@ export function formatOn(type: string | undefined): string {
   return ["dir", "nfs", "cifs", "cephfs", "glusterfs"].includes(type ?? "") ? "qcow2" : "";
 }
 
-/** Why a node cannot take a VM, in words. */
+/** Why a node cannot take a guest, in words. */
 export function lackOf(reasons: unknown): string {
-  if (typeof reasons !== "object" || reasons === null) return "It cannot take the VM.";
+  if (typeof reasons !== "object" || reasons === null) return "It cannot take the guest.";
   const texts = Object.entries(reasons).map(([what, names]) => {
     if (what === "offline") return "offline";
     if (what === "blocking-ha-resources") {

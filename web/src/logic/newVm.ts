@@ -158,27 +158,31 @@ function newVolume(vm: NewVm, gibibytes: number): string {
 }
 
 function validateCloud(vm: NewVm): Faults {
-  const faults: Faults = {};
-  if (vm.image === "") faults.image = "Choose the image to copy.";
+  return { image: vm.image === "" ? "Choose the image to copy." : undefined, ...validateLogin(vm) };
+}
+
+/** The SSH keys and the static address of a new guest. */
+export function validateLogin(guest: { keys: string; address: string; gateway: string }): { keys?: string; address?: string; gateway?: string } {
+  const faults: ReturnType<typeof validateLogin> = {};
   // Checked here so that a private key never leaves the browser
-  if (/PRIVATE KEY|PuTTY-User-Key-File/.test(vm.keys)) faults.keys = "This is a private key. Paste the public one, from the file that ends in .pub.";
-  if (vm.address === "") return faults;
-  const [, address = "", bits = ""] = /^([^/]+)\/(\d{1,3})$/.exec(vm.address) ?? [];
+  if (/PRIVATE KEY|PuTTY-User-Key-File/.test(guest.keys)) faults.keys = "This is a private key. Paste the public one, from the file that ends in .pub.";
+  if (guest.address === "") return faults;
+  const [, address = "", bits = ""] = /^([^/]+)\/(\d{1,3})$/.exec(guest.address) ?? [];
   const [isAddress, maxBits] = address.includes(":") ? [isIPv6, 128] : [isIPv4, 32];
   if (!isAddress(address) || Number(bits) > maxBits) faults.address = "An address with its prefix length, such as 10.0.0.5/24.";
-  else if (vm.gateway !== "" && !isAddress(vm.gateway)) faults.gateway = `An ${maxBits === 32 ? "IPv4" : "IPv6"} address.`;
+  else if (guest.gateway !== "" && !isAddress(guest.gateway)) faults.gateway = `An ${maxBits === 32 ? "IPv4" : "IPv6"} address.`;
   return faults;
 }
 
-function keyLines(text: string): string[] {
+export function keyLines(text: string): string[] {
   return text.split(/[\r\n]+/).map((line) => line.trim()).filter(Boolean);
 }
 
-function requiredInteger(least: number, most: number): Check {
+export function requiredInteger(least: number, most: number): Check {
   return (text) => integer(least, most)(text === "" ? "missing" : text);
 }
 
-function trimmed(vm: NewVm): NewVm {
-  const entries = Object.entries(vm).map(([key, value]: [string, unknown]) => [key, typeof value === "string" && key !== "password" ? value.trim() : value]);
-  return Object.fromEntries(entries) as NewVm;
+export function trimmed<T extends object>(form: T): T {
+  const entries = Object.entries(form).map(([key, value]: [string, unknown]) => [key, typeof value === "string" && key !== "password" ? value.trim() : value]);
+  return Object.fromEntries(entries) as T;
 }

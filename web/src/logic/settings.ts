@@ -8,7 +8,7 @@ export type Values = Readonly<Record<string, string>>;
 export type Choices = readonly (readonly [value: string, label: string])[];
 
 export type Control =
-  | { kind: "text" | "number" | "password" | "lines" | "switch" | "storage" | "bridge" | "iso" | "cpu" | "machine" | "pci" | "usb" }
+  | { kind: "text" | "number" | "password" | "lines" | "switch" | "storage" | "rootdir" | "bridge" | "iso" | "cpu" | "machine" | "pci" | "usb" }
   | { kind: "choice" | "many" | "order"; choices: Choices };
 
 export interface Binding {
@@ -24,6 +24,7 @@ export interface Field extends Binding {
   control: Control;
   hint?: string;
   placeholder?: string;
+  suggestions?: readonly { value: string; label?: string }[];
   isAdvanced?: boolean;
   isRequired?: boolean;
   /** The value for a new device, if it is not the option's default. */

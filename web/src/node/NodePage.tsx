@@ -17,6 +17,7 @@ import Summary from "./NodeSummary";
 import { Power } from "./Power";
 
 const Network = lazy(() => import("./Network"));
+const Firewall = lazy(() => import("../firewall/Firewall"));
 const Disks = lazy(() => import("../storage/Disks"));
 const Ceph = lazy(() => import("../ceph/Ceph"));
 const Replication = lazy(() => import("../replication/Replication"));
@@ -33,6 +34,7 @@ export default function NodePage({ node, tab, live }: { node: string; tab: strin
   const tabs: [key: string, label: string, show: () => ReactElement][] = [
     ["summary", "Summary", () => <Summary node={node} />],
     ["network", "Network", () => <Network node={node} />],
+    ["firewall", "Firewall", () => <Firewall key={node} place={{ level: "node", node }} />],
     ["disks", "Disks", () => <Disks node={node} />],
     ["ceph", "Ceph", () => <Ceph node={node} />],
     ["replication", "Replication", () => <Replication key={node} live={live} node={node} />],

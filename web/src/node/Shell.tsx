@@ -1,5 +1,5 @@
-/* A shell on a node, or a VM's serial console, in a terminal that is loaded with this tab. It ends when the tab is
-   left. */
+/* A shell on a node, a container's console or a VM's serial console, in a terminal that is loaded with this tab. It
+   ends when the tab is left. */
 
 import "@xterm/xterm/css/xterm.css";
 
@@ -10,6 +10,7 @@ import { useEffect, useRef, useState, type ReactElement } from "react";
 
 import { asFailure, type ApiFailure } from "../api/failure";
 import { ConsoleFrame } from "../console/ConsoleFrame";
+import { nounOf, type Kind } from "../logic/guest";
 import { Failure } from "../shared/Failure";
 import { ConsoleConnection } from "./consoleConnection";
 
@@ -21,9 +22,9 @@ const FONT = 'ui-monospace, "DejaVu Sans Mono", monospace';
 /** Rows clip their content, and with a height of 1 the underscore lies below them. */
 const LINE_HEIGHT = 1.2;
 
-export default function Shell({ node, vmid }: { node: string; vmid?: string }): ReactElement {
+export default function Shell({ node, vmid, kind = "qemu" }: { node: string; vmid?: string; kind?: Kind }): ReactElement {
   const what = vmid === undefined ? "shell" : "console";
-  const place = vmid === undefined ? `on ${node}` : `of VM ${vmid}`;
+  const place = vmid === undefined ? `on ${node}` : `of ${nounOf(kind)} ${vmid}`;
   const box = useRef<HTMLDivElement>(null);
   const button = useRef<HTMLButtonElement>(null);
   const session = useRef<{ terminal: Terminal; connection: ConsoleConnection }>(undefined);
@@ -67,7 +68,7 @@ export default function Shell({ node, vmid }: { node: string; vmid?: string }): 
     observer.observe(parent);
     let left = false;
     setState({ kind: "opening" });
-    connection.open(node, vmid).catch((error: unknown) => {
+    connection.open(node, vmid, kind).catch((error: unknown) => {
       if (!left) setState({ kind: "refused", failure: asFailure(error) });
     });
     return () => {
@@ -77,7 +78,7 @@ export default function Shell({ node, vmid }: { node: string; vmid?: string }): 
       connection.close();
       terminal.dispose();
     };
-  }, [node, vmid, round]);
+  }, [node, vmid, kind, round]);
   const over = state.kind === "ended" || state.kind === "refused";
   const releaseSerialPort = (): void => {
     // A serial port takes one client, and the window needs it. A shell keeps running.
@@ -89,6 +90,7 @@ export default function Shell({ node, vmid }: { node: string; vmid?: string }): 
     <ConsoleFrame
       node={node}
       vmid={vmid}
+      kind={kind}
       buttons={
         <Button ref={button} variant="secondary" isDisabled={state.kind === "opening"} onClick={() => setRound((count) => count + 1)}>
           {over || vmid !== undefined ? "Connect again" : "New shell"}
@@ -111,7 +113,7 @@ export default function Shell({ node, vmid }: { node: string; vmid?: string }): 
           {state.reason}
         </Alert>
       )}
-      <div ref={box} className="q-terminal" role="group" aria-label={vmid === undefined ? `Shell on ${node}` : `Console of VM ${vmid}`} />
+      <div ref={box} className="q-terminal" role="group" aria-label={vmid === undefined ? `Shell on ${node}` : `Console ${place}`} />
     </ConsoleFrame>
   );
 }

@@ -2,6 +2,7 @@
 
 import { change } from "../api/client";
 import { ALIVE, ALIVE_MS, Greeting, loginLine, resized, socketAddress, typed, typedBytes } from "../logic/console";
+import type { Kind } from "../logic/guest";
 
 export interface Listener {
   onReady: () => void;
@@ -20,12 +21,12 @@ export class ConsoleConnection {
   constructor(private readonly listener: Listener) {}
 
   /** Throws ApiFailure when the console is refused; later failures are told to the listener. */
-  async open(node: string, vmid?: string): Promise<void> {
+  async open(node: string, vmid?: string, kind: Kind = "qemu"): Promise<void> {
     const { user, ticket, port } = await (vmid === undefined
       ? change("POST", "/nodes/{node}/termproxy", { node })
-      : change("POST", "/nodes/{node}/qemu/{vmid}/termproxy", { node, vmid }));
+      : change("POST", `/nodes/{node}/${kind}/{vmid}/termproxy`, { node, vmid }));
     if (this.over) return;
-    const socket = new WebSocket(socketAddress(location.origin, node, port, ticket, vmid), "binary");
+    const socket = new WebSocket(socketAddress(location.origin, node, port, ticket, vmid, kind), "binary");
     this.socket = socket;
     socket.binaryType = "arraybuffer";
     socket.onopen = () => socket.send(loginLine(user, ticket));

@@ -1,6 +1,6 @@
 /* The volumes of one content type on a storage. */
 
-import { TextInput } from "@patternfly/react-core";
+import { Button, TextInput } from "@patternfly/react-core";
 import { useEffect, useState, type ReactElement, type ReactNode } from "react";
 
 import { change } from "../api/client";
@@ -9,6 +9,8 @@ import type { Live } from "../api/live";
 import type { ResultOf } from "../api/operations";
 import { useRights } from "../api/rights";
 import { useTasks } from "../app/tasksContext";
+import { PruneDialog } from "../backup/PruneDialog";
+import { useArchiveActions } from "../backup/useArchiveActions";
 import { bytes, time } from "../logic/format";
 import { formatRoute } from "../logic/route";
 import { CONTENT_LABELS } from "../logic/storage";
@@ -19,8 +21,11 @@ import { Failure } from "../shared/Failure";
 import type { RowAction } from "../shared/RowMenu";
 import { ImportDialog } from "./ImportDialog";
 import type { StorageStatus } from "./StorageSummary";
+import { IndexDialog, OciDialog } from "./TemplateDialogs";
 
 type Volume = ResultOf<"GET", "/nodes/{node}/storage/{storage}/content">[number];
+
+const TOOLS = { Prune: PruneDialog, "Download from index": IndexDialog, "Pull OCI image": OciDialog };
 
 /** How long the dialog waits for a removal, so that it can show a failure itself. */
 const REMOVE_SECONDS = 5;
@@ -43,7 +48,9 @@ export function Content({ node, status, content, revision, live }: Props): React
   const tasks = useTasks();
   const [filter, setFilter] = useState("");
   const [dialog, setDialog] = useState<{ kind: "remove" | "import"; volume: Volume }>();
+  const [tool, setTool] = useState<keyof typeof TOOLS>();
   const { reload } = volumes;
+  const archives = useArchiveActions(node, reload);
   useEffect(() => {
     if (revision !== "") reload();
   }, [revision, reload]);
@@ -52,14 +59,19 @@ export function Content({ node, status, content, revision, live }: Props): React
   const label = CONTENT_LABELS[content] ?? content;
   const guests = new Map(live.resources.flatMap((resource) => (resource.vmid === undefined ? [] : [[resource.vmid, resource] as const])));
   const guestOf = ({ vmid }: Volume): Live["resources"][number] | undefined => (vmid === undefined ? undefined : guests.get(vmid));
-  const mayRemove = (volume: Volume): boolean => {
-    if (content === "backup") return !volume.protected && rights.on(path, "Datastore.AllocateSpace") && rights.on(`/vms/${volume.vmid}`, "VM.Backup");
-    return status.type !== "iscsi" && rights.on(path, "Datastore.Allocate"); // LUNs belong to the target
-  };
+  const mayRemove = status.type !== "iscsi" && rights.on(path, "Datastore.Allocate"); // LUNs belong to the target
+  const mayAddTemplate = content === "vztmpl" && rights.on(path, "Datastore.AllocateTemplate");
+  const offered: [keyof typeof TOOLS, boolean][] = [
+    ["Prune", content === "backup" && mayRemove],
+    ["Download from index", mayAddTemplate],
+    ["Pull OCI image", mayAddTemplate && rights.on(`/nodes/${node}`, "Sys.AccessNetwork")],
+  ];
+  const tools = offered.filter(([, isOffered]) => isOffered).map(([name]) => name);
+  const Tool = tool && TOOLS[tool];
   const mayCreate = rights.within("/vms", "VM.Allocate") || rights.within("/pool", "VM.Allocate");
   const actions = (volume: Volume): RowAction[] => [
     ...(content === "import" && mayCreate && /\.ov[af]$/.test(volume.volid) ? [{ title: "Create VM", onClick: () => setDialog({ kind: "import", volume }) }] : []),
-    ...(mayRemove(volume) ? [{ title: "Remove", onClick: () => setDialog({ kind: "remove", volume }) }] : []),
+    ...(mayRemove ? [{ title: "Remove", onClick: () => setDialog({ kind: "remove", volume }) }] : []),
   ];
   const showGuest = (volume: Volume): ReactNode => {
     const guest = guestOf(volume);
@@ -79,11 +91,23 @@ export function Content({ node, status, content, revision, live }: Props): React
   const wanted = filter.trim().toLowerCase();
   const close = (): void => {
     setDialog(undefined);
+    setTool(undefined);
     reload();
   };
   return (
     <>
       <Failure failure={volumes.failure} title={`The content of ${storage} could not be read`} />
+      {tools.length > 0 && (
+        <div className="q-buttons">
+          {tools.map((name) => (
+            <Button key={name} variant="secondary" onClick={() => setTool(name)}>
+              {name}
+            </Button>
+          ))}
+        </div>
+      )}
+      {Tool && <Tool node={node} storage={storage} onClose={close} />}
+      {archives.dialog}
       {((volumes.data?.length ?? 0) >= FILTER_FROM || filter !== "") && (
         <TextInput type="search" className="q-storage-filter" aria-label="Filter by name or guest" placeholder="Filter by name or guest" value={filter} onChange={(_, text) => setFilter(text)} />
       )}
@@ -95,7 +119,7 @@ export function Content({ node, status, content, revision, live }: Props): React
         rowName={nameOf}
         empty={wanted ? "Nothing matches the filter." : rights.on(path, "Datastore.Allocate") ? "There are none on this storage." : "There are none that you may see."}
         columns={columns.filter((column) => column !== false)}
-        actions={actions}
+        actions={content === "backup" ? archives.actions : actions}
       />
       {dialog?.kind === "remove" && (
         <DeleteDialog

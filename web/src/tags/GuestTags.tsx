@@ -10,6 +10,7 @@ import { usePolled } from "../api/hooks";
 import { refresh } from "../api/live";
 import type { Resource } from "../api/model";
 import { useRights } from "../api/rights";
+import { kindOf, nounOf } from "../logic/guest";
 import { explainRefusal, mayRemoveTag, mergeTags, newTagFault, splitTags, tagStyle } from "../logic/tags";
 import { Failure } from "../shared/Failure";
 import { ManyField, TextField } from "../shared/fields";
@@ -25,7 +26,7 @@ export function GuestTags({ guest }: { guest: Resource }): ReactElement {
   return (
     <>
       {guest.tags && <Tags tags={guest.tags} />}
-      {guest.type === "qemu" && rights.on(`/vms/${guest.vmid}`, "VM.Config.Options") && (
+      {rights.on(`/vms/${guest.vmid}`, "VM.Config.Options") && (
         <Button variant="plain" size="sm" icon={<TagIcon />} aria-label="Edit tags" title="Edit tags" onClick={() => setEditing(true)} />
       )}
       {isEditing && <TagsDialog guest={guest} onClose={() => setEditing(false)} />}
@@ -34,6 +35,7 @@ export function GuestTags({ guest }: { guest: Resource }): ReactElement {
 }
 
 function TagsDialog({ guest, onClose }: { guest: Resource; onClose: () => void }): ReactElement {
+  const kind = kindOf(guest);
   const isAdmin = useRights().on("/", "Sys.Modify");
   const { data: options, failure } = usePolled("/cluster/options", {});
   const [before] = useState(() => splitTags(guest.tags));
@@ -48,10 +50,10 @@ function TagsDialog({ guest, onClose }: { guest: Resource; onClose: () => void }
 
   const save = async (): Promise<"stay" | undefined> => {
     const vm = { node: guest.node ?? "", vmid: String(guest.vmid) };
-    const config = await get("/nodes/{node}/qemu/{vmid}/config", vm);
+    const config = await get(`/nodes/{node}/${kind}/{vmid}/config`, vm);
     const tags = mergeTags(splitTags(config.tags as string | undefined), before, [...fixed, ...checked, ...added]).join(";");
     try {
-      await change("PUT", "/nodes/{node}/qemu/{vmid}/config", { ...vm, digest: config.digest, ...(tags === "" ? { delete: "tags" } : { tags }) });
+      await change("PUT", `/nodes/{node}/${kind}/{vmid}/config`, { ...vm, digest: config.digest, ...(tags === "" ? { delete: "tags" } : { tags }) });
     } catch (error) {
       const explained = error instanceof ApiFailure ? explainRefusal(error.message) : undefined;
       if (explained === undefined) throw error;
@@ -62,7 +64,7 @@ function TagsDialog({ guest, onClose }: { guest: Resource; onClose: () => void }
     return undefined;
   };
   return (
-    <FormDialog title={`Tags of VM ${guest.vmid}`} submitLabel="Save" canSubmit={options !== undefined && !fault} onSubmit={save} onClose={onClose} fields={["tags"]}>
+    <FormDialog title={`Tags of ${nounOf(kind)} ${guest.vmid}`} submitLabel="Save" canSubmit={options !== undefined && !fault} onSubmit={save} onClose={onClose} fields={["tags"]}>
       {(errors) => (
         <>
           <Failure failure={failure} title="The datacenter's tag rules could not be read" />

@@ -1,11 +1,12 @@
-/* Dialogs that change a VM's config. Each reads the config when it opens and sends its digest, so it cannot overwrite
-   what somebody else has changed meanwhile. After a refusal it shows the new config, with the user's input. */
+/* Dialogs that change a guest's config. Each reads the config when it opens and sends its digest, so it cannot
+   overwrite what somebody else has changed meanwhile. After a refusal it shows the new config, with the user's input. */
 
 import { Spinner } from "@patternfly/react-core";
 import { useState, type ComponentProps, type ReactElement, type ReactNode } from "react";
 
 import { ApiFailure } from "../../api/failure";
 import { renewing, usePolled } from "../../api/hooks";
+import { isSameEntry } from "../../logic/container/entries";
 import { formChanges, formFaults, initialValues, toConfig, type Config, type Form, type Values } from "../../logic/settings";
 import { permittedForm } from "../../logic/vm/access";
 import { isSameDevice } from "../../logic/vm/devices";
@@ -26,10 +27,10 @@ type Props = Omit<ComponentProps<typeof FormDialog>, "onSubmit" | "children"> & 
 };
 
 export function ConfigDialog({ vm, requires = [], onSubmit, children, canSubmit = true, ...dialog }: Props): ReactElement {
-  const read = usePolled("/nodes/{node}/qemu/{vmid}/config", vm.id);
+  const read = usePolled(`/nodes/{node}/${vm.kind}/{vmid}/config`, vm.id);
   const config = read.data && toConfig(read.data);
   const [seen] = useState(vm.taken);
-  const missing = config && requires.find((key) => !isSameDevice(key, seen, config));
+  const missing = config && requires.find((key) => !(vm.kind === "lxc" ? isSameEntry : isSameDevice)(key, seen, config));
   const submit = async (): Promise<"stay" | undefined> => {
     try {
       return config ? await renewing(read, () => onSubmit(config)) : "stay";

@@ -1,8 +1,10 @@
-/* Some of a VM's settings as a table, with Edit and Revert for those that the user may change. */
+/* Some of a guest's settings as a table, with Edit and Revert for those that the user may change. */
 
 import { Alert, Spinner } from "@patternfly/react-core";
 import { useState, type ReactElement } from "react";
 
+import { entryKeys } from "../../logic/container/entries";
+import { nounOf } from "../../logic/guest";
 import { describePending, type PendingConfig, type Setting } from "../../logic/settings";
 import { mayChange, permittedForm } from "../../logic/vm/access";
 import { deviceKeys } from "../../logic/vm/devices";
@@ -23,6 +25,7 @@ interface Props {
 
 export function VmSettings({ vm, label, settings, actions }: Props): ReactElement {
   const [editing, setEditing] = useState<Setting>();
+  const noun = nounOf(vm.kind);
   const revert = useSubmit();
   const rowOf = (setting: Setting, config: PendingConfig): SettingRow => {
     const pending = setting.keys.filter((key) => config.pending.has(key));
@@ -42,12 +45,16 @@ export function VmSettings({ vm, label, settings, actions }: Props): ReactElemen
   return (
     <>
       <Failure failure={vm.readFailure} title="The configuration could not be read" />
-      <Failure failure={vm.hotplugFailure} title="The running VM did not take the change" />
+      <Failure failure={vm.hotplugFailure} title={`The running ${noun} did not take the change`} />
       <Failure failure={revert.failure} title="The change could not be reverted" />
-      {vm.isLocked && <Alert variant="info" isInline isPlain component="p" title={`The VM is locked (${vm.taken["lock"] ?? ""}), so its configuration cannot be changed now.`} />}
+      {vm.isLocked && <Alert variant="info" isInline isPlain component="p" title={`The ${noun} is locked (${vm.taken["lock"] ?? ""}), so its configuration cannot be changed now.`} />}
       {rows ? <SettingsTable label={label} rows={rows} /> : !vm.readFailure && <Spinner className="q-waiting" size="lg" aria-label={`Loading ${label}`} />}
-      {rows?.some((row) => row.pending !== undefined) && <p className="q-subtle">Pending changes apply at the VM's next start, or with Reboot. A restart from inside the guest does not apply them.</p>}
-      {editing?.form && <SettingDialog vm={vm} form={editing.form} requires={deviceKeys(Object.fromEntries(editing.keys.map((key) => [key, ""])))} onClose={() => setEditing(undefined)} />}
+      {rows?.some((row) => row.pending !== undefined) && (
+        <p className="q-subtle">
+          Pending changes apply at the {noun}'s next start, or with Reboot.{vm.kind === "qemu" && " A restart from inside the guest does not apply them."}
+        </p>
+      )}
+      {editing?.form && <SettingDialog vm={vm} form={editing.form} requires={(vm.kind === "lxc" ? entryKeys : deviceKeys)(Object.fromEntries(editing.keys.map((key) => [key, ""])))} onClose={() => setEditing(undefined)} />}
     </>
   );
 }

@@ -1,4 +1,4 @@
-/* A VM's config with its pending changes, for the tabs that show and edit it. */
+/* A guest's config with its pending changes, for the tabs that show and edit it. */
 
 import { useState } from "react";
 
@@ -10,14 +10,15 @@ import type { Resource } from "../../api/model";
 import { useRights } from "../../api/rights";
 import { current } from "../../api/session";
 import { useTasks } from "../../app/tasksContext";
+import { kindOf, type Kind } from "../../logic/guest";
 import { pendingConfig, type Config, type PendingConfig } from "../../logic/settings";
 import type { Access } from "../../logic/vm/access";
 
-const CONFIG = "/nodes/{node}/qemu/{vmid}/config";
 /** The start of the server's message for a change that it saved but could not apply to the running VM. */
 const HOTPLUG_FAILED = "Hot-plug failed";
 
 export interface Vm {
+  kind: Kind;
   id: { node: string; vmid: string };
   access: Access;
   /** Undefined until it and the user's privileges are known. */
@@ -35,30 +36,32 @@ export interface Vm {
 }
 
 export function useVmConfig(guest: Resource): Vm {
+  const kind = kindOf(guest);
   const id = { node: guest.node ?? "", vmid: String(guest.vmid) };
   const tasks = useTasks();
   const rights = useRights();
-  const { data, failure, reload } = usePolled("/nodes/{node}/qemu/{vmid}/pending", id, 5, ["resources", "tasks"], 10);
+  const { data, failure, reload } = usePolled(`/nodes/{node}/${kind}/{vmid}/pending`, id, 5, ["resources", "tasks"], 10);
   const [hotplugFailure, setHotplugFailure] = useState<ApiFailure>();
   const config = data && rights.isKnown ? pendingConfig(data) : undefined;
   const follow = (upid: string): void => tasks.notify(upid, { onSuccess: reload });
   const update: Vm["update"] = async (parameters, inTask = false) => {
     setHotplugFailure(undefined);
     try {
-      if (inTask) follow(await change("POST", CONFIG, { ...parameters, ...id }));
-      else await change("PUT", CONFIG, { ...parameters, ...id });
+      if (inTask && kind === "qemu") follow(await change("POST", "/nodes/{node}/qemu/{vmid}/config", { ...parameters, ...id }));
+      else await change("PUT", `/nodes/{node}/${kind}/{vmid}/config`, { ...parameters, ...id });
     } catch (error) {
       // The change is saved, so its dialog must close: sending it again would add a second device
       if (!asFailure(error).message.startsWith(HOTPLUG_FAILED)) throw error;
       setHotplugFailure(asFailure(error));
     } finally {
       reload();
-      if ("name" in parameters) refresh("resources");
+      if ("name" in parameters || "hostname" in parameters) refresh("resources");
     }
   };
   return {
+    kind,
     id,
-    access: { vmid: id.vmid, isRoot: current()?.username === "root@pam", on: rights.on },
+    access: { kind, vmid: id.vmid, isRoot: current()?.username === "root@pam", on: rights.on },
     config,
     taken: { ...config?.current, ...config?.next },
     isLocked: config?.current["lock"] !== undefined,

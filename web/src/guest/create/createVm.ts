@@ -1,4 +1,4 @@
-/* Sends the form for a new VM, and selects the VM once it exists. */
+/* Sends the form for a new guest, and selects the guest once it exists. */
 
 import { change, get } from "../../api/client";
 import { ApiFailure } from "../../api/failure";
@@ -6,6 +6,7 @@ import { getLive, refresh } from "../../api/live";
 import type { ParametersOf } from "../../api/operations";
 import type { useTasks } from "../../app/tasksContext";
 import { go } from "../../app/useRoute";
+import type { Kind } from "../../logic/guest";
 import { resultOf } from "../../logic/upid";
 
 /** How long the dialog stays open. Most failures come at once, and the form is then still there to correct;
@@ -13,13 +14,13 @@ import { resultOf } from "../../logic/upid";
 const WAIT_MS = 10_000;
 const POLL_MS = 300;
 
-/** Throws ApiFailure if the request is refused, or if its task fails early and leaves no VM. */
-export async function createVm(node: string, options: Readonly<Record<string, unknown>>, notify: ReturnType<typeof useTasks>["notify"]): Promise<void> {
+/** Throws ApiFailure if the request is refused, or if its task fails early and leaves no guest. */
+export async function createVm(node: string, options: Readonly<Record<string, unknown>>, notify: ReturnType<typeof useTasks>["notify"], kind: Kind = "qemu"): Promise<void> {
   const vmid = String(options["vmid"]);
-  const upid = await change("POST", "/nodes/{node}/qemu", { node, ...options } as ParametersOf<"POST", "/nodes/{node}/qemu">);
+  const upid = await change("POST", `/nodes/{node}/${kind}`, { node, ...options } as ParametersOf<"POST", `/nodes/{node}/${Kind}`>);
   const status = await exitStatus(node, upid);
   if (status !== undefined && resultOf(status) === "error" && (await isFree(vmid))) throw new ApiFailure(500, status);
-  const id = `qemu/${vmid}`;
+  const id = `${kind}/${vmid}`;
   const origin = location.hash;
   const select = async (): Promise<void> => {
     // Not if the user has opened another page meanwhile

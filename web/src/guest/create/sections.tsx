@@ -126,7 +126,8 @@ export function CloudInitFields({ vm, faults, update }: Props): ReactElement {
 }
 
 /** Where to get an image, for a node that has none. */
-function UploadHint({ node, content, onLeave }: { node: string; content: "iso" | "import"; onLeave: () => void }): ReactElement | null {
+export function UploadHint({ node, content, onLeave }: { node: string; content: "iso" | "import" | "vztmpl"; onLeave: () => void }): ReactElement | null {
+  const [article, noun] = content === "vztmpl" ? ["a", "template"] : ["an", "image"];
   const rights = useRights();
   const storages = usePolled("/nodes/{node}/storage", { node, enabled: true, content }).data;
   if (!storages) return null;
@@ -134,18 +135,18 @@ function UploadHint({ node, content, onLeave }: { node: string; content: "iso" |
   if (storage !== undefined) {
     return (
       <Pointer href={formatRoute({ place: "storage", node, storage, tab: "content" })} onLeave={onLeave}>
-        Upload or download an image to {storage}
+        Upload or download {article} {noun} to {storage}
       </Pointer>
     );
   }
   if (storages.length === 0 && rights.on("/storage", "Datastore.Allocate")) {
     return (
       <Pointer href={formatRoute({ place: "datacenter", tab: "storage" })} onLeave={onLeave}>
-        Allow the content type {content} on a storage, then upload an image
+        Allow the content type {content} on a storage, then upload {article} {noun}
       </Pointer>
     );
   }
-  return <p className="q-create-pointer q-subtle">{node} has no image that you may use. Ask an administrator to upload one.</p>;
+  return <p className="q-create-pointer q-subtle">{node} has no {noun} that you may use. Ask an administrator to upload one.</p>;
 }
 
 function Pointer({ href, onLeave, children }: { href: string; onLeave: () => void; children: ReactNode }): ReactElement {

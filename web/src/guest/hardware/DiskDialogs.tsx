@@ -1,4 +1,4 @@
-/* Dialogs for a disk's volume: grow it, move it to another storage, give it to another VM. */
+/* Dialogs for a disk's volume: grow it or move it to another storage, for containers too; give it to another VM. */
 
 import { useState, type ReactElement } from "react";
 
@@ -6,8 +6,9 @@ import { change, get } from "../../api/client";
 import { useLive } from "../../api/live";
 import type { ParametersOf } from "../../api/operations";
 import { useTasks } from "../../app/tasksContext";
+import { describeEntry } from "../../logic/container/entries";
 import { bytes } from "../../logic/format";
-import { formatOn } from "../../logic/guest";
+import { formatOn, nounOf } from "../../logic/guest";
 import { pendingConfig } from "../../logic/settings";
 import { positive } from "../../logic/validation";
 import { MAX_DISK_GIB } from "../../logic/vm/deviceForms";
@@ -19,7 +20,7 @@ import { ConfigDialog } from "../config/ConfigDialog";
 import type { Vm } from "../config/useVmConfig";
 
 const MOVE = "/nodes/{node}/qemu/{vmid}/move_disk";
-const RESIZE = "/nodes/{node}/qemu/{vmid}/resize";
+const MOVE_VOLUME = "/nodes/{node}/lxc/{vmid}/move_volume";
 type Move = ParametersOf<"POST", typeof MOVE>;
 
 export interface DeviceProps {
@@ -36,12 +37,14 @@ export function ResizeDialog({ vm, device, onClose }: DeviceProps): ReactElement
     <ConfigDialog
       vm={vm}
       title={`Resize ${device}`}
-      description="A disk can only grow. Afterwards, extend the partition and the file system in the guest."
+      description={`A disk can only grow. ${vm.kind === "lxc" ? "Its file system grows with it." : "Afterwards, extend the partition and the file system in the guest."}`}
       submitLabel="Resize"
       canSubmit={fault === undefined}
       requires={[device]}
       onSubmit={async ({ digest }) => {
-        vm.follow(await change("PUT", RESIZE, { ...vm.id, disk: device as ParametersOf<"PUT", typeof RESIZE>["disk"], size: `+${amount.trim()}G`, digest }));
+        // The two operations differ only in the names of the disks
+        const path = `/nodes/{node}/${vm.kind}/{vmid}/resize` as "/nodes/{node}/qemu/{vmid}/resize";
+        vm.follow(await change("PUT", path, { ...vm.id, disk: device as ParametersOf<"PUT", typeof path>["disk"], size: `+${amount.trim()}G`, digest }));
         return undefined;
       }}
       onClose={onClose}
@@ -59,31 +62,34 @@ export function MoveDialog({ vm, device, onClose }: DeviceProps): ReactElement {
   const tasks = useTasks();
   const [target, setTarget] = useState({ storage: "", hasFormats: false });
   const [format, setFormat] = useState<"" | "raw" | "qcow2">("");
+  const isContainer = vm.kind === "lxc";
   const [deletesSource, setDeletesSource] = useState(false);
   return (
     <ConfigDialog
       vm={vm}
-      title={`Move ${device} of VM ${vm.id.vmid}`}
+      title={`Move ${device} of ${nounOf(vm.kind)} ${vm.id.vmid}`}
       submitLabel="Move"
       canSubmit={target.storage !== ""}
       requires={[device]}
       onSubmit={async ({ digest }) => {
-        const parameters = { storage: target.storage, format: (target.hasFormats && format) || undefined, delete: deletesSource, digest };
-        tasks.open(await change("POST", MOVE, { ...vm.id, disk: device as Move["disk"], ...parameters }));
+        const parameters = { ...vm.id, storage: target.storage, delete: deletesSource, digest };
+        if (isContainer) tasks.open(await change("POST", MOVE_VOLUME, { ...parameters, volume: device as ParametersOf<"POST", typeof MOVE_VOLUME>["volume"] }));
+        else tasks.open(await change("POST", MOVE, { ...parameters, disk: device as Move["disk"], format: (target.hasFormats && format) || undefined }));
         return undefined;
       }}
       onClose={onClose}
     >
       {(config) => (
         <>
-          <p className="q-message">{describeDevice(device, config[device] ?? "")}</p>
+          <p className="q-message">{(isContainer ? describeEntry : describeDevice)(device, config[device] ?? "")}</p>
           <Columns>
             <StorageField
               node={vm.id.node}
               label="Target storage"
+              content={isContainer ? "rootdir" : "images"}
               value={target.storage}
               avoid={storageOf(config[device])}
-              onChange={(storage, row) => setTarget({ storage, hasFormats: formatOn(row?.type) !== "" })}
+              onChange={(storage, row) => setTarget({ storage, hasFormats: !isContainer && formatOn(row?.type) !== "" })}
             />
             {target.hasFormats && <ChoiceField label="Format" value={format} onChange={setFormat} choices={[["", "Unchanged"], ["qcow2", "qcow2 (allows snapshots)"], ["raw", "raw"]]} />}
           </Columns>

@@ -1,6 +1,5 @@
 /* A VM's Hardware tab: the board, and a line for each device. */
 
-import { Dropdown, DropdownItem, DropdownList, MenuToggle } from "@patternfly/react-core";
 import { useState, type ReactElement } from "react";
 
 import type { Resource } from "../../api/model";
@@ -12,6 +11,7 @@ import { deviceActions, type DeviceAction } from "../../logic/vm/deviceActions";
 import { ADDABLE, attachForm, type Addable } from "../../logic/vm/deviceForms";
 import { BOARD, deviceSettings } from "../../logic/vm/hardware";
 import type { RowAction } from "../../shared/RowMenu";
+import { AddMenu } from "../config/AddMenu";
 import { SettingDialog } from "../config/ConfigDialog";
 import { useVmConfig } from "../config/useVmConfig";
 import { VmSettings } from "../config/VmSettings";
@@ -42,32 +42,5 @@ export default function Hardware({ guest }: { guest: Resource }): ReactElement {
       {asked?.action === "Attach" && <SettingDialog vm={vm} form={(taken) => attachForm(asked.device, taken)} submitLabel="Attach" requires={[asked.device]} onClose={close} />}
       {asked && Dialog && <Dialog vm={vm} device={asked.device} onClose={close} />}
     </>
-  );
-}
-
-function AddMenu({ devices, onSelect }: { devices: readonly Addable[]; onSelect: (device: Addable) => void }): ReactElement {
-  const [isOpen, setOpen] = useState(false);
-  return (
-    <div className="q-buttons">
-      <Dropdown
-        isOpen={isOpen}
-        onOpenChange={setOpen}
-        onSelect={() => setOpen(false)}
-        shouldFocusToggleOnSelect
-        toggle={(ref) => (
-          <MenuToggle ref={ref} variant="secondary" isExpanded={isOpen} onClick={() => setOpen(!isOpen)}>
-            Add device
-          </MenuToggle>
-        )}
-      >
-        <DropdownList>
-          {devices.map((device) => (
-            <DropdownItem key={device.title} onClick={() => onSelect(device)}>
-              {device.title}
-            </DropdownItem>
-          ))}
-        </DropdownList>
-      </Dropdown>
-    </div>
   );
 }

@@ -1,9 +1,10 @@
-/* A VM's usage over time. */
+/* A guest's usage over time. */
 
 import { useState, type ReactElement } from "react";
 
 import { usePolled } from "../../api/hooks";
 import { bytes, percent } from "../../logic/format";
+import type { Kind } from "../../logic/guest";
 import { TIMEFRAMES, type Timeframe } from "../../logic/series";
 import { Chart } from "../../shared/Chart";
 import { Failure } from "../../shared/Failure";
@@ -11,9 +12,9 @@ import { ChoiceField } from "../../shared/fields";
 
 const rate = (value: number): string => `${bytes(value)}/s`;
 
-export function Graphs({ node, vmid }: { node: string; vmid: string }): ReactElement {
+export function Graphs({ kind, node, vmid }: { kind: Kind; node: string; vmid: string }): ReactElement {
   const [timeframe, setTimeframe] = useState<Timeframe>("hour");
-  const usage = usePolled("/nodes/{node}/qemu/{vmid}/rrddata", { node, vmid, timeframe, cf: "AVERAGE" }, 30);
+  const usage = usePolled(`/nodes/{node}/${kind}/{vmid}/rrddata`, { node, vmid, timeframe, cf: "AVERAGE" }, 30);
   const samples = usage.data ?? [];
   return (
     <>

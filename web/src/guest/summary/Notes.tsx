@@ -1,4 +1,4 @@
-/* A VM's notes as plain text, and the dialog that edits them. */
+/* A guest's notes as plain text, and the dialog that edits them. */
 
 import { Button } from "@patternfly/react-core";
 import { useState, type ReactElement } from "react";
@@ -7,6 +7,7 @@ import { change, get } from "../../api/client";
 import { ApiFailure } from "../../api/failure";
 import { renewing, type Polled } from "../../api/hooks";
 import { useRights } from "../../api/rights";
+import { nounOf, type Kind } from "../../logic/guest";
 import { Failure } from "../../shared/Failure";
 import { AreaField } from "../../shared/fields";
 import { FormDialog } from "../../shared/FormDialog";
@@ -15,12 +16,13 @@ import { Section } from "../../shared/Section";
 type Config = Readonly<Record<string, unknown>>;
 
 interface Props {
+  kind: Kind;
   node: string;
   vmid: string;
   config: Polled<Config>;
 }
 
-export function Notes({ node, vmid, config }: Props): ReactElement {
+export function Notes({ kind, node, vmid, config }: Props): ReactElement {
   const mayEdit = useRights().on(`/vms/${vmid}`, "VM.Config.Options");
   const [isEditing, setEditing] = useState(false);
   const notes = notesOf(config.data);
@@ -39,27 +41,27 @@ export function Notes({ node, vmid, config }: Props): ReactElement {
         </p>
       )}
       {notes === "" && config.data && <p className="q-subtle">There are no notes.</p>}
-      {isEditing && <NotesDialog node={node} vmid={vmid} config={config} onClose={() => setEditing(false)} />}
+      {isEditing && <NotesDialog kind={kind} node={node} vmid={vmid} config={config} onClose={() => setEditing(false)} />}
     </Section>
   );
 }
 
-function NotesDialog({ node, vmid, config, onClose }: Props & { onClose: () => void }): ReactElement {
+function NotesDialog({ kind, node, vmid, config, onClose }: Props & { onClose: () => void }): ReactElement {
   const [base, setBase] = useState(notesOf(config.data));
   const [text, setText] = useState(base);
   const save = async (): Promise<undefined> => {
     // Only a change of the notes is a conflict, not one of another option
-    const stored = await get("/nodes/{node}/qemu/{vmid}/config", { node, vmid });
+    const stored = await get(`/nodes/{node}/${kind}/{vmid}/config`, { node, vmid });
     if (notesOf(stored) !== base) {
       setBase(notesOf(stored));
       throw new ApiFailure(409, `Another user has changed the notes. Save again to replace this version:\n\n${notesOf(stored)}`);
     }
     const notes = text.trim() === "" ? { delete: "description" } : { description: text };
-    await change("PUT", "/nodes/{node}/qemu/{vmid}/config", { node, vmid, digest: stored.digest, ...notes });
+    await change("PUT", `/nodes/{node}/${kind}/{vmid}/config`, { node, vmid, digest: stored.digest, ...notes });
     config.reload();
   };
   return (
-    <FormDialog title={`Notes of VM ${vmid}`} submitLabel="Save" size="medium" onSubmit={() => renewing(config, save)} onClose={onClose} fields={["description"]}>
+    <FormDialog title={`Notes of ${nounOf(kind)} ${vmid}`} submitLabel="Save" size="medium" onSubmit={() => renewing(config, save)} onClose={onClose} fields={["description"]}>
       {(errors) => <AreaField label="Notes" value={text} onChange={setText} rows={12} autoFocus fault={errors["description"]} />}
     </FormDialog>
   );

@@ -1,9 +1,13 @@
-/* Which options of a VM a user may change. It mirrors the server's rules, in order to hide what it would refuse. */
+/* Which options of a guest a user may change. It mirrors the server's rules, in order to hide what it would refuse. */
 
+import { mayChangeContainer } from "../container/access";
+import type { Kind } from "../guest";
 import { subKeys, type Config, type Form } from "../settings";
 import { deviceKind } from "./devices";
 
 export interface Access {
+  /** A VM by default. */
+  kind?: Kind;
   vmid: string;
   isRoot: boolean;
   on: (path: string, privilege: string) => boolean;
@@ -23,6 +27,7 @@ const BY_PRIVILEGE: readonly (readonly [privilege: string, keys: RegExp])[] = [
 /** Whether the user may set, replace or remove the option with this value. */
 export function mayChange(access: Access, key: string, value = ""): boolean {
   if (access.isRoot) return true;
+  if (access.kind === "lxc") return mayChangeContainer(access, key, value);
   const onVm = (privilege: string): boolean => access.on(`/vms/${access.vmid}`, privilege);
   const kind = deviceKind(key, value);
   if (kind === "cdrom") return onVm("VM.Config.CDROM");

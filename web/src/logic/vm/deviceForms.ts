@@ -191,6 +191,7 @@ function nicFields(key: string): Field[] {
     field("VLAN tag", "number", subKey(key, "tag"), { placeholder: "No VLAN", check: integer(1, 4094), when: (values) => values["Bridge"] !== "" }),
     choice("Model", NIC_MODELS, part("model")),
     field("MAC address", "text", part("mac"), { placeholder: "Generated", check: checkMac }),
+    field("Firewall", "switch", subKey(key, "firewall", "0"), { hint: "Apply the VM's firewall rules to this card." }),
     field("Disconnected", "switch", subKey(key, "link_down", "0")),
     field("Rate limit (MB/s)", "number", subKey(key, "rate"), { isAdvanced: true, placeholder: "Unlimited", check: positive(1e6) }),
     field("MTU", "number", subKey(key, "mtu"), { isAdvanced: true, hint: "1: the bridge's.", check: integer(1, 65_520), when: isVirtio }),

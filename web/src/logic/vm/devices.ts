@@ -160,8 +160,9 @@ function describeNic(text: string): string {
     values["tag"] && `VLAN ${values["tag"]}`,
     labelOf(NIC_MODELS, model),
     mac,
+    isTrue(values["firewall"]) && "firewall",
     isTrue(values["link_down"]) && "disconnected",
     values["rate"] && `at most ${values["rate"]} MB/s`,
-    ...rest(values, "bridge", "tag", "link_down", "rate"),
+    ...rest(values, "bridge", "tag", "firewall", "link_down", "rate"),
   );
 }

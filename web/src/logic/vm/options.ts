@@ -74,7 +74,7 @@ const BOOT_ORDER: Setting = {
   },
 };
 
-const STARTUP: Setting = {
+export const STARTUP: Setting = {
   label: "Start and shutdown order",
   keys: ["startup"],
   describe: (config) => {
@@ -88,7 +88,7 @@ const STARTUP: Setting = {
       fields: [
         number("Position", "order", "Lower ones start first and stop last."),
         number("Delay after start (s)", "up", "Before the next guest starts."),
-        number("Shutdown timeout (s)", "down", "Before the VM is stopped."),
+        number("Shutdown timeout (s)", "down", "Before the guest is stopped."),
       ],
     };
   },
@@ -139,7 +139,7 @@ const HOTPLUG_FIELD: Field = {
   },
 };
 
-const checkName = (text: string): string | undefined => (/^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$/i.test(text) ? undefined : "Letters, digits, hyphens and dots, as in a host name.");
+export const checkName = (text: string): string | undefined => (/^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$/i.test(text) ? undefined : "Letters, digits, hyphens and dots, as in a host name.");
 
 const OPTIONS: readonly Setting[] = [
   single(field("Name", "text", option("name"), { check: checkName })),

@@ -59,7 +59,7 @@ function Control({ node, field, isNew, isFirst, value, fault, onChange }: Contro
   switch (control.kind) {
     case "text":
     case "number":
-      return <TextField {...common} placeholder={placeholder} inputMode={control.kind === "number" ? "decimal" : "text"} autoFocus={isFirst} />;
+      return <TextField {...common} placeholder={placeholder} suggestions={field.suggestions} inputMode={control.kind === "number" ? "decimal" : "text"} autoFocus={isFirst} />;
     case "password":
       return <TextField {...common} type="password" autoComplete="new-password" autoFocus={isFirst} />;
     case "lines":
@@ -81,9 +81,10 @@ function Control({ node, field, isNew, isFirst, value, fault, onChange }: Contro
     case "order":
       return <OrderField label={label} choices={control.choices} value={listOf(value)} onChange={(names) => set(names.join(","))} />;
     case "storage":
-      return <StorageField {...common} node={node} onChange={(name, storage) => onChange({ [label]: name, [STORAGE_TYPE]: storage?.type ?? "" })} />;
+    case "rootdir":
+      return <StorageField {...common} node={node} content={control.kind === "rootdir" ? "rootdir" : "images"} onChange={(name, storage) => onChange({ [label]: name, [STORAGE_TYPE]: storage?.type ?? "" })} />;
     case "bridge":
-      return <BridgeField {...common} node={node} preselect={isNew} />;
+      return <BridgeField {...common} node={node} preselect={isNew} none={placeholder} />;
     case "iso":
       return <VolumeField {...common} node={node} content="iso" none="No medium" />;
     case "cpu":

@@ -74,8 +74,13 @@ export function VolumeField({ node, content, none, filter, onChange, ...field }:
   );
 }
 
-/** List the node's volumes of one content type. A storage that fails or hangs does not hide those of the others. */
-export function useVolumes(node: string, content: VolumeProps["content"]): { volumes: Volume[] | undefined; problems: string[] } {
+/** List the node's volumes of one content type. A storage that fails or hangs does not hide those of the others.
+ * `vmid`: only this guest's. They are listed again when `revision` changes. */
+export function useVolumes(
+  node: string,
+  content: VolumeProps["content"],
+  { vmid, revision }: { vmid?: number | undefined; revision?: string } = {},
+): { volumes: Volume[] | undefined; problems: string[] } {
   const storages = usePolled("/nodes/{node}/storage", { node, enabled: true, content });
   const names = storages.data?.map((row) => row.storage);
   const key = JSON.stringify(names ?? []);
@@ -83,14 +88,14 @@ export function useVolumes(node: string, content: VolumeProps["content"]): { vol
   useEffect(() => {
     const abort = new AbortController();
     for (const storage of JSON.parse(key) as string[]) {
-      void get("/nodes/{node}/storage/{storage}/content", { node, storage, content }, { signal: abort.signal })
+      void get("/nodes/{node}/storage/{storage}/content", { node, storage, content, vmid: vmid?.toString() }, { signal: abort.signal })
         .catch((error: unknown) => `Storage ${storage} could not be read: ${asFailure(error).message}`)
         .then((result) => {
           if (!abort.signal.aborted) setResults((old) => ({ ...old, [`${node}/${storage}/${content}`]: result }));
         });
     }
     return () => abort.abort();
-  }, [node, content, key]);
+  }, [node, content, key, vmid, revision]);
   const current = (names ?? []).map((storage) => results[`${node}/${storage}/${content}`]);
   const volumes = current.flatMap((result) => (Array.isArray(result) ? result : [])).sort((one, other) => one.volid.localeCompare(other.volid));
   const isLoading = volumes.length === 0 && (names === undefined || current.includes(undefined));
@@ -104,9 +109,11 @@ interface BridgeProps extends Picker {
   onChange: (bridge: string) => void;
   /** For a new NIC: select the node's first bridge, unless the user has chosen something that this node has. */
   preselect?: boolean;
+  /** The label of the empty value, where it does not mean NAT. */
+  none?: string | undefined;
 }
 
-export function BridgeField({ node, preselect = false, onChange, ...field }: BridgeProps): ReactElement {
+export function BridgeField({ node, preselect = false, none = "None (NAT, outgoing connections only)", onChange, ...field }: BridgeProps): ReactElement {
   const rights = useRights();
   const { data, failure } = usePolled("/nodes/{node}/network", { node, type: "any_bridge" });
   const [choseNat, setChoseNat] = useState(false);
@@ -122,7 +129,7 @@ export function BridgeField({ node, preselect = false, onChange, ...field }: Bri
       }}
       choices={[
         ...(bridges ?? []).map((row): Choice => [row.iface, row.comments?.trim() ? `${row.iface} (${row.comments.trim()})` : row.iface]),
-        ["", "None (NAT, outgoing connections only)"],
+        ["", none],
       ]}
       hint={bridges?.length === 0 ? `${node} has no bridge that you may use.` : field.hint}
       fault={field.fault ?? (failure && `The bridges of ${node} could not be read: ${failure.message}`)}

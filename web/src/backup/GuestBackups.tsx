@@ -1,0 +1,100 @@
+/* A guest's Backups tab: its backups on all storages of its node, and making one now. */
+
+import { Button } from "@patternfly/react-core";
+import { useState, type ReactElement } from "react";
+
+import { change } from "../api/client";
+import { useLive } from "../api/live";
+import type { Resource } from "../api/model";
+import type { ParametersOf } from "../api/operations";
+import { useRights } from "../api/rights";
+import { useTasks } from "../app/tasksContext";
+import { Warnings } from "../ha/HaState";
+import { COMPRESSIONS, MODES } from "../logic/backup";
+import { guestLabel } from "../logic/bulk";
+import { bytes, time } from "../logic/format";
+import { kindOf, nounOf } from "../logic/guest";
+import { DataTable } from "../shared/DataTable";
+import { CheckField, ChoiceField, TextField } from "../shared/fields";
+import { FormDialog } from "../shared/FormDialog";
+import { Columns } from "../shared/forms/layout";
+import { StorageField, useVolumes } from "../shared/forms/pickers";
+import { storageOf, useArchiveActions } from "./useArchiveActions";
+
+type Vzdump = ParametersOf<"POST", "/nodes/{node}/vzdump">;
+
+export default function GuestBackups({ guest }: { guest: Resource }): ReactElement {
+  const node = guest.node ?? "";
+  const [changes, setChanges] = useState(0);
+  // Backups and removals are tasks
+  const ended = useLive().tasks.filter((task) => task.endtime && ["vzdump", "imgdel", "prunebackups"].includes(task.type));
+  const { volumes, problems } = useVolumes(node, "backup", { vmid: guest.vmid, revision: `${changes} ${ended.map((task) => task.upid).join()}` });
+  const reload = (): void => setChanges((count) => count + 1);
+  const { actions, dialog } = useArchiveActions(node, reload);
+  const [isAsked, setAsked] = useState(false);
+  const mayStore = useRights().within("/storage", "Datastore.AllocateSpace");
+  return (
+    <>
+      <div className="q-buttons">{mayStore && <Button onClick={() => setAsked(true)}>Back up now</Button>}</div>
+      <Warnings texts={problems} variant="danger" />
+      {dialog}
+      <DataTable
+        label="Backups"
+        rows={volumes?.sort((one, other) => other.ctime - one.ctime)}
+        hasFailed={problems.length > 0}
+        rowKey={(row) => row.volid}
+        rowName={(row) => time(row.ctime)}
+        empty={problems.length > 0 ? "The other storages have none." : `The storages of ${node} have no backup of this ${nounOf(kindOf(guest))} that you may see.`}
+        columns={[
+          { label: "Date", show: (row) => time(row.ctime), by: (row) => row.ctime },
+          { label: "Storage", show: storageOf, by: storageOf },
+          { label: "Notes", show: (row) => [row.protected && "Protected.", row.notes].filter(Boolean).join(" ") || "–", isLong: true },
+          { label: "Format", show: (row) => row.format },
+          { label: "Size", show: (row) => bytes(row.size), by: (row) => row.size },
+        ]}
+        actions={actions}
+      />
+      {isAsked && <BackupDialog guest={guest} onClose={() => setAsked(false)} />}
+    </>
+  );
+}
+
+function BackupDialog({ guest, onClose }: { guest: Resource; onClose: () => void }): ReactElement {
+  const tasks = useTasks();
+  const node = guest.node ?? "";
+  const [storage, setStorage] = useState("");
+  const [mode, setMode] = useState<NonNullable<Vzdump["mode"]>>("snapshot");
+  const [compress, setCompress] = useState<NonNullable<Vzdump["compress"]>>("zstd");
+  const [notes, setNotes] = useState("{{guestname}}");
+  const [isProtected, setProtected] = useState(false);
+  const [prunes, setPrunes] = useState(false);
+  return (
+    <FormDialog
+      title={`Back up ${nounOf(kindOf(guest))} ${guestLabel(guest)}`}
+      submitLabel="Back up"
+      canSubmit={storage !== ""}
+      fields={["storage", "notes-template"]}
+      onSubmit={async () => {
+        const options = { storage, mode, compress, "notes-template": notes.trim() || undefined, protected: isProtected, remove: prunes };
+        const upid = await change("POST", "/nodes/{node}/vzdump", { node, vmid: String(guest.vmid), ...options });
+        if (upid === "OK") throw new Error(`The guest is no longer on ${node}. Close this dialog and try again.`);
+        tasks.open(upid);
+        return undefined;
+      }}
+      onClose={onClose}
+    >
+      {(errors) => (
+        <>
+          <Columns>
+            <StorageField node={node} content="backup" label="Storage" value={storage} onChange={setStorage} fault={errors["storage"]} />
+            <ChoiceField label="Compression" value={compress} onChange={setCompress} choices={COMPRESSIONS} />
+          </Columns>
+          <ChoiceField label="Mode" value={mode} onChange={setMode} choices={MODES} />
+          <TextField label="Notes" value={notes} onChange={setNotes} fault={errors["notes-template"]} />
+          <CheckField label="Protected" hint="It cannot be removed, and is never pruned." value={isProtected} onChange={setProtected} />
+          <CheckField label="Prune older backups" hint="By the storage's retention, once this backup is complete." value={prunes} onChange={setPrunes} />
+        </>
+      )}
+    </FormDialog>
+  );
+}

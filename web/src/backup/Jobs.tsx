@@ -1,0 +1,99 @@
+/* The backup jobs of the cluster. */
+
+import { Button } from "@patternfly/react-core";
+import { useState, type ReactElement, type ReactNode } from "react";
+
+import { change } from "../api/client";
+import { asFailure } from "../api/failure";
+import { usePolled } from "../api/hooks";
+import type { Live } from "../api/live";
+import { useRights } from "../api/rights";
+import { useTasks } from "../app/tasksContext";
+import { HaState } from "../ha/HaState";
+import { describeRetention, describeSelection, jobForm, nodesOf, runParameters, type Job } from "../logic/backup";
+import { time } from "../logic/format";
+import { DataTable } from "../shared/DataTable";
+import { DeleteDialog } from "../shared/DeleteDialog";
+import { Failure } from "../shared/Failure";
+import { Section } from "../shared/Section";
+import { JobDialog } from "./JobDialog";
+
+export function Jobs({ live, onChange }: { live: Live; onChange: () => void }): ReactElement {
+  const jobs = usePolled("/cluster/backup", {}, 30, ["config"]);
+  const mayChange = useRights().on("/", "Sys.Modify");
+  const [dialog, setDialog] = useState<{ kind: "edit"; job?: Job } | { kind: "run" | "remove"; job: Job }>();
+  const close = (): void => {
+    setDialog(undefined);
+    jobs.reload();
+    onChange();
+  };
+  const nameOf = (job: Job): string => jobForm(job).comment || job.id;
+  return (
+    <Section title="Backup jobs" buttons={mayChange && <Button onClick={() => setDialog({ kind: "edit" })}>Add job</Button>}>
+      <Failure failure={jobs.failure} title="The backup jobs could not be read" />
+      <DataTable<Job>
+        label="Backup jobs"
+        rows={jobs.data}
+        hasFailed={jobs.failure !== undefined}
+        rowKey={(job) => job.id}
+        rowName={nameOf}
+        empty="There are no backup jobs."
+        columns={[
+          { label: "Job", show: nameOf, by: nameOf, isLong: true },
+          { label: "Guests", show: describeSelection, isLong: true },
+          { label: "Schedule", show: (job) => jobForm(job).schedule },
+          { label: "Next run", show: showNextRun, isLong: true },
+          { label: "Storage", show: (job) => jobForm(job).storage || "Default" },
+          { label: "Keeps", show: (job) => describeRetention(job["prune-backups"]) },
+        ]}
+        actions={
+          mayChange
+            ? (job) => [
+                { title: "Edit", onClick: () => setDialog({ kind: "edit", job }) },
+                { title: "Run now", onClick: () => setDialog({ kind: "run", job }) },
+                { title: "Remove", onClick: () => setDialog({ kind: "remove", job }) },
+              ]
+            : undefined
+        }
+      />
+      {dialog?.kind === "edit" && <JobDialog stored={dialog.job} live={live} onClose={close} />}
+      {dialog?.kind === "run" && <RunDialog job={dialog.job} name={nameOf(dialog.job)} live={live} onClose={close} />}
+      {dialog?.kind === "remove" && (
+        <DeleteDialog what={`the job ${nameOf(dialog.job)}`} detail="Its backups are kept." onDelete={() => change("DELETE", "/cluster/backup/{id}", { id: dialog.job.id })} onClose={close} />
+      )}
+    </Section>
+  );
+}
+
+function showNextRun(job: Job): ReactNode {
+  if (typeof job["error"] !== "string") return jobForm(job).isEnabled ? time(Number(job["next-run"])) : "Disabled";
+  return (
+    <>
+      <HaState state="invalid" tone="danger" /> {job["error"]}
+    </>
+  );
+}
+
+function RunDialog({ job, name, live, onClose }: { job: Job; name: string; live: Live; onClose: () => void }): ReactElement {
+  const tasks = useTasks();
+  // After a partial failure, only the nodes that failed are tried again
+  const [nodes, setNodes] = useState(() => nodesOf(job, live.resources));
+  const run = async (): Promise<void> => {
+    const failed = new Map<string, string>();
+    await Promise.all(
+      nodes.map(async (node) => {
+        try {
+          const upid = await change("POST", "/nodes/{node}/vzdump", { ...runParameters(job), node });
+          if (upid !== "OK") tasks.notify(upid, { title: `Back up guests on ${node}` });
+        } catch (error) {
+          failed.set(node, `${node}: ${asFailure(error).message}`);
+        }
+      }),
+    );
+    if (failed.size === 0) return;
+    setNodes([...failed.keys()]);
+    throw new Error([...failed.values()].join("\n"));
+  };
+  const detail = nodes.length > 0 ? `It starts on ${nodes.join(", ")}, and then prunes older backups by its retention.` : "The job selects no guest.";
+  return <DeleteDialog verb="Run" what={`the job ${name} now`} detail={detail} onDelete={run} onClose={onClose} />;
+}

@@ -1,0 +1,89 @@
+/* Restores a backup as a new guest, or over the guest that it was made of. */
+
+import { Alert } from "@patternfly/react-core";
+import { useState, type ReactElement } from "react";
+
+import { change } from "../api/client";
+import { usePolled } from "../api/hooks";
+import { useLive } from "../api/live";
+import { mayCreateGuest, useRights } from "../api/rights";
+import { useTasks } from "../app/tasksContext";
+import { usePlacement } from "../guest/create/usePlacement";
+import { guestLabel } from "../logic/bulk";
+import { time } from "../logic/format";
+import { isOn, nounOf } from "../logic/guest";
+import { checkVmid } from "../logic/newVm";
+import { CheckField, ChoiceField, TextField } from "../shared/fields";
+import { FormDialog } from "../shared/FormDialog";
+import type { ArchiveProps } from "./useArchiveActions";
+
+export function RestoreDialog({ node, archive, onClose }: ArchiveProps): ReactElement {
+  const tasks = useTasks();
+  const rights = useRights();
+  const { resources } = useLive();
+  const kind = archive.subtype === "lxc" ? "lxc" : "qemu";
+  const noun = nounOf(kind);
+  const original = resources.find((row) => row.vmid === archive.vmid && row.type === kind);
+  const mayCreate = mayCreateGuest(rights, resources);
+  const mayReplace = original?.node === node && rights.on(`/vms/${archive.vmid ?? ""}`, "VM.Backup");
+  // Replacing loses data, so it is the default only where it is the only choice
+  const [wanted, setTarget] = useState<"new" | "replace">("new");
+  const replaces = mayReplace && (wanted === "replace" || !mayCreate);
+  const isOwnIdFree = archive.vmid !== undefined && !resources.some((row) => row.vmid === archive.vmid);
+  const [newId, setNewId] = useState(isOwnIdFree ? String(archive.vmid) : "");
+  const vmid = replaces ? String(archive.vmid) : newId.trim();
+  const [wantedPool, setPool] = useState("");
+  const { pools, pool, mayStart } = usePlacement(vmid, wantedPool, (free) => setNewId((old) => old || free));
+  const storages = usePolled("/nodes/{node}/storage", { node, enabled: true, content: kind === "lxc" ? "rootdir" : "images" }).data ?? [];
+  const offered = storages.map((row) => row.storage).filter((name) => rights.on(`/storage/${name}`, "Datastore.AllocateSpace"));
+  const [wantedStorage, setStorage] = useState("");
+  // A container's archive does not choose its own storage
+  const storage = wantedStorage || (kind === "lxc" ? (offered[0] ?? "") : "");
+  const [isUnique, setUnique] = useState(original !== undefined);
+  const [starts, setStarts] = useState(false);
+  const isRunning = replaces && isOn(original.status);
+  return (
+    <FormDialog
+      title={`Restore the backup of ${time(archive.ctime)}`}
+      submitLabel={replaces ? "Replace" : "Restore"}
+      failureTitle="The restore could not be started"
+      isDanger={replaces}
+      canSubmit={!checkVmid(vmid) && !isRunning}
+      fields={["vmid", "storage"]}
+      onSubmit={async () => {
+        const common = { node, vmid, storage: storage || undefined, start: starts && mayStart, ...(replaces ? { force: true } : { unique: isUnique, pool: pool || undefined }) };
+        if (kind === "lxc") tasks.open(await change("POST", "/nodes/{node}/lxc", { ...common, ostemplate: archive.volid, restore: true }));
+        else tasks.open(await change("POST", "/nodes/{node}/qemu", { ...common, archive: archive.volid }));
+        return undefined;
+      }}
+      onClose={onClose}
+    >
+      {(errors) => (
+        <>
+          {mayReplace && mayCreate && (
+            <ChoiceField label="Target" value={wanted} onChange={setTarget} choices={[["new", `A new ${noun}`], ["replace", `Replace ${noun} ${guestLabel(original)}`]]} />
+          )}
+          {replaces ? (
+            <Alert variant="warning" isInline component="p" title={isRunning ? `Stop ${noun} ${vmid} first.` : `${noun === "VM" ? "VM" : "Container"} ${vmid} loses its snapshots and all changes since the backup.`}>
+              Its present disks are kept until the restored ones are complete.
+            </Alert>
+          ) : (
+            <>
+              <TextField label={`ID of the new ${noun}`} value={newId} onChange={setNewId} inputMode="numeric" isRequired fault={(newId === "" ? undefined : checkVmid(newId)) ?? errors["vmid"]} />
+              {pools.length > 1 && <ChoiceField label="Pool" value={pool} onChange={setPool} choices={pools.map((name) => [name, name || "None"] as const)} />}
+            </>
+          )}
+          <ChoiceField
+            label="Storage of its disks"
+            value={storage}
+            onChange={setStorage}
+            choices={[...(kind === "qemu" ? [["", "As in the backup"] as const] : []), ...offered.map((name) => [name, name] as const)]}
+            fault={errors["storage"]}
+          />
+          {!replaces && <CheckField label="New MAC addresses" hint="Needed if the original runs on the same network." value={isUnique} onChange={setUnique} />}
+          {mayStart && <CheckField label="Start after the restore" value={starts} onChange={setStarts} />}
+        </>
+      )}
+    </FormDialog>
+  );
+}
