@@ -1,4 +1,4 @@
-"""The part `pct`: what ``pct start`` adds to ``lxc-start``, and pvestatd's cycle with 100 containers."""
+"""The part `pct`: ``pct create`` and ``pct start`` against tar and LXC, and pvestatd with 100 containers."""
 
 from __future__ import annotations
 
@@ -13,7 +13,8 @@ from bench.measure import Figures, Report
 from bench.pct_migration import measure_downtime
 from lab import Lab, Node, wait_for
 from lab.cluster import form_cluster
-from lab.debian_container import ensure_busybox_template
+from lab.debian_container import ensure_busybox_template, ensure_debian_template
+from quorate.guests.lxc.unpack import TAR_FLAGS
 
 CONTAINERS = 100
 CYCLE = 10.0
@@ -39,7 +40,12 @@ printf 'lxc.%s\n' 'rootfs.path = /var/lib/lxc/plain/rootfs' 'net.0.type = veth' 
 
 
 def pct(figures: Figures, rounds: int, report: Report, *, only: str = "") -> None:
-    """``only``: ``start``, ``cycle`` or ``downtime``."""
+    """``only``: ``create``, ``start``, ``cycle`` or ``downtime``."""
+    if only in "create":
+        report("a node for pct create")
+        with Lab(nodes=1) as lab:
+            _prepare(lab)
+            _measure_creation(figures, lab.nodes[0], rounds, report)
     if only in "start":
         report("a node for pct")
         with Lab(nodes=1) as lab:
@@ -59,6 +65,22 @@ def _prepare(lab: Lab) -> None:
     template = base64.b64encode(ensure_busybox_template().read_bytes()).decode()
     for node in lab.nodes:
         node.run(["sh", "-ec", PREPARE], input=template)
+
+
+def _measure_creation(figures: Figures, node: Node, rounds: int, report: Report) -> None:
+    """Both unpack into a directory of the same file system."""
+    template = "/root/debian.tar.zst"
+    content = base64.b64encode(ensure_debian_template().read_bytes()).decode()
+    node.run(["sh", "-ec", f"base64 -d > {template}"], input=content, timeout=180)
+    for number in range(1, rounds + 1):
+        report(f"pct create, round {number}")
+        target = f"/var/lib/vz/plain-{number}"
+        node.run(["mkdir", "-p", target])
+        alone = _timed(node, ["tar", "-x", "-f", template, "-C", target, *TAR_FLAGS])[0]
+        ours = _timed(node, ["pct", "create", str(100 + number), template, "--rootfs", "local:0"])[0]
+        figures.add(lines.UNTAR, alone)
+        figures.add(lines.PCT_CREATE, ours)
+        figures.add_value(lines.PCT_CREATE_RATIO, ours / alone)
 
 
 def _measure_starts(figures: Figures, node: Node, rounds: int, report: Report) -> None:
