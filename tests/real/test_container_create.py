@@ -88,6 +88,14 @@ def test_api_creates_a_container_with_owners_acls_and_attributes_then_destroys_i
     assert list(node.host.settings.mountpoint.glob("nodes/n1/lxc/*")) == []
 
 
+def test_api_creates_a_template(node) -> None:
+    (node.storages.directory("local", "vztmpl") / "base.tar.gz").write_bytes(gzip.compress(tar(files=BASE)))
+    given = {"vmid": 100, "ostemplate": "local:vztmpl/base.tar.gz", "rootfs": "disks:0.01", "template": 1}
+    node.api("POST", "/nodes/n1/lxc", **given)
+    assert node.values()["template"] == "1"
+    assert node.volids("disks") == ["disks:100/base-100-disk-0.raw"]
+
+
 def test_each_container_gets_its_own_host_keys(node) -> None:
     archive = tar(
         files={**BASE, "etc/ssh/ssh_host_ed25519_key": "shared", "etc/ssh/ssh_host_dsa_key": "shared"}

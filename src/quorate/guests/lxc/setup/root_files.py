@@ -23,7 +23,7 @@ _TEMPORARY: Final = ".pve-setup.tmp"
 
 class RootFiles:
     def kind(self, path: str, *, follow: bool = True) -> Kind | None:
-        with _explained("check", path, ignore=_MISSING):
+        with _Explained("check", path, ignore=_MISSING):
             return _KINDS.get(stat.S_IFMT(Path(path).stat(follow_symlinks=follow).st_mode), Kind.OTHER)
         return None
 
@@ -31,7 +31,7 @@ class RootFiles:
         if self.kind(path) is not Kind.FILE:
             return None
         # In a running container, the file may have become a FIFO meanwhile.
-        with _explained("read", path), os.fdopen(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb") as file:
+        with _Explained("read", path), os.fdopen(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb") as file:
             status = os.fstat(file.fileno())
             if not stat.S_ISREG(status.st_mode):
                 return None
@@ -45,17 +45,17 @@ class RootFiles:
         return None
 
     def link_target(self, path: str) -> str | None:
-        with _explained("read", path, ignore=(*_MISSING, errno.EINVAL)):
+        with _Explained("read", path, ignore=(*_MISSING, errno.EINVAL)):
             return os.readlink(path)  # noqa: PTH115 - a Path would normalize it
         return None
 
     def names(self, directory: str) -> list[str]:
-        with _explained("list", directory, ignore=_MISSING), os.scandir(directory) as entries:
+        with _Explained("list", directory, ignore=_MISSING), os.scandir(directory) as entries:
             return sorted(entry.name for entry, _ in zip(entries, range(MAX_NAMES), strict=False))
         return []
 
     def write(self, path: str, content: bytes, mode: int | None) -> None:
-        with _explained("write", path), _replacing(path) as temporary:
+        with _Explained("write", path), _replacing(path) as temporary:
             old = Path(path).stat() if self.kind(path) is Kind.FILE else None
             with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
                 file.write(content)
@@ -67,15 +67,15 @@ class RootFiles:
                 os.fchmod(file.fileno(), 0o644 if mode is None else mode)
 
     def link(self, path: str, target: str) -> None:
-        with _explained("link", path), _replacing(path) as temporary:
+        with _Explained("link", path), _replacing(path) as temporary:
             temporary.symlink_to(target)
 
     def remove(self, path: str) -> None:
-        with _explained("remove", path, ignore=_MISSING):
+        with _Explained("remove", path, ignore=_MISSING):
             Path(path).unlink()
 
     def make_directory(self, path: str, mode: int) -> None:
-        with _explained("create the directory", path):
+        with _Explained("create the directory", path):
             Path(path).mkdir(mode)
 
 
@@ -90,10 +90,19 @@ def _replacing(path: str) -> Iterator[Path]:
         temporary.unlink(missing_ok=True)
 
 
-@contextmanager
-def _explained(action: str, path: str, ignore: tuple[int, ...] = ()) -> Iterator[None]:
-    try:
-        yield
-    except OSError as err:
-        if err.errno not in ignore:
-            raise SetupError(f"unable to {action} '{path}' in the container: {err.strerror}") from err
+class _Explained:
+    """Turns an OSError into a SetupError, or suppresses it if its number is in ``ignore``."""
+
+    def __init__(self, action: str, path: str, ignore: tuple[int, ...] = ()) -> None:
+        self._attempt = f"{action} '{path}'"
+        self._ignore = ignore
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, kind: object, err: BaseException | None, traceback: object) -> bool:
+        if not isinstance(err, OSError):
+            return False
+        if err.errno not in self._ignore:
+            raise SetupError(f"unable to {self._attempt} in the container: {err.strerror}") from err
+        return True
