@@ -30,7 +30,8 @@ class ImageSettings(NamedTuple):
 
 def image_settings(config: Mapping[str, object], passwd: str, group: str) -> ImageSettings:
     """``passwd``, ``group``: the image's files. Raises ValueError."""
-    values, raw, warnings = {}, {}, []
+    values: dict[str, str] = {}
+    raw, warnings = {}, []
     argv = [*_texts(config, "Entrypoint"), *_texts(config, "Cmd")]
     is_application = bool(argv) and argv != [DEFAULT_ENTRYPOINT]
     if is_application:
