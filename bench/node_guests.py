@@ -2,8 +2,8 @@
 
 The guests are configuration files; the status daemon's own round tells of them every 10 s, with a reader that
 makes up what a running guest takes, so that all figures change. Prints {} when it is ready, then answers one
-request per line on standard input: {"operation": "create", "vmids": [...]}, {"operation": "pause"} (send no more
-figures), {"operation": "remove"}.
+request per line on standard input: {"operation": "create", "vmids": [...]}, {"operation": "pause"} (send no
+more figures), {"operation": "remove"}.
 """
 
 from __future__ import annotations

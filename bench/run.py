@@ -52,7 +52,18 @@ def run(arguments: argparse.Namespace) -> int:
     begin = time.monotonic()
     apart = own and not arguments.together
     figures = {directory: Figures() for directory in directories}
-    if parts - {"migration", "nodes", "ha", "storage", "qm", "pct", "firewall", "upload", "backup", "replication"}:
+    if parts - {
+        "migration",
+        "nodes",
+        "ha",
+        "storage",
+        "qm",
+        "pct",
+        "firewall",
+        "upload",
+        "backup",
+        "replication",
+    }:
         with measured_cluster(arguments.nodes) if own else nullcontext(Lab.open(arguments.lab)) as lab:
             _measure(figures, lab, lab.node(arguments.node), parts, arguments)
     if "migration" in parts:

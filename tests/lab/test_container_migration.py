@@ -40,7 +40,9 @@ def ct(lab):
     assert [shell(node, NODE_STATE) for node in lab.nodes] == before
     for node in lab.nodes:
         for vmid in shell(node, "ls /etc/pve/local/lxc").replace(".conf", "").split():
-            shell(node, f"pct stop {vmid} --skiplock 1 || true; pct unlock {vmid} || true; pct destroy {vmid}")
+            shell(
+                node, f"pct stop {vmid} --skiplock 1 || true; pct unlock {vmid} || true; pct destroy {vmid}"
+            )
         wait_for(lambda node=node: not leftovers(node), timeout=60, what="no record, volume or mount left")
 
 

@@ -213,4 +213,6 @@ def _carriers(values: Mapping[str, str]) -> list[MountPoint]:
     """Return the excluded mount points that hold the directory of an included one."""
     points = _points(values)
     paths = [Path(point.path) for point in points if point.backup]
-    return [each for each in points if not each.backup and any(Path(each.path) in path.parents for path in paths)]
+    return [
+        each for each in points if not each.backup and any(Path(each.path) in path.parents for path in paths)
+    ]

@@ -66,7 +66,13 @@ def write_tar(tree: Tree, sink: Sink, options: SourceOptions, log: Log) -> None:
     literal = (CONFIG, FIREWALL, *(f".{root}/lost+found" for root in tree.volume_roots))
     argv = [
         *(*options.ionice, "tar", "--create", "--file=-", f"--directory={TARGET}", *TAR_FLAGS),
-        *("--blocking-factor=256", "--warning=no-file-ignored", "--no-unquote", "--anchored", "--no-wildcards"),
+        *(
+            "--blocking-factor=256",
+            "--warning=no-file-ignored",
+            "--no-unquote",
+            "--anchored",
+            "--no-wildcards",
+        ),
         *(f"--exclude={path}" for path in literal),
         "--wildcards",
         *_tar_excludes(options.exclude_paths),
@@ -106,7 +112,9 @@ def copy_tree(
             copy.mkdir(mode=0o700)
             os.chown(copy, *tree.ids.root)
         except OSError as err:
-            raise BackupError(f"unable to create '{copy}' for the container: {err.strerror}; {advice}") from err
+            raise BackupError(
+                f"unable to create '{copy}' for the container: {err.strerror}; {advice}"
+            ) from err
     excluded = (*(f"{root}/lost+found" for root in tree.volume_roots), *map(_trimmed, options.exclude_paths))
     argv = [
         *(*(() if is_final else options.ionice), "rsync", "--archive", "--hard-links", "--acls", "--xattrs"),

@@ -418,7 +418,7 @@ class Kind(Enum):
     CT_SHARED_IDS = (
         _WARNING,
         "a user of the node can map the IDs of unprivileged containers",
-        "That user can kill their processes, and change those of their files that are directories on the node.",
+        "That user can kill their processes, and change their files in directories of the node.",
     )
     BACKUP_NOT_SCHEDULED = (
         _WARNING,

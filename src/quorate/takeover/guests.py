@@ -91,7 +91,9 @@ def _container(shared: _Shared, vmid: int, file: GuestFile) -> Iterator[Finding]
         yield blocker(name, str(err))
         return
     points = container_options.mount_points(conf)
-    yield from _storages(shared, name, ha.resource_id("lxc", vmid), ((p.key, p.volid) for p in points if p.volid))
+    yield from _storages(
+        shared, name, ha.resource_id("lxc", vmid), ((p.key, p.volid) for p in points if p.volid)
+    )
     for nic in container_options.nics(conf):
         if nic.bridge is not None and nic.bridge in shared.bridges:
             yield blocker(name, f"'{nic.key}' is on the {shared.bridges[nic.bridge]} '{nic.bridge}'")

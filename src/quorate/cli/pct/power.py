@@ -15,4 +15,6 @@ NAMES: Final = ("start", "stop", "shutdown", "reboot", "suspend", "resume")
 
 
 def commands(settings: Settings) -> Iterator[Command]:
-    return api_commands(settings, {name: Entry(f"POST {CT}/status/{name}", ("vmid",)) for name in NAMES}, OPERATIONS)
+    return api_commands(
+        settings, {name: Entry(f"POST {CT}/status/{name}", ("vmid",)) for name in NAMES}, OPERATIONS
+    )

@@ -39,7 +39,9 @@ def check_containers(host: Host) -> list[Trouble]:
     for ids, vmids in maps.items():
         for problem in prerequisites.node_problems(host.settings, ids):
             evidence = f"CT {', '.join(map(str, vmids))}: {problem}"
-            troubles.append(Trouble(Kind.CT_CANNOT_START, evidence, tuple(re.findall(r"run '(.+)'", problem))))
+            troubles.append(
+                Trouble(Kind.CT_CANNOT_START, evidence, tuple(re.findall(r"run '(.+)'", problem)))
+            )
     troubles += _shared_ids(host, list(maps))
     if running & sections.keys():
         troubles += _missing_confinement(host)
@@ -103,8 +105,12 @@ def _shared_ids(host: Host, maps: list[IdMap]) -> Iterator[Trouble]:
             text = host.settings.at(f"/etc/sub{kind}id").read_text(errors="replace")
         for user, start, length in re.findall(r"(?m)^([\w.-]+):([0-9]+):([0-9]+)\s*$", text):
             first, last = int(start), int(start) + int(length) - 1
-            if user not in ("root", "0") and any(r.host <= last and first < r.host + r.length for r in ranges):
-                command = f"usermod --del-sub{kind}ids {first}-{last} {user}  # unless it runs rootless containers"
+            if user not in ("root", "0") and any(
+                r.host <= last and first < r.host + r.length for r in ranges
+            ):
+                command = (
+                    f"usermod --del-sub{kind}ids {first}-{last} {user}  # unless it runs rootless containers"
+                )
                 yield Trouble(Kind.CT_SHARED_IDS, f"/etc/sub{kind}id: {user}:{start}:{length}", (command,))
 
 

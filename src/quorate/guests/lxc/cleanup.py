@@ -50,7 +50,7 @@ def apply_pending(config: ConfigStore, file: GuestFile) -> None:
 
 
 def try_apply_pending(config: ConfigStore) -> None:
-    """Apply pending changes unless the container is locked or the node lacks quorum; a failure is a warning."""
+    """Apply pending changes unless the container is locked or quorum is lost; a failure is a warning."""
     file = None
     with suppress(GuestError):  # the config has moved, or is gone
         file = config.read()

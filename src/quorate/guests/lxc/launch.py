@@ -48,7 +48,7 @@ def launch(host: Host, vmid: int, section: KeyValues, helper: str, *, debug: boo
         files.launched.touch()
         for fd in range(3):
             os.dup2(null, fd)
-        os.execve(LXC_START, argv, {"PATH": COMMAND_PATH, "PVE_CONTAINER": str(vmid)})  # noqa: S606
+        os.execve(LXC_START, argv, {"PATH": COMMAND_PATH, "PVE_CONTAINER": str(vmid)})
 
 
 def _prepare(host: Host, vmid: int, section: KeyValues, helper: str) -> LxcConfig:

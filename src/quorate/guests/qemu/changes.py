@@ -24,9 +24,6 @@ from quorate.guests.qemu.drives import (
     volumes,
 )
 from quorate.guests.qemu.options import FAST, OPTIONS
-from quorate.guests.shown_config import shown_section
-from quorate.schema import ApiError
-from quorate.schema.formats import split_list
 from quorate.schema.properties import properties
 
 SECTION = PENDING["qemu"]

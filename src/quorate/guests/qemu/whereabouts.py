@@ -7,16 +7,18 @@ time: only a lock on a shared disk would stand against it.
 from __future__ import annotations
 
 import contextlib
-import json
-from collections.abc import Iterable
 from typing import Final
 
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
-from quorate.guests import recovery_notes
 from quorate.guests.power import GuestError
 from quorate.guests.qemu.runtime import RuntimeFiles, running_machines
-from quorate.guests.running_reports import REPORT_SECONDS as REPORT_SECONDS, reporting_nodes, to_value as to_value, wait_for_reports
+from quorate.guests.running_reports import (
+    REPORT_SECONDS as REPORT_SECONDS,
+    reporting_nodes,
+    to_value as to_value,
+    wait_for_reports,
+)
 from quorate.node.host import Host
 
 KEY: Final = "running-vms"

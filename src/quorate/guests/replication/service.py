@@ -152,11 +152,11 @@ def _current(host: Host, job: Job) -> Job:
 def _tidy(host: Host) -> None:
     """Drop the state of jobs that are gone, and take over the guests that arrived by a failover."""
     guests, file = host.cfs.guests(), read_file(host.cfs)
-    for vmid, entries in States(host.settings).guests.items():
-        is_local = vmid.isdecimal() and int(vmid) in guests and guests[int(vmid)].node == host.node
+    for key, entries in States(host.settings).guests.items():
+        is_local = key.isdecimal() and int(key) in guests and guests[int(key)].node == host.node
         for values in entries.values() if is_local else ():
             if "job" in values and not has_section(file, values["job"]):
-                _clean_up_after(host, int(vmid), values["job"], values.get("method"))
+                _clean_up_after(host, int(key), values["job"], values.get("method"))
     keep_only(host.settings, lambda: _jobs_with_state(host))
     for vmid in marked_guests(host.settings):
         if vmid in guests and guests[vmid].node == host.node:
