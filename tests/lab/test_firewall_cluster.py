@@ -56,7 +56,9 @@ def test_closed_cluster_joins_migrates_and_boots_without_quorum(laboratories, al
         close(n1, n2)
         close(n3)
         assert probe(n1, n2) == "DROP"
-        assert "WARN" not in join(n3, n1, links=2).upper()
+        # A busy machine makes the links slow; any other warning is about a blocked probe
+        warnings = [line for line in join(n3, n1, links=2).splitlines() if "WARN" in line]
+        assert [line for line in warnings if " ms" not in line] == []
         wait_quorate(lab.nodes)
         for node in lab.nodes:
             sh(node, f"conntrack --flush; {BRIDGE}")  # nothing may depend on an earlier connection

@@ -53,7 +53,7 @@ def act(person, table, row, action):
     return person.page.get_by_role("dialog")
 
 
-@pytest.mark.parametrize(("user", "vmid"), zip(USERS, ("201", "202"), strict=True))
+@pytest.mark.parametrize(("user", "vmid"), [("root", "201"), ("pool-admin", "202")])
 def test_container_is_created_changed_used_migrated_and_removed(lab, log_in, user, vmid):
     n1, n2 = lab.nodes
     person = log_in(user)
