@@ -272,7 +272,6 @@ EXPECTED: Final[dict[str, Expected]] = {
         ("POST /cluster/backup", "PUT /cluster/backup/{id}", "DELETE /cluster/backup/{id}"),
         needs("/", "Sys.Modify"),
     ),
-    "GET /cluster/jobs": LOGGED_IN,
     "GET /cluster/jobs/schedule-analyze": LOGGED_IN,
     "GET /nodes/{node}/storage/{storage}/prunebackups": needs(
         "/storage/local", "Datastore.Audit", "Datastore.AllocateSpace"
@@ -280,7 +279,6 @@ EXPECTED: Final[dict[str, Expected]] = {
     # The handlers: storages and guests (test_backup_permissions)
     "DELETE /nodes/{node}/storage/{storage}/prunebackups": LOGGED_IN,
     "POST /nodes/{node}/vzdump": LOGGED_IN,
-    "GET /nodes/{node}/vzdump": LOGGED_IN,
     "GET /nodes/{node}/vzdump/defaults": LOGGED_IN,
     "GET /nodes/{node}/vzdump/extractconfig": LOGGED_IN,
     "POST /nodes/{node}/vzdump/verify": LOGGED_IN,

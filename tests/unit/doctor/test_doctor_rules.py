@@ -505,6 +505,7 @@ def test_the_table_has_every_trouble() -> None:
         if not k.name.startswith(
             ("HA_", "CT_", "CEPH_", "LVM_", "VM_CANNOT_START", "MAPPING_", "PASSTHROUGH_")
         )
+        and not k.name.startswith(("BACKUP_", "FIREWALL_", "REPLICA"))  # in their own directories
         and "LAYOUT" not in k.name
         and k is not Kind.VM_LEFTOVER_FILTERS  # tests/real/test_disk_view.py
         and k is not Kind.TEMPLATE_INDEX  # tests/real/test_pveam.py
