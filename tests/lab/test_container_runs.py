@@ -198,13 +198,15 @@ def test_container_whose_config_was_moved_does_not_start_twice(ct, lab):
 def test_status_and_console_are_available_on_another_node(ct, lab):
     ct.create("--net0", NIC, "--cmode", "shell", "--hostname", "web")
     n2 = lab.node("n2")
-    api, path = Api(n2, n2), "/nodes/n1/lxc/100"
+    api = Api(n2, n2)
+    path = "/nodes/n1/lxc/100"
     api.wait_task("n1", api.call("POST", f"{path}/status/start").data)
     assert api.call("GET", f"{path}/status/current").data["status"] == "running"
     ct.wait(lambda: api.call("GET", "/cluster/resources", {"type": "vm"}).data[0].get("disk"), "its usage")
     assert "10.9.0.100/24" in [nic.get("inet") for nic in api.call("GET", f"{path}/interfaces").data]
 
     console = api.call("POST", f"{path}/termproxy").data
+    assert api.call("GET", f"{path}/vncwebsocket", {"port": console["port"], "vncticket": "x"}).status != 200
     client = inspect.getsource(console_client).replace("from tests.real.api_host", "# ")
     target = f"/api2/json{path}/vncwebsocket?" + urlencode(
         {"port": console["port"], "vncticket": console["ticket"]}

@@ -33,6 +33,7 @@ RUN_ELSEWHERE = {
     "firewall.md",
     "lvm.md",
     "replication.md",
+    "replication-any-storage.md",
     "watchdog.md",
 }
 """Pages that their subsystem's test runs, in a lab that it needs anyway."""

@@ -91,7 +91,8 @@ def test_rules_are_edited_ordered_explained_counted_and_logged(lab, log_in):
     look_at(person, "firewall-log")
 
 
-def test_rule_that_blocks_the_browser_is_announced_and_only_on_trial(lab, log_in):
+def test_rule_that_blocks_the_browser_is_announced_and_only_on_trial(lab, log_in, allow_warnings):
+    allow_warnings("passing a request on failed")  # the rule blocks the nodes' API among them too
     n1 = lab.nodes[0]
     n1.run(["pvesh", "set", "/cluster/firewall/options", "--enable", "1"])
     before = n1.read_file(CLUSTER_FILE)

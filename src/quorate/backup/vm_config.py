@@ -1,4 +1,4 @@
-"""A VM's configuration as an archive stores it, and as a restore changes it (backup spec 5, 7). Pure."""
+"""A VM's configuration as an archive stores it, and as a restore changes it. Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Restores a VM from a VMA archive into new volumes (backup spec 7)."""
+"""Restores a VM from a VMA archive into new volumes."""
 
 from __future__ import annotations
 

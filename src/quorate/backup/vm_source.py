@@ -150,7 +150,7 @@ def write_archive(
 
 
 class _Progress:
-    """The log lines that scripts parse (backup spec 2)."""
+    """The log lines that scripts parse."""
 
     def __init__(self, total: int, log: Log, clock: Clock) -> None:
         self._total, self._log, self._clock = total, log, clock

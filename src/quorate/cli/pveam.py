@@ -1,4 +1,4 @@
-"""``pveam``: container templates, their sources, and downloading them to a storage (containers 8)."""
+"""``pveam``: container templates, their sources, and downloading them to a storage."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""This node's copies of the signed template indexes, and downloading a template from them (containers 8)."""
+"""This node's copies of the signed template indexes, and downloading a template from them."""
 
 from __future__ import annotations
 

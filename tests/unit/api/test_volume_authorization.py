@@ -15,7 +15,7 @@ from quorate.api.operations.nodes.qemu import config, rights
 from quorate.guests.lxc import catalog
 from quorate.guests.qemu import options
 from quorate.guests.qemu.drives import MODELS
-from quorate.schema import ROOT_ONLY, Boolean, Integer, Number, PropertyString, String
+from quorate.schema import ROOT_ONLY, ApiError, Boolean, Integer, Number, PropertyString, String
 from tests.unit.api import tenant_world, test_vm_operations
 from tests.unit.api.tenant_world import MARKER, OTHER_DISK, VM, config_text, status_of
 
@@ -72,6 +72,8 @@ PLAIN_PARAMETERS = {
     "target-vmid",  # test_vm_disk_reassign.py
     "tmpfilename",  # a host path, root only: test_storage_copy.py
     "url",  # HTTP only
+    *("hostname", "ssh-public-keys", "prune-backups"),
+    "reference",  # of an image in a registry
 }
 
 STORAGE_PARAMETERS = {
@@ -82,6 +84,16 @@ STORAGE_PARAMETERS = {
     ("POST", "/nodes/{node}/qemu/{vmid}/status/suspend", "statestorage"): {"todisk": "1"},
 }
 """Parameters that handlers authorize, each with the rest of a valid call."""
+
+CONTAINER_PARAMETERS = {
+    ("POST", "/nodes/{node}/lxc", "ostemplate"): {"vmid": "300", "storage": "data", "unprivileged": "1"},
+    ("POST", "/nodes/{node}/lxc", "storage"): {"vmid": "300", "ostemplate": "data", "unprivileged": "1"},
+    ("POST", "/nodes/{node}/lxc/{vmid}/clone", "storage"): {"newid": "300"},
+    ("POST", "/nodes/{node}/lxc/{vmid}/move_volume", "storage"): {"volume": "rootfs"},
+    ("POST", "/nodes/{node}/lxc/{vmid}/migrate", "target-storage"): {"target": "n2"},
+}
+
+PRUNE = "/nodes/{node}/storage/{storage}/prunebackups"
 
 CONTAINER_OPTIONS = catalog.OPTIONS
 """test_container_config.py probes each of them."""
@@ -184,6 +196,8 @@ def test_plain_lists_have_no_stale_entries():
 def test_every_operation_parameter_is_classified():
     unclassified = []
     for operation in OPERATIONS:
+        if "/firewall/" in operation.path:  # rules name addresses and ports
+            continue
         for name, declared in operation.parameters.items():
             is_option = "scsi0" in operation.parameters and declared is options.OPTIONS.get(name)
             is_option |= "rootfs" in operation.parameters and name in CONTAINER_OPTIONS
@@ -191,12 +205,12 @@ def test_every_operation_parameter_is_classified():
                 continue
             if is_option or declared.root_only or not is_free_text(declared) or name in PLAIN_PARAMETERS:
                 continue
-            if (operation.method, operation.path, name) in STORAGE_PARAMETERS:
+            if (operation.method, operation.path, name) in (*STORAGE_PARAMETERS, *CONTAINER_PARAMETERS):
                 continue
             if name == "volume" and isinstance(operation.permission, storage_access.VolumeRule):
                 continue
             if name == "storage" and (
-                name in operation.permission.parameters() or operation.path in LISTINGS
+                name in operation.permission.parameters() or operation.path in (*LISTINGS, PRUNE)
             ):
                 continue
             unclassified.append(f"{operation.method} {operation.path}: {name}")
@@ -210,3 +224,24 @@ def test_storage_parameter_is_decided_by_the_one_function(tenants, monkeypatch, 
     assert status_of(tenants, method, url, "admin@pve", **call) == 403
     monkeypatch.setattr(storage_access, "missing_privilege", lambda *_: None)
     assert status_of(tenants, method, url, "admin@pve", **call) not in (400, 403)
+
+
+@pytest.mark.parametrize(("method", "path", "name"), CONTAINER_PARAMETERS)
+def test_container_is_refused_a_storage_without_the_privilege(tenants, method, path, name):
+    root = tenants.settings.mountpoint
+    (root / "storage.cfg").write_text(tenant_world.STORAGES.replace("images,", "images,rootdir,vztmpl,"))
+    tenant_world.config_file(tenants).unlink()
+    (root / "nodes/n1/lxc").mkdir(exist_ok=True)
+    (root / "nodes/n1/lxc/201.conf").write_text(f"rootfs: {tenant_world.OWN_DISK},size=4K\nunprivileged: 1\n")
+    call = {**CONTAINER_PARAMETERS[method, path, name], name: "private"}
+    if "ostemplate" in call:
+        call["ostemplate"] += ":vztmpl/a.tar"
+    with pytest.raises(ApiError, match="/storage/private") as refusal:
+        tenants(method, path.format(node="n1", vmid=201), "admin@pve", **call)
+    assert refusal.value.status == 403
+
+
+@pytest.mark.parametrize("call", [{}, {"vmid": "201"}])
+def test_pruning_needs_a_privilege_on_the_storage(tenants, call):
+    path = PRUNE.format(node="n1", storage="private")
+    assert status_of(tenants, "DELETE", path, "keeper@pve", **call, **{"prune-backups": "keep-last=1"}) == 403

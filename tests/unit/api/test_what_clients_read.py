@@ -227,7 +227,7 @@ def test_snapshot_config_has_its_options_and_notes(guests):
     expected = {"cores": 1, "description": "first", "snaptime": 1795353692}
     assert guests("GET", "/nodes/n1/qemu/100/snapshot/Before/config") == expected
     assert guests("GET", "/nodes/n1/qemu/100/snapshot/Before") == [{"cmd": "config"}, {"cmd": "rollback"}]
-    assert guests("GET", "/nodes/n2/lxc/101/snapshot/none") == [{"cmd": "config"}]
+    assert guests("GET", "/nodes/n2/lxc/101/snapshot/none") == [{"cmd": "config"}, {"cmd": "rollback"}]
     with pytest.raises(ApiError, match="snapshot 'PENDING' does not exist"):
         guests("GET", "/nodes/n1/qemu/100/snapshot/PENDING/config")
     with pytest.raises(ApiError, match="snapshot 'none' does not exist"):

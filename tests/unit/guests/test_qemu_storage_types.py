@@ -128,7 +128,7 @@ class Activations:
         monkeypatch.setattr(Storages, "deactivate_volume", self.deactivate)
         monkeypatch.setattr(volumes, "CLOSE_TIMEOUT", 0)
 
-    def activate(self, volid):
+    def activate(self, volid, *, read_only=False):
         if volid in self.missing:
             raise StorageError(f"volume '{volid}' does not exist")
         self.active.add(volid)

@@ -269,7 +269,7 @@ def test_settings_that_no_builder_reads_are_named():
     }
     [note] = build(100, conf, NODE).notes
     assert note == (
-        "settings without effect: efidisk0, ssd of ide2, firewall of net0, queues of net0, wwn of virtio0,"
+        "settings without effect: efidisk0, ssd of ide2, queues of net0, wwn of virtio0,"
         " tag of net0 (needs a bridge)"
     )
 

@@ -26,7 +26,8 @@ from quorate.scheduler.replication import ReplicationPlanner
 from quorate.schema import ApiError
 from tests.unit.api.cluster_world import Api
 
-JOBS, STATUS = "/cluster/replication", "/nodes/n1/replication"
+JOBS = "/cluster/replication"
+STATUS = "/nodes/n1/replication"
 USERS = "user:eve@pve:1:0::::::\nuser:bob@pve:1:0::::::\nacl:1:/vms/100:eve@pve:PVEAuditor:\n"
 STORAGES = """\
 lvmthin: thin\n\tvgname local\n\tthinpool data\n
@@ -118,6 +119,8 @@ def test_job_is_created_run_changed_and_removed(cluster):
     api = cluster.api
     cluster.create("100-00", rate=2.5)
     assert "replica_time" not in api("GET", JOBS)[0]
+    with pytest.raises(ApiError, match="already exists"):
+        api("POST", JOBS, id="100-0", type="local", target="n2")
     assert cluster.round() == [("100-0", "n2", 0)]
     synced = int(cluster.now)
     assert (

@@ -1,1 +1,1 @@
-"""The VMA archive format (backup spec 5): a header, then extents of disk data. Pure."""
+"""The VMA archive format: a header, then extents of disk data. Pure."""

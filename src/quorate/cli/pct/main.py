@@ -1,7 +1,7 @@
-"""The entry point of ``pct``, and the table of its commands.
+"""``pct``: the containers of this node, as root@pam.
 
-Each module of this package has ``commands(settings)``. Loading all of them costs more than running most
-commands, so a command that is spelled in full loads only its own module.
+The entry point, and the table of commands. Each module of this package has ``commands(settings)``. Loading
+them all costs more than most commands, so a command that is spelled in full loads only its own module.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Runs code on a container's files in a child that can reach nothing else (containers 3, decision 112).
+"""Runs code on a container's files in a child that can reach nothing else.
 
 Any name in a container may be a symlink, FIFO or device. The child has the container's root as ``/``, on
 mounts where devices and programs do not work, and is root only within the container's ID map.

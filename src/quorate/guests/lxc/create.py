@@ -1,4 +1,4 @@
-"""Creates a container from a template, and provides the frame in which a backup is restored (containers 4).
+"""Creates a container from a template, and provides the frame in which a backup is restored.
 
 Everything raises GuestError, and then leaves no volume, mount or config behind.
 """

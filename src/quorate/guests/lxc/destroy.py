@@ -1,4 +1,4 @@
-"""Destroys a container with the volumes that it owns (containers 7). Raises GuestError."""
+"""Destroys a container with the volumes that it owns. Raises GuestError."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Copies one file into or out of a running container (containers 3). Raises GuestError.
+"""Copies one file into or out of a running container. Raises GuestError.
 
 The node's file is opened first. The copy runs in a confined child, where links resolve inside the container.
 """

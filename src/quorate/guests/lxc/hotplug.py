@@ -1,4 +1,4 @@
-"""Applies changed options to a running container (containers 1, 5)."""
+"""Applies changed options to a running container."""
 
 from __future__ import annotations
 

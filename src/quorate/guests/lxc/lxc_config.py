@@ -1,4 +1,4 @@
-"""Generates LXC's configuration for one run of a container (containers 5). Pure. Errors are ValueError."""
+"""Generates LXC's configuration for one run of a container. Pure. Errors are ValueError."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Unpacks a template or backup into a container's mounted volumes, with GNU tar in a jail (containers 4)."""
+"""Unpacks a template or backup into a container's mounted volumes, with GNU tar in a jail."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Container templates from the signed indexes (``aplinfo``) and from OCI registries (containers 4, 8)."""
+"""Container templates from the signed indexes (``aplinfo``) and from OCI registries."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Creates a container's files and options from an OCI image archive (containers 4)."""
+"""Creates a container's files and options from an OCI image archive."""
 
 from __future__ import annotations
 

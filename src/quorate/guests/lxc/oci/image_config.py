@@ -1,4 +1,4 @@
-"""Translates an OCI image's ``config`` into a container's options and raw LXC keys (containers 4). Pure."""
+"""Translates an OCI image's ``config`` into a container's options and raw LXC keys. Pure."""
 
 from __future__ import annotations
 

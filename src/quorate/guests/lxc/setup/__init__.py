@@ -1,4 +1,4 @@
-"""The setup inside a container: host name, network, DNS, logins (containers 6).
+"""The setup inside a container: host name, network, DNS, logins.
 
 These entry points collect the inputs on the node, and run the pure `steps` in a confined child. ``values``:
 the options of a config section. They raise GuestError.

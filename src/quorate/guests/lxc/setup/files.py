@@ -1,4 +1,4 @@
-"""The file interface of the setup, and the editing rules that all its steps share (containers 6). Pure."""
+"""The file interface of the setup, and the editing rules that all its steps share. Pure."""
 
 from __future__ import annotations
 

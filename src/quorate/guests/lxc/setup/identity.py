@@ -1,4 +1,4 @@
-"""Gives a new container its own password, keys, machine ID and cron times (containers 6). Pure."""
+"""Gives a new container its own password, keys, machine ID and cron times. Pure."""
 
 from __future__ import annotations
 

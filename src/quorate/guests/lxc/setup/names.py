@@ -1,4 +1,4 @@
-"""Sets a container's host name, /etc/hosts, DNS and time zone (containers 6). Pure."""
+"""Sets a container's host name, /etc/hosts, DNS and time zone. Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which steps of the setup run at create, restore, clone, start and hotplug (containers 6). Pure."""
+"""Which steps of the setup run at create, restore, clone, start and hotplug. Pure."""
 
 from __future__ import annotations
 

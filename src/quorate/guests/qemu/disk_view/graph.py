@@ -1,4 +1,4 @@
-"""Inserts the filters of a view into a running QEMU's block graph, and removes them (backup spec 6).
+"""Inserts the filters of a view into a running QEMU's block graph, and removes them.
 
     device -> slot(backup) -> slot(replication) -> the drive's own node
 

@@ -1,4 +1,4 @@
-"""Changing a container's configuration, now or from its next start (guests 7.5)."""
+"""Changing a container's configuration, now or from its next start."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Creating and destroying containers (containers 4, guests 7.5)."""
+"""Creating and destroying containers."""
 
 from __future__ import annotations
 

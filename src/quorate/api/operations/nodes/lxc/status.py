@@ -1,4 +1,4 @@
-"""``status/start``, ``stop``, ``shutdown`` and ``reboot`` of a container (guests 7.5)."""
+"""``status/start``, ``stop``, ``shutdown`` and ``reboot`` of a container."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Restoring a VM: ``POST /nodes/N/qemu`` with ``archive`` (backup spec 7, 10)."""
+"""Restoring a VM: ``POST /nodes/N/qemu`` with ``archive``."""
 
 from __future__ import annotations
 
