@@ -116,12 +116,10 @@ FIREWALL_CHANGE = Line("firewall change", "ms", Goal(1000), scale=1e3)
 FIREWALL_ONE = Line("1 guest, frames", "k/s", None)
 FIREWALL = (
     FIREWALL_CHANGE,
-    Line("load 1,000 guests, CPU", "s", Goal(3)),
-    Line("load 1,000 guests, wall", "s", Goal(3)),
+    Line("load 1,000, CPU", "s", Goal(3)),
+    Line("load 1,000, wall", "s", Goal(3)),
     FIREWALL_ONE,
-    Line(
-        "rules of 1,000 guests, frames", "k/s", Goal(0.9, Basis.LINE, Better.HIGHER, line=FIREWALL_ONE.name)
-    ),
+    Line("1,000 guests, frames", "k/s", Goal(0.9, Basis.LINE, Better.HIGHER, line=FIREWALL_ONE.name)),
 )
 UPLOADS = {
     route: (Line(f"{name}, PSS", "MiB", Goal(64)), Line(name, "MB/s", None))
