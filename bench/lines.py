@@ -127,14 +127,12 @@ UPLOADS = {
 }
 """Peak memory that an upload of any size adds to the API's services on all nodes, and its rate."""
 
-_SCATTERED = "replicate 100 x 4 KiB of 1 GiB"
+_SCATTERED = "100 x 4 KiB, 1 GiB"
 REPLICATION = {
-    (1, "nothing"): Line("replicate nothing of 1 GiB", "s", None),
+    (1, "nothing"): Line("no change, 1 GiB", "s", None),
     (1, "100 x 4 KiB"): Line(_SCATTERED, "s", None),
-    (1, "64 MiB"): Line("replicate 64 MiB of 1 GiB", "s", None),
-    (1024, "100 x 4 KiB"): Line(
-        "replicate 100 x 4 KiB of 1 TiB", "s", Goal(1.5, Basis.LINE, line=_SCATTERED)
-    ),
+    (1, "64 MiB"): Line("64 MiB, 1 GiB", "s", None),
+    (1024, "100 x 4 KiB"): Line("100 x 4 KiB, 1 TiB", "s", Goal(1.5, Basis.LINE, line=_SCATTERED)),
 }
 """CPU time of one run on both nodes, by the disk's size in GiB and by what has changed."""
 REPLICATION_INTERVAL = Line("10 s job, max gap", "s", Goal(11))
