@@ -18,6 +18,7 @@ def node(laboratories):
     with laboratories.lab(nodes=1) as lab:
         wait_mounted(lab.node("n1"))
         prepare_node(lab.node("n1"))
+        sh(lab.node("n1"), "pvesm set local --content rootdir,vztmpl,backup")
         yield lab.node("n1")
 
 
