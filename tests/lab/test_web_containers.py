@@ -21,7 +21,7 @@ pvesm set local --content images,rootdir,vztmpl,backup
 pvesh create /pools --poolid dev
 pvesh set /pools --poolid dev --storage local
 pvesh create /access/users --userid pat@pve --password '{PASSWORD}'
-pvesh set /access/acl --path /pool/dev --users pat@pve --roles PVEVMAdmin,PVEDatastoreUser,PVEPoolUser
+pvesh set /access/acl --path /pool/dev --users pat@pve --roles PVEVMAdmin,PVEDatastoreUser
 pvesh set /access/acl --path /sdn/zones/localnetwork --users pat@pve --roles PVESDNUser
 mkdir -p /var/lib/vz/template/cache
 """
@@ -53,6 +53,11 @@ def act(person, table, row, action):
     return person.page.get_by_role("dialog")
 
 
+@pytest.fixture(autouse=True)
+def without_mail(allow_warnings):
+    allow_warnings("could not notify via target 'mail-to-root'")
+
+
 @pytest.mark.parametrize(("user", "vmid"), [("root", "201"), ("pool-admin", "202")])
 def test_container_is_created_changed_used_migrated_and_removed(lab, log_in, user, vmid):
     n1, n2 = lab.nodes
@@ -81,7 +86,7 @@ def test_container_is_created_changed_used_migrated_and_removed(lab, log_in, use
     fill(dialog, {"Size (GiB)": "0.1", "Path in the container": "/data"})
     submit(dialog, "Add")
     expect(table_row(page, "Resources", "(mp0)")).to_contain_text("/data from local:")
-    n1.run(["pct", "exec", vmid, "--", "sh", "-c", "mountpoint /data && echo kept > /data/file"])
+    n1.run(["pct", "exec", vmid, "--", "sh", "-c", "grep ' /data ' /proc/mounts && echo kept > /data/file"])
     fill(act(person, "Resources", "Root disk", "Resize"), {"Grow by (GiB)": "1"})
     submit(dialog, "Resize")
     expect(table_row(page, "Resources", "Root disk")).to_contain_text("2.0 GiB", timeout=TASK_MS)
@@ -108,6 +113,10 @@ def test_container_is_created_changed_used_migrated_and_removed(lab, log_in, use
 
     submit(choose(page, vmid, "Stop"), "Stop")
     expect(tree_row(page, vmid)).to_contain_text("stopped")
+    # Without Pool.Audit, the dialog has to find the user's pool in the permissions
+    fill(choose(page, vmid, "Clone"), {"ID of the new container": f"{vmid}0", "Pool": ["dev"]})
+    submit(dialog, "Clone")
+    expect_done(page, f"Clone container {vmid}")
     submit(choose(page, vmid, "Remove"), "Remove")
     expect_done(page, f"Remove container {vmid}")
     assert f"-{vmid}-" not in n2.run(["pvesm", "list", "local"]).stdout

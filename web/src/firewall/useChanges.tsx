@@ -91,7 +91,7 @@ function ChangeDialog({ apply, warning: initial, validate, children, ...dialog }
         <>
           {warning !== undefined && (
             <Alert variant="warning" isInline component="p" title="This change would block your own connection">
-              <p className="q-message">{warning}</p>
+              <p className="q-message">{warning.replace(/ With 'force'.*/s, "")}</p>
               <p>On trial, it is rolled back after a minute unless you keep it.</p>
             </Alert>
           )}

@@ -1,16 +1,15 @@
 /* A new guest like one that is there: with its own disks, or sharing those of a template. */
 
-import { useEffect, useState, type ReactElement } from "react";
+import { useState, type ReactElement } from "react";
 
-import { change, get } from "../api/client";
+import { change } from "../api/client";
 import { usePolled } from "../api/hooks";
-import { useLive } from "../api/live";
-import { useRights } from "../api/rights";
 import { useTasks } from "../app/tasksContext";
 import { nounOf, type Kind } from "../logic/guest";
 import { checkName, checkVmid } from "../logic/newVm";
 import { CheckField, ChoiceField, TextField } from "../shared/fields";
 import { FormDialog } from "../shared/FormDialog";
+import { usePlacement } from "./create/usePlacement";
 
 interface Props {
   kind: Kind;
@@ -31,17 +30,8 @@ export function CloneDialog({ kind, node, vmid, label, isTemplate, onClose }: Pr
   const nameKey = kind === "lxc" ? "hostname" : "name";
   const snapshots = usePolled(isTemplate ? null : `/nodes/{node}/${kind}/{vmid}/snapshot`, { node, vmid }).data?.filter((row) => row.name !== "current") ?? [];
   const [snapshot, setSnapshot] = useState("");
-  const rights = useRights();
-  const pools = useLive().resources.flatMap(({ type, pool }) => (type === "pool" && pool && rights.on(`/pool/${pool}`, "VM.Allocate") ? [pool] : []));
-  const needsPool = pools.length > 0 && !rights.on(`/vms/${newid.trim()}`, "VM.Allocate");
-  const [chosenPool, setPool] = useState("");
-  const pool = chosenPool || (needsPool ? pools[0] : undefined);
-  useEffect(() => {
-    get("/cluster/nextid", {}).then(
-      (free) => setId((old) => old || free),
-      () => undefined,
-    );
-  }, []);
+  const [wantedPool, setPool] = useState("");
+  const { pools, pool } = usePlacement(newid, wantedPool, (free) => setId((old) => old || free));
   const faults = { vmid: newid === "" ? undefined : checkVmid(newid), name: checkName(name) };
   return (
     <FormDialog
@@ -53,7 +43,7 @@ export function CloneDialog({ kind, node, vmid, label, isTemplate, onClose }: Pr
         const place = isLinked || storage === "" ? {} : { storage };
         const more = name.trim() === "" ? {} : { [nameKey]: name.trim() };
         const source = snapshot === "" ? {} : { snapname: snapshot };
-        tasks.notify(await change("POST", `/nodes/{node}/${kind}/{vmid}/clone`, { node, vmid, newid: newid.trim(), full: !isLinked, pool, ...place, ...more, ...source }));
+        tasks.notify(await change("POST", `/nodes/{node}/${kind}/{vmid}/clone`, { node, vmid, newid: newid.trim(), full: !isLinked, pool: pool || undefined, ...place, ...more, ...source }));
         return undefined;
       }}
       onClose={onClose}
@@ -72,12 +62,12 @@ export function CloneDialog({ kind, node, vmid, label, isTemplate, onClose }: Pr
               fault={errors["snapname"]}
             />
           )}
-          {pools.length > 0 && (
+          {pools.some(Boolean) && (
             <ChoiceField
               label="Pool"
-              value={pool ?? ""}
+              value={pool}
               onChange={setPool}
-              choices={[...(needsPool ? [] : [["", "None"] as const]), ...pools.map((name) => [name, name] as const)]}
+              choices={pools.map((name) => [name, name || "None"] as const)}
             />
           )}
           {isTemplate && <CheckField label="Share the template's disks, and store only what changes" value={isLinked} onChange={setLinked} />}

@@ -77,7 +77,7 @@ export default function GuestPage({ id, tab, live }: { id: string; tab: string; 
       <Failure failure={failure} title={`${label} could not be changed`} />
       {dialog}
       {tabs.length > 1 && (
-        <Tabs activeKey={present?.[0]} onSelect={(_, key) => go({ place: "guest", id, tab: String(key) })} aria-label={label} component="nav">
+        <Tabs activeKey={present?.[0]} onSelect={(_, key) => go({ place: "guest", id, tab: String(key) })} aria-label={label} className="q-many-tabs" component="nav">
           {tabs.map(([key, title]) => (
             <Tab key={key} eventKey={key} tabContentId="tab-content" href={formatRoute({ place: "guest", id, tab: key })} title={<TabTitleText>{title}</TabTitleText>} />
           ))}
