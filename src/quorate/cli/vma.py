@@ -31,7 +31,7 @@ _Action = Callable[[ArchiveStream, Header, dict[str, Any]], None]
 
 def main(argv: Sequence[str]) -> int:
     """Run ``vma`` with these arguments; return the exit status."""
-    return build_tree().run([word for word in argv if word != _VERBOSE], prepare=lambda _: None)
+    return _commands().run([word for word in argv if word != _VERBOSE], prepare=lambda _: None)
 
 
 def entry() -> NoReturn:
@@ -39,7 +39,7 @@ def entry() -> NoReturn:
     run_command_line(PROGRAM, main)
 
 
-def build_tree() -> CommandTree:
+def _commands() -> CommandTree:
     """Return all commands."""
     commands = [
         _command("list", _list, "List the configuration files and disks in an archive."),

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import ast
+import inspect
+from importlib import import_module
 
 import pytest
 
@@ -35,6 +37,12 @@ def test_a_program_without_commands_offers_its_options() -> None:
 def test_every_commands_module_says_what_it_does(name: str, module: str) -> None:
     source = (ROOT / "src" / f"{module.replace('.', '/')}.py").read_text()
     assert summary(name, ast.get_docstring(ast.parse(source)) or "")
+
+
+def test_every_command_tree_is_built_as_the_package_does_it():
+    for module in read_commands().values():
+        if build_tree := getattr(import_module(module), "build_tree", None):
+            assert len(inspect.signature(build_tree).parameters) == 1, module
 
 
 def test_text_stays_text() -> None:
