@@ -37,9 +37,12 @@ def test_container_is_resized_moved_snapshotted_cloned_and_migrated(lab):
     ct = Ct(n1, 100).create()
     done(api.call("POST", f"{CT}/status/start"))
     before = size_kib()
-    done(api.call("PUT", f"{CT}/resize", {"disk": "rootfs", "size": "+100M"}))
-    assert size_kib() > before + 80_000
     ct.sh("echo first > /root/file")
+    done(api.call("POST", f"{CT}/status/shutdown"))
+    # Growing a mounted ext4 needs CAP_SYS_RESOURCE, which nodes in namespaces may lack
+    done(api.call("PUT", f"{CT}/resize", {"disk": "rootfs", "size": "+100M"}))
+    done(api.call("POST", f"{CT}/status/start"))
+    assert size_kib() > before + 80_000
     done(api.call("POST", f"{CT}/status/shutdown"))
 
     assert not api.call("GET", f"{CT}/feature", {"feature": "snapshot"}).data["hasFeature"]

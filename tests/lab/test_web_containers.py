@@ -87,9 +87,6 @@ def test_container_is_created_changed_used_migrated_and_removed(lab, log_in, use
     submit(dialog, "Add")
     expect(table_row(page, "Resources", "(mp0)")).to_contain_text("/data from local:")
     n1.run(["pct", "exec", vmid, "--", "sh", "-c", "grep ' /data ' /proc/mounts && echo kept > /data/file"])
-    fill(act(person, "Resources", "Root disk", "Resize"), {"Grow by (GiB)": "1"})
-    submit(dialog, "Resize")
-    expect(table_row(page, "Resources", "Root disk")).to_contain_text("2.0 GiB", timeout=TASK_MS)
     look_at(person, "container-resources")
 
     page.get_by_role("tab", name="Options").click()
@@ -102,7 +99,9 @@ def test_container_is_created_changed_used_migrated_and_removed(lab, log_in, use
     expect(dialog).to_contain_text("Its disks are copied while it runs")
     dialog.get_by_role("button", name="Migrate", exact=True).click()
     finish_task(page)
-    assert "memory: 256\n" in n2.run(["pct", "config", vmid]).stdout
+    config = n2.run(["pct", "config", vmid, "--current", "1"]).stdout
+    assert "memory: 256\n" in config
+    assert "cmode: shell\n" in config
 
     page.get_by_role("tab", name="Console").click()
     expect(page.get_by_text("Ctrl+Shift+Home leaves the terminal")).to_be_visible(timeout=TASK_MS)
@@ -113,6 +112,10 @@ def test_container_is_created_changed_used_migrated_and_removed(lab, log_in, use
 
     submit(choose(page, vmid, "Stop"), "Stop")
     expect(tree_row(page, vmid)).to_contain_text("stopped")
+    page.get_by_role("tab", name="Resources").click()
+    fill(act(person, "Resources", "Root disk", "Resize"), {"Grow by (GiB)": "1"})
+    submit(dialog, "Resize")
+    expect(table_row(page, "Resources", "Root disk")).to_contain_text("2.0 GiB", timeout=TASK_MS)
     # Without Pool.Audit, the dialog has to find the user's pool in the permissions
     fill(choose(page, vmid, "Clone"), {"ID of the new container": f"{vmid}0", "Pool": ["dev"]})
     submit(dialog, "Clone")
