@@ -94,6 +94,8 @@ def test_container_is_created_changed_used_migrated_and_removed(lab, log_in, use
     submit(dialog, "Save")
     expect(table_row(page, "Options", "Console mode")).to_contain_text("Pending")
     look_at(person, "container-options")
+    submit(choose(page, vmid, "Reboot"), "Reboot")
+    expect(table_row(page, "Options", "Console mode")).not_to_contain_text("Pending", timeout=TASK_MS)
 
     dialog = choose(page, vmid, "Migrate")
     expect(dialog).to_contain_text("Its disks are copied while it runs")
