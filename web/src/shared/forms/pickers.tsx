@@ -39,7 +39,7 @@ export function StorageField({ node, content = "images", avoid, onChange, ...fie
   const { data, failure } = usePolled("/nodes/{node}/storage", { node, enabled: true, content });
   // The volumes of an iSCSI storage are the target's LUNs: none can be allocated
   const usable = (row: Storage): boolean => row.type !== "iscsi" && rights.on(`/storage/${row.storage}`, "Datastore.AllocateSpace");
-  const rank = (row: Storage): number => (row.active ? 0 : 4) + (row.storage === avoid ? 2 : 0) + (row.total && (row.avail ?? 0) < NEARLY_FULL ? 1 : 0);
+  const rank = (row: Storage): number => (row.active ? 0 : 4) + (row.storage === avoid ? 2 : 0) + (row.total && row.avail < NEARLY_FULL ? 1 : 0);
   const storages = rights.isKnown ? data?.filter(usable).sort((one, other) => rank(one) - rank(other)) : undefined;
   const select = (name: string): void => onChange(name, storages?.find((row) => row.storage === name));
   useFallback(storages && !storages.some((row) => row.storage === field.value) ? (storages[0]?.storage ?? "") : field.value, field.value, select);
