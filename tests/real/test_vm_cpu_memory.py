@@ -109,7 +109,7 @@ def test_capabilities_match_the_installed_qemu(api, vm):
     assert {"id": "pc-q35-7.1", "type": "q35", "version": "7.1"} in machines
     ids = [row["id"] for row in machines]
     assert ids.index("pc-i440fx-3.0") < ids.index("pc-i440fx-2.12") < ids.index("pc-i440fx-2.9")
-    assert not api("GET", f"{CAPABILITIES}/migration")["has-dbus-vmstate"]
+    assert api("GET", f"{CAPABILITIES}/migration")["has-dbus-vmstate"]  # connection states can migrate
 
 
 @pytest.mark.long

@@ -10,9 +10,10 @@ from functools import partial
 import pytest
 
 from lab.waiting import wait_for
+from quorate.guests.config_store import ConfigStore
 from quorate.guests.node_actions import LocalPower
 from quorate.guests.qemu import control, monitor, saved_state
-from quorate.guests.qemu.configuration import config_lock, write_config
+from quorate.guests.qemu.configuration import config_lock
 from quorate.guests.startup import LocalGuest
 from quorate.schema import ApiError
 from tests.real.support_vm import SECONDS, TRACE, VMID, api as api, vm as vm
@@ -73,17 +74,16 @@ def test_paused_vm_stays_usable_after_the_flush_of_its_memory_fails(vm, monkeypa
 
 
 def test_memory_is_flushed_before_the_config_names_it(vm, share, monkeypatch):
-    unflushed = []
+    unflushed, write_config = [], ConfigStore.write
 
-    def write(host, vmid, file):
+    def write(store, file):
         if "vmstate" in file.to_text():
             unflushed.append([name for name in share.unflushed() if name.startswith("images/100/")])
-        write_config(host, vmid, file)
+        write_config(store, file)
 
     vm.call("PUT", "config", vmstatestorage="spare")
     vm.enter("running")
-    for module in ("control", "snapshots"):
-        monkeypatch.setattr(f"quorate.guests.qemu.{module}.write_config", write)
+    monkeypatch.setattr(ConfigStore, "write", write)
     for path, parameters in SAVES:
         vm.call("POST", path, **parameters)
         assert unflushed[-1] == []
