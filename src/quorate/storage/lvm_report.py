@@ -18,6 +18,22 @@ _JSON_LINE: Final = re.compile(r'^\s*[][{},"].*', re.MULTILINE)
 """LVM prints notices, such as advice to prune its archive, as plain lines in the middle of the report."""
 
 
+def report_options(config: str = "") -> tuple[str, ...]:
+    """Return the options that request a report in bytes. ``config``: further settings of lvm.conf."""
+    settings = f"{_ERRORS_ON_STDERR} {config}".strip()
+    return ("--reportformat", "json", "--units", "b", "--nosuffix", "--config", settings)
+
+
+def parse_report(text: str, kind: str | None = None) -> list[dict[str, str]]:
+    """Return all rows, or those of one kind such as ``vg``. Raises ValueError."""
+    try:
+        parts = json.loads("".join(_JSON_LINE.findall(text)))["report"]
+        tables = [table for part in parts for table in ([part[kind]] if kind else part.values())]
+        return [{**row} for table in tables for row in table]
+    except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as err:
+        raise ValueError(f"invalid LVM report ({err}): {text[:60]!r}") from None
+
+
 def read_report(
     tool: str,
     fields: str,
@@ -31,11 +47,9 @@ def read_report(
 
     Raises StorageError; if LVM failed, a ToolError with its messages in ``stderr``.
     """
-    argv = [tool, "--reportformat", "json", "--units", "b", "--nosuffix"]
-    argv += ["--config", f"{_ERRORS_ON_STDERR} {config}".strip(), "--options", fields, *arguments]
+    argv = [tool, *report_options(config), "--options", fields, *arguments]
     text = run_tool(argv, what, timeout=timeout).stdout
     try:
-        parts = json.loads("".join(_JSON_LINE.findall(text)))["report"]
-        return [row for part in parts for rows in part.values() for row in rows]
-    except (ValueError, KeyError, TypeError, AttributeError) as err:
-        raise StorageError(f"{what}: invalid LVM report ({err}): {text[:60]!r}") from None
+        return parse_report(text)
+    except ValueError as err:
+        raise StorageError(f"{what}: {err}") from None

@@ -6,19 +6,15 @@ other's locks: `prober` asks them.
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 from typing import Final
 
 from quorate.base.prober import Answer, Question
 from quorate.node.usage import Space
+from quorate.storage.lvm_report import SKIP_SUSPENDED, parse_report, report_options
 
 _STAT: Final = ("/usr/bin/stat", "--file-system", "--format=%b %f %S %a", "--")
-LVM_REPORT: Final = (
-    *("--reportformat", "json", "--units", "b", "--nosuffix"),
-    # Reading a suspended device blocks. The prober reports stderr, which the command log would leave empty.
-    *("--config", "devices/ignore_suspended_devices=1 log/report_command_log=0"),
-)
+LVM_REPORT: Final = report_options(SKIP_SUSPENDED)
 _POOL_COLUMNS: Final = "vg_name,lv_name,lv_size,data_percent,metadata_percent,lv_health_status"
 VOLUME_GROUPS: Final = Question(
     "vgs", ("vgs", "--readonly", *LVM_REPORT, "--options", "vg_name,vg_size,vg_free")
@@ -126,13 +122,11 @@ def _text(answer: Answer) -> str:
 
 
 def _rows(answer: Answer, kind: str) -> list[dict[str, object]]:
-    """Of LVM's report: ``{"report": [{"vg": [{...}, ...]}]}``."""
     text = _text(answer)
     try:
-        rows = [row for report in json.loads(text)["report"] for row in report[kind]]
-    except (ValueError, KeyError, TypeError, RecursionError):
-        raise SpaceError(f"invalid LVM report: {text[:60]!r}") from None
-    return [row for row in rows if isinstance(row, dict)]
+        return [dict(row) for row in parse_report(text, kind)]
+    except ValueError as err:
+        raise SpaceError(str(err)) from None
 
 
 def _size(row: dict[str, object], name: str) -> int:

@@ -204,6 +204,12 @@ def test_a_report_that_makes_no_sense(text: str) -> None:
         space.group_space(Answer(text=text), "vg0")
 
 
+def test_notice_inside_lvm_report_is_ignored():
+    row = '{"vg_name": "vg0", "vg_size": "10", "vg_free": "4"}'
+    text = '{"report": [\n  Consider pruning vg0 VG archive.\n{"vg": [' + row + "]}]}"
+    assert space.group_space(Answer(text=text), "vg0") == space.Space(10, 6)
+
+
 @pytest.mark.parametrize(
     ("pool", "reason"),
     [("off", "is not active"), ("odd", "data_percent='nan'"), ("gone", "there is no thin pool 'pve/gone'")],
