@@ -7,6 +7,7 @@ from typing import Final
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.base.commands import CommandError, run_command
 from quorate.cfs.client import Cfs, CfsError
+from quorate.cluster.api_reload import RELOAD_SECONDS
 from quorate.node.certificate_upload import (
     CERTIFICATE,
     UploadError,
@@ -33,7 +34,7 @@ from quorate.schema import (
 
 FILES: Final = ("pve-root-ca.pem", "pve-ssl.pem", "pveproxy-ssl.pem")
 MAX_PEM: Final = 256 * 1024
-RESTART_SECONDS: Final = 60.0
+RESTART_SECONDS: Final = RELOAD_SECONDS
 _MODIFY: Final = Check("/nodes/{node}", ("Sys.Modify",))
 
 
