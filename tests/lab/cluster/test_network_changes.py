@@ -187,7 +187,7 @@ def test_a_node_gets_another_name_while_files_are_written(cluster: Lab) -> None:
     shown = json.loads(n1.run(["pvesh", "get", "/nodes/db-1/status", "--output-format", "json"]).stdout)
     assert shown["uptime"] > 0
     certificate = ["openssl", "x509", "-in", "/etc/pve/nodes/db-1/pve-ssl.pem", "-noout", "-subject"]
-    assert "CN = db-1" in n1.run(certificate).stdout
+    assert "CN=db-1" in n1.run([*certificate, "-nameopt", "RFC2253"]).stdout
 
     n3.reboot()
     wait_members(n1, "n1", "n2", "db-1")
