@@ -46,6 +46,7 @@ def lab(laboratories):
             "tags": "k8s;Linux",
         }
         create(node, TEMPLATE, scsi0="local:0.0625,format=qcow2", template="1", **options)
+        node.run(["qm", "set", str(TEMPLATE), "--delete", "args"])  # else only root@pam could clone it
         yield made
 
 
@@ -179,6 +180,7 @@ def test_telmate_clones_updates_and_destroys_a_vm(lab, token):
     client.task(
         "POST", f"{NODE}/qemu/{TEMPLATE}/clone", {"newid": 220, "name": "app", "target": "n1", "full": 1}
     )
+    lab.node("n1").run(["qm", "set", "220", "--args", tiny_guest.config("vm220")["args"]])
     cloned = read()
     plan = {
         "agent": "1", "bios": "seabios", "hotplug": "network,disk,usb", "scsihw": "virtio-scsi-pci",
@@ -205,7 +207,7 @@ def test_telmate_clones_updates_and_destroys_a_vm(lab, token):
     assert pending(client, vm) == []  # else it reboots the VM at every run
     client.put(f"{vm}/config", plan | {"cores": 2})
     assert pending(client, vm) == [{"key": "cores", "value": 1, "pending": 2}]
-    wait_for_guest(lab.node("n1"), f"vm{TEMPLATE}")
+    wait_for_guest(lab.node("n1"), "vm220")
     client.task("POST", f"{vm}/status/reboot", warnings=True)
     assert (pending(client, vm), read()["cores"]) == ([], 2)
 
