@@ -89,7 +89,9 @@ class HeldLock:
 
     def __init__(self, lock_id: str, path: Path, hold: float, clock: Clock) -> None:
         self.lock_id = lock_id
-        self._path = path
+        self.path = path
+        self.release_on_exit = True
+        """False leaves the lock to expire, for work that continues in another process."""
         self._clock = clock
         self._until = clock.monotonic() + hold
         self.inode = path.lstat().st_ino
@@ -104,7 +106,7 @@ class HeldLock:
     def renew(self, hold: float = LOCK_HOLD_SECONDS) -> None:
         """Restart the lock's timeout, here and in the file system. Raises LockError if the lock is lost."""
         self.remaining()
-        renew_lock_directory(self._path, self.inode)
+        renew_lock_directory(self.path, self.inode)
         self._until = self._clock.monotonic() + hold
 
 
@@ -369,7 +371,7 @@ class Cfs:
         finally:
             # Held for too long it may be another's by now: only the directory that we made is ours.
             with suppress(OSError):
-                if path.lstat().st_ino == held.inode:
+                if held.release_on_exit and path.lstat().st_ino == held.inode:
                     path.rmdir()
 
     def _acquire(self, lock_id: str, path: Path, timeout: float, waiting: Callable[[str], None]) -> None:

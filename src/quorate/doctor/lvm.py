@@ -6,6 +6,7 @@ import os
 import re
 import shutil
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -26,6 +27,8 @@ from quorate.storage.tools import run_tool
 
 MAX_NAMED: Final = 10
 """Volumes named in one problem."""
+SUSPENDED_SECONDS: Final = 2.0
+"""LVM suspends a volume briefly for each snapshot."""
 
 _EXAMPLES: Final = {
     "zfspool": ("/dev/zd0", "/dev/zvol/tank/vm-100-disk-0"),
@@ -52,6 +55,8 @@ def check_lvm(host: Host) -> list[Trouble]:
         found.append(Trouble(Kind.LVM_GUEST_DISKS, evidence, (disable,)))
     if not kinds or shutil.which("lvmconfig", path=COMMAND_PATH) is None:
         return found
+    if suspended := list(_suspension_problems(host)):
+        return found + suspended  # LVM's reports could block
     settings = ["devices/global_filter", "devices/scan_lvs"]
     config = run_tool(["lvmconfig", "--typeconfig", "full", *settings], "unable to read LVM's configuration")
     found += [*filter_problems(config.stdout, kinds), *_active_guest_groups(host)]
@@ -102,6 +107,24 @@ def _rejects(patterns: Sequence[str], names: Sequence[str]) -> bool:
     except re.error as err:
         raise ValueError(f"unable to evaluate LVM's global_filter: {err}") from err
     return "r" in verdicts and "a" not in verdicts
+
+
+def _suspension_problems(host: Host) -> Iterator[Trouble]:
+    if names := _suspended_volumes(host):
+        host.clock.sleep(SUSPENDED_SECONDS)
+        for name in sorted(names & _suspended_volumes(host)):
+            command = f"dmsetup resume {name}  # unless an LVM command is still running"
+            yield Trouble(Kind.LVM_SUSPENDED, f"/dev/mapper/{name}", (command,))
+
+
+def _suspended_volumes(host: Host) -> set[str]:
+    names = set()
+    for device in host.settings.at("/sys/class/block").glob("dm-*/dm"):
+        with suppress(OSError):  # removed meanwhile
+            state, uuid, name = ((device / key).read_text().strip() for key in ("suspended", "uuid", "name"))
+            if state == "1" and uuid.startswith("LVM-"):
+                names.add(name)
+    return names
 
 
 def _active_guest_groups(host: Host) -> Iterator[Trouble]:

@@ -405,6 +405,11 @@ class Kind(Enum):
         "an interrupted operation left a logical volume",
         "No guest uses it, but it takes space and may contain the data of a deleted disk.",
     )
+    LVM_SUSPENDED = (
+        _ERROR,
+        "a logical volume is suspended",
+        "All I/O to it waits. An LVM command was killed, or is still waiting for a disk.",
+    )
     CT_CANNOT_START = (
         _WARNING,
         "a container could not start on this node",

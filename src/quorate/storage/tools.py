@@ -7,9 +7,13 @@ from __future__ import annotations
 
 import shlex
 import shutil
+import signal
 import subprocess
+import sys
+import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
 from tempfile import TemporaryFile
 from typing import Final
 
@@ -17,6 +21,7 @@ from quorate.base.commands import COMMAND_PATH, CommandError, Result, start
 from quorate.base.packages import PACKAGES as PACKAGES, missing_tool_text as missing_tool_text
 from quorate.storage.names import StorageError
 from quorate.storage.stall import (
+    KILL_TIMEOUT,
     POLL_INTERVAL,
     StalledError,
     Watchdog,
@@ -29,6 +34,11 @@ TIMEOUT: Final = 60.0
 """Seconds for a command that only reads or changes metadata."""
 MAX_MESSAGE: Final = 4096
 """Characters of error output to keep."""
+_CRITICAL_TOOLS: Final = frozenset({
+    "lvchange", "lvconvert", "lvcreate", "lvextend", "lvremove", "lvrename", "pvcreate", "pvremove",
+    "vgchange", "vgcreate", "vgremove",
+})  # fmt: skip
+"""Killing one of these can leave guests' disks suspended, and a thin pool in need of manual repair."""
 
 
 class MissingToolError(StorageError):
@@ -60,6 +70,7 @@ def run_tool(
     stdout: int | None = None,
     progress: Callable[[], object] | None = None,
     environment: Mapping[str, str] | None = None,
+    watch: Callable[[subprocess.Popen[bytes]], None] = lambda _: None,
 ) -> Result:
     """Run a tool and return its output. Raises MissingToolError, ToolError, StalledError.
 
@@ -68,8 +79,12 @@ def run_tool(
     the output instead. ``timeout``: None for long work, which fails only if it makes no progress for
     `stall.STALL_TIMEOUT`; ``progress`` then replaces the process's CPU and I/O counters as the indicator.
     ``environment``: further variables.
+
+    A command that changes LVM's state is never killed, and an interrupt waits for it. Its ``timeout`` counts
+    from its last progress, and ``watch`` is called repeatedly while it runs.
     """
     require_tool(argv[0], what)
+    critical = Path(argv[0]).name in _CRITICAL_TOOLS
     with TemporaryFile() as given, TemporaryFile() as out, TemporaryFile() as errors:
         if isinstance(stdin, str):
             given.write(stdin.encode())
@@ -80,14 +95,18 @@ def run_tool(
                 stdin=given if isinstance(stdin, str) else stdin,
                 stdout=out if stdout is None else stdout,
                 stderr=errors,
+                own_session=critical,
                 environment=environment,
             )
         except CommandError as err:
             raise StorageError(f"{what}: {err}") from err
-        try:
-            _wait(process, f"{what}: '{argv[0]}'", timeout, progress)
-        finally:
-            kill_process(process)
+        if critical:
+            _let_finish(process, argv[0], what, timeout, watch)
+        else:
+            try:
+                _wait(process, f"{what}: '{argv[0]}'", timeout, progress)
+            finally:
+                kill_process(process)
         out.seek(0)
         errors.seek(0)
         texts = (out.read().decode("utf-8", "replace"), errors.read().decode("utf-8", "replace"))
@@ -98,6 +117,36 @@ def run_tool(
         text = f"{what}: {said or 'no message'} (command '{shlex.join(argv)}': {reason})"
         raise ToolError(text, result.status, result.stderr)
     return result
+
+
+def _let_finish(
+    process: subprocess.Popen[bytes],
+    tool: str,
+    what: str,
+    timeout: float | None,
+    watch: Callable[[subprocess.Popen[bytes]], None],
+) -> None:
+    advice = f"its result is unknown, and process {process.pid} may still finish; do not kill it"
+    watchdog = Watchdog(f"{what}: '{tool}'", timeout, f"{advice}, and check that the storage responds")
+
+    def wait() -> None:
+        while process.poll() is None:
+            watch(process)
+            watchdog.check(process_counters(process.pid))
+            has_exited(process, POLL_INTERVAL)
+
+    try:
+        try:
+            wait()
+        finally:
+            if process.poll() is None and not isinstance(sys.exception(), StalledError):
+                print(f"waiting for '{tool}' to finish", file=sys.stderr)
+                wait()
+    finally:
+        # LVM blocks signals during a change, so this cancels only a command that has not begun one
+        process.send_signal(signal.SIGINT)
+        if not has_exited(process, KILL_TIMEOUT):
+            threading.Thread(target=process.wait, name="storage-reaper", daemon=True).start()
 
 
 def _wait(

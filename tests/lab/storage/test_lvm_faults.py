@@ -116,6 +116,47 @@ def test_interrupted_thin_rollback_keeps_a_volume_and_can_be_repeated(run):
     """)
 
 
+@pytest.mark.parametrize("name", ["SIGINT", "SIGKILL"])
+def test_task_stopped_during_a_snapshot_leaves_the_pool_usable(run, name):
+    run(f"""
+        import signal, time
+        from quorate.doctor import lvm as doctor
+        volid = storages.allocate("thin", 100, 4 * MIB)
+        storages.activate_volume(volid)
+        write(volid, b"data")
+        suspended = storages.driver("thin").group.sysfs("vm-100-disk-0") / "dm/suspended"
+        sh("modprobe dm-delay")
+        table = sh("dmsetup table disk1")
+        start, size, _, *target = table.split()
+        slow = " ".join([start, size, "delay", *target, "0", *target, "300"])
+        load = lambda table: sh("dmsetup reload disk1 --table '%s'; dmsetup resume disk1" % table)
+        load(slow)
+        if (task := os.fork()) == 0:
+            try:
+                os.setpgrp()
+                signal.signal(signal.SIGINT, signal.default_int_handler)
+                storages.snapshot(volid, "create", "s")
+            finally:
+                os._exit(0)
+        while suspended.read_text().strip() == "0":
+            assert os.waitpid(task, os.WNOHANG) == (0, 0), "the volume was never suspended"
+            time.sleep(0.02)
+        os.killpg(task, signal.{name})
+        os.waitpid(task, 0)
+        assert storages.snapshots(volid) == ["s"]
+        assert suspended.read_text().strip() == "0"
+        load(table)
+        assert storages.free(storages.allocate("thin", 101, MIB))
+        assert read(volid, "s")[:4] == b"data"
+
+        doctor.configured_storages = lambda host: parse_storages(CONFIG)
+        sh("dmsetup suspend a--vg-vm--100--disk--0")
+        (trouble,) = doctor.check_lvm(Host())
+        sh(trouble.commands[0])
+        assert suspended.read_text().strip() == "0"
+    """)
+
+
 def test_pool_without_zeroing_is_refused_and_a_full_one_warns(run):
     errors = run("""
         sh("lvcreate --thinpool small -L 8M --poolmetadatasize 4M --zero n a-vg")

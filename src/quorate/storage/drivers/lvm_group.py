@@ -20,6 +20,7 @@ from quorate.config.lines import decode
 from quorate.config.storage import FILE, Storage, parse_storages
 from quorate.node.host import Host
 from quorate.storage.driver import LOCK_SECONDS
+from quorate.storage.lock_keeper import LockKeeper
 from quorate.storage.lvm_report import read_report
 from quorate.storage.names import StorageError
 from quorate.storage.tools import ToolError, run_tool
@@ -145,9 +146,8 @@ class VolumeGroup:
     def change(self, argv: Sequence[str], what: str) -> None:
         """Run a command that changes the group's metadata. The caller holds `lock`."""
         assert self._held is not None, "metadata is only changed under the lock"
-        for held in self._held:
-            held.renew()  # the cluster then keeps it for twice the time that the command may take
-        run_tool(argv, what)
+        with LockKeeper(self._held) as keeper:
+            run_tool(argv, what, watch=keeper.watch)
 
     def remove(self, names: Sequence[str], what: str) -> None:
         """Delete volumes. The caller holds `lock`."""
