@@ -9,7 +9,7 @@ import time
 from pathlib import Path
 from typing import Final
 
-from quorate.ha.watchdog.kernel import ALARM_ONLY, MAGIC_CLOSE, Kernel
+from quorate.ha.watchdog.kernel import ALARM_ONLY, MAGIC_CLOSE, PRETIMEOUT, Kernel
 from quorate.ha.watchdog.options import Options
 from quorate.ha.watchdog.protocol import DEVICE_TIMEOUT, DISARM, MAX_DEVICE_TIMEOUT, MIN_DEVICE_TIMEOUT
 from quorate.ha.watchdog.state import WatchdogError
@@ -33,6 +33,7 @@ class Device:
         self.identity, self._flags = kernel.identify(fd)
         self.attributes = kernel.attributes(fd, self.identity)
         self.can_disarm = self._probe_disarming()
+        self._pretimeout = self._clear_pretimeout()
         self.timeout = self._negotiate_timeout()
         problem = self._find_problem(softdog_noboot)
         self.problem = problem and f"cannot use the watchdog {path} ({self.identity}): {problem}"
@@ -59,9 +60,18 @@ class Device:
         self._kernel.set_running(self._fd, True)
         return True
 
+    def _clear_pretimeout(self) -> int:
+        """Turn the pre-timeout off, and return what remains of it. hpwdt panics 9 s before its timeout."""
+        if not self._flags & PRETIMEOUT and self.identity != IPMI:  # which has one without the flag
+            return 0
+        with contextlib.suppress(OSError):
+            self._kernel.set_pretimeout(self._fd, 0)
+        return self._kernel.get_pretimeout(self._fd)
+
     def _negotiate_timeout(self) -> int:
-        """Request the shortest timeout from DEVICE_TIMEOUT up, and return the real one (0 if unknown)."""
-        any(self._try_timeout(timeout) for timeout in range(DEVICE_TIMEOUT, MAX_DEVICE_TIMEOUT + 1))
+        """Request the shortest timeout that leaves DEVICE_TIMEOUT; return the real one (0 if unknown)."""
+        shortest = DEVICE_TIMEOUT + self._pretimeout
+        any(self._try_timeout(timeout) for timeout in range(shortest, MAX_DEVICE_TIMEOUT + 1))
         try:
             return self._kernel.get_timeout(self._fd)
         except OSError:
@@ -85,6 +95,8 @@ class Device:
             return f"it would stop if watchdog-mux crashed; load its module with nowayout=1, or {other}"
         if not self.timeout:
             return f"it does not report its timeout; {other}"
+        if self._pretimeout and self.timeout - self._pretimeout < MIN_DEVICE_TIMEOUT:
+            return f"its pre-timeout of {self._pretimeout} s cannot be turned off; {other}"
         if not MIN_DEVICE_TIMEOUT <= self.timeout <= MAX_DEVICE_TIMEOUT:
             return (
                 f"its timeout is {self.timeout} s, but fencing needs {MIN_DEVICE_TIMEOUT} to "

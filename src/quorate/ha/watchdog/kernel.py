@@ -16,6 +16,7 @@ from quorate.ha.watchdog.state import WatchdogError
 # From linux/watchdog.h
 CARD_RESET: Final = 0x0020
 MAGIC_CLOSE: Final = 0x0100
+PRETIMEOUT: Final = 0x0200
 ALARM_ONLY: Final = 0x0400
 _GET_SUPPORT: Final = 0x80285700
 _SET_OPTIONS: Final = 0x80045704
@@ -23,6 +24,8 @@ _DISABLE_CARD: Final = 1
 _ENABLE_CARD: Final = 2
 _SET_TIMEOUT: Final = 0xC0045706
 _GET_TIMEOUT: Final = 0x80045707
+_SET_PRETIMEOUT: Final = 0xC0045708
+_GET_PRETIMEOUT: Final = 0x80045709
 _INFO: Final = struct.Struct("II32s")
 _INT: Final = struct.Struct("i")
 
@@ -64,6 +67,12 @@ class Kernel:
 
     def get_timeout(self, fd: int) -> int:
         return int(_INT.unpack(fcntl.ioctl(fd, _GET_TIMEOUT, bytes(_INT.size)))[0])
+
+    def set_pretimeout(self, fd: int, pretimeout: int) -> None:
+        fcntl.ioctl(fd, _SET_PRETIMEOUT, _INT.pack(pretimeout))
+
+    def get_pretimeout(self, fd: int) -> int:
+        return int(_INT.unpack(fcntl.ioctl(fd, _GET_PRETIMEOUT, bytes(_INT.size)))[0])
 
     def attributes(self, fd: int, identity: str) -> Path | None:
         """Return the device's directory in sysfs. Older drivers, such as ipmi_watchdog, have none."""

@@ -9,7 +9,7 @@ from quorate.base.commands import Result
 from quorate.base.settings import Settings
 from quorate.ha.watchdog import device, kernel as kernel_module
 from quorate.ha.watchdog.device import SOFTDOG, open_device
-from quorate.ha.watchdog.kernel import ALARM_ONLY, MAGIC_CLOSE, Kernel
+from quorate.ha.watchdog.kernel import ALARM_ONLY, MAGIC_CLOSE, PRETIMEOUT, Kernel
 from quorate.ha.watchdog.options import Options, read_options
 from quorate.ha.watchdog.state import WatchdogError
 
@@ -45,6 +45,12 @@ class FakeKernel(Kernel):
 
     def get_timeout(self, fd):
         return self.timeout
+
+    def set_pretimeout(self, fd, pretimeout):
+        self.pretimeout = pretimeout
+
+    def get_pretimeout(self, fd):
+        return self.pretimeout
 
     def attributes(self, fd, identity):
         return self.settings.at("/sys/class/watchdog/watchdog0")
@@ -94,6 +100,22 @@ def test_container_opens_no_default_device_and_loads_no_module(kernel, marker):
     with pytest.raises(WatchdogError, match="does not exist"):
         inspect(kernel, device="/dev/watchdog1")
     assert (kernel.loaded, kernel.settings.at("/dev/watchdog").read_bytes()) == ([], b"")
+
+
+@pytest.mark.parametrize(
+    ("identity", "flags"), [("HPE iLO2+ HW Watchdog Timer", MAGIC_CLOSE | PRETIMEOUT), ("IPMI", 0)]
+)
+def test_pretimeout_is_turned_off(kernel, identity, flags):
+    vars(kernel).update(identity=identity, flags=flags, pretimeout=9)
+    assert inspect(kernel).problem is None
+    assert (kernel.timeout, kernel.pretimeout) == (10, 0)
+
+
+def test_fixed_pretimeout_is_added_to_the_timeout_or_refused(kernel):
+    vars(kernel).update(flags=MAGIC_CLOSE | PRETIMEOUT, pretimeout=9, set_pretimeout=lambda *_: None)
+    assert (inspect(kernel).problem, kernel.timeout) == (None, 19)
+    vars(kernel).update(accepted=(), timeout=10)
+    assert "pre-timeout of 9 s" in inspect(kernel).problem
 
 
 def test_device_with_a_minimum_timeout_gets_that_minimum(kernel):
