@@ -68,6 +68,15 @@ def check_server(server: str) -> None:
         )
 
 
+def server_port(storage: Storage) -> int:
+    """Return the port of the mount option ``port``, or the protocol's default. Raises StorageError."""
+    given = re.findall(r"(?:^|,)port=([^,]*)", str(storage.options.get("options", "")))
+    port = given[-1] if given else "0"
+    if not re.fullmatch("[0-9]{1,5}", port) or int(port) > 0xFFFF:
+        raise StorageError(f"invalid mount option 'port={port}': expected a number up to 65535")
+    return int(port) or PORTS[storage.kind]
+
+
 def connect(server: str, port: int) -> None:
     """Raises OSError unless somebody listens there."""
     socket.create_connection((server, port), ONLINE_SECONDS).close()
@@ -77,7 +86,7 @@ def mount_share(name: str, storage: Storage, directory: Path, host: Host) -> Non
     """Mount it, if its server answers: programs hang on one that does not. Raises StorageError."""
     server = str(storage.options["server"])
     try:
-        connect(server, PORTS[storage.kind])
+        connect(server, server_port(storage))
     except OSError as err:
         text = f"storage '{name}' is not online: server '{server}' does not answer"
         raise StorageError(f"{text} ({err.strerror or err})") from err

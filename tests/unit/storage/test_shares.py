@@ -66,6 +66,14 @@ def test_a_share_is_mounted_once(world, monkeypatch):
     assert asked == [("nas", 2049)]
 
 
+@pytest.mark.parametrize(
+    ("options", "port"), [("vers=4.2,port=2050", 2050), ("mountport=900", 2049), ("port=0", 2049)]
+)
+def test_server_is_probed_on_the_port_of_the_mount_options(options, port):
+    config = f"nfs: nas\n\tserver nas\n\texport /x\n\tpath /nas\n\toptions {options}\n"
+    assert shares.server_port(parse_storages(config)["nas"]) == port
+
+
 def test_what_is_missing_at_boot(world):
     _, storages = world
     missing = storages.mount_all()
