@@ -92,7 +92,7 @@ def _test(settings: Settings, operation: Operation, params: dict[str, Any]) -> i
     for result in results if as_text else ():
         outcome = result.get("message") or f"{params['node']} is {result['power']}"
         print(f"{result['device']}: {outcome} ({result['seconds']} s)")
-    return int(any(result["power"] == "unknown" for result in results))
+    return int(any(result["power"] == "unknown" or "message" in result for result in results))
 
 
 def _change(settings: Settings, operation: Operation, params: dict[str, Any]) -> int:

@@ -64,7 +64,7 @@ export function Fencing({ view }: { view: HaView }): ReactElement {
             isInline
             role="status"
             component="p"
-            variant={power === "on" ? "success" : power === "off" ? "warning" : "danger"}
+            variant={power === "on" ? "success" : power === "off" && !message ? "warning" : "danger"}
             title={power === "unknown" ? `${device} did not report the power state of ${test.node}.` : `${device} reports that ${test.node} is ${power} (${seconds} s).`}
           >
             {message && <p className="q-message">{message}</p>}

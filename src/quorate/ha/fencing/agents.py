@@ -88,10 +88,19 @@ class Agent:
             valid[name] = _checked_value(self.options[name], value)
         return valid
 
+    def without_false_flags(self, options: Options) -> dict[str, str]:
+        """Omit booleans that are 0 and off by default: most agents only test whether a flag is present."""
+        flags = {
+            name
+            for name, option in self.options.items()
+            if option.type == "boolean" and (option.default or "").lower() not in TRUE_WORDS
+        }
+        return {name: value for name, value in options.items() if name not in flags or value != "0"}
+
     def require_complete(self, options: Options) -> None:
         """Raise FenceError if a required option is missing."""
         required = {name for name, option in self.options.items() if option.required and not option.default}
-        if "port_as_ip" in self.options and "port_as_ip" not in options:
+        if "port_as_ip" in self.options and options.get("port_as_ip", "0") == "0":
             required.add("ip")
         if missing := sorted(required - options.keys()):
             raise FenceError(f"{self.name} needs the option {', '.join(map(repr, missing))}")

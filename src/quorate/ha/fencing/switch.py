@@ -10,7 +10,7 @@ import sys
 import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, Literal
 
@@ -20,6 +20,7 @@ from quorate.cfs.client import Cfs, CfsError
 from quorate.config.fence import FENCE_FILE, WHOLE_DEVICE, Connection, Options, is_secret
 from quorate.ha.engine.fencer import AGENT_SECONDS
 from quorate.ha.fencing.agents import load_agent
+from quorate.ha.fencing.confirmations import present_nodes
 from quorate.ha.fencing.devices import FenceFiles, read_fence_files
 from quorate.ha.fencing.errors import FenceError
 
@@ -51,6 +52,18 @@ def run_devices(cfs: Cfs, settings: Settings, node: str, action: str, timeout: f
         return list(pool.map(lambda outlet: _run(settings, files, outlet, action, timeout), connections))
 
 
+def check_devices(cfs: Cfs, settings: Settings, node: str, timeout: float) -> list[DeviceResult]:
+    """Query a node's devices, and add a message to each that reports a running node as off."""
+    results = run_devices(cfs, settings, node, "status", timeout)
+    if node not in present_nodes(cfs):
+        return results
+    message = (
+        f"{node} is running, but the device reports it as off and would confirm a fence that did not happen;"
+        " check its address and plug"
+    )
+    return [replace(result, message=message) if result.power == "off" else result for result in results]
+
+
 def _run(
     settings: Settings, files: FenceFiles, connection: Connection, action: str, timeout: float
 ) -> DeviceResult:
@@ -65,6 +78,7 @@ def _run(
         line = connection.line
         options |= agent.validate(connection.options) | agent.validate(secrets.get(connection.node, {}))
         agent.require_complete(options)
+        options = agent.without_false_flags(options)
         result = run_command([str(agent.path)], stdin=_stdin(options, action), timeout=timeout, check=False)
     except FenceError as err:
         message = f"{FENCE_FILE}, line {line}: {err}"

@@ -81,6 +81,24 @@ def test_password_reaches_only_the_agents_input(api):
     assert "cret" not in (api.settings.mountpoint / "priv/ha-fence.json").read_text()
 
 
+def test_false_flag_is_not_passed_to_the_agent(api):
+    add(api, "lanplus=no", "power_wait=0")
+    api("POST", f"{PATH}/test", node="n2")
+    given = api.settings.at("/usr/sbin/fence_recorder.input").read_text()
+    assert "lanplus" not in given
+    assert "power_wait=0\n" in given
+
+
+@pytest.mark.parametrize("online", [0, 1])
+def test_off_is_an_error_only_for_a_running_node(api, tmp_path, online):
+    nodes = {"n1": {"id": 1, "online": 1}, "n2": {"id": 2, "online": online}}
+    (api.settings.mountpoint / ".members").write_text(json.dumps({"nodename": "n1", "nodelist": nodes}))
+    options = [f"status_file={tmp_path / 'missing-outlet'}"]
+    api("POST", f"{PATH}/devices", device="pdu", agent="fence_dummy", node="n2", options=options)
+    [result] = api("POST", f"{PATH}/test", node="n2")
+    assert (result["power"], "n2 is running" in result.get("message", "")) == ("off", online)
+
+
 def test_every_device_of_a_node_is_queried(api, tmp_path):
     for name, power in (("left", "on"), ("right", "off")):
         (tmp_path / name).write_text(power)

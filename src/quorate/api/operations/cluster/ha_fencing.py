@@ -13,7 +13,7 @@ from quorate.ha.fencing.agents import installed_agents, load_agent
 from quorate.ha.fencing.confirm import confirm_off
 from quorate.ha.fencing.devices import DeviceStore, FenceFiles, read_fence_files
 from quorate.ha.fencing.status import read_fencing_status
-from quorate.ha.fencing.switch import run_devices
+from quorate.ha.fencing.switch import check_devices
 from quorate.node.host import Host
 from quorate.schema import (
     VERIFICATION_FAILED,
@@ -172,7 +172,7 @@ def _test(ctx: Context, node: str) -> list[dict[str, object]]:
             "seconds": round(result.seconds, 1),
             **({"message": result.message} if result.message else {}),
         }
-        for result in run_devices(_host(ctx).cfs, ctx.settings, node, "status", TEST_SECONDS)
+        for result in check_devices(_host(ctx).cfs, ctx.settings, node, TEST_SECONDS)
     ]
 
 
