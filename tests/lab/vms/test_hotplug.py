@@ -52,6 +52,7 @@ def nodes(laboratories, tmp_path_factory):
 def test_plugged_vm_migrates_and_its_config_follows_late_and_killed_changes(nodes):
     n1, n2 = nodes
     machine = "--kvm 0 --vga none --numa 1 --memory 1024 --cores 2 --vcpus 1 --scsihw virtio-scsi-single"
+    machine += " --args='-boot reboot-timeout=-1'"  # a reset after a failed boot would release the disk
     sh(n1, f"qm create 100 {machine} --hotplug disk,network,cpu,memory --boot order=; qm start 100")
     sh(n1, "qm set 100 --scsi3 local:0.01,wwn=0x5000c50015ea71ad --virtio1 shared:0.01")
     sh(n1, "qm set 100 --net0 virtio,bridge=vmbr0 --vcpus 2 --memory 1536")
