@@ -21,6 +21,7 @@ from lab.disk import fill_disk, free_disk
 from lab.errors import LabError, NodeOffError
 from lab.layer import GUESTS
 from lab.power import Power
+from lab.processes import kill_cgroup
 from lab.record import Record, address, write_atomically
 from lab.switch import Switch
 from lab.waiting import WaitTimeoutError, wait_for
@@ -175,9 +176,8 @@ class Node:
     def power_cut(self) -> None:
         """Pull the plug: nothing that was not on disk survives, and no farewell leaves on the network."""
         if self.is_on:
-            init = self.init
             Switch(self._record).pull_all(self.name)
-            os.kill(init, 9)
+            kill_cgroup(self._record.cgroup / self.name)  # all at once, so that none sees another exit
         self._wait_off()
 
     def reboot(self, *, wait: bool = True) -> None:
