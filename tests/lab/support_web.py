@@ -18,6 +18,12 @@ from lab.browser import chromium_in, submit_login
 
 ROOT = Path(__file__).resolve().parents[2]
 PICTURES = ROOT / "artifacts/web"
+FINISH_TRANSITIONS = """async () => {
+  await new Promise(requestAnimationFrame);
+  const running = () => document.getAnimations().filter((each) => each instanceof CSSTransition);
+  for (let round = 0; round < 20 && running().length; round++) running().forEach((each) => each.finish());
+}"""
+"""Halfway through a change of theme, text has too little contrast."""
 AXE = ROOT / "web/node_modules/axe-core/axe.min.js"
 PATIENCE = 60_000.0
 """Milliseconds for what a quiet machine shows in less than one: other labs may share it."""
@@ -169,6 +175,7 @@ def excess(page: Page) -> int:
 def barriers(page: Page) -> list[str]:
     """What axe-core finds wrong on the present page, serious things only."""
     page.evaluate(AXE.read_text())
+    page.evaluate(FINISH_TRANSITIONS)
     found = page.evaluate("axe.run(document, {resultTypes: ['violations']})")
     return [
         f"{rule['id']}: {rule['help']} ({rule['nodes'][0]['html'][:160]})"

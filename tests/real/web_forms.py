@@ -40,5 +40,6 @@ def table_row(page, table, text):
 
 def check_layout(visitor, name):
     """Take pictures at both widths, and check that the page fits and is accessible."""
-    assert barriers(visitor.page) == []
+    problems = barriers(visitor.page)
+    assert not problems, problems
     visitor.pictures(name)
