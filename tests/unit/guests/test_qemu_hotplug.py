@@ -317,3 +317,24 @@ def test_volume_is_not_opened_twice_when_its_move_to_another_key_fails():
     assert not vm.apply().failed
     vm.assert_agrees()
     assert "unused0" not in vm.file.current.values
+
+
+@pytest.mark.parametrize("change", ["delete a disk for good", "delete a NIC"])
+@pytest.mark.parametrize("at", range(6))
+def test_device_released_during_a_reconciliation_is_not_plugged_again(change, at):
+    vm = requested(change)
+    vm.cooperates = False
+    vm.apply()
+    queries, present = itertools.count(), vm.present
+
+    def present_after_grant():
+        if next(queries) == at:
+            vm.grant()
+        return present()
+
+    vm.present = present_after_grant
+    vm.engine().reconcile()
+    vm.grant()
+    vm.engine().reconcile()
+    assert pending_keys(vm.file) == []
+    vm.assert_agrees()

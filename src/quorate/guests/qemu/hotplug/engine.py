@@ -177,12 +177,14 @@ class Engine:
         key = self._journal.key
         if key in pending_keys(self._file) and self._journal.wanted == coming(self._file).get(key):
             self._apply(key, resumed=True)
+        # A device that goes after this point may be a late removal, which the next run records
+        lost = self.disagreement().missing
         for key in pending_keys(self._file):
             if self._record_removals(key):
                 self._apply(key, may_unplug=False)  # the second half of a replacement
         present = self._vm.present()
         requested = frozenset(name for name in self._journal.requested if (Kind.DEVICE, name) in present)
-        self._restore_missing()
+        self._restore_missing(lost)
         self._save(Journal(requested=requested))
 
     def disagreement(self) -> Disagreement:
@@ -192,14 +194,15 @@ class Engine:
         except ValueError:
             return Disagreement((), ())  # a start from this config reports what is wrong with it
 
-    def _restore_missing(self) -> None:
+    def _restore_missing(self, lost: Collection[str]) -> None:
         """The guest may eject a device on its own, or grant a request whose change was reverted."""
         conf, difference = self._conf, self.disagreement()
-        if difference.extra or not difference.missing or self._vm.run_state() not in PLUG_STATES:
+        missing = set(difference.missing).intersection(lost)
+        if difference.extra or not missing or self._vm.run_state() not in PLUG_STATES:
             return
         hardware, present = self._vm.describe(conf), self._vm.present()
         for device in devices(hardware.parts):
-            if device.id in difference.missing and feature_of(device.id) in features(conf):
+            if device.id in missing and feature_of(device.id) in features(conf):
                 try:
                     self._restore(hardware.with_backends(device), present)
                 except StepError as err:
