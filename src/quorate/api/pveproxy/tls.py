@@ -72,7 +72,14 @@ def tls_context(settings: Settings, config: ProxyConfig, *, spare: bool = False)
     custom_key = Path(config.tls_key_file) if config.tls_key_file is not None else local / "pveproxy-ssl.key"
     custom = (local / "pveproxy-ssl.pem", custom_key)
     own = (local / "pve-ssl.pem", local / "pve-ssl.key")
-    if not all(path.exists() for path in custom):
+    try:
+        has_custom = all(path.exists() for path in custom)
+    except OSError as err:
+        raise TlsError(
+            f"unable to access '{err.filename}': {err.strerror} - is the cluster file system running"
+            " (systemctl status pve-cluster)?"
+        ) from err
+    if not has_custom:
         _load(context, *own)
         return context
     try:
