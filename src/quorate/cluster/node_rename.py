@@ -302,16 +302,23 @@ def _name_host(host: Host, old: str, new: str) -> None:
 def _set_host_name(host: Host, old: str, new: str, full: str, address: str) -> None:
     """``full``: with its domain, if the host has that in its name."""
 
+    # pmxcfs does not start unless the host's name resolves, so both names do until /etc/hostname is written
+    marker = "# during a rename\n"
+
+    def without_marked(text: str) -> str:
+        return "".join(line for line in text.splitlines(keepends=True) if not line.endswith(marker))
+
     def hosts(text: str) -> str:
-        changed = in_hosts(text, old, new)
+        changed = in_hosts(without_marked(text), old, new)
         return changed if has_host(changed, new) else name_address(changed, new, address)
 
-    change_host_file(host, "/etc/hosts", hosts)
+    change_host_file(host, "/etc/hosts", lambda text: f"{address} {old} {marker}{hosts(text)}")
     change_host_file(host, "/etc/mailname", lambda text: in_names(text, old, new))
     change_host_file(host, "/etc/postfix/main.cf", lambda text: in_postfix(text, old, new))
     with changing(host.settings):
         replace_file(host.settings.at("/etc/hostname"), f"{full}\n".encode())
     host.run(["hostname", full])
+    change_host_file(host, "/etc/hosts", without_marked)
 
 
 def change_host_file(host: Host, path: str, change: Callable[[str], str]) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -351,3 +352,19 @@ def test_a_file_that_is_at_both_places_is_not_lost(node: Node) -> None:
     node_rename.move_files(node.host, "n2", "db")
     assert (nodes / "n2/host.fw").exists()
     assert "not moved, since the node has such files already" in node.said.err[-1]
+
+
+@pytest.mark.parametrize("line", ["10.0.0.2 n2.lab n2\n", "10.0.0.2 n2"])
+def test_host_name_resolves_after_every_write(node, monkeypatch, line):
+    hosts, hostname = (node.settings.at(f"/etc/{name}") for name in ("hosts", "hostname"))
+    hosts.write_text(line)
+    hostname.write_text("n2\n")
+
+    def write(path, content):
+        path.write_bytes(content)
+        assert has_host(hosts.read_text(), hostname.read_text().strip())
+
+    monkeypatch.setattr(node_rename, "replace_file", write)
+    host = replace(node.host, run=lambda *_: None)
+    node_rename._set_host_name(host, "n2", "db", "db", "10.0.0.2")
+    assert (hosts.read_text(), hostname.read_text()) == (line.replace("n2", "db"), "db\n")
