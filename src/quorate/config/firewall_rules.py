@@ -216,7 +216,8 @@ def _service(
 ) -> Service:
     """Parse one service. Invalid parts are added to ``errors`` and left out."""
     try:
-        service = Service(None if proto is None else parse_protocol(proto))
+        # As in iptables, protocol 0 ("ip") means all
+        service = Service(None if proto is None else parse_protocol(proto) or None)
     except ValueError as err:
         errors["proto"] = str(err)
         return Service()

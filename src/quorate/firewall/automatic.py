@@ -74,6 +74,8 @@ class Environment:
     transfer_networks: tuple[Network, ...] = ()
     ceph_networks: tuple[Network, ...] = ()
     servers: tuple[Server, ...] = ()
+    main_names: tuple[tuple[str, str], ...] = ()
+    """Pairs of an interface's alternative name and its main name, which is all that nftables matches."""
 
 
 def corosync_allowances(environment: Environment) -> list[Allowance]:

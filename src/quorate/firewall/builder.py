@@ -81,6 +81,7 @@ class Builder:
     def __init__(self, family: str, cluster: FirewallFile, *, can_reject: bool = True) -> None:
         self.table = Table(family)
         self.cluster = cluster
+        self.main_names: dict[str, str] = {}
         self._can_reject = can_reject
         self._addresses: dict[tuple[str, Addresses], list[Match]] = {}
         self._services: dict[Service, list[Conditions]] = {}
@@ -197,7 +198,8 @@ class Builder:
             if rule.iface is not None and nic is None:
                 if direction == "forward":
                     continue
-                interface = (Match("iifname" if direction == "in" else "oifname", f'"{rule.iface}"'),)
+                device = self.main_names.get(rule.iface, rule.iface)
+                interface = (Match("iifname" if direction == "in" else "oifname", f'"{device}"'),)
             elif rule.iface not in (None, nic):
                 continue
             origin = Origin("", place.file, rule, place.group)

@@ -25,6 +25,7 @@ from quorate.firewall.ruleset import numbers
 from quorate.firewall.state import State, read_json
 from quorate.firewall.temporary import SERVER_KEYS
 from quorate.node.addresses import parse_links
+from quorate.node.altnames import alternative_names
 from quorate.node.host import Host
 from quorate.schema.formats import is_ip, split_list
 
@@ -122,6 +123,7 @@ def collect(
         members=tuple(sorted({*peers, *named, *_networks(decode(sources["members"]).split())})),
         transfer_networks=_transfer_networks(decode(sources[datacenter.FILE])),
         ceph_networks=_ceph_networks(decode(sources["ceph.conf"])),
+        main_names=tuple((other, name) for name, others in alternative_names().items() for other in others),
         servers=(
             *_name_servers(decode(sources["resolv.conf"])),
             *(server for conf in confs for server in _qdevice(conf, resolver)),

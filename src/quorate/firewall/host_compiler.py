@@ -49,6 +49,7 @@ def compile_host(
 ) -> Table:
     """``helpers``: the connection tracking helpers that are configured and that the kernel has."""
     builder = Builder(HOST, cluster)
+    builder.main_names = {other: name for other, name in environment.main_names if '"' not in name}
     table = builder.table
     allow_invalid = bool(option(host, "nf_conntrack_allow_invalid"))
     services = service_allowances(environment, cluster)
@@ -75,10 +76,13 @@ def compile_host(
             NftRule((Match(f"{ip} daddr", f"@temporary{version}"),), Verdict.ACCEPT)
         )
     forward = _user_chains(builder, host, environment.node, "forward")
-    if forward or option(cluster, "policy_forward") != "ACCEPT":
+    blacklist = builder.blacklist()
+    is_filtered = forward or option(cluster, "policy_forward") != "ACCEPT"
+    if is_filtered or blacklist:
         table.hooks["forward"] = "hook forward priority 0"
-        state = builder.connection_state(allow_invalid=allow_invalid)
-        table.chains["forward"] = [*state, *forward, *_policy(builder, host, "forward")]
+        # A blacklist alone must not break asymmetric routes, whose packets count as invalid
+        state = builder.connection_state(allow_invalid=allow_invalid or not is_filtered)
+        table.chains["forward"] = [*state, *blacklist, *forward, *_policy(builder, host, "forward")]
     if option(host, "protection_synflood"):
         _limit_syn_rate(builder, host)
     if helpers:

@@ -140,7 +140,8 @@ class Planner:
             else:
                 plan.findings.append(Finding(path, f"the kernel has no connection tracking helper '{name}'"))
         table = plan.tables[HOST] = compile_host(cluster, host, environment, helpers)
-        if "forward" in table.chains and not option(host, "nftables"):
+        has_rules = not table.chains.keys().isdisjoint({"host-forward", "cluster-forward"})
+        if (has_rules or option(cluster, "policy_forward") != "ACCEPT") and not option(host, "nftables"):
             message = "FORWARD rules apply; Proxmox VE ignores them without 'nftables: 1'"
             plan.findings.append(Finding(path, message, is_error=False))
 

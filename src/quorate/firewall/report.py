@@ -24,6 +24,7 @@ from quorate.firewall import environment, netlink
 from quorate.firewall.builder import POLICY_COUNTER, counter_keys, group_chain
 from quorate.firewall.guest_compiler import allowed_sources
 from quorate.firewall.guest_port import ZONE_PATTERN, GuestPort
+from quorate.firewall.interface_checks import check_guest_rules, check_host_rules
 from quorate.firewall.loader import Loader
 from quorate.firewall.lockout import CLIENT_PORT, blocked_members, route_to
 from quorate.firewall.nft_text import Rendered, format_range
@@ -83,7 +84,9 @@ def status(host: Host, vmid: int | None = None) -> Status:
     """Compare the files with the kernel, or only those of one guest. Raises CfsError, FirewallError."""
     state, loader = State(host.settings), Loader(host)
     if vmid is None:
-        plan = Planner(host).plan(Texts.read(host, running_ports(host)), environment.collect(host))
+        ports, facts = running_ports(host), environment.collect(host)
+        plan = Planner(host).plan(Texts.read(host, ports), facts)
+        plan.findings += check_host_rules(host, plan, dict(facts.main_names))
         rendered = {family: Rendered(table) for family, table in plan.tables.items()}
         is_current = all(loader.is_current(family, rendered.get(family)) for family in (HOST, GUESTS))
     else:
@@ -94,6 +97,7 @@ def status(host: Host, vmid: int | None = None) -> Status:
             is_current = table is None and (loaded is None or not any(p.name in loaded.ports for p in ports))
         else:
             is_current = not Rendered(table).changed_chains(loaded)
+    plan.findings += check_guest_rules(plan, ports)
     is_pending = not is_current or bool(loader.damaged())
     blocked = blocked_members(host, plan.tables[HOST]) if HOST in plan.tables else []
     return Status(plan, state.is_daemon_running(), is_pending, read_text(state.error), blocked)

@@ -37,7 +37,7 @@ SYSCTLS: Final = (
     "nf_conntrack_tcp_timeout_syn_recv",
 )
 
-_ADDRESS_EVENTS: Final = 0x10 | 0x100
+_INTERFACE_EVENTS: Final = 0x1 | 0x10 | 0x100
 _LOAD: Final = "update the firewall's rules"
 
 _log = logging.getLogger(__name__)
@@ -53,7 +53,7 @@ class Synchronizer:
         self._resolver = environment.Resolver(host)
         self._failures = Failures()
         self._events = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK)
-        self._events.bind((0, _ADDRESS_EVENTS))
+        self._events.bind((0, _INTERFACE_EVENTS))
         self._sources: dict[str, bytes] = {}
         self._names: object = None
         self._collected = self._next_full = self._next_attempt = 0.0
@@ -241,7 +241,7 @@ def _update(loader: Loader, family: str, rendered: Rendered | None) -> None:
 
 
 def _drain(events: socket.socket) -> bool:
-    """Return whether an address of this node has changed."""
+    """Return whether an interface or address of this node has changed."""
     is_changed = False
     while True:
         try:

@@ -1,0 +1,46 @@
+"""Finds rules and IP filters that cannot match, because of the interface that they name."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from quorate.config.firewall_model import CLUSTER_FILE, Rule, RuleList, guest_file, host_file
+from quorate.firewall.guest_port import GuestPort
+from quorate.firewall.plan import Finding, Plan
+from quorate.firewall.ruleset import HOST
+from quorate.node.host import Host
+
+
+def check_host_rules(host: Host, plan: Plan, main_names: Mapping[str, str]) -> Iterator[Finding]:
+    """These are warnings: a cluster-wide rule may be meant for other nodes, or for a tunnel that is down."""
+    if HOST not in plan.tables:
+        return
+    for path, file in ((host_file(host.node), plan.host), (CLUSTER_FILE, plan.cluster)):
+        for rule, name in _with_interface(file.rules):
+            device = host.settings.at("/sys/class/net") / main_names.get(name, name)
+            if not device.exists():
+                yield _never_matches(path, rule, f"node '{host.node}' has no interface '{name}'")
+            elif (device / "brport").exists() or (device / "bonding_slave").exists():
+                master = (device / "master").resolve().name
+                yield _never_matches(path, rule, f"'{name}' is a port of '{master}'; name that instead")
+
+
+def check_guest_rules(plan: Plan, ports: Sequence[GuestPort]) -> Iterator[Finding]:
+    """``ports``: all of the running guests, also those without ``firewall=1``."""
+    nics = {(port.vmid, port.nic) for port in ports}
+    for vmid, file in plan.guests.items():
+        for rule, name in _with_interface(file.rules):
+            if (vmid, name) not in nics:
+                yield _never_matches(guest_file(vmid), rule, f"the guest has no NIC '{name}'")
+        for name in file.ipsets:
+            if name.startswith("ipfilter-") and (vmid, nic := name.removeprefix("ipfilter-")) not in nics:
+                message = f"the IP set '{name}' filters nothing: the guest has no NIC '{nic}'"
+                yield Finding(guest_file(vmid), message, is_error=False)
+
+
+def _with_interface(rules: RuleList) -> list[tuple[Rule, str]]:
+    return [(rule, rule.iface) for rule in rules.rules if rule.iface and rule.enable and not rule.errors]
+
+
+def _never_matches(path: str, rule: Rule, cause: str) -> Finding:
+    return Finding(path, f"the rule never matches: {cause}", rule.line, is_error=False)
