@@ -12,7 +12,7 @@ from typing import Any, Literal, get_args
 
 from quorate.base.commands import COMMAND_PATH
 from quorate.config.firewall import format_firewall, parse_firewall
-from quorate.config.firewall_model import CLUSTER_FILE, FirewallFile, Level, host_file
+from quorate.config.firewall_model import CLUSTER_FILE, FirewallFile, Level, host_file, shown
 from quorate.config.firewall_options import TRIAL_SECONDS, option
 from quorate.config.firewall_rules import REFERENCE
 from quorate.firewall import files
@@ -54,6 +54,11 @@ def changing(host: Host, path: str, author: Author) -> Iterator[tuple[FirewallFi
     """Yield what `read_file` returns, and write the file back. Raises EditError, CfsError."""
     with files.lock(host.cfs, path) as held:
         files.roll_back_if_expired(host.cfs, path)
+        if not author.force and (trial := files.read_trial(host.cfs, path)) is not None:
+            raise EditError(
+                f"another change of {path} is on trial for {trial.expires - host.clock.now():.0f} more s, and"
+                " its rollback would undo this one: confirm or revert it, or add this one to it with 'force'"
+            )
         previous = files.read_text(host.cfs, path)
         file, cluster = read_file(host, path)
         names = _names(file)
@@ -61,6 +66,7 @@ def changing(host: Host, path: str, author: Author) -> Iterator[tuple[FirewallFi
         text = format_firewall(file)
         changed = parse_firewall(text, file.level, cluster)
         _refuse_new_faults(path, file, changed)
+        _refuse_without_effect(path, file, changed, changed if path == CLUSTER_FILE else cluster)
         if path == CLUSTER_FILE and names - _names(changed):
             _check_dependents(host, parse_firewall(previous, Level.CLUSTER), changed)
         is_blocking = _check_lockout(host, previous, changed, cluster, author)
@@ -133,6 +139,18 @@ def _refuse_new_faults(path: str, before: FirewallFile, after: FirewallFile) -> 
     old, new = (Counter(p.cause for p in file.problems if p.widens) for file in (before, after))
     for cause in new - old:
         raise EditError(f"the change would leave a blocking rule or an IP set in {path} faulty: {cause}")
+
+
+def _refuse_without_effect(
+    path: str, before: FirewallFile, after: FirewallFile, cluster: FirewallFile
+) -> None:
+    """Nodes keep the last valid version of a faulty file, so only repairs and disabling are accepted."""
+    old, new = ([problem for problem in file.problems if problem.widens] for file in (before, after))
+    if new and len(new) >= len(old) and option(cluster, "enable") and after.options.get("enable") != 0:
+        raise EditError(
+            f"the change would have no effect until /etc/pve/{path} (line {min(old).line}) is corrected:"
+            f" {shown(min(old).cause)}"
+        )
 
 
 def _check_dependents(host: Host, before: FirewallFile, after: FirewallFile) -> None:

@@ -303,3 +303,25 @@ def test_log_is_filtered_by_guest_and_time(api, node):
     assert api("GET", f"{VM}/log") == [{"n": 1, "t": lines[3]}]
     assert api("GET", f"{VM}/log", until=2) == [{"n": 1, "t": lines[0]}]
     assert api("GET", f"{CT}/log", since=5) == []
+
+
+def test_change_is_refused_while_a_faulty_line_keeps_it_from_applying(api, node):
+    text = f"{ENABLED}[RULES]\nIN DROP -source nix\nIN DROP -sorce 192.0.2.9\n"
+    node.write(CLUSTER_FW, text)
+    assert "cluster.fw (line 4)" in refusal(api, "POST", f"{CLUSTER}/rules", type="in", action="DROP")
+    assert node.read(CLUSTER_FW) == text
+    api("POST", f"{CLUSTER}/aliases", name="nix", cidr="192.0.2.1")
+    assert "-sorce" in refusal(api, "POST", f"{CLUSTER}/ipset", name="blacklist")
+    api("PUT", f"{CLUSTER}/options", enable=0)
+    assert "enable: 0" in node.read(CLUSTER_FW)
+
+
+def test_change_joins_a_pending_trial_only_with_force(api, remote, node):
+    node.write(CLUSTER_FW, f"{ENABLED}policy_in: ACCEPT\n")
+    remote("POST", f"{CLUSTER}/rules", type="in", action="DROP", enable=1, force=1)
+    assert "on trial" in refusal(api, "POST", f"{CLUSTER}/rules", type="out", action="DROP")
+    api("POST", f"{CLUSTER}/rules", type="out", action="DROP", force=1)
+    assert len(api("GET", f"{CLUSTER}/rules")) == 2
+    node.now += 61
+    api("POST", f"{CLUSTER}/rules", type="out", action="DROP")
+    assert len(api("GET", f"{CLUSTER}/rules")) == 1
