@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from typing import Final
 
 from quorate.base.commands import CommandError
@@ -30,6 +31,7 @@ class Loader:
         self._state = State(host.settings)
         stored = read_json(self._state.loaded)
         self._generation = stored.get("generation")
+        self._identities: dict[str, str] = stored.get("identities", {})
         self.tables = {
             family: Inventory(
                 t["frame"], {n: tuple(c) for n, c in t["chains"].items()}, t["sets"], t["ports"]
@@ -45,7 +47,8 @@ class Loader:
             damaged = [
                 family
                 for family, table in self.tables.items()
-                if netlink.chain_lengths(family) != {name: n for name, (_, n) in table.chains.items() if n}
+                if netlink.table_identity(family) != self._identities.get(family)
+                or netlink.chain_lengths(family) != {name: n for name, (_, n) in table.chains.items() if n}
             ]
             if not damaged:
                 self._generation = generation
@@ -54,6 +57,10 @@ class Loader:
     def forget(self, family: str) -> None:
         """Make the next `load` replace the table. It still counts as loaded, so that `remove` works."""
         self.tables[family] = Inventory()
+
+    def distrust(self) -> None:
+        """Make the next `load` of each table replace it, and continue its hit counts."""
+        self.tables = {family: replace(table, frame="") for family, table in self.tables.items()}
 
     def is_current(self, family: str, rendered: Rendered | None) -> bool:
         return self.tables.get(family) == (None if rendered is None else rendered.inventory)
@@ -94,9 +101,8 @@ class Loader:
             for family, t in self.tables.items()
         }
         with _errors("record the loaded rules"):
-            store_json(
-                self._state.loaded, {"generation": self._generation, "tables": tables} if tables else {}
-            )
+            content = {"generation": self._generation, "identities": self._identities, "tables": tables}
+            store_json(self._state.loaded, content if tables else {})
 
     def _apply(self, family: str, script: str, inventory: Inventory | None) -> None:
         before = self.tables.get(family)
@@ -110,6 +116,8 @@ class Loader:
             except CommandError as err:
                 self._record(family, before if netlink.generation() == generation else Inventory())
                 raise FirewallError(f"cannot load table '{family} {TABLE}': {_cause(family, err)}") from err
+            if script.startswith(removal(family)):
+                self._identities[family] = netlink.table_identity(family)
             if self._generation == generation or len(self.tables) == 1:
                 self._generation = generation + 1
             self._record(family, inventory)

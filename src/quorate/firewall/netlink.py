@@ -29,6 +29,7 @@ _ATTRIBUTE: Final = struct.Struct("=HH")
 _ERROR, _DONE = 2, 3
 _DUMP_INTERRUPTED: Final = 0x10
 _GET_RULE, _GET_GENERATION = 10 << 8 | 7, 10 << 8 | 16
+_GET_TABLE, _TABLE_NAME, _TABLE_FLAGS, _TABLE_HANDLE = 10 << 8 | 1, 1, 2, 4
 _RULE_TABLE, _RULE_CHAIN, _RULE_EXPRESSIONS, _RULE_USERDATA = 1, 2, 4, 7
 _FAMILIES: Final = {HOST: 1, GUESTS: 7}
 
@@ -37,6 +38,16 @@ def generation() -> int:
     """Return the number that every change of any table increments."""
     (reply,) = query(_GET_GENERATION, 0, 0, b"")
     return int.from_bytes(dict(attributes(reply[4:]))[1])
+
+
+def table_identity(family: str) -> str:
+    """Return a text that changes when our table is recreated or made dormant; empty if there is no table."""
+    try:
+        (reply,) = query(_GET_TABLE, 0, _FAMILIES[family], attribute(_TABLE_NAME, f"{TABLE}\0".encode()))
+    except FileNotFoundError:
+        return ""
+    table = dict(attributes(reply[4:]))
+    return (table[_TABLE_HANDLE] + table[_TABLE_FLAGS]).hex()
 
 
 def chain_lengths(family: str) -> dict[str, int]:

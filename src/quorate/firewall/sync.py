@@ -16,13 +16,13 @@ from quorate.config.firewall_model import CLUSTER_FILE, host_file
 from quorate.config.firewall_options import OPTIONS, is_enabled
 from quorate.firewall import environment, files, netlink
 from quorate.firewall.automatic import Environment
-from quorate.firewall.loader import Loader, locked
+from quorate.firewall.loader import NFT_SECONDS, Loader, locked
 from quorate.firewall.log import start_logger
 from quorate.firewall.membership_guard import MembershipGuard
-from quorate.firewall.nft_text import Rendered
+from quorate.firewall.nft_text import Inventory, Rendered
 from quorate.firewall.plan import Plan, Planner, Texts, paused_collector
 from quorate.firewall.ports import RECORDS, FirewallError, running_ports
-from quorate.firewall.ruleset import GUESTS, HOST
+from quorate.firewall.ruleset import GUESTS, HOST, Table
 from quorate.firewall.state import State, read_json, store_json, store_text
 from quorate.node.host import Host
 
@@ -38,6 +38,7 @@ SYSCTLS: Final = (
 )
 
 _INTERFACE_EVENTS: Final = 0x1 | 0x10 | 0x100
+_DAMAGED: Final = "another program has changed or removed our %s table"
 _LOAD: Final = "update the firewall's rules"
 
 _log = logging.getLogger(__name__)
@@ -60,6 +61,8 @@ class Synchronizer:
         self._environment = Environment(node=host.node)
         self._counters: list[object] = [None, None]
         self._applied: tuple[Texts, Environment, Plan] | None = None
+        self._tables: dict[str, Table] | None = None
+        """The last that were planned; None after a start."""
         self._generation: int | None = None
         self._vanished: float | None = None
         self._reported: set[str] = set()
@@ -67,20 +70,25 @@ class Synchronizer:
 
     def run_round(self, host: Host) -> None:
         try:
-            is_forced = self._guard.poll(host)
-            if is_forced:
-                self._applied, self._next_attempt = None, 0.0
-            if (self._may_have_changed(host) or is_forced) and self._is_outdated(host):
-                self._apply(host)
-                self._failures.ended(_LOAD)
-                store_text(self._state.error, "")
-        except CfsError as err:
-            _log.debug("keeping the loaded rules: %s", err)  # pmxcfs reports its own state
+            try:
+                self._follow_files(host)
+            except CfsError as err:
+                _log.debug("keeping the loaded rules: %s", err)  # pmxcfs reports its own state
+                self._restore_without_files(host)
         except (FirewallError, CommandError, OSError) as err:
             self._applied, self._next_attempt = None, host.clock.monotonic() + RETRY_SECONDS
             self._failures.began(_LOAD, err)
             with suppress(OSError):
                 store_text(self._state.error, str(err))
+
+    def _follow_files(self, host: Host) -> None:
+        is_forced = self._guard.poll(host)
+        if is_forced:
+            self._applied, self._next_attempt = None, 0.0
+        if (self._may_have_changed(host) or is_forced) and self._is_outdated(host):
+            self._apply(host)
+            self._failures.ended(_LOAD)
+            store_text(self._state.error, "")
 
     def _may_have_changed(self, host: Host) -> bool:
         """Avoid reading every guest's file in each round."""
@@ -116,9 +124,24 @@ class Synchronizer:
         if (generation := netlink.generation()) != self._generation:
             self._generation = generation
             if damaged := Loader(host).damaged():
-                _log.warning("another program has changed or removed our %s table", " and ".join(damaged))
+                _log.warning(_DAMAGED, " and ".join(damaged))
                 return True
         return False
+
+    def _restore_without_files(self, host: Host) -> None:
+        if host.clock.monotonic() < self._next_attempt:
+            return
+        if self._tables is None:
+            if self._state.boot_script.exists() and not netlink.chain_lengths(HOST):
+                _log.warning(_DAMAGED, HOST)
+                with locked(host):
+                    host.run(["nft", "-f", str(self._state.boot_script)], timeout=NFT_SECONDS)
+            return
+        with locked(host) as loader:
+            for family, table in self._tables.items():
+                if loader.tables.get(family) == Inventory():
+                    _log.warning(_DAMAGED, family)
+                    loader.load(Rendered(table))
 
     def _is_being_saved(self, host: Host, texts: Texts) -> bool:
         if self._applied is None or not _has_vanished(self._applied[0], texts):
@@ -159,6 +182,9 @@ class Synchronizer:
             self._report(plan)
             if plan.changes_host_files():
                 self._guard.before_change(host, texts.digest)
+            if self._tables is None:
+                loader.distrust()
+            self._tables = plan.tables
             rendered = {family: Rendered(table) for family, table in plan.tables.items()}
             for family in (HOST, GUESTS):
                 try:
