@@ -101,7 +101,7 @@ function UsageCard({ live }: { live: Live }): ReactElement {
         {nodes.length === 0 ? (
           <p className="q-subtle">{whyNoUsage(live)}</p>
         ) : (
-          <div className="q-stack q-usage">
+          <div className="q-stack q-cluster-usage">
             <Progress
               title={`CPU: ${percent(busy, cores)} of ${cores} ${cores === 1 ? "core" : "cores"}`}
               value={cores ? (100 * busy) / cores : 0}
