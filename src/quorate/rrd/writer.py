@@ -240,7 +240,10 @@ class RrdWriter:
         self._cached = None
         if isinstance(error.__cause__, TimeoutError):
             self._not_before = self._mono() + SLOW_PAUSE
-        self._report("%s; writing the file instead", error)
+        if isinstance(error.__cause__, ConnectionError):  # at shutdown, rrdcached stops before pmxcfs
+            self._log.info("%s; writing the file instead", error)
+        else:
+            self._report("%s; writing the file instead", error)
 
     def _report(self, text: str, error: Exception) -> None:
         now = self._mono()

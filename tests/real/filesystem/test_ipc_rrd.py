@@ -73,6 +73,7 @@ def test_values_go_through_rrdcached_and_into_the_file_when_it_ends(
         daemon.terminate()
         daemon.wait(20)
     assert last_update(path) == now  # it wrote at its end
+    caplog.set_level("INFO")
     writer.submit(b"pve2-storage/n1/local", b"%d:1000:11\0" % (now + 10))
     writer.stop(20)
     assert last_update(path) == now + 10

@@ -153,6 +153,7 @@ def test_after_an_error_of_rrdcached_the_file_is_written_and_the_connection_made
     answer: bytes | None,
     caplog: pytest.LogCaptureFixture,
 ) -> None:
+    caplog.set_level(logging.INFO)
     cached = daemon(lambda line: answer)
     writer = writer_in(tmp_path)
     writer.submit(KEY, VALUE)
@@ -161,6 +162,7 @@ def test_after_an_error_of_rrdcached_the_file_is_written_and_the_connection_made
     assert [text for _, text in files.updated] == ["1795354124:1000:10", "1795354134:1000:11"]
     assert cached.connections == 2
     assert "writing the file instead" in caplog.text
+    assert ("WARNING" in caplog.text) == (answer is not None)
 
 
 def test_an_answer_of_several_lines_is_read_to_its_end(
