@@ -56,7 +56,12 @@ def read_head(stream: Stream) -> Head:
     reader, files = _Reader(stream, keep=True), {}
     wanted = {posixpath.normpath(name): name for name in (CONFIG, FIREWALL)}
     for name, size in reader.members():
-        if name in wanted and size <= MAX_FILE_SIZE:
+        if name in wanted:
+            if size > MAX_FILE_SIZE:
+                raise BackupError(
+                    f"the archive's '{wanted[name]}' is larger than {MAX_FILE_SIZE >> 20} MiB,"
+                    " the limit for files in /etc/pve"
+                )
             files[wanted[name]] = reader.data(size)
         elif CONFIG in files or len(reader.kept) + size > MAX_HEAD_SIZE:
             break

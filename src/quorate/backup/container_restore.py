@@ -36,6 +36,9 @@ from quorate.guests.startup import is_true
 from quorate.node.host import Host
 from quorate.storage.streams import enlarge_pipe, write_all
 
+MAX_OPTIONS: Final = 2000
+"""Of a stored config; twice as many as there are keys for mount points, NICs and devices."""
+
 _CHUNK: Final = 1 << 20
 _ABORT_TIMEOUT: Final = 2.0
 
@@ -122,6 +125,8 @@ def _plan(
 ) -> GuestFile:
     """Build the new config key by key, so that it has nothing that was not checked. Raises ValueError."""
     values = settings_only(options.section_values(stored))
+    if len(values) + len(options.raw_entries(stored)) > MAX_OPTIONS:
+        raise ValueError(f"it has more than {MAX_OPTIONS} options")
     for key in [key for key in values if key in MOUNT_POINTS]:
         point = MountPoint.parse(key, values.pop(key))
         if ROOTFS in request.overrides:
