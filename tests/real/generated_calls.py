@@ -68,10 +68,14 @@ PLACES: Final = {
 
 VMIDS: Final = {"qemu": "100", "lxc": "101"}
 
-SELDOM_VALID: Final = frozenset(
-    {"POST /nodes/{node}/qemu/{vmid}/move_disk", "POST /nodes/{node}/qemu/{vmid}/clone"}
-)
-"""None of a few generated bodies gets as far as the permissions; permission_table.py holds those."""
+SELDOM_VALID: Final = {
+    "POST /nodes/{node}/qemu/{vmid}/move_disk": {"disk": "scsi0", "storage": "local"},
+    "POST /nodes/{node}/qemu/{vmid}/clone": {"newid": "987"},
+    "POST /nodes/{node}/lxc/{vmid}/clone": {"newid": "987"},
+    "POST /nodes/{node}/aplinfo": {"storage": "local", "template": "none.tar.zst"},
+    "POST /nodes/{node}/vzdump": {"vmid": "100", "storage": "local"},
+}
+"""Valid bodies for operations whose generated ones rarely get as far as the permission check."""
 
 _HOUR: Final = {"timeframe": "hour"}
 _GRAPH: Final = {**_HOUR, "ds": "cpu"}

@@ -51,7 +51,7 @@ pytestmark = [
 ]
 
 EXAMPLES = int(os.environ.get("QUORATE_API_EXAMPLES", "2"))
-"""Per operation and kind of values; with 2 a run takes one to four minutes on two cores, with 25 ten."""
+"""Per operation and kind of values; the run time grows with it."""
 GENERATED_IN_CI = 25
 """So many operations get generated values unless the run is `long`; all that can succeed are always called
 with valid values. A count and not a time limit, so that every run makes the same calls."""
@@ -137,6 +137,12 @@ def _everything(host: WorldHost, begun: float, chosen: set[str]) -> None:
     for name in _names(all_operations()):
         if name.startswith("GET ") and name not in called and name not in PROBES:
             run.right(name, {}, QUERIES.get(name, {}))
+    for name, form in SELDOM_VALID.items():
+        method, template = name.split()
+        reply = host.api(
+            method, template.format(**run.places_of(template)), run.sessions["nobody"], form=form
+        )
+        assert reply.status == 403, (name, reply.reason)
     harmful, not_generated = _generated(run, chosen)
     names = _names(all_operations())
     succeeded = {name for name, answers in run.answers.items() if answers[200]}
