@@ -115,6 +115,16 @@ def test_master_survives_the_last_write_of_the_other_side_after_a_merge() -> Non
     assert (world.resets, set(world.guests.running["vm:100"])) == ([], {"n2"})
 
 
+def test_master_that_stalls_while_arming_is_reset_before_its_lock_expires() -> None:
+    stall = (100, "trap", "WriteManagerStatus", 0, "pause", 130)
+    events = (30, "command", "disarm-ha freeze"), (100, "command", "arm-ha"), stall
+    world = World(with_events(*events, seconds=300))
+    world.clock.run_until(99)
+    master = world.nodes["n1"].view_fields()["manager"].master_node
+    world.clock.run_until(200)
+    assert [name for _, name, _ in world.resets] == [master]
+
+
 def test_every_invariant_has_a_mutant() -> None:
     assert {mutant.invariant for mutant in mutants.MUTANTS} == set(range(1, 9))
 

@@ -163,7 +163,11 @@ class Crm:
         """A master that slept for two minutes could otherwise write over its successor."""
         if self._policy.require_watchdog and not view.config.resources:
             return False
-        return not _is_disarmed(status)
+        # The round that applies the command may already fence nodes and recover their guests
+        is_arming = self._policy.require_watchdog and any(
+            line.split() == ["arm-ha"] for line in view.commands
+        )
+        return is_arming or not _is_disarmed(status)
 
     def _is_eligible(self, view: ClusterView) -> bool:
         if view.manager is None or not self._has_quorum(view):
