@@ -50,6 +50,13 @@ def test_container_that_cannot_start_on_the_target_runs_on_the_source_with_its_o
     assert (outcome(world), world.text) == ("runs on source", CONFIG)
 
 
+def test_start_that_fails_without_quorum_can_be_undone_by_the_recovery() -> None:
+    faults = {12: "target cannot start it", 51: "target without quorum", 53: "source loses power"}
+    world = World(faults=faults, lasts=29)
+    assert outcome(world) == "runs on source"
+    assert any("target: start <- target without quorum" in line for line in world.log)
+
+
 @pytest.mark.parametrize("fault", FAULTS)
 def test_one_fault_at_every_moment_needs_no_administrator(fault: str) -> None:
     off = {f"off on {fault.split()[0]}"} if "power" in fault else set()

@@ -31,6 +31,10 @@ class UnreachableError(MigrationError):
     """The target does not answer: what it does now is not known."""
 
 
+class QuorumLostError(MigrationError):
+    """A step failed while the node had no quorum, and can be repeated."""
+
+
 class CleanupError(MigrationError):
     """The target will never run the guest, but could not remove its copy yet; it keeps trying."""
 

@@ -20,7 +20,7 @@ from quorate.guests.migration.arrival import TargetNode
 from quorate.guests.migration.container.transfers import delete_temporary_snapshots
 from quorate.guests.migration.edges import failing
 from quorate.guests.migration.incoming import Stage
-from quorate.guests.migration.protocol import MigrationError
+from quorate.guests.migration.protocol import MigrationError, QuorumLostError
 from quorate.guests.migration.records import Arriving, Outgoing
 from quorate.guests.power import GuestError
 from quorate.guests.replication.snapshots.target import after_direct_writes
@@ -133,11 +133,15 @@ class ContainerDestination(TargetNode):
                 cleanup.try_apply_pending(self._config, own_lock="migrate")
                 control.start_locked(host, vmid, unattended=True)
             except GuestError as err:
+                never_ran = self._is_first_start and not self.has_process()
                 if not host.cfs.quorate():
-                    raise  # it could not go back either: the start is repeated with quorum
+                    if never_ran:  # the next attempt is then a first start too, in any process
+                        mounts.unmount_all(host, vmid, strict=True)
+                        self.record(Stage.HELD)
+                    raise QuorumLostError(str(err)) from err  # it could not go back either
                 with suppress(OSError):  # the source may be gone
                     host.out.line(f"ERROR: {err}")
-                if self.has_process() or not self._is_first_start:
+                if not never_ran:
                     return True
                 mounts.unmount_all(host, vmid, strict=True)
                 self._known.is_sealed = False
