@@ -37,6 +37,8 @@ COMPLAINT_SECONDS: Final = 60.0
 _TLS_HANDSHAKE = b"\x16"
 _MAX_PLAIN = 8192
 _QUEUED = struct.Struct("i")
+_ACKED = struct.Struct("120xQ")
+"""``tcpi_bytes_acked`` in ``struct tcp_info``."""
 _SIOCOUTQNSD: Final = 0x894B
 """As TIOCOUTQ, without what is on its way: an idle client may acknowledge the last of it 40 ms later."""
 
@@ -231,8 +233,10 @@ class Listener:
                 if each.transport is None:
                     continue
                 state, unsent = self._server.state(each.protocol), unsent_bytes(each.transport)
-                if unsent != state.unsent:  # a slow reader that does read
-                    state.unsent, state.since = unsent, now
+                # A steady reader's queue is refilled to the same level, so its size alone shows no progress
+                acked = _acked_bytes(each.transport) if unsent else 0
+                if (unsent, acked) != (state.unsent, state.acked):
+                    state.unsent, state.acked, state.since = unsent, acked, now
                 if not state.busy and now - state.since > HEADER_SECONDS:
                     each.transport.abort()
 
@@ -256,6 +260,14 @@ def unsent_bytes(transport: asyncio.Transport, queue: int = termios.TIOCOUTQ) ->
         return 0  # closed, maybe twice: a TLS transport has forgotten then what it stood on
     (count,) = _QUEUED.unpack(answer)
     return int(count)
+
+
+def _acked_bytes(transport: asyncio.Transport) -> int:
+    try:
+        info = transport.get_extra_info("socket").getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _ACKED.size)
+    except (AttributeError, OSError):
+        return 0  # closed
+    return int(_ACKED.unpack(info)[0])
 
 
 def client_address(text: str) -> str:

@@ -239,6 +239,11 @@ def _served(
     return asyncio.run(main())
 
 
+def test_reader_whose_queue_stays_full_gets_all(context, monkeypatch) -> None:
+    monkeypatch.setattr(listener, "unsent_bytes", lambda *_: PIECE)
+    assert _served(context, monkeypatch, ("/", "keep-alive"), wait=0.0)[0] >= SIZE
+
+
 def test_a_slow_reader_gets_all(context: ssl.SSLContext, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also when the connection ends with the answer, or would have been idle for too long."""
     cases = [(path, connection) for path in ("/", "/stream") for connection in ("close", "keep-alive")]
