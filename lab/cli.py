@@ -297,10 +297,10 @@ def _package(arguments: argparse.Namespace) -> int:
 
 def _check(_: argparse.Namespace) -> int:
     from lab.checks import check
-    from lab.setup import ensure_setup
+    from lab.setup import UNIT_TESTS, ensure_setup
     from lab.web import ensure_node_modules
 
-    ensure_setup(base=False)
+    ensure_setup(base=False, packages=UNIT_TESTS)
     ensure_node_modules()
     return check()
 

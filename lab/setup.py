@@ -61,6 +61,8 @@ PACKAGES = (
     # tests of the btrfs storage, on a loop device
     "btrfs-progs",
 )
+UNIT_TESTS = ("e2fsprogs", "fence-agents", "qemu-system-x86", "zstd")
+"""For ./dev check."""
 GUESTS = (
     # compiling the checking guest, and probing whether KVM runs it
     "gcc",
@@ -71,6 +73,7 @@ GUESTS = (
 )
 """For the demo."""
 TESTS = (
+    *UNIT_TESTS,
     *GUESTS,
     # a browser; what its driver, a Node.js of its own, is linked with
     "chromium-headless-shell",
@@ -82,8 +85,6 @@ TESTS = (
     "logrotate",
     # the index of the nodes' Debian mirror
     "dpkg-dev",
-    # compressed downloads
-    "zstd",
     # VMs on this machine itself, with UEFI and a TPM; assembling test guests; tracing system calls
     "ovmf",
     "swtpm",
@@ -114,8 +115,7 @@ TESTS = (
     "nfs-common",
     "rpcbind",
     "cifs-utils",
-    # the fence agent that drives the simulated BMC
-    "fence-agents",
+    # for the fence agent that drives the simulated BMC
     "ipmitool",
     # the compiled modules
     *COMPILERS,
