@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import re
 import shlex
+import statistics
 from dataclasses import replace
 
 import pytest
@@ -163,6 +164,17 @@ def test_migration_that_loses_its_target_process_leaves_an_ordinary_replica(vm, 
     vm.verify(first)
     check_disks(vm.read_replica(first, second))
     vm.check_replica(first, second)
+
+
+@pytest.mark.long
+def test_low_speed_limit_holds_after_an_unlimited_migration(vm, nodes):
+    first, second = nodes
+    vm.boot(RAW, pace=SLOW_RAM["pace"], memory=SLOW_RAM["memory"])
+    vm.qm(first, "migrate", second.name, "--online")
+    log = vm.qm(second, "migrate", first.name, "--online", "--bwlimit", "3072")
+    rates = [float(rate) for rate in re.findall(r"VM-state, ([\d.]+) MiB/s", log)]
+    assert statistics.median(rates) < 3.3, log
+    vm.verify(first)
 
 
 @pytest.mark.long

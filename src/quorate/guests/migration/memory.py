@@ -21,6 +21,10 @@ MAX_DOWNTIME: Final = 2_000_000
 """Milliseconds; QEMU refuses more."""
 CHANNELS: Final = 2
 """Connections at once. More gain nothing on two processors, and take theirs from the guests."""
+MIN_PARALLEL_SPEED: Final = 128 * MIB
+"""Bytes a second. Lower limits use one connection: over several, QEMU 10 sends up to 15 MiB/s too much."""
+MIN_PARALLEL_SPEED_QEMU_7: Final = 5 * MIB
+"""QEMU 7.2 only rounds the limit up to whole packets: 512 KiB in 100 ms."""
 FULL_THROTTLE: Final = 95
 """Percent of a guest's processor time that are taken away; QEMU goes up to 99."""
 PATIENCE: Final = 8
@@ -55,13 +59,15 @@ def limits(conf: Mapping[str, str], bwlimit: float | None) -> Limits:
 
 
 def capabilities(
-    source: Collection[str], target: Collection[str], *, with_mirrors: bool = True
+    source: Collection[str], target: Collection[str], *, with_mirrors: bool = True, parallel: bool = True
 ) -> list[dict[str, object]]:
     """For ``migrate-set-capabilities``: all that both know, and on what is wanted.
 
     Only mirrors need the source to wait before the switch-over, which adds to the downtime.
     """
     wanted = {*WANTED} - (set() if with_mirrors else {"pause-before-switchover"})
+    if not parallel:
+        wanted.remove("multifd")
     return [{"capability": name, "state": name in wanted} for name in sorted({*source} & {*target})]
 
 

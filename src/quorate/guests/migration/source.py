@@ -31,7 +31,14 @@ from quorate.guests.migration.replica_source import ReplicaTransfer, settle_repl
 from quorate.guests.migration.shared_copies import free_shared_copies
 from quorate.guests.migration.target import EXTENSIONS, Start
 from quorate.guests.migration.tls import add_credentials, client_options
-from quorate.guests.migration.transfer import cancel, mirror, proceed, send_memory, wait_until_cancelled
+from quorate.guests.migration.transfer import (
+    cancel,
+    mirror,
+    offered_capabilities,
+    proceed,
+    send_memory,
+    wait_until_cancelled,
+)
 from quorate.guests.migration.tunnel import Tunnel
 from quorate.guests.qemu.configuration import config_lock, read_config, write_config
 from quorate.guests.qemu.control import end_process
@@ -340,7 +347,7 @@ class There(RemoteTarget):
         journey, way = self._journey, self._journey.way
         journey.say(f"starting VM {journey.record.vmid} on remote node '{journey.record.target}'")
         with failing(), Monitor(journey.host.settings, journey.record.vmid) as monitor:
-            known = [each["capability"] for each in monitor.execute("query-migrate-capabilities")]
+            known = offered_capabilities(monitor, way.limits)
         drives = {}
         storages = Storages(journey.host)
         for disk in way.plan.mirrored:

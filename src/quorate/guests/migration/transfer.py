@@ -9,6 +9,8 @@ from typing import Any, Final, Protocol
 from quorate.base.clock import Clock
 from quorate.guests.migration.edges import failing
 from quorate.guests.migration.memory import (
+    MIN_PARALLEL_SPEED,
+    MIN_PARALLEL_SPEED_QEMU_7,
     STALL_SECONDS,
     Limits,
     Progress,
@@ -22,7 +24,7 @@ from quorate.guests.qemu import block_jobs
 from quorate.guests.qemu.block_jobs import BlockJobError, BlockJobs, device_of, disconnect_targets
 from quorate.guests.qemu.kept_monitor import KeptMonitor
 from quorate.guests.qemu.mirror_target import nbd_target
-from quorate.guests.qemu.monitor import MonitorError, MonitorTimeoutError, RefusedError
+from quorate.guests.qemu.monitor import Monitor, MonitorError, MonitorTimeoutError, RefusedError
 from quorate.guests.sizes import render_bytes
 
 POLL_SECONDS: Final = 0.02
@@ -90,6 +92,18 @@ def wait_until_equal(monitor: KeptMonitor, name: str, say: Say, clock: Clock) ->
         BlockJobs(monitor, clock, say, [name]).wait_ready()
 
 
+def offered_capabilities(monitor: Monitor, limit: Limits) -> list[str]:
+    """Return the capabilities from which the target may choose."""
+    known = [each["capability"] for each in monitor.execute("query-migrate-capabilities")]
+    return known if _is_parallel(monitor, limit) else [name for name in known if name != "multifd"]
+
+
+def _is_parallel(monitor: Monitor | KeptMonitor, limit: Limits) -> bool:
+    if not limit.speed or limit.speed >= MIN_PARALLEL_SPEED:
+        return True
+    return limit.speed >= MIN_PARALLEL_SPEED_QEMU_7 and monitor.execute("query-version")["qemu"]["major"] < 8
+
+
 def send_memory(
     monitor: KeptMonitor,
     uri: str,
@@ -110,7 +124,12 @@ def send_memory(
     known = [each["capability"] for each in monitor.execute("query-migrate-capabilities")]
     say("set migration capabilities")
     devices = [device_of(key) for key in mirrored]
-    chosen = capabilities(known, [*target], with_mirrors=bool(devices) or replica is not None)
+    chosen = capabilities(
+        known,
+        [*target],
+        with_mirrors=bool(devices) or replica is not None,
+        parallel=_is_parallel(monitor, limit),
+    )
     monitor.execute("migrate-set-capabilities", {"capabilities": chosen})
     if limit.speed:
         say(f"migration speed limit: {render_bytes(limit.speed)}/s")
