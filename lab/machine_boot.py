@@ -63,6 +63,8 @@ def node_files(mount_exports: str, units: Mapping[str, str], slowness: int) -> d
         "/etc/systemd/system/service.d/lab.conf": "[Service]\nWatchdogSec=0\n",
         # masked: it runs `udevadm settle`, which has a fixed limit; the NICs exist before systemd starts
         "/etc/systemd/system/ifupdown-pre.service": "",
+        # masked: starting a user manager for each SSH login between nodes outlasts the client's keepalive
+        "/etc/systemd/system/user@.service": "",
         # udev would otherwise spend a large part of the boot on terminals and other unused devices
         "/etc/systemd/system/systemd-udev-trigger.service.d/lab.conf": "[Service]\nExecStart=\n"
         "ExecStart=udevadm trigger --action=add -s block -s cpu -s misc -s net\n",
