@@ -43,8 +43,10 @@ _RESOURCE: Final = SectionType(
     }
 )
 _RULE: Final = {"resources": String(format="pve-ha-resource-id-list"), "disable": _SWITCH, "comment": _TEXT}
+_ONLY_POSITIVE: Final = String(enum=("positive",), optional=True)
+"""Proxmox VE also has negative node rules, which must not be taken for a preference."""
 _RULES: Final = {
-    "node-affinity": SectionType({**_RULE, "nodes": _NODES, "strict": _SWITCH}),
+    "node-affinity": SectionType({**_RULE, "nodes": _NODES, "strict": _SWITCH, "affinity": _ONLY_POSITIVE}),
     "resource-affinity": SectionType({**_RULE, "affinity": String(enum=("positive", "negative"))}),
 }
 _GROUP: Final = SectionType({"nodes": _NODES, "restricted": _SWITCH, "nofailback": _SWITCH, "comment": _TEXT})

@@ -55,6 +55,7 @@ def build_rule(entry: Entry) -> Rule:
     values["resources"] = tuple(dict.fromkeys(values["resources"]))
     if entry.type == "resource-affinity":
         return ResourceRule(**values)
+    values.pop("affinity", None)
     return NodeRule(**{**values, "nodes": node_priorities(values["nodes"])})
 
 
