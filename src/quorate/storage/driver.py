@@ -14,7 +14,7 @@ Sizes are bytes. All methods raise StorageError.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from enum import Enum, auto
@@ -264,6 +264,17 @@ class Driver(ABC):
         raise self.unsupported(volume, "renamed")
 
     # Snapshots
+
+    def duplicate(self, volume: VolumeName, new: VolumeName) -> None:
+        """Copy a disk that is not in use, sharing blocks if possible. Either one can be deleted afterwards.
+
+        ``new`` exists only once it is complete and flushed.
+        """
+        raise self.unsupported(volume, "duplicated")
+
+    def room_for_writes(self, volumes: Sequence[VolumeName]) -> int | None:
+        """Return the bytes by which these disks can grow together; None if writes allocate nothing."""
+        return None
 
     def list_snapshots(self, volume: VolumeName) -> list[str]:
         """Return their names, also while a guest uses the volume."""

@@ -55,7 +55,7 @@ class Storages:
 
     def storage(self, name: str, node: str | None = None) -> Storage:
         """One that ``node`` (None: this one) may use."""
-        found = self._all().get(name)
+        found = self.definitions().get(name)
         if found is None:
             cause = skipped_storages(self._text()).get(name) if self._known is None else None
             raise StorageError(
@@ -67,9 +67,13 @@ class Storages:
             raise StorageError(f"storage '{name}' is not available on node '{node or self._host.node}'")
         return found
 
+    def definitions(self) -> Mapping[str, Storage]:
+        """Return all storages of the cluster."""
+        return self._known if self._known is not None else parse_storages(self._text())
+
     def names(self) -> list[str]:
         """Those that this node may use and whose volumes it can list."""
-        found = self._all().items()
+        found = self.definitions().items()
         return [name for name, each in found if each.is_for(self._host.node) and each.kind in DRIVERS]
 
     def activate(self, name: str) -> None:
@@ -92,7 +96,7 @@ class Storages:
     def mount_all(self) -> dict[str, str]:
         """Mount what has to be mounted, as far as this can be done here. By name: why one is not there."""
         missing = {}
-        for found in local_storages(self._all(), self._host.node):
+        for found in local_storages(self.definitions(), self._host.node):
             if isinstance(found.place, Directory) and found.place.mountpoint is not None:
                 try:
                     self.activate(found.name)
@@ -111,7 +115,7 @@ class Storages:
         file = Path(path)
         if FILES["iso"].fullmatch(file.name) is None or not file.name.isprintable():
             return None
-        for name, storage in self._all().items():
+        for name, storage in self.definitions().items():
             usable = storage.is_for(self._host.node) and not storage.disabled and "iso" in storage.contents
             has_files = storage.kind in KINDS and "path" in storage.options
             if usable and has_files and file.parent == self._host.settings.at(str(place_of(storage, "iso"))):
@@ -223,7 +227,7 @@ class Storages:
         This also works on a storage that was disabled or restricted to other nodes while the volume was used.
         """
         found = parse_volume_id(volid)
-        storage = self._all().get(found.storage) or self.storage(found.storage)
+        storage = self.definitions().get(found.storage) or self.storage(found.storage)
         driver = load_driver(found.storage, storage, self._host)
         driver.deactivate_volume(driver.parse_name(found.name), snapshot)
 
@@ -535,9 +539,6 @@ class Storages:
             raise driver.unsupported(volume, "accessed as a device")
         return driver, volume
 
-    def _all(self) -> Mapping[str, Storage]:
-        return self._known if self._known is not None else parse_storages(self._text())
-
     def _text(self) -> str:
         try:
             return decode(self._host.cfs.read(FILE))
@@ -621,7 +622,7 @@ class Storages:
         return None
 
     def _content_directories(self) -> Iterator[tuple[str, Path]]:
-        for storage in self._all().values():
+        for storage in self.definitions().values():
             if storage.kind in KINDS and "path" in storage.options and storage.is_for(self._host.node):
                 # Resolving a path on a dead share would block
                 local = storage.kind == "dir" and not (storage.shared or "is_mountpoint" in storage.options)

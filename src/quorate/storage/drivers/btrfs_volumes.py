@@ -206,6 +206,16 @@ class BtrfsVolumes(DirectoryDriver):
             with self.lock():
                 return self._publish(staging / "new", self._next_name(vmid, volume.format))
 
+    def duplicate(self, volume: VolumeName, new: VolumeName) -> None:
+        if not in_subvolume(volume):
+            super().duplicate(volume, new)
+            return
+        what = f"unable to copy volume '{self.volid(volume)}'"
+        with self._staging(what) as staging:
+            subvolumes.snapshot(self._existing(volume), staging / "new", what, read_only=False)
+            with self.lock():
+                self._publish(staging / "new", new)
+
     def _create_empty(self, staging: Path, form: str, what: str) -> Path:
         """Create ``staging/new``; return its empty image file, or itself for a container's tree."""
         path = staging / "new"

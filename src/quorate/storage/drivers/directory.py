@@ -5,7 +5,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+import shutil
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -14,9 +15,12 @@ from quorate.node.host import Host
 from quorate.storage import shares, streams
 from quorate.storage.directory import DirectoryStorage
 from quorate.storage.driver import Driver, Feature, Transfer, Volume, VolumeInfo
+from quorate.storage.flushing import flush_directory, flush_volume
 from quorate.storage.location import Directory, File, Location
 from quorate.storage.names import StorageError, VolumeExistsError, VolumeName, base_of, parse_name
+from quorate.storage.room import require_room_for_copy
 from quorate.storage.stall import StalledError
+from quorate.storage.tools import run_tool
 
 
 class DirectoryDriver(Driver):
@@ -119,6 +123,36 @@ class DirectoryDriver(Driver):
 
     def resize(self, volume: VolumeName, size: int) -> None:
         self.files.resize(volume, size)
+
+    def duplicate(self, volume: VolumeName, new: VolumeName) -> None:
+        """The copy of a qcow2 image has its snapshots."""
+        what = f"unable to copy volume '{self.volid(volume)}'"
+        source, target = self.files.path(volume), self.files.path(new)
+        partial = source.with_name(f".{source.name}.copy")
+        paths = ["--", str(source), str(partial)]
+        try:
+            try:
+                if run_tool(["cp", "--reflink=always", *paths], what, timeout=None, accept=(0, 1)).status:
+                    require_room_for_copy(self.name, self.info(volume).used, self.room_for_writes([volume]))
+                    run_tool(["cp", "--sparse=always", *paths], what, timeout=None)
+                flush_volume(partial)
+                with self.lock():
+                    if target.exists():
+                        raise VolumeExistsError(f"disk image '{target}' already exists")
+                    partial.rename(target)
+                flush_directory(target.parent)
+            finally:
+                partial.unlink(missing_ok=True)
+        except OSError as err:
+            raise StorageError(f"{what}: {err.strerror}") from err
+
+    def room_for_writes(self, volumes: Sequence[VolumeName]) -> int:
+        try:
+            return shutil.disk_usage(self.files.path(volumes[0]).parent).free
+        except OSError as err:
+            raise StorageError(
+                f"unable to read the free space of storage '{self.name}': {err.strerror}"
+            ) from err
 
     def next_free_name(self, vmid: int, form: str) -> VolumeName:
         return self.files.next_disk(vmid, form)

@@ -18,7 +18,7 @@ from quorate.storage.drivers import lvm_on_lun
 from quorate.storage.drivers.lvm_base import LogicalVolumeDriver, Volumes, snapshots_of
 from quorate.storage.drivers.lvm_group import LogicalVolume, checked_name
 from quorate.storage.drivers.lvm_scratch import Scratch, reserved_names, wipe_settings
-from quorate.storage.location import Location
+from quorate.storage.location import Location, local_path
 from quorate.storage.names import StorageError, VolumeExistsError, VolumeName, stem_of
 from quorate.storage.streams import naming_errors
 from quorate.storage.tools import run_tool
@@ -121,6 +121,22 @@ class LvmDriver(LogicalVolumeDriver):
                 except StorageError as err:  # belongs to another volume
                     self.host.out.warning(str(err))
         return volume.file in chain
+
+    def duplicate(self, volume: VolumeName, new: VolumeName) -> None:
+        assert volume.owner is not None
+        partial = self.volume_name(volume.owner, f"vm-{volume.owner}-unfinished-copy", volume.format)
+        self.free(partial)  # left by a crash; its source has not changed since
+        self.allocate(volume.owner, self.info(volume).size, volume.format, partial)
+        try:
+            with self.activated(volume) as source, self.activated(partial) as target:
+                argv = ["qemu-img", "convert", "-n", "-t", "none", "-f", volume.format, "-O", volume.format]
+                argv += ["--", str(local_path(source)), str(local_path(target))]
+                run_tool(argv, f"unable to copy volume '{self.volid(volume)}'", timeout=None)
+                self.flush(partial)
+            self.rename(partial, new)
+        except StorageError:
+            self.free(partial)
+            raise
 
     def info(self, volume: VolumeName) -> VolumeInfo:
         volumes = self.group.volumes()

@@ -6,7 +6,8 @@ reports only the usage of active ones. Bases and snapshots are active only while
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+import re
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
@@ -240,6 +241,25 @@ class LvmThinDriver(LogicalVolumeDriver):
             clone = self._new_name(volumes, vmid, None)
             self._create(clone, clone.file, ["-prw", "-kn", "--snapshot", source])
         return clone
+
+    def duplicate(self, volume: VolumeName, new: VolumeName) -> None:
+        with self.lock():
+            volumes = self._settled_volumes(volume)
+            source = self.group.full_name(self.find(volumes, volume).name)
+            self._new_name(self._volumes(), 0, new)
+            self._create(new, new.file, ["-prw", "-kn", "--snapshot", source])
+
+    def room_for_writes(self, volumes: Sequence[VolumeName]) -> int:
+        """Asks the kernel: an LVM command would add to the downtime of a migration."""
+        what = f"unable to read the free space of storage '{self.name}'"
+        device = self.group.mapper_name(self.pool)
+        if Path("/dev/mapper", f"{device}-tpool").exists():
+            device += "-tpool"
+        status = run_tool(["dmsetup", "status", "--noflush", "--", device], what).stdout
+        if (match := re.match(r"0 (\d+) thin-pool \d+ \S+ (\d+)/([1-9]\d*) ", status)) is None:
+            raise StorageError(f"{what}: the pool's status is '{status.strip()}'")
+        sectors, used, total = map(int, match.groups())
+        return sectors * 512 * (total - used) // total
 
     def _is_pool_active(self) -> bool:
         """A pool gets its ``-tpool`` device with its first volume."""

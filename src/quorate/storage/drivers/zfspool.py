@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import os
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+
 from quorate.storage.driver import SnapshotIdentity, Transfer
 from quorate.storage.drivers import zfs_datasets as zfs, zfs_streams
 from quorate.storage.drivers.zfs_volumes import ZfsVolumes, as_base
@@ -10,6 +14,7 @@ from quorate.storage.names import (
     VolumeExistsError,
     VolumeName,
 )
+from quorate.storage.room import require_room_for_copy
 
 
 class ZfsPoolDriver(ZfsVolumes):
@@ -83,6 +88,33 @@ class ZfsPoolDriver(ZfsVolumes):
         if volume.format == "subvol" and self.is_active(volume):  # also fails if a container uses it
             zfs.change_when_idle(self.host, ["unmount", dataset], what)
         zfs.change_when_idle(self.host, ["rollback", "-r", zfs.snapshot_path(dataset, name)], what)
+
+    def duplicate(self, volume: VolumeName, new: VolumeName) -> None:
+        """A full copy: a clone would keep the volume from being rolled back or deleted."""
+        what = f"unable to copy volume '{self.volid(volume)}'"
+        size = int(zfs.properties(self._dataset(volume), "referenced", what)["referenced"])
+        require_room_for_copy(
+            self.name, size, int(zfs.properties(self.parent, "available", what)["available"])
+        )
+        reader, writer = os.pipe()
+
+        def send() -> None:
+            try:
+                zfs_streams.send(self.host, self._dataset(volume), writer, Transfer(), what)
+            finally:
+                os.close(writer)
+
+        with ThreadPoolExecutor(1) as pool:
+            sending = pool.submit(send)
+            try:
+                self.import_volume(new, zfs_streams.FORMAT, reader, Transfer())
+            finally:
+                os.close(reader)
+            sending.result()
+
+    def room_for_writes(self, volumes: Sequence[VolumeName]) -> int:
+        found = (zfs.properties(self._dataset(each), "available", self._reading(each)) for each in volumes)
+        return min(int(values["available"]) for values in found)
 
     def _import_name(self, volume: VolumeName, allow_rename: bool) -> VolumeName:
         assert volume.owner is not None
