@@ -159,5 +159,5 @@ class ReplicatedVM(CheckingVM):
     def remove_job(self, source, target):
         sh(source, f"pvesr delete {self.job}")
         wait_for_removal(source, self.job)
-        assert f"vm-{self.vmid}-" not in sh(target, f"pvesm list {self.storage}")
+        assert f"vm-{self.vmid}-disk" not in sh(target, f"pvesm list {self.storage}")
         assert not [name for name in snapshots(source, self.disks[0]) if name.startswith("__replicate_")]

@@ -13,6 +13,7 @@ from functools import partial
 from typing import Any, Final, NoReturn, cast
 
 from quorate.api.operations.cluster.replication import JOB_ID, OPERATIONS as CLUSTER_OPERATIONS
+from quorate.api.operations.nodes.lost_writes import OPERATIONS as LOST_OPERATIONS
 from quorate.api.operations.nodes.replication import OPERATIONS as NODE_OPERATIONS
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
@@ -31,13 +32,16 @@ from quorate.storage.names import StorageError
 
 PROGRAM: Final = "pvesr"
 
-_BY_NAME: Final = by_name((*CLUSTER_OPERATIONS, *NODE_OPERATIONS))
+_BY_NAME: Final = by_name((*CLUSTER_OPERATIONS, *NODE_OPERATIONS, *LOST_OPERATIONS))
 _JOBS: Final = "/cluster/replication"
 _STATUS: Final = "/nodes/{node}/replication"
+_LOST: Final = "/nodes/{node}/lost-writes"
 _PLAIN: Final[Mapping[str, Entry]] = {
     "create-local-job": Entry(f"POST {_JOBS}", ("id", "target"), {"type": "local"}),
     "update": Entry(f"PUT {_JOBS}/{{id}}", ("id",)),
     "schedule-now": Entry(f"POST {_STATUS}/{{id}}/schedule_now", ("id",), silent=True),
+    "accept-loss": Entry(f"POST {_JOBS}/{{id}}/accept-loss", ("id",)),
+    "rescue": Entry(f"POST {_LOST}", ("volume",)),
 }
 _FORMAT: Final[Parameters] = {"output-format": OUTPUT["output-format"]}
 
@@ -98,6 +102,7 @@ def _commands(settings: Settings) -> Iterator[Command]:
         "status", 0, _status, "Show the status of the jobs of this node's guests.", guest | dict(_FORMAT)
     )
     yield command("replicas", 0, _replicas, "Show the age of each replica in the cluster.", {})
+    yield command("lost", 0, _lost, _BY_NAME[f"GET {_LOST}"].description, {})
     yield command("read", 0, _read, "Show a job's settings.", job)
     yield command("log", 0, _log, "Show the log of a job's last run on this node.", job)
     yield command("enable", 1, partial(_set_disabled, False), "Enable a job.", job)
@@ -192,6 +197,19 @@ def _replicas(host: Host, params: Params) -> None:
                 age_text(time.time() - moment) if moment else "no replica",
             )
         )
+        if "hold" in job:
+            print(f"{'':<10} not used by HA: {job['hold']}")
+
+
+def _lost(host: Host, params: Params) -> None:
+    from quorate.guests.sizes import render_bytes
+
+    found, row = _call(host, f"GET {_LOST}"), "{:<10} {:>20} {:>11} {}".format
+    print(row("Guest", "Kept since", "Size", "Volume"))
+    for disk in found["volumes"]:
+        print(row(disk["guest"], _time(disk["time"]), render_bytes(disk["size"]), disk["volid"]))
+    if found["unchecked"]:
+        raise CommandFailed(f"the list may be incomplete: {'; '.join(found['unchecked'])}")
 
 
 def _read(host: Host, params: Params) -> None:

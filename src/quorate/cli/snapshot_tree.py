@@ -21,6 +21,8 @@ def print_snapshot_tree(rows: Sequence[Mapping[str, Any]]) -> None:
             taken = row.get("snaptime")
             when = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(taken)) if taken else ""
             text = str(row["description"]).split("\n")[0] or "no-description"
+            if state := row.get("snapstate"):
+                text += f" (unusable: snapstate {state})"
             print(f"{'  ' * depth}`-> {row['name']:<{max(1, 27 - 2 * depth)}} {when:<23} {text}")
             if row["name"] != CURRENT:
                 show(row["name"], depth + 1)

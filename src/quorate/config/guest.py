@@ -22,6 +22,8 @@ from quorate.schema.properties import properties
 
 DIRECTORIES: Final = {"qemu": "qemu-server", "lxc": "lxc"}
 """Below a node's directory, by kind of guest."""
+LOST_SNAPSHOT: Final = "lost"
+"""The ``snapstate`` of a snapshot that the replica lacked in a failover."""
 PENDING: Final = {"qemu": "pending", "lxc": "pve:pending"}
 """The section of changes that wait for the next start."""
 DRIVES: Final = (

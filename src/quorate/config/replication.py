@@ -10,7 +10,7 @@ from urllib.parse import quote, unquote
 
 from quorate.config.complaints import complain
 from quorate.config.sections import SectionFile, SectionType, check_sections
-from quorate.schema import Boolean, Number, String
+from quorate.schema import Boolean, Integer, Number, String
 
 FILE: Final = "replication.cfg"
 DEFAULT_SCHEDULE: Final = "*/15"
@@ -23,13 +23,14 @@ _LOCAL: Final = SectionType(
         "source": String(format="pve-node", optional=True),
         "schedule": _TEXT,
         "rate": Number(minimum=1, optional=True),
+        "max_loss": Integer(minimum=0, optional=True),
         "comment": _TEXT,
         "disable": Boolean(optional=True),
         "remove_job": String(enum=("local", "full"), optional=True),
     }
 )
 
-_KEY_ORDER: Final = ("comment", "disable", "target", "rate", "remove_job", "schedule", "source")
+_KEY_ORDER: Final = ("comment", "disable", "target", "max_loss", "rate", "remove_job", "schedule", "source")
 _UNQUOTED: Final = "".join(chr(code) for code in range(0x20, 0x7F) if chr(code) not in ":%")
 
 
@@ -47,6 +48,8 @@ class Job:
     disable: bool = False
     remove_job: str | None = None
     """Marked for removal: ``full`` with the replica, ``local`` without."""
+    max_loss: int | None = None
+    """Seconds of writes that HA may lose by a recovery from this replica."""
 
 
 def load_jobs(text: str) -> list[Job]:

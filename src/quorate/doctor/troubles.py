@@ -488,6 +488,16 @@ class Kind(Enum):
         "a replica is no longer updated",
         "HA would still recover the guest from it, with the data of that time.",
     )
+    REPLICA_HELD = (
+        _WARNING,
+        "HA would not use a replica",
+        "If the guest's node fails before the next run, the guest stays down until you accept the loss.",
+    )
+    LOST_WRITES = (
+        _WARNING,
+        "a failover has left writes behind",
+        "The guest continued from an older replica. Its former disk takes space until you delete it.",
+    )
     REPLICATION_ORPHANED = (
         _WARNING,
         "a replication job has lost its guest or its target",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
@@ -11,7 +12,9 @@ from quorate.config.lines import decode, encode
 from quorate.guests.migration.disks import storages_of
 from quorate.guests.power import GuestError
 from quorate.guests.recovery_notes import Note, Role, hand_over, write_note
+from quorate.guests.replication.failover import fit_to_replica
 from quorate.node.host import Host
+from quorate.storage.names import StorageError
 
 REMOVED_LOCKS: Final = frozenset(
     {
@@ -22,11 +25,13 @@ REMOVED_LOCKS: Final = frozenset(
 """Locks of operations that died with the node. Others, such as ``create``, mark an incomplete guest."""
 
 
-def take_over(host: Host, vmid: int, source: str, target: str) -> str | None:
+def take_over(
+    host: Host, vmid: int, source: str, target: str, report: Callable[[str], None] = lambda _: None
+) -> str | None:
     """Move a guest from the fenced node ``source`` to ``target``; return the config lock that was removed.
 
     The caller must hold the source's agent lock. It only touches /etc/pve, and can be repeated after an
-    interruption. Raises GuestError or CfsError.
+    interruption. ``report`` is told what a recovery from a replica loses. Raises GuestError or CfsError.
     """
     cfs = host.cfs
     cfs.require_quorate()
@@ -47,6 +52,15 @@ def take_over(host: Host, vmid: int, source: str, target: str) -> str | None:
     write_note(cfs, Note(vmid=vmid, node=source, role=Role.FENCED, owner=target))
     old, new = (path_of(node, guest.kind, vmid) for node in (source, target))
     removed = _remove_lock(host, vmid, old, is_moving=True)
+    text = decode(cfs.read_fresh(old) or b"", errors="surrogateescape")
+    try:
+        losses = fit_to_replica(host, file := GuestFile(text, vmid), source, target)
+    except StorageError as err:
+        raise GuestError(str(err)) from err
+    if losses and file.to_text() != text:
+        cfs.write(old, encode(file.to_text()))
+    for loss in losses:
+        report(loss)
     hand_over(cfs, vmid, source, target)
     cfs.make_directory(new.rpartition("/")[0])
     try:

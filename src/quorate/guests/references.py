@@ -12,6 +12,7 @@ from quorate.config.lines import decode, encode
 from quorate.config.sections import SectionFile
 from quorate.guests.power import GuestError
 from quorate.guests.replication.jobs import jobs_of
+from quorate.guests.replication.marks import clear_marks
 from quorate.guests.replication.replicas import forget_replica
 from quorate.node.host import Host
 from quorate.schema.formats import split_list
@@ -41,6 +42,7 @@ def purge(host: Host, vmid: int, label: str = "VM") -> None:
             f"the replica of job {job.id} stays on node '{job.target}': delete it there with 'pvesm free'"
         )
     _change(host, replication.FILE, lambda file: _remove_jobs(file, vmid))
+    clear_marks(host.cfs, vmid)
     if host.cfs.exists(ha.RESOURCES_FILE) or host.cfs.exists(ha.RULES_FILE):
         for kind in _HA_TYPES:
             ResourceStore(host.cfs, host.out.error).remove_resource(ha.resource_id(kind, vmid))

@@ -11,13 +11,17 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Final
 
-from quorate.config.guest import PENDING, GuestFile
+from quorate.config.guest import LOST_SNAPSHOT, PENDING, GuestFile
 from quorate.config.keyvalue import KeyValues
 from quorate.config.lines import Line
 from quorate.guests.config_comparison import Refusal, set_plain
 from quorate.guests.config_store import ConfigStore
 from quorate.guests.power import GuestError
-from quorate.guests.replication.snapshots.guest_snapshots import between_runs, check_not_needed
+from quorate.guests.replication.snapshots.guest_snapshots import (
+    before_rollback,
+    between_runs,
+    check_not_needed,
+)
 from quorate.guests.replication.snapshots.marker import recover_replica
 from quorate.guests.shown_config import CURRENT, snapshots
 from quorate.guests.startup import is_true
@@ -52,6 +56,8 @@ class History:
     def complete(self, name: str) -> KeyValues:
         """Return a snapshot that can be rolled back to."""
         section = self.existing(name)
+        if section.values.get("snapstate") == LOST_SNAPSHOT:
+            raise GuestError(f"snapshot '{name}' was lost in a failover, as the replica did not have it")
         if state := section.values.get("snapstate"):
             raise GuestError(f"unable to rollback to incomplete snapshot (snapstate = {state})")
         return section
@@ -117,6 +123,7 @@ class History:
         """
         host = self.config.host
         with between_runs(self.config), self.locked("rollback", after_error=True), _failing():
+            before_rollback(self.config)
             for key, volume in disks.items():
                 host.out.line(f"{key}: rolling back '{volume}'")
                 Storages(host).snapshot(volume, "roll back to", name)

@@ -21,7 +21,9 @@ from quorate.config.mappings import Kind, MappingFile, Mappings
 from quorate.config.storage import FILE as STORAGE_FILE, Storage, parse_storages
 from quorate.guests.config import container, virtual_machine
 from quorate.guests.migration.blockers import node_blockers
+from quorate.guests.replication.entries import local_entries
 from quorate.guests.replication.replicas import read_replicas, replicas_of
+from quorate.guests.replication.risk import read_risk
 from quorate.guests.startup import MAX_SECONDS, StartupError, is_true, parse_startup
 from quorate.ha.engine.effects import StartupOrder
 from quorate.ha.engine.view import GuestLoad, Load, NodeLoad
@@ -85,12 +87,18 @@ class GuestFacts:
         if sid not in self._guests:
             return {}
         vmid, guest = self._guests[sid]
-        replicas = {each.node: each.volumes for each in replicas_of(self._cfs, vmid)} if recovery else {}
+        replicas: dict[str, Sequence[str] | None] = {}
+        holds = {}
+        for each in replicas_of(self._cfs, vmid) if recovery else ():
+            risk = read_risk(self._cfs, vmid, each, time.time())
+            replicas[each.node] = None if risk.may_lack_disks else each.volumes
+            if risk.hold is not None and each.node != guest.node:
+                holds[each.node] = risk.hold
         cached = self._blockers.get((sid, recovery))
         if cached is None or cached[0] != (guest, replicas):
             blockers = self._read_blockers(vmid, guest, recovery, replicas)
             cached = self._blockers[sid, recovery] = ((guest, replicas), blockers)
-        return cached[1]
+        return {**holds, **cached[1]} if holds else cached[1]
 
     def startup_order(self) -> dict[str, StartupOrder]:
         """Return the ``startup`` option of this node's guests that have a valid one."""
@@ -138,13 +146,20 @@ class GuestFacts:
         self._cluster_version = version
 
     def _read_blockers(
-        self, vmid: int, guest: Guest, recovery: bool, replicas: Mapping[str, Sequence[str]]
+        self, vmid: int, guest: Guest, recovery: bool, copied: Mapping[str, Sequence[str] | None]
     ) -> Mapping[str, str]:
+        """``copied``: the volumes of each replica; None if the recovery drops those that it lacks."""
         others = [node for node in self._nodes if node != guest.node]
         content = self._cfs.read_fresh(path_of(guest.node, guest.kind, vmid))
         if content is None:
             return dict.fromkeys(others, f"its config is no longer on node '{guest.node}'")
         file = GuestFile(decode(content), vmid)
+        replicas = {
+            node: [entry.volume for entry in local_entries(file.current.values, self._storages)]
+            if volumes is None
+            else volumes
+            for node, volumes in copied.items()
+        }
         if guest.kind == "qemu":
             return node_blockers(
                 file,

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from functools import partial
 from typing import Final
 
 from quorate.config.ha import RESOURCES_FILE
 from quorate.doctor.look import Look
+from quorate.guests.replication.plan import age_text
 from quorate.ha.engine.what_if import Forecast
 from quorate.ha.preview import MAX_NAMES, Preview, list_names
 from quorate.ha.watchdog.state import read_status
@@ -66,6 +67,17 @@ def describe_impact(preview: Preview, nodes: Collection[str]) -> Iterator[str]:
             action = "migrated to" if policy == "migrate" else "stopped, and restarted on"
             yield from (f"{when}{line}" for line in _moves(forecast, set(sids), action))
             yield from (f"{when}{line}" for line in preview.warnings(forecast))
+        if policy != "migrate":
+            yield from _last_runs(preview.load.replica_ages, sids)
+
+
+def _last_runs(ages: Mapping[str, Mapping[str, int]], sids: Collection[str]) -> Iterator[str]:
+    if replicated := [sid for sid in sids if sid in ages]:
+        age = age_text(max(min(ages[sid].values()) for sid in replicated))
+        yield (
+            f"{list_names(replicated)} will be replicated once stopped (replicas are up to {age} old), and"
+            " will wait for the node if that fails"
+        )
 
 
 def _read_and_describe(host: Host, nodes: Collection[str]) -> list[str]:

@@ -234,7 +234,7 @@ def test_source_that_dies_in_a_migration_leaves_a_replica_and_returns_as_one(vm,
         what="the first run to the returned node",
     )
     assert "comparing" in log
-    assert "keeping them in snapshot '__lost_" in log
+    assert log.count(f"keeping them in 'local:{vm.vmid}/vm-{vm.vmid}-lost-") == 2
     first.run(["truncate", "-s", "0", vm.log])  # its guest had got further
     vm.verify(second)
     vm.check_replica(second, first)

@@ -31,9 +31,11 @@ def test_replica_is_one_state_after_a_failover_in_the_middle_of_a_run(nodes):
     vm = ReplicatedVM(nodes, 100, "btrfs", kvm=0, cpu="qemu64")
     step = vm.first_copy_and_increment(n1, n2)
     vm.fail_over_during_a_run(n1, n2, step)
-    assert [name for name in snapshots(n1, vm.disks[0]) if name.startswith("__lost_100-0_")]
     vm.roll_back(n2, n1)
     vm.remove_job(n2, n1)
+    vm.disks = [word for word in sh(n1, "pvesr lost").split() if word.startswith("btrfs:100/")]
+    assert len(vm.disks) == 2
+    assert vm.step_on(n1) > step
 
 
 @pytest.mark.long

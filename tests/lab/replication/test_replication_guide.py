@@ -90,7 +90,7 @@ def test_replication_guide(laboratories, kernel, tmp_path, allow_warnings, recor
         sh(n2, "flock /var/lock/pvesr.lck true")  # wait for a scheduled run that has already begun
         (volume,) = vm.volumes(n2)
         if kernel == "uml":
-            assert "__lost_100-0_" in sh(n1, "lvs; lvchange -ay -K local/vm-100-disk-0")
+            assert "vm-100-lost-" in sh(n1, "lvs; lvchange -ay -K local/vm-100-disk-0")
         vm.volumes = lambda _: [volume]
         check_disks(vm.read_disks(n1), acknowledged=step)
         if kernel == "uml":

@@ -38,7 +38,7 @@ def fail_over(config, source, target):
 
 def assert_reversed(log):
     assert "incremental sync" in log
-    assert "never replicated: the run discards them" in log
+    assert "never replicated: keeping them in 'zfs:" in log
 
 
 def replicate_zvol(first, second):
@@ -50,8 +50,8 @@ def replicate_zvol(first, second):
             f"udevadm settle; echo {text} | dd of=/dev/zvol/{dataset} bs=1M seek={mib} conv=fsync,nocreat",
         )
 
-    def read(node):
-        return sh(node, f"udevadm settle; tr -d '\\0' < /dev/zvol/{dataset}").split()
+    def read(node, dataset=dataset):
+        return sh(node, f"udevadm settle; cat /dev/zvol/{dataset} | tr -d '\\0'").split()
 
     sh(first, "qm create 102 --scsi0 zfs:0.01")
     write(first, "one", 0)
@@ -66,6 +66,7 @@ def replicate_zvol(first, second):
     fail_over("qemu-server/102.conf", first, second)
     write(second, "three", 3)
     assert_reversed(replicate(second, 102))
+    assert read(first, "tank/vm-102-lost-*-disk-0") == ["one", "two", "lost"]
     for node in (first, second):
         assert read(node) == ["one", "two", "three"]
         names = sh(node, f"zfs list -H -t snapshot -s createtxg -o name {dataset}").split()
@@ -111,7 +112,8 @@ def test_replica_is_one_state_after_a_failover_in_the_middle_of_a_run(nodes, all
     vm = ReplicatedVM(nodes, 100, "zfs", kvm=1, cpu="x86-64-v2-AES")
     step = vm.first_copy_and_increment(n1, n2)
     vm.fail_over_during_a_run(n1, n2, step)
-    sh(n2, "qm rollback 100 first")
+    sh(n2, "systemctl stop pvescheduler; qm rollback 100 first")
     assert "needed by replication job '100-0'" in sh(n2, "qm delsnapshot 100 first", fails=True)
     vm.roll_back(n2, n1)
+    n2.systemctl("start", "pvescheduler")
     vm.remove_job(n2, n1)

@@ -12,6 +12,7 @@ from quorate.guests.qemu.monitor import ask
 from quorate.guests.replication.bitmaps import method
 from quorate.guests.replication.bitmaps.remote import RemoteTarget
 from quorate.guests.replication.bitmaps.sender import Offer
+from quorate.guests.replication.lost_writes import list_lost
 from quorate.guests.replication.method import ReplicationError
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
@@ -234,9 +235,8 @@ def test_unreplicated_data_is_kept_and_unknown_volumes_are_not_overwritten(vm, r
     lost = replica.content("virtio1")
     replica.replicate()
     assert_equal(vm, replica)
-    (name,) = storages.snapshots(qcow2)
-    assert name.startswith(f"__lost_{JOB}_")
-    storages.snapshot(qcow2, "roll back to", name)
+    (kept,) = list_lost(replica.host)[0]
+    storages.copy(kept.volid, qcow2)
     assert replica.content("virtio1") == lost
 
 

@@ -80,6 +80,7 @@ def visitor(visitor, host):
     ]
     visitor.answer("/cluster/resources", guests)
     visitor.answer("/cluster/tasks", [])
+    visitor.answer("/nodes/n2/lost-writes", {"volumes": [], "unchecked": []})
     return visitor
 
 
@@ -116,12 +117,40 @@ def test_jobs_are_shown_added_changed_run_and_removed(host, visitor):
     visitor.go("guest/qemu/100/replication")
     expect(table_row(page, "Replication jobs", "101-0")).to_have_count(0)
     dialog = row_action(page, "100-0", "Edit")
-    fill(dialog, {"Rate limit (MB/s)": "", "Enabled": False})
+    fill(dialog, {"Rate limit (MB/s)": "", "Maximum loss (seconds)": "600", "Enabled": False})
     submit(dialog, "Save")
     expect(table_row(page, "Replication jobs", "100-0")).to_contain_text("disabled")
+    assert "max_loss 600" in read(host, "replication.cfg")
     assert "rate" not in read(host, "replication.cfg")
     dialog = row_action(page, "100-0", "Remove")
     fill(dialog, {"On n2": ["keep"]})
     submit(dialog, "Remove")
     expect(table_row(page, "Replication jobs", "100-0")).to_contain_text("being removed")
     assert "remove_job local" in read(host, "replication.cfg")
+
+
+def test_lost_writes_are_listed_and_added_to_a_guest(host, visitor):
+    put(host, "storage.cfg", "dir: local\n\tpath /var/lib/vz\n\tcontent images\n")
+    write_local(host, "/var/lib/vz/images/101/vm-101-lost-1800000000-disk-0.raw", "x" * 4096)
+    visitor.open("datacenter/replication")
+    expect(table_row(visitor.page, f"Lost writes on {host.node}", "vm-101-lost")).to_be_visible()
+    check_layout(visitor, "50-replication-lost")
+    submit(row_action(visitor.page, "local:101/vm-101-lost-1800000000-disk-0.raw", "Add to a guest"), "Add")
+    assert "unused0: local:101/vm-101-disk-0.raw" in read(host, f"nodes/{host.node}/qemu-server/101.conf")
+
+
+def test_loss_is_accepted_while_the_guests_node_is_offline(host, visitor):
+    members = json.loads(read(host, ".members"))
+    members["nodelist"]["n3"] = {"id": 3, "online": 0}
+    put(host, ".members", members)
+    put(host, ".vmlist", {"version": 3, "ids": {101: {"node": "n3", "type": "qemu", "version": 2}}})
+    put(host, "nodes/n3/qemu-server/101.conf", "scsi0: thin:vm-101-disk-0\n")
+    put(host, "replica-marks/101.shutdown", str(int(time.time())))
+    visitor.answer("/cluster/resources", [{"id": "qemu/101", "type": "qemu", "vmid": 101, "node": "n3"}])
+    visitor.open("datacenter/replication")
+    row = table_row(visitor.page, "Replication jobs", "101-0")
+    expect(row).to_contain_text("Not used by HA")
+    dialog = row_action(visitor.page, "101-0", "Accept loss")
+    fill(dialog, {"Remove the disks that the replica lacks from the guest": True})
+    submit(dialog, "Accept loss")
+    expect(row).not_to_contain_text("Not used by HA")

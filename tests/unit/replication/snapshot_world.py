@@ -27,10 +27,16 @@ class Node:
 
     def __init__(self, world):
         self.world, self.volumes, self.marker, self.places = world, {}, None, None
+        self.kept = []
 
     @property
     def receiver(self):
-        return Receiver(self, self, self.world.log.append, self)
+        return Receiver(self, self, self.world.log.append, self, self.keep)
+
+    def keep(self, volume, now):
+        self.world.step()
+        self.kept.append(self.volumes[volume].head)
+        return f"{volume}-{now}"
 
     def place(self, volume):
         return self.world.aliases.get(volume, volume)

@@ -114,7 +114,7 @@ def test_replica_is_one_state_and_the_next_run_succeeds_after_a_fault_at_any_ste
             assert (sorted(target.volumes), target.marker) == (world.disks, None)
             for node in (world.source, target):
                 for volume in node.volumes.values():
-                    names = [name for name in volume.snapshots if not name.startswith("__lost_")]
+                    names = list(volume.snapshots)
                     assert names[:-1] == [name for name in world.guest_snapshots if name in names]
             if scenario not in (first_copy, new_disk, reused_name):
                 assert world.full_copies == start.full_copies
@@ -160,16 +160,23 @@ def test_three_nodes_survive_random_faults_and_failovers(seeds, linear):
         assert random_walk(seed, linear, waits_for_all_jobs=True).full_copies == 4, seed
 
 
-def test_btrfs_keeps_the_writes_that_a_failover_lost():
-    world = World(linear=False)
-    increment(world)
-    (lost,) = world.moments("a")
-    world.fail_over()
-    for _ in range(3):
-        world.write()
-        world.run()
-    for volume in world.nodes["a"].volumes.values():
-        assert [moment for name, (_, moment) in volume.snapshots.items() if "__lost_" in name] == [lost]
+@both_storages
+def test_writes_that_a_failover_lost_are_kept_after_a_fault_at_any_step(linear):
+    start = World(linear=linear)
+    increment(start)
+    (lost,) = start.moments("a")
+    start.fail_over()
+    for step in count():
+        world = deepcopy(start)
+        was_hit = world.attempt(world.run, ReplicationError, step)
+        for _ in range(2):
+            world.write()
+            world.run()
+        kept = world.nodes["a"].kept
+        assert set(kept) == {lost}
+        assert len(world.disks) <= len(kept) <= len(world.disks) + was_hit
+        if not was_hit:
+            break
 
 
 @both_storages

@@ -38,16 +38,21 @@ export function rateFault(text: string): string | undefined {
   return isValid ? undefined : "Enter a number of at least 1, or nothing for no limit.";
 }
 
+export function lossFault(text: string): string | undefined {
+  return /^\d*$/.test(text.trim()) ? undefined : "Enter a whole number, or nothing for no limit.";
+}
+
 export interface JobForm {
   schedule: string;
   rate: string;
+  maxLoss: string;
   comment: string;
   isEnabled: boolean;
 }
 
 /** The options that the form sets, and the names of those that it leaves empty. */
-export function jobOptions(form: JobForm): { values: { schedule?: string; rate?: number; comment?: string; disable?: boolean }; unset: string[] } {
+export function jobOptions(form: JobForm): { values: { schedule?: string; rate?: number; max_loss?: number; comment?: string; disable?: boolean }; unset: string[] } {
   const [schedule, rate, comment] = [form.schedule.trim(), form.rate.trim(), form.comment.trim()];
-  const values = { ...(schedule && { schedule }), ...(rate && { rate: Number(rate) }), ...(comment && { comment }), ...(!form.isEnabled && { disable: true }) };
-  return { values, unset: ["schedule", "rate", "comment", "disable"].filter((key) => !(key in values)) };
+  const values = { ...(schedule && { schedule }), ...(rate && { rate: Number(rate) }), ...(form.maxLoss.trim() && { max_loss: Number(form.maxLoss) }), ...(comment && { comment }), ...(!form.isEnabled && { disable: true }) };
+  return { values, unset: ["schedule", "rate", "max_loss", "comment", "disable"].filter((key) => !(key in values)) };
 }

@@ -5,7 +5,7 @@ import { useState, type ReactElement } from "react";
 import { change } from "../api/client";
 import { stateOf, type Live } from "../api/live";
 import type { Resource } from "../api/model";
-import { DEFAULT_SCHEDULE, freeJobId, jobOptions, rateFault, type JobForm } from "../logic/replication";
+import { DEFAULT_SCHEDULE, freeJobId, jobOptions, lossFault, rateFault, type JobForm } from "../logic/replication";
 import { CheckField, ChoiceField, TextField } from "../shared/fields";
 import { FormDialog } from "../shared/FormDialog";
 import { Columns } from "../shared/forms/layout";
@@ -32,7 +32,7 @@ interface Props {
 export function JobDialog({ job, guests, jobs, live, onClose }: Props): ReactElement {
   const [vmid, setVmid] = useState(guests.length === 1 ? String(guests[0]?.vmid) : "");
   const [chosen, setChosen] = useState("");
-  const [form, setForm] = useState<JobForm>({ schedule: job?.schedule ?? DEFAULT_SCHEDULE, rate: job?.rate?.toString() ?? "", comment: job?.comment ?? "", isEnabled: !job?.disable });
+  const [form, setForm] = useState<JobForm>({ schedule: job?.schedule ?? DEFAULT_SCHEDULE, rate: job?.rate?.toString() ?? "", maxLoss: job?.max_loss?.toString() ?? "", comment: job?.comment ?? "", isEnabled: !job?.disable });
   const set = (values: Partial<JobForm>): void => setForm({ ...form, ...values });
   const guest = guests.find((each) => String(each.vmid) === vmid);
   const targets = live.members.map(({ name }) => name).filter((name) => name !== guest?.node && !jobs.some((other) => other.guest === guest?.vmid && other.target === name));
@@ -52,10 +52,10 @@ export function JobDialog({ job, guests, jobs, live, onClose }: Props): ReactEle
       description={job ? `It copies guest ${job.guest} to ${job.target}.` : "The first run copies all local disks, later ones only the changes. Guest snapshots are copied on ZFS and btrfs only."}
       submitLabel={job ? "Save" : "Add"}
       size="medium"
-      canSubmit={(job !== undefined || (guest !== undefined && target !== "")) && !rateFault(form.rate)}
+      canSubmit={(job !== undefined || (guest !== undefined && target !== "")) && !rateFault(form.rate) && !lossFault(form.maxLoss)}
       onSubmit={send}
       onClose={onClose}
-      fields={["schedule", "rate", "comment"]}
+      fields={["schedule", "rate", "max_loss", "comment"]}
     >
       {(faults) => (
         <>
@@ -83,6 +83,15 @@ export function JobDialog({ job, guests, jobs, live, onClose }: Props): ReactEle
             <ScheduleField value={form.schedule} onChange={(schedule) => set({ schedule })} examples={SCHEDULES} fault={faults["schedule"]} />
             <TextField label="Rate limit (MB/s)" value={form.rate} onChange={(rate) => set({ rate })} inputMode="decimal" placeholder="unlimited" fault={rateFault(form.rate) ?? faults["rate"]} />
           </Columns>
+          <TextField
+            label="Maximum loss (seconds)"
+            value={form.maxLoss}
+            onChange={(maxLoss) => set({ maxLoss })}
+            inputMode="numeric"
+            placeholder="unlimited"
+            hint="If a failover would lose more, HA leaves the guest down until you accept that."
+            fault={lossFault(form.maxLoss) ?? faults["max_loss"]}
+          />
           <TextField label="Comment" value={form.comment} onChange={(comment) => set({ comment })} fault={faults["comment"]} />
           <CheckField label="Enabled" value={form.isEnabled} onChange={(isEnabled) => set({ isEnabled })} />
         </>

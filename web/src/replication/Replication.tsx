@@ -17,6 +17,7 @@ import type { RowAction } from "../shared/RowMenu";
 import { useSubmit } from "../shared/useSubmit";
 import { JobDialog, RemoveDialog } from "./JobDialogs";
 import { LogDialog } from "./LogDialog";
+import { AcceptLossDialog, LostWrites } from "./LostWrites";
 import type { Row } from "./model";
 
 interface Props {
@@ -25,7 +26,7 @@ interface Props {
   vmid?: number | undefined;
 }
 
-type Dialog = { kind: "add" } | { kind: "edit" | "remove" | "log"; row: Row };
+type Dialog = { kind: "add" } | { kind: "edit" | "remove" | "log" | "accept"; row: Row };
 
 export default function Replication({ live, node, vmid }: Props): ReactElement {
   const jobs = usePolled("/cluster/replication", {}, 5);
@@ -46,6 +47,7 @@ export default function Replication({ live, node, vmid }: Props): ReactElement {
     return { job, guest, status: view?.failure ? undefined : view?.data?.find((status) => status.id === job.id) };
   });
   const candidates = [...guests].filter(([guest]) => isShown(guest) && mayChange(guest)).map(([, guest]) => guest);
+  const searched = live.members.filter(({ name, online: isOnline }) => isOnline && (vmid === undefined && node !== undefined ? name === node : owners.has(name) || shown?.some((job) => job.target === name)));
   const isAlone = live.members.length < 2;
 
   const actions = (row: Row): RowAction[] => {
@@ -60,6 +62,7 @@ export default function Replication({ live, node, vmid }: Props): ReactElement {
     return [
       { title: "Run now", isDisabled: !status || Boolean(job.disable), onClick: () => void run.run(runNow) },
       log,
+      ...(job.replica_time !== undefined && row.guest && !online.includes(row.guest.node ?? "") ? [{ title: "Accept loss", onClick: () => setDialog({ kind: "accept", row }) }] : []),
       { title: "Edit", isDisabled: job.remove_job !== undefined, onClick: () => setDialog({ kind: "edit", row }) },
       { title: "Remove", onClick: () => setDialog({ kind: "remove", row }) },
     ];
@@ -91,6 +94,10 @@ export default function Replication({ live, node, vmid }: Props): ReactElement {
         columns={vmid === undefined ? [GUEST, ...COLUMNS] : COLUMNS}
         actions={actions}
       />
+      {searched.map(({ name }) => (
+        <LostWrites key={name} node={name} vmid={vmid} />
+      ))}
+      {dialog?.kind === "accept" && <AcceptLossDialog job={dialog.row.job} onClose={close} />}
       {dialog?.kind === "add" && <JobDialog guests={candidates} jobs={jobs.data ?? []} live={live} onClose={close} />}
       {dialog?.kind === "edit" && <JobDialog job={dialog.row.job} guests={[]} jobs={[]} live={live} onClose={close} />}
       {dialog?.kind === "remove" && <RemoveDialog row={dialog.row} live={live} onClose={close} />}
@@ -109,7 +116,7 @@ const COLUMNS: Column<Row>[] = [
   { label: "Job", show: ({ job }) => lines(job.id, job.comment), by: ({ job }) => job.id, isLong: true },
   { label: "Direction", show: ({ job, guest, status }) => `${guest?.node ?? job.source ?? "?"} → ${status?.target ?? job.target}`, by: ({ job }) => job.target },
   { label: "State", show: showState, by: ({ job, status }) => stateOf(job, status), isLong: true },
-  { label: "Replica", show: showReplica, by: ({ job }) => job.replica_time ?? 0 },
+  { label: "Replica", show: showReplica, by: ({ job }) => job.replica_time ?? 0, isLong: true },
   { label: "Schedule", show: ({ job }) => lines(job.schedule ?? DEFAULT_SCHEDULE, job.rate === undefined ? undefined : `at most ${job.rate} MB/s`) },
   { label: "Next run", show: showNextRun },
 ];
@@ -140,7 +147,7 @@ function showState({ job, status }: Row): ReactNode {
 }
 
 function showReplica({ job }: Row): ReactNode {
-  return job.replica_time === undefined ? "none" : lines(`${age(Date.now() / 1000 - job.replica_time)} old`, time(job.replica_time));
+  return job.replica_time === undefined ? "none" : lines(`${age(Date.now() / 1000 - job.replica_time)} old`, job.hold ? `Not used by HA: ${job.hold}` : time(job.replica_time));
 }
 
 function showNextRun({ job, status }: Row): string {

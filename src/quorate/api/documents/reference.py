@@ -26,7 +26,7 @@ _SUBSYSTEMS: Final = (
     ("vms", "Virtual machines", r"/(qemu|capabilities|hardware|mapping)"),
     ("containers", "Containers", r"/(lxc|aplinfo|query-oci-repo-tags)|.*/oci-registry-pull"),
     ("backup", "Backup", r"/(backup|backup-info|jobs|vzdump)|.*/prunebackups"),
-    ("replication", "Replication", r"/replication"),
+    ("replication", "Replication", r"/replication|/lost-writes"),
     ("ha", "High availability", r"/ha"),
     ("storage", "Storage and disks", r"/(storage|disks|scan|query-url-metadata)"),
     ("ceph", "Ceph", r"/ceph"),

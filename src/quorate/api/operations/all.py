@@ -78,6 +78,7 @@ _MODULES: Final = {
     "nodes.network_changes": "nodes/*/network",
     "nodes.network_trial": "nodes/*/management-bridge nodes/*/network-confirm",
     "nodes.replication": "nodes/*/replication",
+    "nodes.lost_writes": "nodes/*/lost-writes",
     "nodes.scan": "nodes/*/scan",
     "nodes.services": "nodes/*/services",
     "nodes.status": "nodes/*/report nodes/*/status",

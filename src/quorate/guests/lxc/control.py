@@ -17,6 +17,7 @@ from quorate.guests.lxc import reports, unit
 from quorate.guests.lxc.options import NICS, is_application
 from quorate.guests.lxc.runtime import RunFiles, is_running
 from quorate.guests.power import GuestError
+from quorate.guests.replication.starting import before_start
 from quorate.guests.startup import StartupError, is_true, parse_startup
 from quorate.node.host import Host
 
@@ -75,6 +76,7 @@ def startable_config(config: ConfigStore, *, unattended: bool = False) -> GuestF
     if is_true(values.get("template")):
         raise GuestError("you can't start a CT if it's a template")
     reports.require_stopped_elsewhere(config.host, config.vmid)
+    before_start(config.host, config.vmid, "lxc", file)
     if PENDING["lxc"] not in file and all("hwaddr=" in values[key] for key in values if key in NICS):
         return file
     from quorate.guests.lxc import cleanup  # most starts need no storage code in this process

@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
 
-from quorate.config.guest import GuestFile
+from quorate.config.guest import LOST_SNAPSHOT, GuestFile
 from quorate.config.keyvalue import KeyValues
 from quorate.config.lines import decode
 from quorate.config.storage import FILE, Storage, parse_storages
@@ -134,7 +134,7 @@ def _disks_of(file: GuestFile, storages: Mapping[str, Storage]) -> list[Disk]:
                 disk.read_only |= is_true(drive.options.get("ro"))
             elif name == "pending":
                 disk.pending = True
-            else:
+            elif section.values.get("snapstate") != LOST_SNAPSHOT or key == "vmstate":
                 disk.snapshots.append(name)
             disk.cdrom |= drive.is_cdrom
             disk.saved_memory |= key == "vmstate"

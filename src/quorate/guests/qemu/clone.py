@@ -131,6 +131,8 @@ def _source(host: Host, vmid: int, snapshot: str | None) -> Iterator[Mapping[str
         check_lock(file)
         if snapshot is not None and snapshot not in snapshots(file):
             raise GuestError(f"snapshot '{snapshot}' does not exist")
+        if snapshot is not None and (state := file[snapshot].values.get("snapstate")):
+            raise GuestError(f"unable to clone incomplete snapshot '{snapshot}' (snapstate = {state})")
         if is_true(file.current.values.get("template")):
             stack.close()
         yield dict((file.current if snapshot is None else file[snapshot]).values)

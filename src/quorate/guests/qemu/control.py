@@ -64,6 +64,7 @@ from quorate.guests.qemu.termination import (
 from quorate.guests.qemu.unattended import can_apply_pending, without_missing_isos
 from quorate.guests.qemu.volumes import free_volumes as free_volumes
 from quorate.guests.qemu.whereabouts import active_vms, require_stopped_elsewhere
+from quorate.guests.replication.starting import before_start
 from quorate.guests.startup import StartupError, is_true, parse_startup
 from quorate.node.host import Host
 from quorate.storage.names import StorageError, VolumeMissingError
@@ -109,6 +110,7 @@ def start(
         if running_pid(host.settings, vmid) is not None:
             raise GuestError(f"VM {vmid} already running")
         require_stopped_elsewhere(host, vmid)
+        before_start(host, vmid, "qemu", file)
         if suspended:
             state = SavedState.of(file.current.values)
         if state is None:

@@ -5,10 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from quorate.config.replication import FILE
 from quorate.doctor.troubles import Kind, Trouble
 from quorate.guests.replication import plan
 from quorate.guests.replication.jobs import read_jobs
+from quorate.guests.replication.lost_writes import list_lost
 from quorate.guests.replication.replicas import read_replica
+from quorate.guests.replication.risk import read_risk
 from quorate.guests.replication.status import JobStatus, read_status
 from quorate.node.host import Host
 
@@ -41,10 +44,25 @@ def check_replication(host: Host) -> list[Trouble]:
     return troubles
 
 
+def check_lost_writes(host: Host) -> list[Trouble]:
+    """Storages that do not answer have a finding of their own. Raises CfsError."""
+    return [
+        Trouble(
+            Kind.LOST_WRITES,
+            f"'{disk.volid}' has writes of guest {disk.guest} that were never replicated",
+            (f"pvesr rescue {disk.volid}", f"pvesm free {disk.volid}  # if they are not needed"),
+        )
+        for disk in (list_lost(host)[0] if host.cfs.exists(FILE) else ())
+    ]
+
+
 def _check_job(host: Host, status: JobStatus) -> Iterator[Trouble]:
     job, state, now = status.job, status.state, host.clock.now()
-    replica = read_replica(host.cfs, job)
+    replica, due = read_replica(host.cfs, job), max(status.next_sync, state.last_try)
     copy = f"its replica is {plan.age_text(now - replica.time)} old" if replica else "it has no replica"
+    if replica and state.pid is None and (hold := read_risk(host.cfs, job.guest, replica, now).hold):
+        evidence = f"job {job.id}: {hold.partition(';')[0]}"
+        yield Trouble(Kind.REPLICA_HELD, evidence, (f"pvesr run --id {job.id} --verbose",))
     if not plan.is_active(job):
         if replica and now - replica.time > plan.DAY:
             commands = (f"pvesr enable {job.id}", f"pvesr delete {job.id}  # if the replica is not needed")
@@ -54,7 +72,7 @@ def _check_job(host: Host, status: JobStatus) -> Iterator[Trouble]:
         yield Trouble(
             Kind.REPLICATION_FAILING, evidence, (f"pvesr log {job.id}", f"pvesr schedule-now {job.id}")
         )
-    elif state.last_try and state.pid is None and 0 < status.next_sync < now - OVERDUE:
-        evidence = f"job {job.id} has been due for {plan.age_text(now - status.next_sync)}, and {copy}"
+    elif state.last_try and state.pid is None and status.next_sync and due < now - OVERDUE:
+        evidence = f"job {job.id} has been due for {plan.age_text(now - due)}, and {copy}"
         commands = ("systemctl status pvescheduler", f"pvesr run --id {job.id} --verbose")
         yield Trouble(Kind.REPLICA_OUTDATED, evidence, commands)

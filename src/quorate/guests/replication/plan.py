@@ -16,6 +16,9 @@ RETRY_DELAYS: Final = (300, 600, 900, 1800)
 FAST_RETRY_DELAYS: Final = (5, 10, 20, 40, 60)
 """The same for a job that runs more than once a minute."""
 REMOVAL_RETRY_DELAY: Final = 60
+BLOCKED_SHOWN: Final = 60
+BLOCKED_FAILS: Final = 600
+"""Seconds after which a lock shows in the job's state, and counts as a failure."""
 DAY: Final = 86400
 COMPARE_INTERVAL: Final = 30 * DAY
 """Dirty bitmaps miss writes by other programs, so the content is compared this often."""
@@ -43,23 +46,54 @@ class JobState:
     """Bytes that the last successful run sent."""
     last_compare: int = 0
     last_notice: int = 0
+    layout: str | None = None
+    """`entries.layout_of` the config at the start of the last run."""
+    blocked_since: int | None = None
+    """Since when another task's lock has kept the job from running."""
+    offline_failures: int | None = None
+    """The ``fail_count`` when the target was last found offline."""
 
 
-def next_sync(job: Job, state: JobState, *, target_online: bool) -> int:
-    """Return when the job is due, which may be in the past; `NEVER` if it is not."""
+def next_sync(
+    job: Job, state: JobState, *, target_online: bool, changed: int = 0, layout: str | None = None
+) -> int:
+    """Return when the job is due, which may be in the past; `NEVER` if it is not.
+
+    ``changed``: `marks.last_change`. ``layout``: of the present config.
+    """
     if job.remove_job:
         return state.last_try + REMOVAL_RETRY_DELAY if state.fail_count else AT_ONCE
+    if state.blocked_since and target_online:
+        return AT_ONCE
     if state.fail_count:
         if not target_online:
             return NEVER
         if not state.last_try:  # schedule-now
             return AT_ONCE
+        if state.offline_failures:  # it has returned, and may still be booting
+            attempts = state.fail_count - state.offline_failures
+            if 0 <= attempts < len(FAST_RETRY_DELAYS):
+                return state.last_try + FAST_RETRY_DELAYS[attempts]
         delays = FAST_RETRY_DELAYS if is_fast(job) else RETRY_DELAYS
         return state.last_try + delays[min(state.fail_count, len(delays)) - 1]
+    if layout and state.layout and layout != state.layout:
+        return AT_ONCE
     try:
-        return parse_schedule(job.schedule).next_after(state.last_try) or NEVER
+        due = parse_schedule(job.schedule).next_after(state.last_try) or NEVER
     except CalendarError:
         return NEVER
+    return min(due or changed + 1, changed + 1) if changed and changed >= state.last_try else due
+
+
+def after_blocked(state: JobState, reason: str, now: int) -> JobState:
+    """Return the state after an attempt that found the guest locked."""
+    since = state.blocked_since or now
+    return replace(
+        state,
+        blocked_since=since,
+        error=reason if now - since >= BLOCKED_SHOWN else state.error,
+        fail_count=max(state.fail_count, int(now - since >= BLOCKED_FAILS)),
+    )
 
 
 def schedule_problem(job: Job) -> str | None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from typing import Final
 
@@ -17,15 +17,18 @@ from quorate.guests.qemu.monitor import MonitorError
 from quorate.guests.replication import plan
 from quorate.guests.replication.errors import BusyError, ReplicationError
 from quorate.guests.replication.job_log import JobLog, log_path
-from quorate.guests.replication.jobs import editing, find_job
+from quorate.guests.replication.jobs import editing, find_job, jobs_of
+from quorate.guests.replication.marks import clear_marks, last_change
 from quorate.guests.replication.method import Method, MethodName, Peer, Run
 from quorate.guests.replication.network import find_peer, replication_network
 from quorate.guests.replication.plan import JobState
 from quorate.guests.replication.replicas import Replica, forget_replica, read_replica, record_replica
+from quorate.guests.replication.risk import is_online
 from quorate.guests.replication.snapshots.marker import marker_path, recover_replica
 from quorate.guests.replication.snapshots.source import SnapshotMethod
 from quorate.guests.replication.snapshots.target import after_direct_writes
 from quorate.guests.replication.state import States, forget_job, update_state
+from quorate.guests.replication.status import read_layout
 from quorate.guests.replication.volumes import Selection, select_volumes
 from quorate.node.host import ClusterError, Host
 from quorate.storage.names import StorageError
@@ -70,7 +73,11 @@ class Runner:
         """
         settings, clock = self._host.settings, self._host.clock
         self._check_unlocked(job)
-        if States(settings).of(job).last_sync == int(clock.now()):  # snapshot names have whole seconds
+        try:
+            changed, layout = last_change(self._host.cfs, job.guest), read_layout(self._host, job.guest)
+        except CfsError as err:
+            raise BusyError(str(err)) from err
+        if int(clock.now()) in (States(settings).of(job).last_sync, changed):  # both have whole seconds
             clock.sleep(1 - clock.now() % 1)
         started, begin = int(clock.now()), clock.monotonic()
         host = replace(self._host, out=JobLog(settings, job.id, log))
@@ -85,6 +92,7 @@ class Runner:
                 last_node=host.node,
                 pid=pid,
                 ptime=ptime,
+                layout=layout,
             ),
         )
         host.out.line("start replication job")
@@ -133,13 +141,23 @@ class Runner:
 
     def _finish(self, job: Job, begin: float, error: str | None, *, counts: bool) -> None:
         duration = round(self._host.clock.monotonic() - begin, 6)
+        is_offline = False
+        with suppress(CfsError):
+            is_offline = counts and not is_online(self._host.cfs, job.target)
 
         def finish(state: JobState) -> JobState:
             state = replace(state, pid=None, ptime=None, duration=duration)
             if error is None:
-                return replace(state, fail_count=0, error=None)
+                return replace(state, fail_count=0, error=None, blocked_since=None, offline_failures=None)
             if counts:
-                return replace(state, fail_count=state.fail_count + 1, error=error[:MAX_ERROR])
+                failures = state.fail_count + 1
+                return replace(
+                    state,
+                    fail_count=failures,
+                    error=error[:MAX_ERROR],
+                    blocked_since=None,
+                    offline_failures=failures if is_offline else state.offline_failures,
+                )
             return replace(state, last_try=0)  # still due
 
         update_state(self._host.settings, job, finish)
@@ -219,6 +237,8 @@ class Runner:
             current = find_job(host.cfs, job.id)
             if current is not None and current.remove_job:
                 remove_job(file, job.id)
+        if not jobs_of(host.cfs, job.guest):
+            clear_marks(host.cfs, job.guest)
         forget_job(host.settings, job)
         host.out.line("job removed")
         log_path(host.settings, job.id).unlink(missing_ok=True)

@@ -122,8 +122,12 @@ def _attempt(host: Host, runner: Runner, job: Job, echo: Echo, notify: bool, ite
     try:
         with guest_lock(host, job.guest, GUEST_LOCK_TIMEOUT):
             _await_handover(host, job)
-            job = _current(host, job)
-            runner.run(job, log=echo, iteration=iteration)
+            try:
+                job = _current(host, job)
+                runner.run(job, log=echo, iteration=iteration)
+            except BusyError as err:
+                _note_blocked(host, job, str(err), notify)
+                raise
     except BusyError as err:
         if echo is not None:
             echo(f"{job.id}: skipped: {err}")
@@ -132,6 +136,17 @@ def _attempt(host: Host, runner: Runner, job: Job, echo: Echo, notify: bool, ite
         _report(host, job, str(err), notify)
         return False
     return True
+
+
+def _note_blocked(host: Host, job: Job, reason: str, notify: bool) -> None:
+    """The lock of a killed task would otherwise end the replication without a word."""
+    if job not in local_jobs(host):
+        return
+    now = int(host.clock.now())
+    state = update_state(host.settings, job, lambda old: plan.after_blocked(old, reason, now))
+    failed_at = (state.blocked_since or now) + plan.BLOCKED_FAILS
+    if now >= failed_at and (state.last_notice < failed_at or now - state.last_notice >= plan.DAY):
+        _report(host, job, reason, notify)
 
 
 def _current(host: Host, job: Job) -> Job:

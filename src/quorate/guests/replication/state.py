@@ -23,7 +23,7 @@ LOCK_TIMEOUT: Final = 10.0
 Entries = dict[str, dict[str, Any]]
 """The states of one guest's jobs, by ``local/TARGET``."""
 
-_TEXTS: Final = frozenset({"last_node", "error", "job", "method"})
+_TEXTS: Final = frozenset({"last_node", "error", "job", "method", "layout"})
 
 
 class States:

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass, replace
 
+from quorate.config.guest import path_of
 from quorate.config.replication import Job
 from quorate.guests.replication import plan
+from quorate.guests.replication.entries import layout_of
 from quorate.guests.replication.jobs import local_jobs
+from quorate.guests.replication.marks import last_change
 from quorate.guests.replication.plan import JobState
 from quorate.guests.replication.state import States
 from quorate.node.host import Host
@@ -32,9 +36,23 @@ def read_status(host: Host) -> list[JobStatus]:
     statuses = []
     for stored, job in zip(jobs, plan.after_move(jobs, host.node), strict=True):
         state = states.of(job) if stored.source in (None, host.node) else JobState()
-        due = plan.next_sync(job, state, target_online=job.target in members and members[job.target].online)
+        due = plan.next_sync(
+            job,
+            state,
+            target_online=job.target in members and members[job.target].online,
+            changed=last_change(host.cfs, job.guest),
+            layout=read_layout(host, job.guest),
+        )
         problem = "unable to sync to local node" if job.target == host.node else plan.schedule_problem(job)
         if problem is not None and not job.remove_job:
             state, due = replace(state, error=problem), plan.NEVER
         statuses.append(JobStatus(job=job, state=state, next_sync=due, needs_repair=stored != job))
     return statuses
+
+
+def read_layout(host: Host, vmid: int) -> str | None:
+    """Return `layout_of` a guest of this node; None if it has left. Raises CfsError."""
+    for kind in ("qemu", "lxc"):
+        with suppress(FileNotFoundError):
+            return layout_of(host.cfs.read(path_of(host.node, kind, vmid)))
+    return None

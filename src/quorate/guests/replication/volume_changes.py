@@ -30,10 +30,15 @@ def check_new_volumes(host: Host, vmid: int, kind: str, values: Mapping[str, str
         file.current.values[key] = value
         what = f"{key}: cannot add non-replicatable volume to a replicated {'VM' if kind == 'qemu' else 'CT'}"
         try:
-            volumes = select_volumes(storages, file, kind, host.node).volumes
+            selection = select_volumes(storages, file, kind, host.node)
         except (ReplicationError, StorageError) as err:
             raise GuestError(f"{what}: {err}") from err
-        for volume in volumes:
+        if selection.excluded:
+            host.out.warning(
+                f"{key} is not replicated, so HA recovers guest {vmid} only after"
+                f" 'pvesr accept-loss {jobs[0].id} --without-missing-disks'"
+            )
+        for volume in selection.volumes:
             for job in jobs:
                 try:
                     storages.storage(parse_volume_id(volume).storage, job.target)

@@ -12,7 +12,7 @@ from quorate.config.ha_state import dump_manager_status
 from quorate.guests.power import GuestError
 from quorate.guests.recovery import take_over
 from quorate.ha.daemons.executor import Executor, Handlers
-from quorate.ha.daemons.fence_notice import fencing_event
+from quorate.ha.daemons.fence_notice import fencing_event, replica_event
 from quorate.ha.daemons.loop import file_versions, run_loop
 from quorate.ha.engine import effects
 from quorate.ha.engine.crm import Crm
@@ -40,11 +40,16 @@ class CrmDaemon:
         self._host = host
         self._cfs = host.cfs
         self._engine = Crm(host.node, PRODUCTION, lambda: secrets.token_urlsafe(UID_BYTES))
+        self._losses: dict[str, list[str]] = {}
+        """Of this round's recoveries from replicas, by fenced node."""
         self._fencer = PowerFencer(host)
         self._executor = Executor(host, "pve-ha-crm", self._handlers(), (HaError, GuestError))
 
     def round(self, now: float) -> RoundResult:
-        return drive(self._engine.round(now), self._executor.perform)
+        result = drive(self._engine.round(now), self._executor.perform)
+        while self._losses:
+            send_detached(self._host.settings, replica_event(*self._losses.popitem()))
+        return result
 
     def request_stop(self) -> None:
         self._engine.request_stop()
@@ -79,13 +84,18 @@ class CrmDaemon:
             effects.RemoveCommands: lambda effect: store.remove_commands(effect.lines),
             effects.RequestStopped: lambda effect: store.record_stop(effect.sid),
             effects.ConvertGroups: lambda _: store.convert_groups(),
-            effects.TakeOverGuest: lambda effect: take_over(
-                host, int(effect.sid.partition(":")[2]), effect.source, effect.target
-            ),
+            effects.TakeOverGuest: self._take_over,
             effects.NotifyFencing: lambda effect: send_detached(
                 host.settings, fencing_event(effect, host.node)
             ),
         }
+
+    def _take_over(self, effect: effects.TakeOverGuest) -> str | None:
+        def report(loss: str) -> None:
+            self._executor.perform(effects.Report(f"service '{effect.sid}': {loss}"))
+            self._losses.setdefault(effect.source, []).append(f"{effect.sid}: {loss}")
+
+        return take_over(self._host, int(effect.sid.partition(":")[2]), effect.source, effect.target, report)
 
     def _write_status(self, effect: effects.WriteManagerStatus) -> None:
         self._cfs.require_quorate()

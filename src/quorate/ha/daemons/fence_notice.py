@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Sequence
 
 from quorate.config.ha_state import Service
 from quorate.ha.engine.effects import NotifyFencing
@@ -29,6 +30,16 @@ def fencing_event(effect: NotifyFencing, master: str) -> Event:
     lines += ["", "See 'ha-manager status' for the current state."]
     fields = {"type": "fencing", "hostname": node}
     return Event(title, "\n".join(lines), Severity.ERROR, fields, time=time.time())
+
+
+def replica_event(source: str, losses: Sequence[str]) -> Event:
+    """Separate from the fencing's notification, since such a recovery may wait for an administrator."""
+    title = f"Recovered guests of node '{source}' from replicas"
+    advice = (
+        f"After the first run back to '{source}', 'pvesr lost' there lists the disks with missing writes."
+    )
+    fields = {"type": "fencing", "hostname": source}
+    return Event(title, "\n".join([*losses, "", advice]), Severity.WARNING, fields, time=time.time())
 
 
 def _describe(service: Service, node: str) -> str:

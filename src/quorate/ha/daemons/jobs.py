@@ -8,11 +8,14 @@ from __future__ import annotations
 import logging
 from typing import Final
 
+from quorate.base.commands import CommandError, own_command
 from quorate.cfs.client import CfsError
 from quorate.config.ha_state import ExitCode
 from quorate.guests import actions
 from quorate.guests.power import GuestError
 from quorate.guests.registry import load_guest
+from quorate.guests.replication.marks import Mark, mark_change
+from quorate.guests.replication.replicas import replicas_of
 from quorate.ha.engine.effects import FinishedJob, Job
 from quorate.node.host import Host
 from quorate.tasks import TaskError, TaskStore, Upid, stop_task, task_status
@@ -24,6 +27,8 @@ SHUTDOWN_SECONDS: Final = 60
 START_STALL_SECONDS: Final = 300.0
 """A start task that logs nothing for this long hangs, usually on its storage."""
 STOP_GRACE_SECONDS: Final = 60.0
+LAST_RUN_SECONDS: Final = 300.0
+"""For replicating a guest in a shutdown, which may be running on a battery."""
 POLL_SECONDS: Final = 0.1
 
 _STOPS: Final = ("request_stop", "stopped")
@@ -75,7 +80,27 @@ def _stop(host: Host, job: Job) -> FinishedJob:
         else:
             task = actions.shutdown_task(host, _vmid(job), timeout=timeout, force=True, from_ha=True)
         status = _wait(host, task, timeout + STOP_GRACE_SECONDS)
+        if _is_stopped(host, job):
+            _replicate_stopped(host, job)
     return _verdict(job, _is_stopped(host, job), status, "the guest is still running")
+
+
+def _replicate_stopped(host: Host, job: Job) -> None:
+    """Keep HA off the outdated replicas. The scheduler updates them, unless the node is shutting down."""
+    is_shutdown, deadline = job.uid is None, host.clock.monotonic() + LAST_RUN_SECONDS
+    try:
+        mark_change(host, _vmid(job), Mark.SHUTDOWN if is_shutdown else Mark.STOP)
+        replicas = replicas_of(host.cfs, _vmid(job)) if is_shutdown else []
+    except CfsError as err:
+        _log.warning("unable to mark the replicas of service %s as outdated: %s", job.sid, err)
+        return
+    for replica in replicas:
+        _log.info("replicating service %s to node '%s' before the shutdown", job.sid, replica.node)
+        argv = [*own_command("pvesr"), "run", "--id", replica.job]
+        try:
+            host.run(argv, timeout=max(1.0, deadline - host.clock.monotonic()))
+        except CommandError as err:
+            _log.warning("service %s will not be recovered on node '%s': %s", job.sid, replica.node, err)
 
 
 def _move(host: Host, job: Job) -> FinishedJob:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Sequence
 from typing import Any, Final
 
@@ -11,6 +12,7 @@ from quorate.cfs.client import Cfs
 from quorate.config.lines import decode
 from quorate.config.replication import DEFAULT_SCHEDULE, FILE, load_jobs, normalize_id, parse_jobs
 from quorate.guests.replication.replicas import read_replica
+from quorate.guests.replication.risk import read_risk
 from quorate.node.files import digest_of
 from quorate.node.host import Host
 from quorate.schema import (
@@ -40,6 +42,8 @@ JOB_FIELDS: Final = {
     "source": String(description="The node that had the guest when the job last ran.", optional=True),
     "schedule": String(description=f"When the job runs; {DEFAULT_SCHEDULE} if missing.", optional=True),
     "rate": Number(description="Rate limit in MB/s.", optional=True),
+    "max_loss": Integer(description="Seconds of writes that a recovery by HA may lose.", optional=True),
+    "hold": String(description="Why HA would not recover the guest from this replica.", optional=True),
     "comment": String(description="Description.", optional=True),
     "disable": Boolean(description="The job is disabled.", optional=True),
     "remove_job": String(description="The job is being removed: 'full' with its replica.", optional=True),
@@ -71,6 +75,8 @@ def _describe(ctx: Context, content: bytes) -> dict[str, dict[str, object]]:
         if caller.may(f"/vms/{job.guest}", "VM.Audit"):
             replica = read_replica(cfs, job)
             described[job.id] = values[job.id] | ({"replica_time": replica.time} if replica else {})
+            if replica and (hold := read_risk(cfs, job.guest, replica, time.time()).hold):
+                described[job.id]["hold"] = hold
     return described
 
 
@@ -113,6 +119,14 @@ def _delete(ctx: Context, id: str, keep: bool = False, force: bool = False) -> N
     delete_job(host_of(ctx), job_id, keep=keep, force=force)
 
 
+def _accept_loss(ctx: Context, id: str, without_missing_disks: bool = False) -> str:  # noqa: A002
+    from quorate.guests.replication.failover import accept_loss
+
+    for privilege in ("VM.Replicate", "VM.PowerMgmt", *(["VM.Config.Disk"] if without_missing_disks else [])):
+        job_id = checked_id(ctx, id, privilege)
+    return accept_loss(host_of(ctx), job_id, without_missing=without_missing_disks)
+
+
 _OPTIONS: Final[Parameters] = {
     "schedule": String(
         description=f"When it runs, such as '*/5', '22:30' or '*:*:0/10'. Default: '{DEFAULT_SCHEDULE}'.",
@@ -121,6 +135,11 @@ _OPTIONS: Final[Parameters] = {
         optional=True,
     ),
     "rate": Number(description="Rate limit in MB/s (1,000,000 bytes per second).", minimum=1, optional=True),
+    "max_loss": Integer(
+        description="Seconds of writes that a recovery may lose; beyond that HA waits. Default: no limit.",
+        minimum=0,
+        optional=True,
+    ),
     "comment": String(description="Description.", max_length=4096, optional=True),
     "disable": Boolean(description="Do not run the job. Its replica stays.", optional=True),
     "source": String(
@@ -185,6 +204,26 @@ OPERATIONS: Final = [
         },
         returns=Null(),
         permission=NEEDS_REPLICATE,
+        protected=True,
+    ),
+    Operation(
+        method="POST",
+        path="/cluster/replication/{id}/accept-loss",
+        name="accept_loss",
+        description="Let HA recover the guest of an offline node from this job's outdated replica.",
+        handler=_accept_loss,
+        parameters={
+            "id": JOB_ID,
+            "without-missing-disks": Boolean(
+                description="Remove the disks that the replica lacks from the config. Their volumes stay.",
+                default=False,
+                optional=True,
+            ),
+        },
+        returns=String(description="What the recovery loses."),
+        permission=All(
+            note="Needs VM.Replicate and VM.PowerMgmt on the guest; to remove disks, VM.Config.Disk."
+        ),
         protected=True,
     ),
     Operation(

@@ -32,7 +32,7 @@ def _doctor(ctx: Context, node: str) -> dict[str, object]:
     from quorate.guests.qemu.passthrough.review import check_passthrough
     from quorate.guests.qemu.review import review_configs, review_images, review_requirements
     from quorate.guests.qemu.run_state import paused_by_io_error
-    from quorate.guests.replication.checkup import check_replication
+    from quorate.guests.replication.checkup import check_lost_writes, check_replication
     from quorate.ha.checkup import CHECKUP_SECONDS, Checkup, check_ha
 
     # Started here because `doctor` may not import `guests` or `ha`. Separately, because a storage may hang.
@@ -55,6 +55,7 @@ def _doctor(ctx: Context, node: str) -> dict[str, object]:
         "backups": Look(partial(check_backups, host)),
         "passed-through devices": Look(partial(check_passthrough, host)),
         "replication": Look(partial(check_replication, host)),
+        "lost writes": Look(partial(check_lost_writes, host)),
     }
     mismatches = Look(partial(device_mismatches, host))
     states = Look(partial(paused_by_io_error, host.settings))

@@ -6,6 +6,7 @@ nothing can use yet is written directly, so a first copy needs no journal and re
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack, closing
 from dataclasses import dataclass, field, replace
@@ -29,13 +30,16 @@ class _Run:
     journal: Output | None = None
     journaled: list[str] = field(default_factory=list)
     changes: int = 0
+    sizes: Counter[str] = field(default_factory=Counter)
+    """The bytes of data in the journal, by volume."""
 
 
 class Receiver:
     """Receives one run after the other. Only one may exist per VM. Methods raise StorageError.
 
-    ``check_sender`` raises unless the sender owns the guest and this node does not use it. ``lost_name``:
-    for the snapshot that keeps data which exists only here.
+    ``check_sender`` raises unless the sender owns the guest and this node does not use it. ``keep``
+    durably copies a volume whose data exists only here, and returns the copy's name; the default is a
+    snapshot named ``lost_name``. ``check_room`` raises unless that many bytes can be written to each volume.
     """
 
     def __init__(
@@ -43,9 +47,12 @@ class Receiver:
         store: Store,
         *,
         check_sender: Callable[[], None],
-        lost_name: str,
+        lost_name: str = "__lost__",
         log: Callable[[str], None],
+        keep: Callable[[str], str] | None = None,
+        check_room: Callable[[Mapping[str, int]], None] = lambda _: None,
     ) -> None:
+        self._keep, self._check_room = keep or self._keep_in_snapshot, check_room
         self._store, self._volumes = store, store.volumes
         self._check_sender, self._lost_name, self._log = check_sender, lost_name, log
         self._active: _Run | None = None
@@ -111,6 +118,7 @@ class Receiver:
                     self._keep_lost_data(volid, outcomes[volid].base)
                 self._store.grow(volid, run.offer.sizes[volid])
                 entries[volid] = Entry(states={**outcomes[volid].others, run.offer.state: ()}, written=False)
+            self._check_room(run.sizes)
             self._active = None
             self._store.commit(self._store.flushed(entries), pending)
             if not run.offer.partial:
@@ -170,19 +178,24 @@ class Receiver:
             run.journaled.append(volid)
         run.journal.write(encode_change(Change(run.journaled.index(volid), offset, length, data)))
         run.changes += 1
+        if data is not None:
+            run.sizes[volid] += length
 
     def _keep_lost_data(self, volid: str, base: str | None) -> None:
-        """Take a snapshot of a volume whose last writes on this node were never replicated."""
+        """Keep a volume whose last writes on this node were never replicated."""
         entry = self._run.entries[volid]
         is_replicated = base is not None and not entry.states[base]
         if not entry.written or is_replicated or "-cloudinit" in volid:
             return
-        if self._volumes.can_snapshot(volid):
-            name = self._lost_name
-            self._volumes.snapshot(volid, name)
-            self._log(f"'{volid}' has changes that were never replicated: keeping them in snapshot '{name}'")
-        else:
-            self._log(f"overwriting changes to '{volid}' that were never replicated: it has no snapshots")
+        name = self._keep(volid)
+        self._store.update(
+            {volid: replace(entry, written=False)}
+        )  # a run that fails now makes no second copy
+        self._log(f"'{volid}' has changes that were never replicated: keeping them in '{name}'")
+
+    def _keep_in_snapshot(self, volid: str) -> str:
+        self._volumes.snapshot(volid, self._lost_name)
+        return f"{volid}@{self._lost_name}"
 
 
 class Patcher(Receiver):

@@ -19,6 +19,7 @@ from quorate.guests.qemu.runtime import running_pid
 from quorate.guests.qemu.write_tracking.bitmaps import QemuBitmaps, store_of, tracking
 from quorate.guests.qemu.write_tracking.tracker import Tracker
 from quorate.guests.replication.bitmaps.sender import View
+from quorate.guests.replication.errors import BusyError
 from quorate.guests.replication.method import ReplicationError
 from quorate.guests.startup import is_true
 from quorate.node.host import Host
@@ -76,7 +77,7 @@ class VmSource:
         with config_lock(self._host, self._vmid, CONFIG_LOCK_TIMEOUT), self._tracking() as (tracker, bitmaps):
             conf = read_config(self._host, self._vmid).current.values
             if conf.get("lock") in REWRITING_LOCKS:
-                raise ReplicationError(f"VM {self._vmid} is locked ({conf['lock']})")
+                raise BusyError(f"VM {self._vmid} is locked ({conf['lock']})")
             keys = {} if bitmaps is None else self._written_keys(conf, bitmaps)
             tracked = [volid for volid in self._volids if keys.get(volid) != tpm.KEY]
             self._store.update({volid: Entry() for volid in self._volids if volid not in tracked})
@@ -108,7 +109,7 @@ class VmSource:
                 if running_pid(self._host.settings, self._vmid) != pid or any(
                     key != tpm.KEY and state not in tracker.states(volid) for volid, key in keys.items()
                 ):
-                    raise ReplicationError(f"VM {self._vmid} was started, stopped or changed during the run")
+                    raise BusyError(f"VM {self._vmid} was started, stopped or changed during the run")
                 changes = {
                     volid: tracker.changes(volid, lambda name: name != state) for volid in self._volids
                 }
@@ -119,7 +120,7 @@ class VmSource:
                     opening = self._store.volumes.open(volid, writable=False)
                     reader = _IdleReader(partial(stack.enter_context, opening))
                 elif disks[keys[volid]].size >= size + SECTOR:
-                    raise ReplicationError(f"volume '{volid}' was resized during the run")
+                    raise BusyError(f"volume '{volid}' was resized during the run")
                 elif keys[volid] == tpm.KEY:
                     reader = _LiveReader(disks[tpm.KEY], partial(clusters.whole, size))
                 else:
@@ -129,7 +130,7 @@ class VmSource:
         if idle:
             with self._store.locked():
                 if changed := [volid for volid in idle if not self._store.equals(volid, state)]:
-                    raise ReplicationError(f"volume '{changed[0]}' was used or changed during the run")
+                    raise BusyError(f"volume '{changed[0]}' was used or changed during the run")
 
     def _tracking(self) -> AbstractContextManager[tuple[Tracker, QemuBitmaps | None]]:
         return tracking(self._host, self._vmid, self._store)
@@ -153,7 +154,7 @@ class VmSource:
         mapped = self._store.volumes.mapped(volid, self._sizes[volid])
         with self._tracking() as (_, bitmaps):
             if bitmaps is None or state not in (bitmaps.states(volid) or ()):
-                raise ReplicationError(f"VM {self._vmid} was stopped during the run")
+                raise BusyError(f"VM {self._vmid} was stopped during the run")
             now = clusters.intersection(mapped, bitmaps.allocated(volid))
             bitmaps.drain()
             return clusters.union(now, bitmaps.read(volid, state))

@@ -5,7 +5,9 @@ from __future__ import annotations
 import os
 import signal
 from collections.abc import Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -19,14 +21,21 @@ from quorate.guests.replication.bitmaps import wire
 from quorate.guests.replication.bitmaps.channel import Channel
 from quorate.guests.replication.bitmaps.receiver import Patcher, Receiver, free_replicas
 from quorate.guests.replication.bitmaps.sender import Offer, Outcome
+from quorate.guests.replication.lost_writes import keep_lost_writes
+from quorate.guests.replication.replicas import forget_replica
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
 from quorate.storage.replicas.clusters import decode_ranges, encode_ranges
 from quorate.storage.replicas.paths import runtime_directory
-from quorate.storage.replicas.record import decode_states, encode_states, job_of
+from quorate.storage.replicas.record import decode_states, encode_states
+from quorate.storage.replicas.store import Store
+from quorate.storage.room import require_room_for_writes
+from quorate.storage.storages import Storages
 
 SILENCE_TIMEOUT: Final = 1800.0
 """Seconds. SSH's server would wait for hours for a source that has lost its power."""
+REPORT_INTERVAL: Final = 60.0
+"""Seconds between the lines that keep the source waiting."""
 TAKEOVER_TIMEOUT: Final = 60.0
 """Seconds for the receiver of a dead source to exit once it was killed."""
 
@@ -43,7 +52,7 @@ def serve(host: Host, vmid: int) -> int:
             while True:
                 session.handle(*wire.decode_message(channel.read))
         except (StorageError, GuestError, CfsError) as err:
-            problem = str(err)
+            problem = str(err) + session.withdraw_if_torn()
         except (ValueError, KeyError, TypeError, AttributeError) as err:
             problem = f"invalid request ({err!r}): do both nodes run the same version?"
         finally:
@@ -60,6 +69,7 @@ class _Session:
         self._host, self._vmid, self._channel = host, vmid, channel
         self._resources = ExitStack()
         self._receiver: Receiver | None = None
+        self._store: Store | None = None
         self._source, self._is_migrating = "", False
 
     def handle(self, fields: Mapping[str, Any], payload: bytes) -> None:
@@ -96,6 +106,21 @@ class _Session:
         self._receiver = None
         self._resources.close()
 
+    def withdraw_if_torn(self) -> str:
+        """Keep HA from using a replica whose journal could not be applied; return a remark for the error."""
+        if self._store is None or self._store.record.pending is None:
+            return ""
+        with suppress(CfsError):
+            forget_replica(self._host.cfs, self._vmid, self._host.node)
+        return "; the replica cannot be used until a run has succeeded"
+
+    def _keep(self, now: int, volid: str) -> str:
+        with ThreadPoolExecutor(1) as pool:
+            copying = pool.submit(keep_lost_writes, self._host, volid, now)
+            while wait([copying], REPORT_INTERVAL).not_done:
+                self._log(f"copying '{volid}', which has changes that were never replicated")
+            return copying.result()
+
     @property
     def _active(self) -> Receiver:
         if self._receiver is None:
@@ -112,10 +137,14 @@ class _Session:
             base=fields["base"],
             replaceable=[*map(str, fields.get("replaceable", ()))],
         )
-        lost = f"__lost_{job_of(offer.state)}_{int(self._host.clock.now())}__"
+        now, self._store = int(self._host.clock.now()), store_of(self._host, self._vmid)
         kind = Patcher if self._is_migrating and offer.base is not None else Receiver
         self._receiver = kind(
-            store_of(self._host, self._vmid), check_sender=self._check_sender, lost_name=lost, log=self._log
+            self._store,
+            check_sender=self._check_sender,
+            log=self._log,
+            keep=partial(self._keep, now),
+            check_room=partial(require_room_for_writes, Storages(self._host).driver),
         )
         self._resources.callback(self._receiver.abort)
         states = self._receiver.prepare(offer)

@@ -12,6 +12,7 @@ from quorate.guests.power import GuestError
 from quorate.guests.replication.errors import ReplicationError
 from quorate.guests.replication.jobs import jobs_of
 from quorate.guests.replication.lock import guest_lock
+from quorate.guests.replication.marks import Mark, mark_change
 from quorate.guests.replication.replicas import read_replica
 from quorate.guests.replication.snapshots.local_volumes import LocalVolumes
 from quorate.guests.replication.snapshots.model import of_job
@@ -31,6 +32,14 @@ def between_runs(config: ConfigStore) -> Iterator[None]:
         except (CfsError, ReplicationError) as err:
             raise GuestError(str(err)) from err
         yield
+
+
+def before_rollback(config: ConfigStore) -> None:
+    """Keep HA from starting the data that is rolled away, and make the jobs due. Call `between_runs`."""
+    try:
+        mark_change(config.host, config.vmid, Mark.ROLLBACK)
+    except CfsError as err:
+        raise GuestError(str(err)) from err
 
 
 def check_not_needed(config: ConfigStore, volumes: Iterable[str], name: str) -> None:

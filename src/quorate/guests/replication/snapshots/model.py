@@ -7,6 +7,8 @@ from typing import Final, NamedTuple, Protocol
 
 REPLICATION_PREFIX: Final = "__replicate_"
 LOST_PREFIX: Final = "__lost_"
+KEPT_PREFIX: Final = "__kept_"
+"""Marks a state that has been copied to another volume. The next successful run deletes it."""
 KEEP_ALL: Final = 0
 DELETE_ALL: Final = 1
 """Values of ``last_sync`` with a special meaning."""

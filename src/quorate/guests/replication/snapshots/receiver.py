@@ -13,7 +13,9 @@ from typing import Protocol
 from quorate.guests.replication.errors import ReplicationError
 from quorate.guests.replication.snapshots.model import (
     KEEP_ALL,
+    KEPT_PREFIX,
     LOST_PREFIX,
+    REPLICATION_PREFIX,
     Snapshots,
     Volumes,
     of_job,
@@ -76,11 +78,21 @@ class _MemoryLedger:
 
 
 class Receiver:
-    """One guest's replica. The caller serializes all calls. Methods raise ReplicationError."""
+    """One guest's replica. The caller serializes all calls. Methods raise ReplicationError.
+
+    ``keep`` gets a volume whose data exists only here and the time, durably copies it, and returns the
+    copy's name. Without it such data is kept in a snapshot, which a linear storage loses in the run.
+    """
 
     def __init__(
-        self, volumes: Volumes, markers: MarkerStore, log: Callable[[str], None], ledger: Ledger | None = None
+        self,
+        volumes: Volumes,
+        markers: MarkerStore,
+        log: Callable[[str], None],
+        ledger: Ledger | None = None,
+        keep: Callable[[str, int], str] | None = None,
     ) -> None:
+        self._keep = keep
         self._volumes, self._markers, self._log = volumes, markers, log
         self._ledger = ledger or _MemoryLedger()
 
@@ -108,7 +120,7 @@ class Receiver:
             if volume in replicas:
                 self._delete_snapshots(volume, stale_snapshots(job, snapshots[volume], last_sync), "stale")
             if last_sync == KEEP_ALL and snapshots[volume] and not before.is_torn:
-                self._keep_unreplicated(job, volume, now)
+                self._keep_unreplicated(job, volume, snapshots[volume], now)
         if not wanted:
             self._markers.write(None)
         return {volume: self._volumes.snapshots(volume) for volume in found}
@@ -207,16 +219,19 @@ class Receiver:
             return False
         return True
 
-    def _keep_unreplicated(self, job: str, volume: str, now: int) -> None:
-        """This node may be the former source, with writes that the failover lost."""
-        if not self._volumes.is_modified(volume):
+    def _keep_unreplicated(self, job: str, volume: str, names: Snapshots, now: int) -> None:
+        """This node may be the former source, with writes that the failover lost.
+
+        They may also be in a guest snapshot, or in that of a run that did not finish.
+        """
+        *_, last = names
+        is_sent = last.startswith(REPLICATION_PREFIX) and len(of_job(job, names)) <= 1
+        if (is_sent or last.startswith((KEPT_PREFIX, LOST_PREFIX))) and not self._volumes.is_modified(volume):
             return
-        if self._volumes.is_linear(volume):
-            self._log(f"'{volume}' has changes that were never replicated: the run discards them")
-            return
-        name = f"{LOST_PREFIX}{job}_{now}__"
-        self._volumes.create_snapshot(volume, name)
-        self._log(f"'{volume}' has changes that were never replicated: keeping them in snapshot '{name}'")
+        snapshot = f"{KEPT_PREFIX if self._keep else LOST_PREFIX}{job}_{now}__"
+        copy = self._keep(volume, now) if self._keep else f"{volume}@{snapshot}"
+        self._volumes.create_snapshot(volume, snapshot)
+        self._log(f"'{volume}' has changes that were never replicated: keeping them in '{copy}'")
 
     def _delete_snapshots(self, volume: str, names: Sequence[str], kind: str) -> None:
         for name in names:
@@ -234,7 +249,7 @@ def _complete_state(job: str, volumes: dict[str, Snapshots]) -> str | None:
     """Return the newest snapshot that all volumes have; None if the job has not written to any of them."""
     first = next(iter(volumes.values()))
     common = [name for name in first if all(name in names for names in volumes.values())]
-    common = [name for name in common if not name.startswith(LOST_PREFIX)]
+    common = [name for name in common if not name.startswith((KEPT_PREFIX, LOST_PREFIX))]
     if candidates := of_job(job, common) or common:
         return candidates[-1]
     if not any(of_job(job, names) for names in volumes.values()):

@@ -107,7 +107,8 @@ class _Run:
                 continue
             # Known to be only a replica: of a volume whose name was reused, or from before two failovers
             is_replaced = self._previous not in local and (
-                self._previous in there or (volume in request.recorded and bool(of_job(request.job, there)))
+                self._previous in there
+                or (volume in request.recorded and any(name.startswith(REPLICATION_PREFIX) for name in there))
             )
             (replaced if is_replaced else unrelated).append(volume)
         if unrelated:
@@ -117,7 +118,9 @@ class _Run:
                 f" the whole job {request.job}"
             )
         missing = [volume for volume, base in bases.items() if base is None]
-        self._link.withdraw(missing)
+        self._link.withdraw(
+            [*missing, *(volume for volume, base in bases.items() if self._sets_back(volume, base, remote))]
+        )
         for volume in replaced:
             self._log(f"the replica of '{volume}' has no common base with it any more: replacing it")
             self._link.delete(volume, None)
@@ -153,6 +156,12 @@ class _Run:
             }
             if orphans := [name for name in there if name not in kept and not name.startswith(LOST_PREFIX)]:
                 self._link.delete(volume, orphans)
+
+    def _sets_back(self, volume: str, base: str | None, remote: Mapping[str, Snapshots]) -> bool:
+        """After a failover to an older replica, the base can precede the state that HA counts on."""
+        if base is None or not base.startswith(REPLICATION_PREFIX) or not self._local.is_linear(volume):
+            return False
+        return time_of(base) < min(map(time_of, of_job(self._request.job, remote[volume])), default=0)
 
     def _send(self, volume: str, base: str | None, there: Snapshots) -> None:
         local = self._local.snapshots(volume)

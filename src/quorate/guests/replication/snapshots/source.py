@@ -30,6 +30,8 @@ from quorate.storage.storages import Storages
 
 COMMAND_TIMEOUT: Final = 1800.0
 """Seconds for a command on the target, which may have to delete volumes on a busy pool."""
+KEEP_TIMEOUT: Final = 86400.0
+"""The same after a failover, when it may copy whole disks. It gives up by itself if they stall."""
 CONFIG_LOCK_TIMEOUT: Final = 5.0
 FINISH_TIMEOUT: Final = 1800.0
 """Seconds after a stream's last byte, while the target commits it."""
@@ -108,7 +110,14 @@ class _Link:
             str(run.last_sync),
             *(["--parent_snapname", self._parent] if self._parent else []),
         ]
-        output = _call(self._host, run.peer, "prepare-local-job", argv, run.log)
+        output = _call(
+            self._host,
+            run.peer,
+            "prepare-local-job",
+            argv,
+            run.log,
+            COMMAND_TIMEOUT if run.last_sync else KEEP_TIMEOUT,
+        )
         try:
             result = json.loads([line for line in output.splitlines() if line.startswith("{")][-1])
             return {
@@ -196,12 +205,19 @@ class _Link:
         _call(self._host, run.peer, "finalize-local-job", argv, run.log)
 
 
-def _call(host: Host, peer: Peer, command: str, arguments: Sequence[str], log: Callable[[str], None]) -> str:
+def _call(
+    host: Host,
+    peer: Peer,
+    command: str,
+    arguments: Sequence[str],
+    log: Callable[[str], None],
+    timeout: float = COMMAND_TIMEOUT,
+) -> str:
     """Run a command of ``pvesr`` on the target, log its messages, and return its output."""
     argv = peer.command(host, "pvesr", command, *map(shlex.quote, arguments))
     what = f"'pvesr {command}' failed on node '{peer.node}'"
     try:
-        result = host.run(argv, timeout=COMMAND_TIMEOUT, check=False)
+        result = host.run(argv, timeout=timeout, check=False)
     except CommandError as err:
         raise ReplicationError(f"{what}: {err.reason}") from err
     messages = result.stderr.strip().splitlines()

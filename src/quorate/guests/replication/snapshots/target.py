@@ -11,6 +11,7 @@ import signal
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import asdict
+from functools import partial
 from typing import Final
 
 from quorate.base.durable import sync_directory, write_file
@@ -19,6 +20,7 @@ from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile
 from quorate.guests.power import GuestError
 from quorate.guests.replication.errors import ReplicationError
+from quorate.guests.replication.lost_writes import keep_lost_writes
 from quorate.guests.replication.snapshots.ledger import LedgerFile
 from quorate.guests.replication.snapshots.local_volumes import LocalVolumes
 from quorate.guests.replication.snapshots.marker import marker_path
@@ -26,7 +28,7 @@ from quorate.guests.replication.snapshots.model import Snapshots
 from quorate.guests.replication.snapshots.receiver import Marker, Receiver
 from quorate.guests.replication.volumes import volumes_in_use
 from quorate.node.host import Host
-from quorate.storage.names import guest_of
+from quorate.storage.names import StorageError, guest_of
 from quorate.tasks.upid import process_start_time
 
 VERSION: Final = 1
@@ -147,8 +149,19 @@ def _receiving(host: Host, vmid: int, *, is_import: bool = False) -> Iterator[Re
         if guest is not None and guest.node == host.node:
             raise ReplicationError(f"guest '{vmid}' is on local node")
         yield Receiver(
-            LocalVolumes(host, vmid), _MarkerFile(host, vmid), host.out.error, LedgerFile(host, vmid)
+            LocalVolumes(host, vmid),
+            _MarkerFile(host, vmid),
+            host.out.error,
+            LedgerFile(host, vmid),
+            partial(_keep, host),
         )
+
+
+def _keep(host: Host, volume: str, now: int) -> str:
+    try:
+        return keep_lost_writes(host, volume, now)
+    except StorageError as err:
+        raise ReplicationError(" ".join(str(err).split())) from err  # the source reports the last line
 
 
 @contextmanager

@@ -1,0 +1,88 @@
+"""``/nodes/{node}/lost-writes``: the disks that replication has set aside after a failover."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from typing import Final
+
+from quorate.api.dispatch.caller import Caller
+from quorate.api.operations.cluster.replication import host_of
+from quorate.api.operations.nodes.nodes import NODE
+from quorate.schema import All, ApiError, Array, Context, Integer, Object, Operation, String
+
+
+def _list(ctx: Context, node: str) -> dict[str, object]:
+    from quorate.guests.replication.lost_writes import list_lost
+
+    caller, (disks, errors) = Caller.of(ctx), list_lost(host_of(ctx))
+    if errors and not caller.may(f"/nodes/{node}", "Sys.Audit"):
+        errors = ["a storage does not answer"]
+    shown = [asdict(disk) for disk in disks if caller.may(f"/vms/{disk.guest}", "VM.Audit")]
+    return {"volumes": shown, "unchecked": errors}
+
+
+def _rescue(ctx: Context, node: str, volume: str, vmid: str | None = None) -> str:
+    from quorate.guests.replication.lost_writes import owner_of_lost
+    from quorate.guests.replication.rescue import rescue
+
+    caller, owner = Caller.of(ctx), owner_of_lost(volume)
+    for path, privilege in (
+        (f"/vms/{owner}", "VM.Config.Disk"),
+        (f"/vms/{vmid or owner}", "VM.Config.Disk"),
+        (f"/storage/{volume.partition(':')[0]}", "Datastore.AllocateSpace"),
+    ):
+        if not caller.may(path, privilege):
+            raise ApiError(403, f"Permission check failed ({path}, {privilege})")
+    return rescue(host_of(ctx), volume, int(vmid or owner))
+
+
+_VOLUME: Final = Object(
+    properties={
+        "volid": String(description="The volume."),
+        "guest": Integer(description="The guest that wrote to it."),
+        "time": Integer(description="When it was set aside.", unit="epoch"),
+        "size": Integer(description="Size of the disk.", unit="bytes"),
+    }
+)
+
+OPERATIONS: Final = [
+    Operation(
+        method="GET",
+        path="/nodes/{node}/lost-writes",
+        name="list_lost_writes",
+        description="List the node's volumes with writes that a failover to a replica left behind.",
+        handler=_list,
+        parameters={"node": NODE},
+        returns=Object(
+            properties={
+                "volumes": Array(description="Oldest first.", items=_VOLUME),
+                "unchecked": Array(description="Errors of storages that were not searched.", items=String()),
+            }
+        ),
+        permission=All(note="Only volumes of guests with VM.Audit on /vms/ID are shown."),
+        protected=True,
+        proxyto_node=True,
+    ),
+    Operation(
+        method="POST",
+        path="/nodes/{node}/lost-writes",
+        name="rescue_lost_writes",
+        description="Turn a volume with lost writes into an unused disk of a guest on its node.",
+        handler=_rescue,
+        parameters={
+            "node": NODE,
+            "volume": String(description="The volume.", max_length=512),
+            "vmid": String(
+                description="The guest; by default the one that wrote to it.",
+                format="pve-vmid",
+                optional=True,
+            ),
+        },
+        returns=String(description="The new config key, such as unused0."),
+        permission=All(
+            note="Needs VM.Config.Disk on both guests, and Datastore.AllocateSpace on the storage."
+        ),
+        protected=True,
+        proxyto_node=True,
+    ),
+]

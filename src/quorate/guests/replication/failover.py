@@ -1,0 +1,125 @@
+"""Fits a guest's config, which is current, to the older replica from which HA recovers it."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from typing import Final
+
+from quorate.config.guest import LOST_SNAPSHOT, PENDING, GuestFile
+from quorate.guests.config_store import ConfigStore
+from quorate.guests.replication.entries import local_entries
+from quorate.guests.replication.errors import ReplicationError
+from quorate.guests.replication.jobs import find_job
+from quorate.guests.replication.marks import Mark, read_marks, write_mark
+from quorate.guests.replication.replicas import Replica, read_replica, replicas_of
+from quorate.guests.replication.risk import is_online, read_risk
+from quorate.guests.sizes import parse_size, size_text
+from quorate.node.host import Host
+from quorate.storage.names import StorageError, parse_volume_id
+from quorate.storage.storages import Storages
+
+_FIXED_SIZE: Final = ("efidisk", "tpmstate")
+
+
+def accept_loss(host: Host, job_id: str, *, without_missing: bool) -> str:
+    """Let HA recover a guest from a job's present replica; return what that loses.
+
+    Raises ReplicationError, GuestError, CfsError.
+    """
+    job = find_job(host.cfs, job_id)
+    guest = host.cfs.guests_fresh().get(job.guest) if job else None
+    if job is None or guest is None:
+        raise ReplicationError(f"no such job '{job_id}'")
+    if is_online(host.cfs, guest.node):
+        raise ReplicationError(
+            f"node '{guest.node}' of guest {job.guest} is online, so nothing has to be lost: update the"
+            f" replica with 'pvesr run --id {job_id}' there"
+        )
+    if (replica := read_replica(host.cfs, job)) is None:
+        raise ReplicationError(f"job '{job_id}' has no complete replica: bring node '{guest.node}' back")
+    conf = ConfigStore(host, job.guest, guest.kind).read(guest.node).current.values
+    disks = [entry for entry in local_entries(conf, Storages(host).definitions()) if entry.is_attached]
+    missing = [entry.key for entry in disks if entry.volume not in replica.volumes]
+    lacks = f"the replica lacks {', '.join(missing)}"
+    if "rootfs" in missing:
+        raise ReplicationError(f"{lacks}: bring node '{guest.node}' back")
+    if missing and not without_missing:
+        raise ReplicationError(f"{lacks}: add --without-missing-disks to remove that from the guest's config")
+    write_mark(host.cfs, job.guest, Mark.PARTIAL if missing else Mark.ACCEPTED, replica.time)
+    return _describe(host, job.guest, replica) + (f"; {lacks}" if missing else "")
+
+
+def fit_to_replica(host: Host, file: GuestFile, source: str, target: str) -> list[str]:
+    """Change the config of a fenced guest for the replica on ``target``, if any; return what is lost.
+
+    Raises CfsError, StorageError.
+    """
+    assert file.vmid is not None
+    replica = next((each for each in replicas_of(host.cfs, file.vmid) if each.node == target), None)
+    if replica is None:
+        return []
+    notes = [_describe(host, file.vmid, replica), *_fit_sections(host, file, replica, source)]
+    write_mark(host.cfs, file.vmid, Mark.RECOVERED, replica.time)
+    return notes
+
+
+def finish_recovery(host: Host, kind: str, file: GuestFile, replica_time: int) -> None:
+    """At the first start, repeat a resize that came after the last run. A guest is not kept down for it."""
+    host.out.line(f"starting from the replica of {_moment(replica_time)}")
+    storages = Storages(host)
+    for entry in local_entries(file.current.values, Storages(host).definitions()):
+        if not entry.size or entry.key.startswith(_FIXED_SIZE):
+            continue
+        try:
+            size, wanted = storages.info(entry.volume).size, parse_size(entry.size)
+            if 0 < size < wanted and kind == "qemu":
+                storages.resize(entry.volume, wanted)
+                host.out.line(f"{entry.key}: grew the replica from {size_text(size)} to {entry.size}")
+            elif 0 < size < wanted:
+                command = f"pct resize {file.vmid} {entry.key} {entry.size}"
+                host.out.warning(f"{entry.key}: the replica has only {size_text(size)}: run '{command}'")
+        except (StorageError, ValueError) as err:
+            host.out.warning(f"{entry.key}: unable to give the replica the size {entry.size}: {err}")
+
+
+def _fit_sections(host: Host, file: GuestFile, replica: Replica, source: str) -> Iterator[str]:
+    assert file.vmid is not None
+    may_lack_disks = read_marks(host.cfs, file.vmid).get(Mark.PARTIAL) == replica.time
+    storages, has_snapshots = Storages(host).definitions(), _has_snapshots(host, replica)
+    for name, section in [("", file.current), *((name, file[name]) for name in file)]:
+        values = section.values
+        local = local_entries(values, storages)
+        missing = [entry for entry in local if entry.volume not in replica.volumes]
+        for entry in missing:
+            if name or may_lack_disks or entry.key.startswith("unused"):
+                del values[entry.key]
+                key = f"{entry.key} of '{name}'" if name else entry.key
+                yield f"{key} was removed from the config: '{entry.volume}' is only on node '{source}'"
+        taken = values.get("snaptime", "")
+        is_copied = has_snapshots and taken.isdecimal() and int(taken) <= replica.time
+        is_lost = missing or (not is_copied and any(entry.is_attached for entry in local))
+        if is_lost and taken and name and name not in PENDING.values() and "snapstate" not in values:
+            values["snapstate"] = LOST_SNAPSHOT
+            yield f"snapshot '{name}' is not in the replica"
+
+
+def _has_snapshots(host: Host, replica: Replica) -> bool:
+    storages = Storages(host)
+    try:
+        for storage, name in map(parse_volume_id, replica.volumes):
+            driver = storages.driver(storage, replica.node)
+            if driver.replication_format(driver.parse_name(name)) is None:
+                return False
+    except StorageError:
+        return False
+    return True
+
+
+def _describe(host: Host, vmid: int, replica: Replica) -> str:
+    risk = read_risk(host.cfs, vmid, replica, host.clock.now())
+    return f"the replica on node '{replica.node}' is of {_moment(replica.time)}: {risk.loss_text}"
+
+
+def _moment(seconds: int) -> str:
+    return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(seconds))

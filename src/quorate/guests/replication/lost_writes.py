@@ -1,0 +1,75 @@
+"""Keeps a disk with writes that a failover left behind as a volume of its own: ``vm-ID-lost-TIME-disk-N``.
+
+Unlike a snapshot, such a volume outlives the replica, its job and a move of the disk. Replication never
+deletes one. Functions raise StorageError.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from typing import Final
+
+from quorate.node.host import Host
+from quorate.storage.names import StorageError, parse_any_name, parse_volume_id, stem_of
+from quorate.storage.storages import Storages
+
+_DISK: Final = re.compile(r"(?:vm|base|subvol|basevol)-\d+-")
+_KEPT: Final = re.compile(r"[:/](?:vm|subvol)-(\d+)-lost-(\d{1,11})-[^/]+$")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LostDisk:
+    volid: str
+    guest: int
+    time: int
+    """When it was set aside."""
+    size: int
+
+
+def keep_lost_writes(host: Host, volid: str, now: int) -> str:
+    """Durably copy a volume that is about to be overwritten; return the copy's ID."""
+    storage, name = parse_volume_id(volid)
+    driver = Storages(host).driver(storage)
+    volume = driver.parse_name(name)
+    assert volume.owner is not None
+    prefix = "subvol" if volume.format == "subvol" else "vm"
+    stem = f"{prefix}-{volume.owner}-lost-{now}-{_DISK.sub('', stem_of(volume), count=1)}"
+    try:
+        copy = driver.volume_name(volume.owner, stem, volume.format)
+        driver.duplicate(volume, copy)
+    except StorageError as err:
+        raise StorageError(
+            f"'{volid}' has changes that were never replicated, and they cannot be kept: {err}. Replication"
+            f" to node '{host.node}' waits until that is fixed, or until 'pvesm free {volid}' there discards"
+            " them"
+        ) from err
+    return driver.volid(copy)
+
+
+def list_lost(host: Host) -> tuple[list[LostDisk], list[str]]:
+    """Return those of this node, oldest first, and the errors of the storages that could not be read."""
+    storages, found, errors = Storages(host), [], []
+    for name in storages.names():
+        try:
+            storage = storages.storage(name)
+        except StorageError:
+            continue  # disabled
+        if storage.shared or {"images", "rootdir"}.isdisjoint(storage.contents):
+            continue
+        try:
+            for entry in storages.volumes(name):
+                if match := _KEPT.search(volid := str(entry["volid"])):
+                    size = int(str(entry.get("size", 0)))
+                    found.append(LostDisk(volid=volid, guest=int(match[1]), time=int(match[2]), size=size))
+        except StorageError as err:
+            errors.append(f"storage '{name}': {err}")
+    return sorted(found, key=lambda disk: (disk.time, disk.volid)), errors
+
+
+def owner_of_lost(volid: str) -> int:
+    """Return the guest whose writes a kept volume holds."""
+    owner = parse_any_name(parse_volume_id(volid).name).owner
+    if owner is None or _KEPT.search(volid) is None:
+        raise StorageError(f"'{volid}' was not kept after a failover: 'pvesr lost' lists those volumes")
+    return owner

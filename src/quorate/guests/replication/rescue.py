@@ -1,0 +1,41 @@
+"""Gives a volume with lost writes to a guest."""
+
+from __future__ import annotations
+
+from quorate.guests.config_store import ConfigStore
+from quorate.guests.power import GuestError
+from quorate.guests.registry import load_guest
+from quorate.guests.replication.lost_writes import owner_of_lost
+from quorate.guests.snapshots import free_unused_key
+from quorate.node.host import Host
+from quorate.storage.names import StorageError
+from quorate.storage.storages import Storages
+
+
+def rescue(host: Host, volid: str, vmid: int) -> str:
+    """Make a kept volume an unused disk of a guest of this node; return its key.
+
+    Raises GuestError, StorageError.
+    """
+    owner, config, storages = owner_of_lost(volid), load_guest(host, vmid).config, Storages(host)
+    with config.lock():
+        file = config.read()
+        config.check_lock(file)
+        if storages.info(volid).format not in (
+            ("raw", "subvol") if config.kind == "lxc" else ("raw", "qcow2", "vmdk")
+        ):
+            raise GuestError(f"{config.label} {vmid} cannot use the format of '{volid}'")
+        guest = host.cfs.guests_fresh().get(owner)
+        if guest is not None and volid in ConfigStore(host, owner, guest.kind).read(guest.node).to_text():
+            raise GuestError(f"'{volid}' is already a disk of guest {owner}")
+        key, new = free_unused_key(file.current.values), storages.reassigned_id(volid, vmid)
+        file.current.values[key] = new
+        config.write(file)  # first, so that a crash cannot leave the data without a name that is listed
+        try:
+            storages.rename(volid, new)
+        except StorageError:
+            storages.info(volid)  # raises if it was renamed after all
+            del file.current.values[key]
+            config.write(file)
+            raise
+    return key

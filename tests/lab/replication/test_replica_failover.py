@@ -1,0 +1,167 @@
+"""HA with replicas: planned work loses nothing, and unplanned loss is bounded, reported and recoverable."""
+
+import re
+
+import pytest
+
+from lab import wait_for
+from lab.ha import FAILOVER_SECONDS, HaCluster
+from tests.lab.support_ha import NODE_FAILURE
+from tests.lab.support_replication import sh, wait_for_replica
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
+PROVOKED = (
+    "space of storage|got unexpected replication job error|no recovery node found|will not be recovered on"
+    "|is not replicated|qmrollback|qmshutdown"
+)
+
+
+@pytest.fixture(scope="module")
+def shared_cluster(laboratories, tmp_path_factory):
+    with laboratories.cluster(nodes=3, token=None) as lab:
+        for node in lab.nodes:  # they only cost time here
+            node.systemctl("disable", "--now", "pveproxy", "pvedaemon", "pve-firewall")
+        yield HaCluster(lab, tmp_path_factory.mktemp("ha"), storage=False)
+
+
+@pytest.fixture
+def cluster(shared_cluster, allow_warnings):
+    allow_warnings(f"{NODE_FAILURE}|{PROVOKED}")
+    yield shared_cluster
+    for node in shared_cluster.nodes:
+        if not node.is_on:
+            node.power_on()
+
+
+def add_vm(cluster, vmid, disk="local:0.0078125", job=""):
+    """A managed VM on the first node, whose replica on the second has the byte 1 at its start."""
+    n1, n2, _ = cluster.nodes
+    sh(n1, f"qm create {vmid} --kvm 0 --memory 32 --vga none --freeze 1 --startup down=1 --virtio0 {disk}")
+    sh(n1, f"qm start {vmid}")
+    write(n1, vmid, 1)
+    sh(n1, f"pvesr create-local-job {vmid}-0 n2 --schedule yearly {job}; ha-manager add vm:{vmid}")
+    wait_for_replica(n1, vmid, n2)
+    wait_started(cluster, vmid, n1)
+
+
+def write(node, vmid, byte, size="64k"):
+    lines = (f'qemu-io drive-virtio0 "{request}"\n' for request in (f"write -P {byte} 0 {size}", "flush"))
+    node.run(["qm", "monitor", str(vmid)], input="".join(lines))
+
+
+def first_byte(node, volume):
+    form = volume.rpartition(".")[2]
+    return int(sh(node, f"qemu-io -rU -f {form} -c 'read -v 0 1' $(pvesm path {volume})").split()[1], 16)
+
+
+def disk(vmid, storage="local"):
+    return f"{storage}:{vmid}/vm-{vmid}-disk-0.raw"
+
+
+def wait_started(cluster, vmid, node):
+    cluster.wait_service(
+        f"vm:{vmid}", node, timeout=FAILOVER_SECONDS, state="started", node=node.name, running=1
+    )
+
+
+def wait_held(cluster, vmid, reason):
+    asked = cluster.nodes[1]
+    cluster.wait_service(f"vm:{vmid}", asked, timeout=FAILOVER_SECONDS, state="recovery", node="n1")
+    wait_for(
+        lambda: reason in cluster.manager_status(asked)["service_status"][f"vm:{vmid}"].get("reason", ""),
+        timeout=60,
+        period=1,
+        what=f"the reason '{reason}'",
+        seen=lambda: cluster.describe(asked),
+    )
+
+
+def test_clean_power_off_loses_no_write(cluster):
+    n1, n2, _ = cluster.nodes
+    for vmid in (100, 101):
+        add_vm(cluster, vmid)
+        write(n1, vmid, 2)
+    sh(n1, "pvesr disable 101-0")
+    assert "will be replicated once stopped" in sh(n1, "pvecm ok-to-stop || true")
+    n1.power_off()
+    wait_started(cluster, 100, n2)
+    assert first_byte(n2, disk(100)) == 2
+    wait_held(cluster, 101, "older than its node's shutdown")
+    n1.power_on()
+    wait_started(cluster, 101, n1)
+    assert first_byte(n1, disk(101)) == 2
+    wait_for_replica(n2, 100, n1)  # without schedule-now
+    assert "vm-100" not in sh(n1, "pvesr lost")
+    sh(n1, "ha-manager remove vm:101")
+
+
+def test_loss_by_a_power_cut_is_bounded_reported_and_recoverable(cluster):
+    n1, n2, n3 = cluster.nodes
+    running, stopped, limited, changed = 110, 111, 112, 113
+    add_vm(cluster, running)
+    add_vm(cluster, stopped)
+    add_vm(cluster, limited, job="--max_loss 5")
+    add_vm(cluster, changed, "local:0.0078125,format=qcow2")
+    n1.systemctl("stop", "pvescheduler")  # it would follow each change within seconds
+    for vmid in (running, stopped):
+        write(n1, vmid, 2)
+    sh(n1, f"qm stop {stopped}; qm resize {running} virtio0 +8M; qm snapshot {changed} s1")
+    assert "accept-loss" in sh(n1, f"qm set {changed} --virtio1 local:0.01,replicate=0")
+    cluster.wait_service(f"vm:{stopped}", n1, state="stopped")
+    assert "is online" in sh(n2, f"pvesr accept-loss {limited}-0", fails=True)
+    sh(n1, "sync")
+    n1.power_cut()
+
+    wait_started(cluster, running, n2)
+    assert first_byte(n2, disk(running)) == 1
+    assert int(sh(n2, f"stat -c %s $(pvesm path {disk(running)})")) == 16 << 20
+    journal = n2.journal("pve-ha-crm") + n3.journal("pve-ha-crm")
+    assert re.search(rf"vm:{running}': the replica .* the writes of the last \d+ \w+ are missing", journal)
+    wait_held(cluster, stopped, "older than its last stop")
+    wait_held(cluster, limited, "limit of 5 s")
+    wait_held(cluster, changed, "its replica lacks")
+    assert "are missing" in sh(n2, f"pvesr accept-loss {limited}-0")
+    assert "lacks virtio1" in sh(n2, f"pvesr accept-loss {changed}-0", fails=True)
+    sh(n2, f"pvesr accept-loss {changed}-0 --without-missing-disks")
+    for vmid in (limited, changed):
+        wait_started(cluster, vmid, n2)
+    assert "unusable" in sh(n2, f"qm listsnapshot {changed}")
+
+    sh(n2, f"pvesr disable {running}-0")
+    n1.power_on()
+    cluster.wait_service(f"vm:{stopped}", n1, timeout=FAILOVER_SECONDS, state="stopped", node="n1")
+    assert first_byte(n1, disk(stopped)) == 2
+    wait_for(lambda: first_byte(n2, disk(stopped)) == 2, timeout=180, period=5, what="the run after the stop")
+    for vmid in (running, changed):
+        sh(n2, f"ha-manager migrate vm:{vmid} n1")
+        wait_started(cluster, vmid, n1)
+    assert "lost in a failover" in sh(n1, f"qm rollback {changed} s1", fails=True)
+    sh(n1, f"qm delsnapshot {changed} s1")
+    (lost,) = re.findall(rf"local:{running}/\S+", sh(n1, "pvesr lost"))
+    assert (first_byte(n1, disk(running)), first_byte(n1, lost)) == (1, 2)
+    assert lost in sh(n1, "pvecm doctor || true")
+    assert sh(n1, f"pvesr rescue {lost}").strip() == "unused0"
+    assert first_byte(n1, re.search(r"unused0: (\S+)", sh(n1, f"qm config {running}"))[1]) == 2
+
+
+def test_full_storage_keeps_the_replica_and_the_lost_writes(cluster):
+    n1, n2, _ = cluster.nodes
+    for node, size in ((n1, "40M"), (n2, "16M")):
+        sh(node, f"mkdir /mnt/small; mount -t tmpfs -o size={size} none /mnt/small")
+    sh(n1, "pvesm add dir small --path /mnt/small --content images --nodes n1,n2")
+    volume = disk(120, "small")
+    sh(n1, "qm create 120 --virtio0 small:0.03125")
+    sh(n1, f"qemu-io -f raw -c 'write -P 1 0 1M' $(pvesm path {volume})")
+    sh(n1, "pvesr create-local-job 120-0 n2 --schedule yearly")
+    replicated = wait_for_replica(n1, 120, n2)
+    sh(n1, f"qemu-io -f raw -c 'write -P 2 0 24M' $(pvesm path {volume})")
+    assert "not enough space on storage 'small'" in sh(n1, "pvesr run --id 120-0", fails=True)
+    assert (first_byte(n2, volume), wait_for_replica(n1, 120, n2)) == (1, replicated)
+
+    sh(n2, "mv /etc/pve/nodes/n1/qemu-server/120.conf /etc/pve/local/qemu-server/")
+    assert "they cannot be kept: not enough space" in sh(n2, "pvesr run --id 120-0", fails=True)
+    assert first_byte(n1, volume) == 2
+    sh(n1, "mount -o remount,size=100M /mnt/small")
+    sh(n2, "pvesr run --id 120-0")
+    (lost,) = re.findall(r"small:\S+", sh(n1, "pvesr lost"))
+    assert (first_byte(n1, volume), first_byte(n1, lost)) == (1, 2)

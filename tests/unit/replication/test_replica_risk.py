@@ -1,0 +1,166 @@
+"""When jobs run besides their schedule, when HA may use a replica, and how the config follows a recovery."""
+
+import json
+
+import pytest
+
+from quorate.doctor.troubles import Kind
+from quorate.guests.recovery import take_over
+from quorate.guests.registry import load_guest
+from quorate.guests.replication.checkup import check_replication
+from quorate.guests.replication.marks import Mark, mark_change
+from quorate.guests.replication.replicas import Replica
+from quorate.guests.replication.risk import assess
+from quorate.guests.replication.starting import before_start
+from quorate.schema import ApiError
+from tests.unit.replication.test_replication_api import JOBS, STATUS, cluster as cluster
+
+DISK = "scsi0: thin:vm-100-disk-0"
+ACCEPT = f"{JOBS}/100-0/accept-loss"
+
+
+@pytest.fixture
+def replicated(cluster):
+    cluster.create(schedule="yearly")
+    cluster.round()
+    return cluster
+
+
+def hold(cluster):
+    return cluster.api("GET", JOBS)[0].get("hold", "")
+
+
+@pytest.mark.parametrize(
+    ("marks", "options", "loss", "reason"),
+    [
+        ({}, {}, 100, None),
+        ({}, {"max_loss": 100}, 100, None),
+        ({}, {"max_loss": 99}, 100, "limit of 99 s"),
+        ({Mark.SHUTDOWN: 999}, {"max_loss": 0}, 0, None),
+        ({Mark.SHUTDOWN: 1000}, {}, 1, "shutdown"),
+        ({Mark.STOP: 1030}, {"is_wanted": False}, 30, "last stop"),
+        ({Mark.STOP: 1030}, {}, 30, None),
+        ({Mark.STOP: 1030}, {"max_loss": 29}, 30, "limit"),
+        ({Mark.STOP: 1030, Mark.ROLLBACK: 1040}, {}, 30, "rollback"),
+        ({Mark.ROLLBACK: 999}, {}, 100, None),
+        ({Mark.SHUTDOWN: 1030, Mark.ACCEPTED: 1000}, {"max_loss": 0}, 30, None),
+        ({Mark.SHUTDOWN: 1030, Mark.ACCEPTED: 900}, {}, 30, "shutdown"),
+    ],
+)
+def test_replica_is_held_after_planned_work_and_beyond_the_limit(marks, options, loss, reason):
+    replica = Replica(node="n2", job="100-0", time=1000, volumes=())
+    risk = assess(replica, marks, alive_at=1100, **{"max_loss": None, "is_wanted": True, **options})
+    assert risk.loss == loss
+    assert reason in risk.hold if reason else risk.hold is None
+
+
+@pytest.mark.parametrize("mark", [Mark.STOP, Mark.SHUTDOWN, Mark.ROLLBACK])
+def test_change_holds_the_replica_until_the_run_that_it_causes(replicated, mark):
+    mark_change(replicated.host, 100, mark)
+    assert "pvesr accept-loss 100-0" in hold(replicated)
+    assert [trouble.kind for trouble in check_replication(replicated.host)] == [Kind.REPLICA_HELD]
+    assert (len(replicated.round()), hold(replicated), replicated.round(60)) == (1, "", [])
+
+
+def test_run_that_began_before_a_stop_does_not_cover_it(cluster, monkeypatch):
+    monkeypatch.setattr(cluster, "replicate", lambda _: mark_change(cluster.host, 100, Mark.STOP))
+    cluster.create()
+    cluster.round()
+    assert "last stop" in hold(cluster)
+
+
+@pytest.mark.parametrize(
+    ("mark", "lock", "stays"),
+    [(Mark.SHUTDOWN, "", False), (Mark.STOP, "lock: backup\n", True), (Mark.ROLLBACK, "", True)],
+)
+def test_start_ends_only_the_hold_of_a_stop(replicated, mark, lock, stays):
+    mark_change(replicated.host, 100, mark)
+    replicated.set_guest(100, f"{lock}{DISK}\n")
+    before_start(replicated.host, 100, "qemu", load_guest(replicated.host, 100).config.read())
+    assert bool(hold(replicated)) == stays
+
+
+@pytest.mark.parametrize(
+    ("rest", "runs"),
+    [
+        (",size=9G", 1),
+        ("\nscsi1: thin:vm-100-disk-1", 1),
+        ("\nunused0: thin:vm-100-disk-1", 1),
+        ("\ncores: 2", 0),
+    ],
+)
+def test_change_of_the_disks_causes_one_run(replicated, rest, runs):
+    replicated.set_guest(100, f"{DISK}{rest}\n")
+    assert (len(replicated.round()), replicated.round()) == (runs, [])
+
+
+def test_lasting_lock_is_shown_then_notified_once_and_the_job_resumes_after_it(cluster):
+    def status_after(seconds):
+        cluster.round(seconds)
+        (status,) = cluster.api("GET", STATUS)
+        return "locked (snapshot)" in status.get("error", ""), status["fail_count"], len(cluster.events)
+
+    cluster.create()
+    cluster.set_guest(100, f"lock: snapshot\n{DISK}\n")
+    assert [*map(status_after, (1, 60, 540, 20))] == [(False, 0, 0), (True, 0, 0), (True, 1, 1), (True, 1, 1)]
+    cluster.set_guest(100, f"{DISK}\n")
+    assert status_after(1) == (False, 0, 1)
+
+
+def test_returned_target_is_tried_within_seconds_also_while_it_boots(cluster):
+    cluster.create()
+    cluster.set_members(n1=1, n2=0)
+    cluster.round()
+    cluster.set_members(n1=1, n2=1)
+    cluster.error = "connection refused"
+    assert [len(cluster.round(after)) for after in (5, 10, 20, 40, 60, 60)] == [1, 1, 1, 1, 1, 0]
+
+
+def recover(cluster):
+    losses = []
+    take_over(cluster.host, 100, "n1", "n2", losses.append)
+    return cluster.host.cfs.read("nodes/n2/qemu-server/100.conf").decode(), losses
+
+
+def test_reported_loss_ends_at_the_failure_and_not_at_the_recovery(replicated):
+    replicated.put("nodes/n1/lrm_status", json.dumps({"timestamp": int(replicated.now) + 5}))
+    replicated.set_members(n1=0, n2=1)
+    replicated.sleep(130)
+    config, (loss,) = recover(replicated)
+    assert (config, loss.partition(": ")[2]) == (f"{DISK}\n", "the writes of the last 15 s are missing")
+
+
+@pytest.mark.parametrize(("storage", "lost"), [("thin", 2), ("zfs", 1)])
+def test_recovery_marks_the_snapshots_and_drops_the_unused_disks_that_the_replica_lacks(
+    cluster, storage, lost
+):
+    disk = f"scsi0: {storage}:vm-100-disk-0\n"
+    cluster.set_guest(100, disk)
+    cluster.create()
+    cluster.round()
+    snapshots = "".join(f"\n[s{n}]\n{disk}snaptime: {int(cluster.now) + n - 1}\n" for n in (0, 2))
+    unused = f"unused0: {storage}:vm-100-disk-1\nunused1: nas:100/vm-100-disk-0.raw\n"
+    cluster.set_guest(100, disk + unused + snapshots)
+    config, losses = recover(cluster)
+    assert (config.count("snapstate: lost"), "unused0" in config, "unused1" in config) == (lost, False, True)
+    assert "snapstate: lost" in config.partition("[s2]")[2]
+    assert len(losses) == 2 + lost
+
+
+def test_loss_is_accepted_only_for_an_offline_node_and_missing_disks_only_by_name(replicated):
+    replicated.set_guest(100, f"{DISK}\nscsi1: thin:vm-100-disk-1,replicate=0\n")
+    with pytest.raises(ApiError, match="is online"):
+        replicated.api("POST", ACCEPT)
+    replicated.set_members(n1=0, n2=1)
+    with pytest.raises(ApiError, match="lacks scsi1"):
+        replicated.api("POST", ACCEPT)
+    replicated.api("POST", ACCEPT, **{"without-missing-disks": 1})
+    assert recover(replicated)[0] == f"{DISK}\n"
+
+
+def test_auditor_can_neither_accept_a_loss_nor_take_a_lost_disk(replicated):
+    for path, options in ((ACCEPT, {}), ("/nodes/n1/lost-writes", {"volume": "thin:vm-100-lost-7-disk-0"})):
+        with pytest.raises(ApiError, match=r"Permission check failed \(/vms/100"):
+            replicated.api("POST", path, "eve@pve", **options)
+    with pytest.raises(ApiError, match="was not kept after a failover"):
+        replicated.api("POST", "/nodes/n1/lost-writes", volume="thin:vm-100-disk-0")

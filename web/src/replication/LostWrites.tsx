@@ -1,0 +1,81 @@
+/* The disks that replication has set aside after a failover, and the dialog that accepts such a loss. */
+
+import { Alert, Title } from "@patternfly/react-core";
+import { useState, type ReactElement } from "react";
+
+import { change } from "../api/client";
+import { usePolled } from "../api/hooks";
+import { useRights } from "../api/rights";
+import { bytes, time } from "../logic/format";
+import { DataTable } from "../shared/DataTable";
+import { Failure } from "../shared/Failure";
+import { CheckField, TextField } from "../shared/fields";
+import { FormDialog } from "../shared/FormDialog";
+import type { Job } from "./model";
+
+export function LostWrites({ node, vmid }: { node: string; vmid: number | undefined }): ReactElement {
+  const found = usePolled("/nodes/{node}/lost-writes", { node }, 60);
+  const rights = useRights();
+  const [form, setForm] = useState<{ volume: string; vmid: string }>();
+  const rows = found.data?.volumes.filter(({ guest }) => (vmid ?? guest) === guest) ?? [];
+  const label = `Lost writes on ${node}`;
+  return (
+    <>
+      <Failure failure={found.failure} title={`${label} could not be listed`} />
+      {found.data?.unchecked.map((error) => <Alert key={error} variant="warning" isInline isPlain title={`${label} may be missing: ${error}`} />)}
+      {rows.length > 0 && (
+        <>
+          <Title headingLevel="h2">{label}</Title>
+          <p className="q-subtle">These disks are as a failover left them. They stay until you delete them from their storage.</p>
+          <DataTable
+            label={label}
+            rows={rows}
+            rowKey={({ volid }) => volid}
+            empty=""
+            columns={[
+              { label: "Volume", show: ({ volid }) => volid, isLong: true },
+              { label: "Kept since", show: (row) => time(row.time) },
+              { label: "Size", show: ({ size }) => bytes(size) },
+            ]}
+            actions={({ volid, guest }) => [{ title: "Add to a guest", isDisabled: !rights.on(`/vms/${guest}`, "VM.Config.Disk"), onClick: () => setForm({ volume: volid, vmid: String(guest) }) }]}
+          />
+        </>
+      )}
+      {form && (
+        <FormDialog
+          title="Add to a guest"
+          description={`${form.volume} becomes an unused disk of a guest on ${node}.`}
+          submitLabel="Add"
+          fields={["vmid"]}
+          onSubmit={async () => {
+            await change("POST", "/nodes/{node}/lost-writes", { node, ...form });
+            found.reload();
+            return undefined;
+          }}
+          onClose={() => setForm(undefined)}
+        >
+          {(faults) => <TextField label="Guest ID" value={form.vmid} onChange={(id) => setForm({ ...form, vmid: id })} inputMode="numeric" fault={faults["vmid"]} />}
+        </FormDialog>
+      )}
+    </>
+  );
+}
+
+export function AcceptLossDialog({ job, onClose }: { job: Job; onClose: () => void }): ReactElement {
+  const [withoutMissing, setWithoutMissing] = useState(false);
+  return (
+    <FormDialog
+      title={`Recover guest ${job.guest} from its replica?`}
+      description={`HA may then start it on ${job.target}, without what it wrote after ${time(job.replica_time ?? 0)}.`}
+      isDanger
+      submitLabel="Accept loss"
+      onSubmit={async () => {
+        await change("POST", "/cluster/replication/{id}/accept-loss", { id: job.id, "without-missing-disks": withoutMissing });
+        return undefined;
+      }}
+      onClose={onClose}
+    >
+      {() => <CheckField label="Remove the disks that the replica lacks from the guest" value={withoutMissing} onChange={setWithoutMissing} />}
+    </FormDialog>
+  );
+}
