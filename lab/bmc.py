@@ -136,6 +136,14 @@ def enable_power_fencing(record: Record, node: Node) -> dict[str, Bmc]:
         add = ["ha-manager", "fence", "add", f"bmc-{name}", "fence_ipmilan", "--node", name]
         node.run([*add, "--password", PASSWORD, *bmc.options])
     node.run(["pvesh", "set", "/cluster/options", "--fencing", "both"])
+    proofs = [f"/etc/pve/nodes/{name}/fence_proofs" for name in bmcs]
+    wait_for(
+        lambda: len(node.run(["cat", *proofs], check=False).stdout.split()) == len(bmcs),
+        timeout=120,
+        period=0.5,
+        slowness=node.slowness,
+        what="each BMC to report its node as on",
+    )
     return bmcs
 
 

@@ -24,6 +24,7 @@ from quorate.ha.fencing.confirm import held_locks, record_and_break
 from quorate.ha.fencing.confirmations import forget_powered_off, present_nodes, recorded_nodes
 from quorate.ha.fencing.devices import read_fence_config
 from quorate.ha.fencing.errors import FenceError
+from quorate.ha.fencing.prover import Prover
 from quorate.ha.fencing.status import REASONS_KEY
 from quorate.ha.fencing.votes import read_vote_config
 from quorate.node.host import Host
@@ -45,6 +46,7 @@ class PowerFencer:
         self._host = host
         self._cfs = host.cfs
         self._fencer = Fencer(host.node)
+        self._prover = Prover(host)
         self._leases: dict[str, Lease] = {}
         self._children: dict[str, subprocess.Popen[bytes]] = {}
         self._killed: list[subprocess.Popen[bytes]] = []
@@ -66,6 +68,8 @@ class PowerFencer:
         drive(self._fencer.poll(now, view), self._perform)
         partition = read_partition()
         if view.quorate and (now >= self._cleanup_due or partition != self._cleaned_for):
+            if view.config.settings.power_fencing:
+                self._prover.poll(now, view.members)
             with suppress(CfsError):  # the next poll tries again
                 self._remove_outdated_records()
                 self._cleanup_due, self._cleaned_for = now + CLEANUP_SECONDS, partition
@@ -76,6 +80,7 @@ class PowerFencer:
 
     def close(self) -> None:
         """Kill running agents and release their locks."""
+        self._prover.close()
         drive(self._fencer.abandon("the CRM stops"), self._perform)
         for child in self._killed:
             with suppress(subprocess.TimeoutExpired):

@@ -14,6 +14,7 @@ from quorate.config.ha_model import HaSettings
 from quorate.ha.fencing.agents import installed_agents
 from quorate.ha.fencing.confirmations import read_confirmation, recorded_nodes
 from quorate.ha.fencing.devices import read_fence_config
+from quorate.ha.fencing.proofs import unproven
 from quorate.node.host import Host
 
 REASONS_KEY: Final = "kv/ha-fencing"
@@ -74,6 +75,9 @@ def _problems(host: Host, config: FenceConfig, nodes: Collection[str], enabled: 
             )
     elif bare := [node for node in sorted(nodes) if not config.connections_of(node) or config.blocker(node)]:
         yield f"only the watchdog fences {', '.join(bare)}: no usable fence device"
+    for node in sorted(nodes) if enabled else ():
+        if names := ", ".join(dict.fromkeys(each.device for each in unproven(host.cfs, config, node))):
+            yield f"{names} has never reported {node} as on: run 'ha-manager fence test {node}'"
 
 
 def _read_reasons(cfs: Cfs, online: dict[str, bool]) -> dict[str, str]:

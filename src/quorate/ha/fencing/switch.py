@@ -23,6 +23,7 @@ from quorate.ha.fencing.agents import load_agent
 from quorate.ha.fencing.confirmations import present_nodes
 from quorate.ha.fencing.devices import FenceFiles, read_fence_files
 from quorate.ha.fencing.errors import FenceError
+from quorate.ha.fencing.proofs import record_proofs, unproven
 
 MAX_MESSAGE: Final = 300
 """Characters of an agent's output that are shown."""
@@ -42,21 +43,46 @@ class DeviceResult:
 
 def run_devices(cfs: Cfs, settings: Settings, node: str, action: str, timeout: float) -> list[DeviceResult]:
     """Run ``action`` on each device of a node. Raises FenceError if it has none, or CfsError."""
-    files = read_fence_files(cfs)
+    return _run_all(cfs, settings, read_fence_files(cfs), node, action, timeout)
+
+
+def _run_all(
+    cfs: Cfs, settings: Settings, files: FenceFiles, node: str, action: str, timeout: float
+) -> list[DeviceResult]:
     if (problem := files.config.blocker(node)) is not None:
         raise FenceError(str(problem))
     connections = files.config.connections_of(node)
     if not connections:
         raise FenceError(f"node '{node}' has no fence device; add one with 'ha-manager fence add'")
+    doubtful = unproven(cfs, files.config, node) if action == "off" else []
+
+    def run(outlet: Connection) -> DeviceResult:
+        if outlet in doubtful and (before := _run(settings, files, outlet, "status", timeout)).power != "on":
+            message = before.message or f"it has never reported {node} as on, so its 'off' proves nothing"
+            return replace(before, power="unknown", message=message)
+        return _run(settings, files, outlet, action, timeout)
+
     with ThreadPoolExecutor(len(connections)) as pool:
-        return list(pool.map(lambda outlet: _run(settings, files, outlet, action, timeout), connections))
+        return list(pool.map(run, connections))
 
 
 def check_devices(cfs: Cfs, settings: Settings, node: str, timeout: float) -> list[DeviceResult]:
-    """Query a node's devices, and add a message to each that reports a running node as off."""
-    results = run_devices(cfs, settings, node, "status", timeout)
+    """Query a node's devices, and add a message to each that reports a running node as off.
+
+    The answers for a running node update its `proofs`.
+    """
+    files = read_fence_files(cfs)
+    results = _run_all(cfs, settings, files, node, "status", timeout)
     if node not in present_nodes(cfs):
         return results
+    doubtful = unproven(cfs, files.config, node)
+    proven = [
+        outlet
+        for outlet, result in zip(files.config.connections_of(node), results, strict=True)
+        if result.power == "on" or (result.power == "unknown" and outlet not in doubtful)
+    ]
+    if cfs.quorate():
+        record_proofs(cfs, files.config, node, proven)
     message = (
         f"{node} is running, but the device reports it as off and would confirm a fence that did not happen;"
         " check its address and plug"
@@ -125,6 +151,10 @@ def main(argv: Sequence[str]) -> int:
     root, node, action = argv
     settings = Settings(Path(root))
     try:
+        if action == "check":
+            return int(
+                any(each.message for each in check_devices(Cfs(settings), settings, node, AGENT_SECONDS))
+            )
         results = run_devices(Cfs(settings), settings, node, action, AGENT_SECONDS)
     except (FenceError, CfsError) as err:
         print(err)

@@ -2,11 +2,18 @@
 
 import json
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from lab.waiting import wait_for
 from quorate.base.settings import Settings
+from quorate.ha.fencing import switch
+from quorate.ha.fencing.devices import read_fence_config
+from quorate.ha.fencing.proofs import unproven
+from quorate.ha.fencing.prover import Prover
+from quorate.node.host import Host
 from quorate.schema import ApiError
 from tests.unit.api.cluster_world import Api
 
@@ -97,6 +104,35 @@ def test_off_is_an_error_only_for_a_running_node(api, tmp_path, online):
     api("POST", f"{PATH}/devices", device="pdu", agent="fence_dummy", node="n2", options=options)
     [result] = api("POST", f"{PATH}/test", node="n2")
     assert (result["power"], "n2 is running" in result.get("message", "")) == ("off", online)
+
+
+def test_off_counts_only_for_an_outlet_that_has_been_on(api, tmp_path):
+    def fence():
+        return switch.main([str(tmp_path), "n2", "off"]) == 0
+
+    outlet, host = tmp_path / "outlet", Host(settings=api.settings, node="n1")
+    api(
+        "POST",
+        f"{PATH}/devices",
+        device="pdu",
+        agent="fence_dummy",
+        node="n2",
+        options=[f"status_file={outlet}"],
+    )
+    assert not fence()
+    outlet.write_text("on")
+    assert (fence(), outlet.read_text()) == (True, "off")
+
+    outlet.write_text("on")
+    with closing(Prover(host)) as prover:
+        prover.poll(0, {"n1": True, "n2": True})
+        wait_for(
+            lambda: not unproven(host.cfs, read_fence_config(host.cfs), "n2"), timeout=60, what="a proof"
+        )
+    outlet.write_text("off")
+    assert fence()
+    api("PUT", f"{PATH}/devices/pdu/nodes/n2", options=[f"status_file={tmp_path / 'missing'}"])
+    assert not fence()
 
 
 def test_every_device_of_a_node_is_queried(api, tmp_path):
