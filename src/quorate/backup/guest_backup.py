@@ -17,12 +17,13 @@ from quorate.backup.hooks import run_hook
 from quorate.backup.log import DIRECTORY as LOG_DIRECTORY, TIME_FORMAT, RunLog, format_duration, format_size
 from quorate.backup.options import Options
 from quorate.backup.retention import Retention
+from quorate.backup.scratch import keeps_metadata
 from quorate.backup.source import BackupError, Sink, Source
 from quorate.backup.target import Target, check_protection_limit
 from quorate.backup.writing import TargetStalledError, open_sink
 from quorate.cfs.client import CfsError
 from quorate.config.backup_options import expand_notes
-from quorate.guests.config_store import ConfigStore
+from quorate.guests.config_store import ConfigStore, await_quorum
 from quorate.guests.managed import find_managed
 from quorate.node.host import Host
 from quorate.storage import archive_names
@@ -105,6 +106,28 @@ class GuestBackup:
 
     @cached_property
     def work_dir(self) -> Path:
+        path = self._create_work_dir()
+        target = self._directory
+        if target is None or target is not self._scratch:
+            return path
+        if target.guarded(f"write to '{path}'", partial(keeps_metadata, path)):
+            return path
+        scratch = BackupDirectory(self._host.settings.at(DEFAULT_TMPDIR))
+        self.log.info(
+            f"the target lacks owners, ACLs or extended attributes: using '{scratch.path}' for the copy"
+        )
+        if not scratch.reserve(self._base):
+            raise BackupError(f"files named '{self._base}.*' already exist in '{scratch.path}': set 'tmpdir'")
+        self._scratch = scratch
+        self._write_journal()
+        return self._create_work_dir()
+
+    def _write_journal(self) -> None:
+        directories = [str(directory.path) for directory in self._directories()]
+        journal.begin(self._host.settings, journal.Entry(self._vmid, self._kind, self._base, directories))
+        self._has_journal_entry = True
+
+    def _create_work_dir(self) -> Path:
         assert self._scratch is not None
         path = self._scratch.path / (self._base + WORK_DIR)
         self._scratch.guarded(f"create '{path}'", partial(path.mkdir, 0o700))
@@ -156,10 +179,8 @@ class GuestBackup:
             leftovers.report_others(directory, self._prefix, self.log)
         self._choose_name(source)
         self._check_limits()
-        directories = [str(directory.path) for directory in self._directories()]
         self._config.check_lock(self._config.read())  # the journal must not claim another's lock
-        journal.begin(self._host.settings, journal.Entry(self._vmid, self._kind, self._base, directories))
-        self._has_journal_entry = True
+        self._write_journal()
         with self._config.locked_as("backup"):
             source.recover(self.log)
             self._save(source)
@@ -276,6 +297,8 @@ class GuestBackup:
     def _record(self, error: str | None) -> None:
         """Update the guest's status, and drop the journal entry unless our lock is still in its config."""
         cfs = self._host.cfs
+        if self._has_journal_entry and error != INTERRUPTED:
+            await_quorum(self._host)
         with suppress(*sources.FAILURES):
             if self._has_journal_entry and self._config.read().current.values.get("lock") != "backup":
                 journal.end(self._host.settings, self._vmid)

@@ -22,6 +22,7 @@ from quorate.base.durable import write_file
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.config.backup_jobs import select
 from quorate.config.backup_options import selection_problems
+from quorate.guests.config_store import await_quorum
 from quorate.guests.local import BACKUP_LOCK
 from quorate.guests.watcher import watched
 from quorate.node.host import Host
@@ -159,13 +160,17 @@ class Run:
 
     def _back_up_all(self, context: RunContext) -> None:
         self._outcomes += [Outcome(str(vmid)) for vmid in self._request.guests]
+        has_quorum = True
         for vmid, outcome in zip(self._request.guests, self._outcomes, strict=True):
+            has_quorum = await_quorum(self._host) if has_quorum else self._host.cfs.quorate()
             guest = self._host.cfs.guests_fresh().get(vmid)
             if guest is None:
                 outcome.error = f"unable to find VM '{vmid}'"
                 self._log.error(f"Backup of VM {vmid} failed - {outcome.error}")
             else:
                 GuestBackup(context, guest.kind, vmid, outcome).run()
+        if journal.entries(self._host.settings) and self._host.cfs.quorate():
+            journal.recover_all(self._host, self._log)  # guests that could not be unlocked
         if self._options["cluster-config"]:
             self._outcomes.append(Outcome("config", "/etc/pve"))
             cluster_config.back_up(context, self._outcomes[-1])

@@ -25,6 +25,7 @@ from quorate.node.files import digest_of
 from quorate.node.host import ClusterError, Host
 from quorate.node.locks import local_lock
 
+QUORUM_SECONDS: Final = 60.0
 LOCK_SECONDS: Final = 10.0
 CHANGED_MEANWHILE: Final = "checksum mismatch (file change by other user?)"
 LABELS: Final = {"qemu": "VM", "lxc": "CT"}
@@ -107,6 +108,7 @@ class ConfigStore:
             except GuestError as err:  # must not hide the block's error
                 self.host.out.warning(f"{self.label} {self.vmid} stays locked ({name}): {err}")
             raise
+        await_quorum(self.host)
         self.remove_lock(name)
 
     def remove_lock(self, name: str) -> None:
@@ -185,6 +187,17 @@ def is_locked(settings: Settings, kind: str, vmid: int) -> bool:
         finally:
             os.close(fd)
     return False
+
+
+def await_quorum(host: Host) -> bool:
+    """Wait out a short loss of quorum, as in a restart of Corosync; return whether the node has it."""
+    if host.cfs.quorate():
+        return True
+    host.out.line(f"waiting up to {QUORUM_SECONDS:g} s for quorum")
+    deadline = host.clock.monotonic() + QUORUM_SECONDS
+    while not host.cfs.quorate() and host.clock.monotonic() < deadline:
+        host.clock.sleep(0.5)
+    return host.cfs.quorate()
 
 
 def check_lock(kind: str, file: GuestFile) -> None:

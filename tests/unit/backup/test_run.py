@@ -1,5 +1,6 @@
 """A backup run: its files, log, hooks and notification, and what each kind of failure leaves."""
 
+import errno
 import os
 import re
 import signal
@@ -12,12 +13,12 @@ from quorate.backup import journal, status
 from quorate.backup.options import Options
 from quorate.backup.source import BackupError
 from quorate.base.lock import file_lock
-from quorate.cfs.client import Cfs
+from quorate.cfs.client import Cfs, CfsError
 from quorate.config.backup_jobs import parse_jobs
 from quorate.schema import ApiError
 from quorate.storage import stall
 from quorate.tasks import TaskInterrupted
-from tests.unit.backup.backup_world import api as api, world as world
+from tests.unit.backup.backup_world import Source, api as api, world as world
 
 
 def fail_for(failing, error=None):
@@ -85,6 +86,39 @@ def test_failed_guest_prunes_nothing_leaves_only_its_log_and_the_job_goes_on(wor
     assert re.search(
         r"100 +web +err .* disk is gone\n101 +web +ok .*\n999 +err .* unable to find VM '999'", text
     )
+
+
+def test_short_loss_of_quorum_fails_no_guest(world, monkeypatch):
+    outage, write = [], Cfs.write
+
+    def refusing_write(cfs, *args, **options):
+        if outage:
+            raise CfsError("no quorum")
+        write(cfs, *args, **options)
+
+    monkeypatch.setattr(Cfs, "quorate", lambda _: not (outage and outage.pop()))
+    monkeypatch.setattr(Cfs, "write", refusing_write)
+    world.during = lambda vmid: outage.extend([True] * 3)
+    world.back_up(vmid="100,101")
+    assert len(world.archives()) == 2
+    assert "lock" not in world.config(100).read_text() + world.config(101).read_text()
+
+
+@pytest.mark.parametrize("has_attributes", [True, False])
+def test_copy_of_a_container_avoids_a_target_without_attributes(world, monkeypatch, has_attributes):
+    def unsupported(*_):
+        raise OSError(errno.EOPNOTSUPP, "Operation not supported")
+
+    used, save, fallback = [], Source.save, world.at("/var/tmp")
+    fallback.mkdir(parents=True)
+    monkeypatch.setattr(
+        Source, "save", lambda self, session: (used.append(session.work_dir), save(self, session))
+    )
+    if not has_attributes:
+        monkeypatch.setattr(os, "setxattr", unsupported)
+    world.back_up(vmid=100)
+    assert used[0].parent == (world.dump if has_attributes else fallback)
+    assert [*fallback.iterdir(), *world.dump.glob("*.tmp")] == []
 
 
 def test_signal_ends_the_whole_job(world, capsys):
