@@ -8,6 +8,7 @@ from lab.base import ensure_base
 from lab.cluster import create, wait_api
 from lab.package import ensure_package
 from lab.plain import ensure_archive
+from lab.releases import node_suite, own_suite
 from tests.lab.conftest import Laboratories
 from tests.lab.support_package import SEEN, apt, page
 
@@ -26,7 +27,8 @@ def test_an_installed_host_makes_a_cluster(laboratories: Laboratories) -> None:
         assert node.failed_units() == []
         wait_api(node)
         assert "<html" in page(lab, node)
-        assert "busiest modules: compiled" in node.run(["journalctl", "-u", "pve-cluster"]).stdout
+        built = "compiled" if node_suite() == own_suite() else "in Python alone: not compiled"
+        assert f"busiest modules: {built}" in node.run(["journalctl", "-u", "pve-cluster"]).stdout
         create(node, "lab", links=1)
         apt(node, "remove quorate")
         assert node.run(["mountpoint", "-q", "/etc/pve"], check=False).returncode != 0

@@ -14,6 +14,7 @@ from lab.cluster import form_cluster, wait_api, wait_writable
 from lab.layer import read_commands
 from lab.package import ensure_package
 from lab.plain import ensure_plain_root
+from lab.releases import RELEASES, node_suite
 from lab.setup import ROOT, VENV
 from tests.lab.conftest import Laboratories
 from tests.lab.support_package import SEEN, apt, page
@@ -29,7 +30,9 @@ def wheels(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The project's wheel with everything that it needs."""
     place = tmp_path_factory.mktemp("wheels")
     place.chmod(0o755)
-    subprocess.run([VENV / "bin/pip", "wheel", "--wheel-dir", place, ROOT], check=True)
+    subprocess.run([VENV / "bin/pip", "wheel", "--no-deps", "--wheel-dir", place, ROOT], check=True)
+    options = ["--only-binary=:all:", "--python-version", RELEASES[node_suite()].python, "--dest", place]
+    subprocess.run([VENV / "bin/pip", "download", *options, *place.glob("*.whl")], check=True)
     return place
 
 
