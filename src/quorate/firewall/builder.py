@@ -186,10 +186,16 @@ class Builder:
         owner: str,
         chain: str,
         nic: str | None = None,
+        limit: int | None = None,
     ) -> list[NftRule]:
-        """Compile one direction. ``owner``, ``chain``: for the log; ``nic``: a guest's ``netN``."""
+        """Compile one direction. ``owner``, ``chain``: for the log; ``nic``: a guest's ``netN``.
+
+        A result of more than ``limit`` rules is incomplete, and must not be loaded.
+        """
         compiled: list[NftRule] = []
         for rule, counter in rules:
+            if limit is not None and len(compiled) > limit:
+                break
             is_faulty = direction in rule.blocks
             kind = rule.fields.get("type")
             if not is_faulty and (not rule.enable or rule.errors or kind not in (direction, "group")):

@@ -135,7 +135,9 @@ def _guest_chains(
                 *(_source_filters(builder, file, port, chains) if direction == "out" else ()),
                 NftRule((), Verdict.JUMP, target=_common_chain(builder, file, direction, allow_invalid)),
                 mark,
-                *builder.user_rules(rules, direction, Origin(file=path), str(vmid), name, port.nic),
+                *builder.user_rules(
+                    rules, direction, Origin(file=path), str(vmid), name, port.nic, MAX_RULES
+                ),
                 *builder.policy(
                     file, path, direction, option(file, f"log_level_{direction}"), str(vmid), name
                 ),

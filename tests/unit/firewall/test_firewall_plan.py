@@ -9,6 +9,7 @@ from quorate.cli.pve_firewall_output import show_status
 from quorate.config.firewall import format_firewall, parse_firewall
 from quorate.config.firewall_model import CLUSTER_FILE, Level
 from quorate.firewall import environment
+from quorate.firewall.builder import Builder
 from quorate.firewall.files import begin_trial
 from quorate.firewall.guest_port import GuestPort
 from quorate.firewall.nft_text import Rendered
@@ -132,6 +133,16 @@ def test_oversized_guest_is_blocked_and_others_are_compiled(node):
     assert "the guest is blocked" in str(plan.findings[0])
     assert (plan.tables["bridge"].ports, len(plan.tables["bridge"].sets)) == (["tap100i0", "veth200i0"], 1)
     assert node.verdict("vm100", "outside", dport=80) == "DROP"
+
+
+def test_compiling_a_guest_stops_at_its_limit(node, monkeypatch):
+    logged, log = [], Builder.log
+    monkeypatch.setattr("quorate.firewall.guest_compiler.MAX_RULES", 200)
+    monkeypatch.setattr(Builder, "log", lambda *args: logged.append(args) or log(*args))
+    rules = (f"IN DROP -p tcp -dport {port} -log info\n" for port in range(1, 191))
+    node.write(GUEST, f"{ENABLED}[RULES]\n{''.join(rules)}")
+    assert "the guest is blocked" in str(apply(node).findings[0])
+    assert len(logged) < 150
 
 
 def test_missing_mount_is_not_a_disabled_firewall(node):
