@@ -9,7 +9,7 @@ import time
 from pathlib import Path
 from typing import Final
 
-from quorate.ha.watchdog.kernel import ALARM_ONLY, MAGIC_CLOSE, PRETIMEOUT, Kernel
+from quorate.ha.watchdog.kernel import ALARM_ONLY, MAGIC_CLOSE, PRETIMEOUT, Kernel, read_attribute
 from quorate.ha.watchdog.options import Options
 from quorate.ha.watchdog.protocol import DEVICE_TIMEOUT, DISARM, MAX_DEVICE_TIMEOUT, MIN_DEVICE_TIMEOUT
 from quorate.ha.watchdog.state import WatchdogError
@@ -17,6 +17,7 @@ from quorate.ha.watchdog.state import WatchdogError
 DEFAULT_DEVICE: Final = "/dev/watchdog"
 SOFTDOG: Final = "Software Watchdog"
 IPMI: Final = "IPMI"
+IDENTITIES: Final = {"softdog": SOFTDOG, "ipmi_watchdog": IPMI}
 APPEAR_SECONDS: Final = 3.0
 """A driver may probe its hardware after modprobe has returned."""
 SHUTDOWN_TIMEOUTS: Final = (600, 255, 120, 60)
@@ -26,7 +27,10 @@ SHUTDOWN_TIMEOUTS: Final = (600, 255, 120, 60)
 class Device:
     """An open, and therefore armed, watchdog. ``problem`` says why it must not be used for fencing."""
 
-    def __init__(self, kernel: Kernel, path: Path, fd: int, *, softdog_noboot: bool) -> None:
+    def __init__(
+        self, kernel: Kernel, path: Path, fd: int, *, softdog_noboot: bool, module: str | None = None
+    ) -> None:
+        """``module``: the one that the device must belong to."""
         self._kernel = kernel
         self._fd = fd
         self.path = path
@@ -36,6 +40,8 @@ class Device:
         self._pretimeout = self._clear_pretimeout()
         self.timeout = self._negotiate_timeout()
         problem = self._find_problem(softdog_noboot)
+        if module is not None and IDENTITIES.get(module, self.identity) != self.identity:
+            problem = f"it does not belong to '{module}'; blacklist its own module, and reboot"
         self.problem = problem and f"cannot use the watchdog {path} ({self.identity}): {problem}"
 
     def feed(self) -> None:
@@ -119,7 +125,13 @@ def open_device(kernel: Kernel, options: Options) -> Device:
             ) from err
         raise WatchdogError(f"cannot open the watchdog {path}: {err.strerror}") from err
     try:
-        return Device(kernel, path, fd, softdog_noboot=softdog_noboot)
+        return Device(
+            kernel,
+            path,
+            fd,
+            softdog_noboot=softdog_noboot,
+            module=None if options.device else _module(options),
+        )
     except OSError as err:
         os.close(fd)
         raise WatchdogError(f"{path} is not a working watchdog device: {err.strerror}") from err
@@ -134,16 +146,43 @@ def _find_device(kernel: Kernel, options: Options) -> Path:
             f"set WATCHDOG_DEVICE in {settings.ha_defaults} if it has a device of its own"
         )
     path = settings.at(options.device or DEFAULT_DEVICE)
-    if path.exists():
+    if options.device is not None and path.exists():
         return path
     advice = f"check WATCHDOG_DEVICE and WATCHDOG_MODULE in {settings.ha_defaults}"
     if in_container:
         raise WatchdogError(f"the watchdog {path} does not exist; {advice}")
-    module = options.module or "softdog"
+    module = _module(options)
     kernel.load_module(module)
     deadline = time.monotonic() + APPEAR_SECONDS
-    while not path.exists():
+    while (found := path if options.device else _device_of(kernel, module)) is None or not found.exists():
         if time.monotonic() > deadline:
-            raise WatchdogError(f"the watchdog {path} does not exist after loading '{module}'; {advice}")
+            what = f"the watchdog {found} does not exist" if found else "there are only other watchdogs"
+            raise WatchdogError(f"{what} after loading '{module}'; {advice}")
         time.sleep(0.05)
-    return path
+    return found
+
+
+def _module(options: Options) -> str:
+    return (options.module or "softdog").replace("-", "_")
+
+
+def _device_of(kernel: Kernel, module: str) -> Path | None:
+    """Debian loads the drivers of hardware watchdogs by itself, so `DEFAULT_DEVICE` can be any of them."""
+    settings = kernel.settings
+    owners = {
+        each.name: _owner(each) for each in sorted(settings.at("/sys/class/watchdog").glob("watchdog*"))
+    }
+    has_ipmi = settings.at("/sys/module/ipmi_watchdog").exists()  # not in sysfs, and may have the old name
+    for name, owner in owners.items():
+        if owner == module:
+            return settings.at(DEFAULT_DEVICE if name == "watchdog0" and not has_ipmi else f"/dev/{name}")
+    may_be_default = module == "ipmi_watchdog" or owners.get("watchdog0") is None
+    return settings.at(DEFAULT_DEVICE) if may_be_default else None
+
+
+def _owner(attributes: Path) -> str | None:
+    """Return the module of a device in sysfs, if it shows."""
+    if read_attribute(attributes / "identity") == SOFTDOG:
+        return "softdog"
+    link = attributes / "device/driver/module"
+    return link.readlink().name if link.is_symlink() else None

@@ -66,14 +66,14 @@ def kernel(tmp_path, monkeypatch):
 
 
 def inspect(kernel, **options):
-    opened = open_device(kernel, Options(**options))
+    opened = open_device(kernel, Options(**{"device": "/dev/watchdog", **options}))
     opened.disarm()
     return opened
 
 
-def test_existing_device_is_used_without_loading_a_module(kernel):
+def test_configured_device_is_used_without_loading_a_module(kernel):
     kernel.write("/dev/watchdog")
-    opened = inspect(kernel, module="ipmi_watchdog")
+    opened = inspect(kernel, device="/dev/watchdog", module="ipmi_watchdog")
     assert (opened.problem, opened.timeout, kernel.loaded) == (None, 10, [])
     assert opened.can_disarm
     assert kernel.running
@@ -82,8 +82,24 @@ def test_existing_device_is_used_without_loading_a_module(kernel):
 
 @pytest.mark.parametrize(("module", "loaded"), [(None, "softdog"), ("ipmi_watchdog", "ipmi_watchdog")])
 def test_missing_device_loads_the_configured_module_or_softdog(kernel, module, loaded):
-    assert inspect(kernel, module=module).problem is None
+    kernel.identity = "IPMI" if module else SOFTDOG
+    assert inspect(kernel, device=None, module=module).problem is None
     assert kernel.loaded == [loaded]
+
+
+def test_hardware_watchdog_is_used_only_when_it_is_named(kernel):
+    driver = kernel.settings.at("/sys/class/watchdog/watchdog0/device/driver")
+    driver.mkdir(parents=True)
+    (driver / "module").symlink_to("../../../../module/iTCO_wdt")
+    kernel.write("/sys/class/watchdog/watchdog1/identity", f"{SOFTDOG}\n")
+    kernel.write("/dev/watchdog1")
+    assert inspect(kernel, device=None).path.name == "watchdog1"
+    assert inspect(kernel, device=None, module="iTCO-wdt").path.name == "watchdog"
+    assert (
+        "does not belong to 'ipmi_watchdog'" in inspect(kernel, device=None, module="ipmi_watchdog").problem
+    )
+    with pytest.raises(WatchdogError, match="only other watchdogs after loading 'hpwdt'"):
+        inspect(kernel, device=None, module="hpwdt")
 
 
 def test_configured_device_is_not_replaced_by_another(kernel):
@@ -96,7 +112,7 @@ def test_container_opens_no_default_device_and_loads_no_module(kernel, marker):
     kernel.write(marker)
     kernel.write("/dev/watchdog")
     with pytest.raises(WatchdogError, match="this node is a container"):
-        inspect(kernel, module="softdog")
+        inspect(kernel, device=None, module="softdog")
     with pytest.raises(WatchdogError, match="does not exist"):
         inspect(kernel, device="/dev/watchdog1")
     assert (kernel.loaded, kernel.settings.at("/dev/watchdog").read_bytes()) == ([], b"")
