@@ -94,6 +94,8 @@ class VolumeGroup:
         try:
             self.report("vgs", "vg_name")
         except MissingGroupError:
+            # LVM's hints skip a disk that was empty when it was last read, before another node used it
+            run_tool(["pvscan", "--cache"], "unable to scan for physical volumes", accept=(0, 5))
             run_tool(["vgscan", "--mknodes"], "unable to scan for volume groups", accept=(0, 5))
             self.report("vgs", "vg_name")
 
