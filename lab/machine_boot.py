@@ -56,6 +56,9 @@ def node_files(mount_exports: str, units: Mapping[str, str], slowness: int) -> d
     )
     files = {
         INIT: f"#!/bin/sh\nset -e\nexport PATH=/usr/sbin:/usr/bin\nmkdir -p {CACHED} {LIVE}\n"
+        # Registering a session for each SSH login between nodes can outlast the client's keepalive
+        "! grep -q pam_systemd /etc/pam.d/common-session ||"
+        " { sed -i /pam_systemd/d /etc/pam.d/common-session; sync; }\n"
         f"{mount_exports}\n. {LIVE}/boot.sh\nexec /sbin/init\n",
         "/etc/systemd/system/lab-control.service": CONTROL_UNIT,
         "/etc/systemd/system/sysinit.target.d/lab.conf": "[Unit]\nWants=lab-control.service\n",
@@ -63,8 +66,6 @@ def node_files(mount_exports: str, units: Mapping[str, str], slowness: int) -> d
         "/etc/systemd/system/service.d/lab.conf": "[Service]\nWatchdogSec=0\n",
         # masked: it runs `udevadm settle`, which has a fixed limit; the NICs exist before systemd starts
         "/etc/systemd/system/ifupdown-pre.service": "",
-        # masked: starting a user manager for each SSH login between nodes outlasts the client's keepalive
-        "/etc/systemd/system/user@.service": "",
         # udev would otherwise spend a large part of the boot on terminals and other unused devices
         "/etc/systemd/system/systemd-udev-trigger.service.d/lab.conf": "[Service]\nExecStart=\n"
         "ExecStart=udevadm trigger --action=add -s block -s cpu -s misc -s net\n",

@@ -11,8 +11,8 @@ from tests.lab.support_lvm import speed_up
 from tests.lab.support_replication import sh, wait_for_replica
 
 PROVOKED = "corosync-qdevice|space of storage|100-0: got unexpected replication job error"
-SPARE_SYSTEMD = "rm -f /etc/init.d/corosync-qdevice; sed -i /pam_systemd/d /etc/pam.d/common-session; sync"
-"""In User-Mode Linux, reloads for an init script and a user manager for each SSH login take minutes."""
+SPARE_SYSTEMD = "rm -f /etc/init.d/corosync-qdevice; sync"
+"""In User-Mode Linux, reloads for an init script take minutes."""
 
 
 def use_a_directory(guide):
