@@ -140,7 +140,10 @@ def main():
     assert a.read() == ["first", "first"]
 
     target.prepare(a, JOB, [], ["zfs"], 1)
-    assert Storages(a).volumes("zfs") == []
+    kept = [volume["volid"] for volume in Storages(a).volumes("zfs")]
+    assert ["-900-lost-" in volume for volume in kept] == [True, True]
+    for volume in kept:
+        Storages(a).free(volume)
     print("replication works")
 
 

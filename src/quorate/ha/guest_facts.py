@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from typing import Final
 
-from quorate.cfs.client import Guest
+from quorate.cfs.client import CfsError, Guest
 from quorate.cfs.state import State, number
 from quorate.config.guest import GuestFile, path_of
 from quorate.config.ha import resource_id
@@ -31,6 +31,7 @@ from quorate.ipc.shared import Changes
 from quorate.node.host import Host
 from quorate.rrd.layout import GUEST, NODE
 from quorate.schema.properties import properties
+from quorate.storage.names import StorageError
 
 STATIC_INFO_KEY: Final = "kv/static-info"
 
@@ -43,7 +44,7 @@ class GuestFacts:
     """Reads configs again only after they changed. All methods raise CfsError."""
 
     def __init__(self, host: Host) -> None:
-        self._node = host.node
+        self._host, self._node = host, host.node
         self._cfs = host.cfs
         self._guests_version: object = None
         self._guests: dict[str, tuple[int, Guest]] = {}
@@ -94,11 +95,30 @@ class GuestFacts:
             replicas[each.node] = None if risk.may_lack_disks else each.volumes
             if risk.hold is not None and each.node != guest.node:
                 holds[each.node] = risk.hold
+            elif risk.is_idle and each.node != guest.node and self.lacks_snapshots(sid, each.node):
+                holds[each.node] = "its replica lacks its snapshots, so it stays until it is started"
         cached = self._blockers.get((sid, recovery))
         if cached is None or cached[0] != (guest, replicas):
             blockers = self._read_blockers(vmid, guest, recovery, replicas)
             cached = self._blockers[sid, recovery] = ((guest, replicas), blockers)
         return {**holds, **cached[1]} if holds else cached[1]
+
+    def lacks_snapshots(self, sid: str, node: str) -> bool:
+        """Return whether a recovery from the replica on ``node`` would lose snapshots of the guest."""
+        from quorate.guests.replication.failover import lacks_snapshots
+
+        if sid not in self._guests:
+            return False
+        vmid, guest = self._guests[sid]
+        file = GuestFile(decode(self._cfs.read_fresh(path_of(guest.node, guest.kind, vmid)) or b""), vmid)
+        try:
+            return any(
+                lacks_snapshots(self._host, file, each)
+                for each in replicas_of(self._cfs, vmid)
+                if each.node == node
+            )
+        except StorageError as err:
+            raise CfsError(str(err)) from err
 
     def startup_order(self) -> dict[str, StartupOrder]:
         """Return the ``startup`` option of this node's guests that have a valid one."""

@@ -69,6 +69,14 @@ def describe_impact(preview: Preview, nodes: Collection[str]) -> Iterator[str]:
             yield from (f"{when}{line}" for line in preview.warnings(forecast))
         if policy != "migrate":
             yield from _last_runs(preview.load.replica_ages, sids)
+        if policy in {"conditional", "failover"}:
+            moves = [
+                each for each in forecast.guests if each.target and each.sid in preview.load.replica_ages
+            ]
+            if losing := [
+                each.sid for each in moves if preview.guests.lacks_snapshots(each.sid, str(each.target))
+            ]:
+                yield f"{when}{list_names(losing)} will LOSE snapshots that are not replicated"
 
 
 def _last_runs(ages: Mapping[str, Mapping[str, int]], sids: Collection[str]) -> Iterator[str]:

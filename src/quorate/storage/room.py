@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from quorate.storage.driver import Driver
-from quorate.storage.names import StorageError, VolumeName, parse_volume_id
+from quorate.storage.driver import Driver, Feature
+from quorate.storage.names import LOST_COPY, StorageError, VolumeName, parse_volume_id
 
 MIB: Final = 1 << 20
 COPY_RESERVE: Final = 1 << 30
@@ -34,8 +34,12 @@ def require_room_for_writes(driver_of: Callable[[str], Driver], writes: Mapping[
 
 
 def _growth(driver: Driver, volume: VolumeName, size: int) -> int:
-    """A raw file grows at most by its holes. Other volumes may share their blocks with snapshots."""
-    if (driver.storage.kind, volume.format) != ("dir", "raw"):
+    """A volume grows at most by its holes, unless it may share blocks with a snapshot or a copy."""
+    if (
+        driver.storage.kind not in ("dir", "lvmthin")
+        or (Feature.SNAPSHOT in driver.features(volume) and driver.list_snapshots(volume))
+        or any(LOST_COPY.search(str(each["volid"])) for each in driver.list_volumes(volume.owner))
+    ):
         return size
     info = driver.info(volume)
     return min(size, max(0, info.size - info.used))

@@ -12,7 +12,7 @@ from tests.lab.support_replication import sh, wait_for_replica
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 PROVOKED = (
     "space of storage|got unexpected replication job error|no recovery node found|will not be recovered on"
-    "|is not replicated|qmrollback|qmshutdown"
+    "|is not replicated|qmigrate|qmstart|qmrollback|qmshutdown"
 )
 
 
@@ -78,21 +78,30 @@ def wait_held(cluster, vmid, reason):
 
 def test_clean_power_off_loses_no_write(cluster):
     n1, n2, _ = cluster.nodes
-    for vmid in (100, 101):
+    for vmid in (100, 101, 102):
         add_vm(cluster, vmid)
         write(n1, vmid, 2)
+    add_vm(cluster, 103, "local:0.0078125,format=qcow2")
+    sh(n1, "qm snapshot 103 s1")
     sh(n1, "pvesr disable 101-0")
-    assert "will be replicated once stopped" in sh(n1, "pvecm ok-to-stop || true")
+    impact = sh(n1, "pvecm ok-to-stop || true")
+    assert "will be replicated once stopped" in impact
+    assert "vm:103 will LOSE snapshots" in impact
+    sh(n1, "systemctl stop pvescheduler; qm stop 102; qm stop 103")
+    for vmid in (102, 103):
+        cluster.wait_service(f"vm:{vmid}", n1, state="stopped")
     n1.power_off()
     wait_started(cluster, 100, n2)
     assert first_byte(n2, disk(100)) == 2
+    assert first_byte(n2, disk(102)) == 2
+    wait_held(cluster, 103, "lacks its snapshots")
     wait_held(cluster, 101, "older than its node's shutdown")
     n1.power_on()
     wait_started(cluster, 101, n1)
     assert first_byte(n1, disk(101)) == 2
     wait_for_replica(n2, 100, n1)  # without schedule-now
     assert "vm-100" not in sh(n1, "pvesr lost")
-    sh(n1, "ha-manager remove vm:101")
+    sh(n1, "ha-manager remove vm:101; ha-manager remove vm:103")
 
 
 def test_loss_by_a_power_cut_is_bounded_reported_and_recoverable(cluster):
@@ -140,6 +149,7 @@ def test_loss_by_a_power_cut_is_bounded_reported_and_recoverable(cluster):
     (lost,) = re.findall(rf"local:{running}/\S+", sh(n1, "pvesr lost"))
     assert (first_byte(n1, disk(running)), first_byte(n1, lost)) == (1, 2)
     assert lost in sh(n1, "pvecm doctor || true")
+    assert lost not in sh(n1, f"qm rescan --vmid {running}")
     assert sh(n1, f"pvesr rescue {lost}").strip() == "unused0"
     assert first_byte(n1, re.search(r"unused0: (\S+)", sh(n1, f"qm config {running}"))[1]) == 2
 
@@ -162,6 +172,9 @@ def test_full_storage_keeps_the_replica_and_the_lost_writes(cluster):
     assert "they cannot be kept: not enough space" in sh(n2, "pvesr run --id 120-0", fails=True)
     assert first_byte(n1, volume) == 2
     sh(n1, "mount -o remount,size=100M /mnt/small")
-    sh(n2, "pvesr run --id 120-0")
+    # The migration fails after its run has overwritten the disk: the VM cannot start on n1
+    n2.write_file("/root/only-here", "1")
+    sh(n2, "pvesr disable 120-0; qm set 120 --kvm 0 --memory 32 --args '-fw_cfg opt/a,file=/root/only-here'")
+    assert "keeping them in" in sh(n2, "qm start 120; qm migrate 120 n1 --online", fails=True)
     (lost,) = re.findall(r"small:\S+", sh(n1, "pvesr lost"))
     assert (first_byte(n1, volume), first_byte(n1, lost)) == (1, 2)

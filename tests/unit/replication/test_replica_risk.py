@@ -62,6 +62,13 @@ def test_change_holds_the_replica_until_the_run_that_it_causes(replicated, mark)
     assert (len(replicated.round()), hold(replicated), replicated.round(60)) == (1, "", [])
 
 
+def test_change_causes_one_attempt_of_a_failing_job(replicated):
+    replicated.error = "no space"
+    for _ in range(2):
+        mark_change(replicated.host, 100, Mark.ROLLBACK)
+        assert (len(replicated.round()), replicated.round(5)) == (1, [])
+
+
 def test_run_that_began_before_a_stop_does_not_cover_it(cluster, monkeypatch):
     monkeypatch.setattr(cluster, "replicate", lambda _: mark_change(cluster.host, 100, Mark.STOP))
     cluster.create()

@@ -180,6 +180,18 @@ def test_writes_that_a_failover_lost_are_kept_after_a_fault_at_any_step(linear):
 
 
 @both_storages
+def test_writes_that_only_another_job_has_sent_are_kept(linear):
+    world = World(linear=linear, nodes="abc")
+    world.run("100-0")
+    world.write()
+    world.run("100-1")
+    (lost,) = world.moments("a")
+    world.fail_over("100-0")
+    world.run("100-0")
+    assert world.nodes["a"].kept == [lost, lost]
+
+
+@both_storages
 def test_volume_that_is_not_the_jobs_replica_is_never_changed(linear):
     world = World(linear=linear)
     world.nodes["b"].volumes = {"v2": Volume(7), "other": Volume(8)}

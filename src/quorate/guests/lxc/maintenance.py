@@ -27,9 +27,10 @@ from quorate.guests.lxc.volumes import (
     with_real_size,
 )
 from quorate.guests.power import GuestError
+from quorate.guests.replication.starting import before_offline_writes
 from quorate.guests.sizes import render_bytes
 from quorate.node.host import Host
-from quorate.storage.names import StorageError, parse_volume_id
+from quorate.storage.names import LOST_COPY, StorageError, parse_volume_id
 from quorate.storage.storages import Storages
 
 MOUNTED: Final = "mounted"
@@ -59,6 +60,7 @@ def mount(host: Host, vmid: int) -> Path:
         file.current.values["lock"] = MOUNTED
         config.write(file)
         try:
+            before_offline_writes(host, vmid)
             mounts.mount_all(host, vmid, file.current)
         except BaseException:
             del file.current.values["lock"]
@@ -169,7 +171,7 @@ def _add_volumes(host: Host, vmid: int, file: GuestFile) -> Iterator[str]:
             host.out.warning(str(err))
             continue
         for volid in sorted(str(entry["volid"]) for entry in entries if entry["format"] in ("raw", "subvol")):
-            if _image(volid) not in named:
+            if _image(volid) not in named and not LOST_COPY.search(volid):
                 key = free_unused(file.current.values)
                 file.current.values[key] = volid
                 yield f"add unreferenced volume '{volid}' as '{key}' to config"

@@ -16,7 +16,7 @@ from quorate.guests.migration.protocol import MigrationError, Place
 from quorate.guests.migration.records import Arriving
 from quorate.guests.power import GuestError
 from quorate.node.host import Host
-from quorate.storage.names import StorageError
+from quorate.storage.names import LOST_COPY, StorageError
 from quorate.storage.storages import Storages
 
 
@@ -110,6 +110,8 @@ class TargetNode(Node, ABC):
                 storage, _, name = volume.partition(":")
                 if volume in before or f"{storage}:" in before:
                     continue  # of a storage that was not there, nobody knows what it had
+                if LOST_COPY.search(volume):
+                    continue  # the migration's replication run has overwritten the original
                 if name:
                     self._free(volume)
                 else:

@@ -39,6 +39,7 @@ from quorate.guests.qemu.monitor import Monitor
 from quorate.guests.qemu.run_state import require_sendable
 from quorate.guests.qemu.running import running_machine, running_mtus
 from quorate.guests.qemu.tpm_export import allocate_clusters
+from quorate.guests.replication.state import await_runs
 from quorate.guests.watcher import watched
 from quorate.node.host import Host
 
@@ -103,6 +104,7 @@ def supervised(host: Host, vmid: int, say: Say) -> Iterator[tuple[Host, Supervis
         interrupts.journey = journey
         return _watched(host, vmid, say)
 
+    await_runs(host, vmid)
     with migration_lock(host, vmid), interrupts.heard():
         settle_record(host, vmid, say)
         yield host, supervise

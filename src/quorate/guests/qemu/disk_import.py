@@ -21,7 +21,7 @@ from quorate.guests.qemu.reconfigure import Change, change, opened
 from quorate.guests.qemu.snapshots import failing
 from quorate.guests.sizes import size_text
 from quorate.node.host import Host
-from quorate.storage.names import StorageError
+from quorate.storage.names import LOST_COPY, StorageError
 from quorate.storage.storages import Storages
 
 
@@ -109,7 +109,7 @@ def _add_volumes(host: Host, vmid: int, file: GuestFile) -> Iterator[str]:
             host.out.warning(str(err))
             continue
         for volume in sorted(str(entry["volid"]) for entry in entries):
-            if image_id(volume) not in named:
+            if image_id(volume) not in named and not LOST_COPY.search(volume):
                 key = free_unused(file.current.values)
                 file.current.values[key] = volume
                 yield f"add unreferenced volume '{volume}' as '{key}' to config"

@@ -64,6 +64,13 @@ def fit_to_replica(host: Host, file: GuestFile, source: str, target: str) -> lis
     return notes
 
 
+def lacks_snapshots(host: Host, file: GuestFile, replica: Replica) -> bool:
+    """Return whether a recovery would make a snapshot unusable. Raises CfsError, StorageError."""
+    fitted = GuestFile(file.to_text(), file.vmid)
+    list(_fit_sections(host, fitted, replica, ""))
+    return any(fitted[name].values.get("snapstate") != file[name].values.get("snapstate") for name in file)
+
+
 def finish_recovery(host: Host, kind: str, file: GuestFile, replica_time: int) -> None:
     """At the first start, repeat a resize that came after the last run. A guest is not kept down for it."""
     host.out.line(f"starting from the replica of {_moment(replica_time)}")
@@ -118,7 +125,9 @@ def _has_snapshots(host: Host, replica: Replica) -> bool:
 
 def _describe(host: Host, vmid: int, replica: Replica) -> str:
     risk = read_risk(host.cfs, vmid, replica, host.clock.now())
-    return f"the replica on node '{replica.node}' is of {_moment(replica.time)}: {risk.loss_text}"
+    is_undone = read_marks(host.cfs, vmid).get(Mark.ROLLBACK, -1) >= replica.time
+    loss = "it precedes the last rollback" if is_undone else risk.loss_text
+    return f"the replica on node '{replica.node}' is of {_moment(replica.time)}: {loss}"
 
 
 def _moment(seconds: int) -> str:

@@ -11,11 +11,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from quorate.node.host import Host
-from quorate.storage.names import StorageError, parse_any_name, parse_volume_id, stem_of
+from quorate.storage.names import LOST_COPY, StorageError, parse_any_name, parse_volume_id, stem_of
 from quorate.storage.storages import Storages
 
 _DISK: Final = re.compile(r"(?:vm|base|subvol|basevol)-\d+-")
-_KEPT: Final = re.compile(r"[:/](?:vm|subvol)-(\d+)-lost-(\d{1,11})-[^/]+$")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -59,7 +58,7 @@ def list_lost(host: Host) -> tuple[list[LostDisk], list[str]]:
             continue
         try:
             for entry in storages.volumes(name):
-                if match := _KEPT.search(volid := str(entry["volid"])):
+                if match := LOST_COPY.search(volid := str(entry["volid"])):
                     size = int(str(entry.get("size", 0)))
                     found.append(LostDisk(volid=volid, guest=int(match[1]), time=int(match[2]), size=size))
         except StorageError as err:
@@ -70,6 +69,6 @@ def list_lost(host: Host) -> tuple[list[LostDisk], list[str]]:
 def owner_of_lost(volid: str) -> int:
     """Return the guest whose writes a kept volume holds."""
     owner = parse_any_name(parse_volume_id(volid).name).owner
-    if owner is None or _KEPT.search(volid) is None:
+    if owner is None or LOST_COPY.search(volid) is None:
         raise StorageError(f"'{volid}' was not kept after a failover: 'pvesr lost' lists those volumes")
     return owner

@@ -32,6 +32,7 @@ class Mark(StrEnum):
     """The time of the replica to which HA has moved the guest."""
 
 
+STOPS: Final = (Mark.SHUTDOWN, Mark.STOP)
 CHANGES: Final = (Mark.SHUTDOWN, Mark.ROLLBACK, Mark.STOP)
 """The marks that make a job due."""
 
@@ -49,6 +50,14 @@ def read_marks(cfs: Cfs, vmid: int, wanted: Iterable[Mark] = Mark) -> dict[Mark,
 def last_change(cfs: Cfs, vmid: int) -> int:
     """Return the newest of the `CHANGES`; 0 if there is none."""
     return max(read_marks(cfs, vmid, CHANGES).values(), default=0)
+
+
+def needs_last_run(cfs: Cfs, vmid: int) -> bool:
+    """Return whether a stopped guest has a replica that is not known to be from after its stop."""
+    replicas = replicas_of(cfs, vmid)
+    return bool(replicas) and (
+        not read_marks(cfs, vmid, STOPS) or replicas[-1].time <= last_change(cfs, vmid)
+    )
 
 
 def mark_change(host: Host, vmid: int, mark: Mark) -> None:

@@ -63,8 +63,12 @@ def next_sync(
     """
     if job.remove_job:
         return state.last_try + REMOVAL_RETRY_DELAY if state.fail_count else AT_ONCE
-    if state.blocked_since and target_online:
-        return AT_ONCE
+    is_behind = bool(changed) and changed >= state.last_try
+    if target_online or not state.fail_count:
+        if state.blocked_since or (layout and state.layout and layout != state.layout):
+            return AT_ONCE
+        if is_behind and state.fail_count and state.last_try:
+            return changed + 1
     if state.fail_count:
         if not target_online:
             return NEVER
@@ -76,13 +80,11 @@ def next_sync(
                 return state.last_try + FAST_RETRY_DELAYS[attempts]
         delays = FAST_RETRY_DELAYS if is_fast(job) else RETRY_DELAYS
         return state.last_try + delays[min(state.fail_count, len(delays)) - 1]
-    if layout and state.layout and layout != state.layout:
-        return AT_ONCE
     try:
         due = parse_schedule(job.schedule).next_after(state.last_try) or NEVER
     except CalendarError:
         return NEVER
-    return min(due or changed + 1, changed + 1) if changed and changed >= state.last_try else due
+    return min(due or changed + 1, changed + 1) if is_behind else due
 
 
 def after_blocked(state: JobState, reason: str, now: int) -> JobState:

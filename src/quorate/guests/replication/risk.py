@@ -30,6 +30,8 @@ class Risk:
     hold: str | None = None
     """Why HA must not use the replica."""
     may_lack_disks: bool = False
+    is_idle: bool = False
+    """The guest is stopped, and nobody has asked for its start or its recovery."""
 
     @property
     def loss_text(self) -> str:
@@ -54,7 +56,7 @@ def assess(
     elif max_loss is not None and loss > max_loss:
         reason = f"its replica is behind by more than the job's limit of {age_text(max_loss)}"
     else:
-        return Risk(loss=loss)
+        return Risk(loss=loss, is_idle=bool(stopped_at) and not is_wanted)
     return Risk(loss=loss, hold=f"{reason}; 'pvesr accept-loss {replica.job}' uses it anyway")
 
 
@@ -62,7 +64,7 @@ def read_risk(cfs: Cfs, vmid: int, replica: Replica, now: float) -> Risk:
     """Raises CfsError."""
     guest, job, marks = cfs.guests().get(vmid), find_job(cfs, replica.job), read_marks(cfs, vmid)
     is_wanted = False
-    if guest is not None and marks.get(Mark.STOP, -1) >= replica.time:
+    if guest is not None and marks:
         resources = ha.parse_resources(decode(_read(cfs, ha.RESOURCES_FILE)))
         is_wanted = resources.get(ha.resource_id(guest.kind, vmid), {}).get("state") == "started"
     alive_at = int(now)

@@ -18,7 +18,7 @@ from quorate.guests.replication import plan
 from quorate.guests.replication.errors import BusyError, ReplicationError
 from quorate.guests.replication.job_log import JobLog, log_path
 from quorate.guests.replication.jobs import editing, find_job, jobs_of
-from quorate.guests.replication.marks import clear_marks, last_change
+from quorate.guests.replication.marks import STOPS, Mark, clear_marks, last_change, read_marks
 from quorate.guests.replication.method import Method, MethodName, Peer, Run
 from quorate.guests.replication.network import find_peer, replication_network
 from quorate.guests.replication.plan import JobState
@@ -170,6 +170,9 @@ class Runner:
             )
         host.cfs.require_quorate()
         settle_replica(host, guest)
+        is_backup = guest.config.read().current.values.get("lock") == "backup"  # runs QEMU for a stopped VM
+        if not is_backup and read_marks(host.cfs, guest.vmid, STOPS) and guest.is_running():
+            clear_marks(host.cfs, guest.vmid, keep=Mark.ROLLBACK)  # it was started by an older version
         selection = self._select(host)
         if not selection.volumes:
             raise ReplicationError("No replicatable volumes found")

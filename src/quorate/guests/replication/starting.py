@@ -1,4 +1,4 @@
-"""What replication does when a guest starts. Cheap to import: every start calls it."""
+"""What replication does before a stopped guest's disks change. Cheap to import: every start calls it."""
 
 from __future__ import annotations
 
@@ -21,5 +21,16 @@ def before_start(host: Host, vmid: int, kind: str, file: GuestFile) -> None:
 
             finish_recovery(host, kind, file, recovered)
         clear_marks(host.cfs, vmid, keep=Mark.ROLLBACK)
+    except CfsError as err:
+        raise GuestError(str(err)) from err
+
+
+def before_offline_writes(host: Host, vmid: int) -> None:
+    """The run after a guest's stop no longer has all its data. Raises GuestError."""
+    from quorate.guests.replication.marks import STOPS, Mark, mark_change, read_marks
+
+    try:
+        if read_marks(host.cfs, vmid, STOPS):
+            mark_change(host, vmid, Mark.STOP)
     except CfsError as err:
         raise GuestError(str(err)) from err

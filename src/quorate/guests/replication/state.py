@@ -15,6 +15,7 @@ from quorate.base.settings import Settings
 from quorate.config.replication import Job
 from quorate.guests.replication.errors import ReplicationError
 from quorate.guests.replication.plan import JobState
+from quorate.node.host import Host
 from quorate.tasks.upid import process_start_time
 
 STATE_FILE: Final = "/var/lib/pve-manager/pve-replication-state.json"
@@ -46,6 +47,23 @@ class States:
         if state.pid is not None and process_start_time(state.pid) != state.ptime:
             return replace(state, pid=None, ptime=None)
         return state
+
+
+def await_runs(host: Host, vmid: int) -> None:
+    """Wait for the end of the guest's present runs, which time out by themselves if they stall."""
+
+    def running() -> set[tuple[str | None, int]]:
+        states = map(_load, States(host.settings).guests.get(str(vmid), {}).values())
+        return {
+            (each.job, each.last_try)
+            for each in states
+            if each.pid and process_start_time(each.pid) == each.ptime
+        }
+
+    for run in running():
+        host.out.line(f"waiting for replication job {run[0]}")
+        while run in running():
+            host.clock.sleep(0.2)
 
 
 def update_state(settings: Settings, job: Job, change: Callable[[JobState], JobState]) -> JobState:

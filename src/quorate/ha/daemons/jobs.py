@@ -14,7 +14,7 @@ from quorate.config.ha_state import ExitCode
 from quorate.guests import actions
 from quorate.guests.power import GuestError
 from quorate.guests.registry import load_guest
-from quorate.guests.replication.marks import Mark, mark_change
+from quorate.guests.replication.marks import Mark, mark_change, needs_last_run
 from quorate.guests.replication.replicas import replicas_of
 from quorate.ha.engine.effects import FinishedJob, Job
 from quorate.node.host import Host
@@ -41,6 +41,7 @@ def immediate_result(host: Host, job: Job) -> FinishedJob | None:
         return None
     try:
         is_done = _is_running(host, job) if job.state == "started" else _is_stopped(host, job)
+        is_done = is_done and not _needs_last_run(host, job)
     except _ERRORS:
         return None  # `run_job` finds and reports the cause
     return FinishedJob(job, ExitCode.SUCCESS) if is_done else None
@@ -82,7 +83,17 @@ def _stop(host: Host, job: Job) -> FinishedJob:
         status = _wait(host, task, timeout + STOP_GRACE_SECONDS)
         if _is_stopped(host, job):
             _replicate_stopped(host, job)
+    elif _needs_last_run(host, job):
+        _replicate_stopped(host, job)
     return _verdict(job, _is_stopped(host, job), status, "the guest is still running")
+
+
+def _needs_last_run(host: Host, job: Job) -> bool:
+    """A guest may have stopped just before its node's shutdown."""
+    try:
+        return job.uid is None and job.state in _STOPS and needs_last_run(host.cfs, _vmid(job))
+    except CfsError:
+        return False  # nothing could be replicated either
 
 
 def _replicate_stopped(host: Host, job: Job) -> None:

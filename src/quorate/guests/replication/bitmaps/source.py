@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
+from quorate.guests.power import GuestError
 from quorate.guests.qemu import tpm
 from quorate.guests.qemu.configuration import config_lock, read_config
 from quorate.guests.qemu.disk_view.disk import Disk
@@ -28,8 +29,8 @@ from quorate.storage.replicas.clusters import CLUSTER, ZEROS, Ranges
 from quorate.storage.replicas.record import Entry, States
 from quorate.storage.replicas.store import Image
 
-CONFIG_LOCK_TIMEOUT: Final = 200.0
-"""Seconds to wait for a start or a shutdown of the VM."""
+CONFIG_LOCK_TIMEOUT: Final = 30.0
+"""Seconds to wait for another task of the VM; less than a rollback waits for the run."""
 REWRITING_LOCKS: Final = ("create", "rollback")
 """While a config has one of these, its disks are no state of the guest."""
 
@@ -74,7 +75,12 @@ class VmSource:
     def begin(self, state: str) -> tuple[Mapping[str, str], dict[str, str]]:
         """Start to track a state; return the config, and the key of each volume that the VM writes now."""
         # Under the config lock, no start or hotplug is between activating a volume and opening it.
-        with config_lock(self._host, self._vmid, CONFIG_LOCK_TIMEOUT), self._tracking() as (tracker, bitmaps):
+        with ExitStack() as stack:
+            try:
+                stack.enter_context(config_lock(self._host, self._vmid, CONFIG_LOCK_TIMEOUT))
+            except GuestError as err:
+                raise BusyError(f"another task of VM {self._vmid} is running: try again afterwards") from err
+            tracker, bitmaps = stack.enter_context(self._tracking())
             conf = read_config(self._host, self._vmid).current.values
             if conf.get("lock") in REWRITING_LOCKS:
                 raise BusyError(f"VM {self._vmid} is locked ({conf['lock']})")

@@ -15,7 +15,6 @@ from quorate.guests.replication.snapshots.model import (
     KEEP_ALL,
     KEPT_PREFIX,
     LOST_PREFIX,
-    REPLICATION_PREFIX,
     Snapshots,
     Volumes,
     of_job,
@@ -222,10 +221,10 @@ class Receiver:
     def _keep_unreplicated(self, job: str, volume: str, names: Snapshots, now: int) -> None:
         """This node may be the former source, with writes that the failover lost.
 
-        They may also be in a guest snapshot, or in that of a run that did not finish.
+        They may also be in a guest snapshot, or in that of another job or of a run that did not finish.
         """
         *_, last = names
-        is_sent = last.startswith(REPLICATION_PREFIX) and len(of_job(job, names)) <= 1
+        is_sent = of_job(job, names) == [last]
         if (is_sent or last.startswith((KEPT_PREFIX, LOST_PREFIX))) and not self._volumes.is_modified(volume):
             return
         snapshot = f"{KEPT_PREFIX if self._keep else LOST_PREFIX}{job}_{now}__"
