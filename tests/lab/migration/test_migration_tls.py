@@ -50,7 +50,7 @@ def test_one_stream_of_40_gb(laboratories: Laboratories) -> None:
             )
             here.ask("migrate", uri="tcp:127.0.0.1:60049")
             began = time.monotonic()
-            while (answer := here.ask("query-migrate"))["status"] in ("setup", "active"):
+            while (answer := here.ask("query-migrate"))["status"] in ("setup", "active", "device"):
                 sent = answer.get("ram", {}).get("transferred", 0)
                 if sent >= STREAM:
                     here.ask("migrate-set-parameters", **{"downtime-limit": 2_000_000})
