@@ -244,6 +244,7 @@ _NETWORK: Final = "would change this machine; test_api_node_changes.py does it w
 _CONSOLE: Final = "starts a shell on this machine; the tests of consoles do it"
 _NO_ENTRY: Final = "needs an entry in the cluster's files; test_what_clients_read.py does it"
 _REPLICATION: Final = "needs a second node and a guest; test_replication_api.py does it"
+_FAILOVER: Final = "needs a failed node; test_replica_failover.py does it"
 _FENCING: Final = "needs a fence agent; test_ha_fencing.py has one, and test_ha_power_fencing.py a BMC"
 _REFUSED: Final = "always refused: not supported"
 _MEMBERS: Final = "needs several members; tests with a stand-in for Corosync do it"
@@ -402,6 +403,8 @@ WITHOUT_SUCCESS: Final = {
     "GET /nodes/{node}/replication/{id}/status": _NO_ENTRY,
     "GET /nodes/{node}/replication/{id}/log": _REPLICATION,
     "POST /nodes/{node}/replication/{id}/schedule_now": _REPLICATION,
+    "POST /cluster/replication/{id}/accept-loss": _FAILOVER,
+    "POST /nodes/{node}/lost-writes": _FAILOVER,
     "POST /cluster/replication": _REPLICATION,
     **{f"{method} /cluster/replication/{{id}}": _REPLICATION for method in ("GET", "PUT", "DELETE")},
     "GET /nodes/{node}/services": _SYSTEMD,

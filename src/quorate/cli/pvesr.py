@@ -43,6 +43,8 @@ _PLAIN: Final[Mapping[str, Entry]] = {
     "accept-loss": Entry(f"POST {_JOBS}/{{id}}/accept-loss", ("id",)),
     "rescue": Entry(f"POST {_LOST}", ("volume",)),
 }
+_NEWER: Final = ("accept-loss", "lost", "rescue")
+"""Commands that must not make the abbreviations of released ones ambiguous."""
 _FORMAT: Final[Parameters] = {"output-format": OUTPUT["output-format"]}
 
 Params = dict[str, Any]
@@ -71,7 +73,10 @@ def build_tree(settings: Settings) -> CommandTree:
     }
     create = plain["create-local-job"]
     plain[create.name] = replace(create, run=partial(_create, settings, create.run))
-    return tree_with_help(PROGRAM, [*_commands(settings), *plain.values(), *target_commands(settings)])
+    commands = [*_commands(settings), *plain.values(), *target_commands(settings)]
+    return tree_with_help(
+        PROGRAM, commands, older=[each.name for each in commands if each.name not in _NEWER]
+    )
 
 
 def _commands(settings: Settings) -> Iterator[Command]:

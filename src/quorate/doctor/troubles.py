@@ -493,7 +493,7 @@ class Kind(Enum):
         "HA would not use a replica",
         "If the guest's node fails before the next run, the guest stays down until you accept the loss.",
     )
-    LOST_WRITES = (
+    REPLICA_LOST_WRITES = (
         _WARNING,
         "a failover has left writes behind",
         "The guest continued from an older replica. Its former disk takes space until you delete it.",

@@ -184,6 +184,8 @@ SAMPLES_OF: Final[dict[str, dict[str, str]]] = {
     "GET /nodes/{node}/replication/{id}/status": {"id": "100-0"},
     "GET /nodes/{node}/replication/{id}/log": {"id": "100-0"},
     "POST /nodes/{node}/replication/{id}/schedule_now": {"id": "100-0"},
+    "POST /cluster/replication/{id}/accept-loss": {"id": "100-0"},
+    "POST /nodes/{node}/lost-writes": {"volume": "local:100/vm-100-lost-7-disk-0.raw"},
     "POST /cluster/replication": {"id": "100-0", "target": "n2", "type": "local"},
     **{f"{method} /cluster/replication/{{id}}": {"id": "100-0"} for method in ("GET", "PUT", "DELETE")},
     "POST /nodes/{node}/qemu/{vmid}/monitor": {"command": "info status"},
@@ -354,6 +356,9 @@ EXPECTED: Final[dict[str, Expected]] = {
     "GET /nodes/{node}/replication/{id}": LOGGED_IN,
     "GET /nodes/{node}/replication/{id}/log": LOGGED_IN,  # the handler: the job's guest, or the node
     "POST /nodes/{node}/replication/{id}/schedule_now": LOGGED_IN,  # the handler: the job's guest
+    "GET /nodes/{node}/lost-writes": LOGGED_IN,  # the handler: guests
+    "POST /nodes/{node}/lost-writes": LOGGED_IN,  # the handler: both guests and the storage
+    "POST /cluster/replication/{id}/accept-loss": LOGGED_IN,  # the handler: the job's guest
     "GET /cluster/replication": LOGGED_IN,  # the handler: guests
     "POST /cluster/replication": LOGGED_IN,  # the handler: the job's guest
     "GET /cluster/replication/{id}": LOGGED_IN,  # the handler: the job's guest

@@ -19,6 +19,9 @@ STORAGES = b"nfs: nas\n\tserver nas\n\texport /x\n\tcontent images,rootdir,iso\n
 class Cluster(World):
     guests_fresh = World.guests
 
+    def exists(self, path):
+        return any(name.startswith(path) for name in self.files)
+
     def read_fresh(self, path):
         self._ask(path)
         return self.files.get(path)

@@ -13,10 +13,10 @@ from quorate.guests.replication.replicas import Replica
 from quorate.guests.replication.risk import assess
 from quorate.guests.replication.starting import before_start
 from quorate.schema import ApiError
-from tests.unit.replication.test_replication_api import JOBS, STATUS, cluster as cluster
+from tests.unit.replication.job_world import JOBS, STATUS, cluster as cluster
 
 DISK = "scsi0: thin:vm-100-disk-0"
-ACCEPT = f"{JOBS}/100-0/accept-loss"
+ACCEPT = "/cluster/replication/100-0/accept-loss"
 
 
 @pytest.fixture
@@ -171,3 +171,13 @@ def test_auditor_can_neither_accept_a_loss_nor_take_a_lost_disk(replicated):
             replicated.api("POST", path, "eve@pve", **options)
     with pytest.raises(ApiError, match="was not kept after a failover"):
         replicated.api("POST", "/nodes/n1/lost-writes", volume="thin:vm-100-disk-0")
+
+
+def test_lost_writes_are_listed_for_those_who_may_see_their_guest(cluster):
+    cluster.put("storage.cfg", "dir: local\n\tpath /var/lib/vz\n\tcontent images\n")
+    for name in ("100/vm-100-disk-0.raw", "100/vm-100-lost-7-disk-0.raw", "101/vm-101-lost-8-disk-0.raw"):
+        path = cluster.settings.at(f"/var/lib/vz/images/{name}")
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(bytes(4096))
+    volume = {"volid": "local:100/vm-100-lost-7-disk-0.raw", "guest": 100, "time": 7, "size": 4096}
+    assert cluster.api("GET", "/nodes/n1/lost-writes", "eve@pve") == {"volumes": [volume], "unchecked": []}

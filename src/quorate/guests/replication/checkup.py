@@ -48,7 +48,7 @@ def check_lost_writes(host: Host) -> list[Trouble]:
     """Storages that do not answer have a finding of their own. Raises CfsError."""
     return [
         Trouble(
-            Kind.LOST_WRITES,
+            Kind.REPLICA_LOST_WRITES,
             f"'{disk.volid}' has writes of guest {disk.guest} that were never replicated",
             (f"pvesr rescue {disk.volid}", f"pvesm free {disk.volid}  # if they are not needed"),
         )

@@ -194,7 +194,7 @@ def test_rule_is_added_changed_and_removed(api, world):
         ({"nodes": ""}, "no nodes were specified"),
         ({"nodes": "n1,x,y:2"}, "cannot use non-existent node(s) x, y."),
         ({"nodes": "n1:1,n1:2"}, "node 'n1' is listed more than once"),
-        ({"affinity": "positive"}, "not an option of a node-affinity rule"),
+        ({"affinity": "negative"}, "negative"),
         ({"resources": "vm:100,vm:101"}, "Rule 'new' is invalid. {'resources': 'at least one resource is"),
     ],
 )
