@@ -63,7 +63,7 @@ def test_replication_guide(laboratories, kernel, tmp_path, allow_warnings, recor
         n1, n2, server = lab.nodes
         server.systemctl("stop", "pvescheduler", *HA_DAEMONS)
         for node in lab.nodes:  # they only cost time here
-            node.systemctl("disable", "--now", "pvestatd", "pveproxy", "pvedaemon", "pve-firewall")
+            node.systemctl("mask", "--now", "pvestatd", "pveproxy", "pvedaemon", "pve-firewall")
         cluster = HaCluster(lab, tmp_path, nodes=[n1, n2], storage=False)
         cluster.kvm = False  # as the page creates the VM
         vm = HaVM(cluster, 100)

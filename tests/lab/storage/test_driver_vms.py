@@ -72,6 +72,7 @@ SLOW = ("backups_", "clones_", "efi_", "hot_plugged_", "snapshot_of_a_writing_")
 @pytest.mark.parametrize(
     "case", [pytest.param(case, marks=pytest.mark.long if case.startswith(SLOW) else ()) for case in CASES]
 )
+@pytest.mark.timeout(1800)  # the first case also boots its node
 def test_vm(life, case, allow_warnings):
     allow_warnings("is not cleaned up yet: trying again")  # it was restarted during its cleanup
     life.run(case)

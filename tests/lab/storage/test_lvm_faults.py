@@ -441,3 +441,21 @@ def test_host_ignores_the_volume_group_in_a_guests_disk(run):
         sh("vgchange -an in-lv in-nbd; qemu-nbd -d /dev/nbd0")
         local.write_text(before)
     """)
+
+
+def test_duplicate_outlives_its_source_and_writes_need_room_only_in_a_pool(run):
+    run("""
+        from quorate.storage.room import require_room_for_writes
+        for name in ("thin", "thick"):
+            volid, driver = storages.allocate(name, 100, 4 * MIB), storages.driver(name)
+            write(volid, b"lost")
+            driver.duplicate(*map(driver.parse_name, ("vm-100-disk-0", "vm-100-lost-7-disk-0")))
+            write(volid, b"next")
+            require_room_for_writes(storages.driver, {volid: (100 if name == "thin" else 900) * MIB})
+            if name == "thin":
+                with refused("127 MiB are free"):
+                    require_room_for_writes(storages.driver, {volid: 128 * MIB})
+            storages.free(volid)
+            (kept,) = storages.volumes(name)
+            assert read(kept["volid"])[:4] == b"lost"
+    """)
