@@ -135,7 +135,8 @@ def test_lost_writes_are_listed_and_added_to_a_guest(host, visitor):
     visitor.open("datacenter/replication")
     expect(table_row(visitor.page, f"Lost writes on {host.node}", "vm-101-lost")).to_be_visible()
     check_layout(visitor, "50-replication-lost")
-    submit(row_action(visitor.page, "local:101/vm-101-lost-1800000000-disk-0.raw", "Add to a guest"), "Add")
+    visitor.page.get_by_role("button", name="Add to a guest").click()
+    submit(visitor.page.get_by_role("dialog"), "Add")
     assert "unused0: local:101/vm-101-disk-0.raw" in read(host, f"nodes/{host.node}/qemu-server/101.conf")
 
 
