@@ -129,7 +129,10 @@ class Bmc:
 
 
 def enable_power_fencing(record: Record, node: Node) -> dict[str, Bmc]:
-    """Start a BMC for every node of the lab, and configure the cluster of ``node`` to fence with them."""
+    """Start a BMC for every node of the lab, and configure the cluster of ``node`` to fence with them.
+
+    HA must have a resource: dormant CRMs do not query the devices.
+    """
     bmcs = {name: Bmc(record, name) for name in record.node_names()}
     for name, bmc in bmcs.items():
         bmc.start()

@@ -15,13 +15,14 @@ VMID = 102
 
 def protect_a_vm(lab: Lab, node: Node) -> HaVM:
     """Give the cluster shared storage and simulated BMCs, and run a managed VM on ``node``."""
-    with Step("Adding shared storage, and a BMC for each node"):
+    with Step("Adding shared storage"):
         cluster = HaCluster(lab, lab.record.dir / "ha")
-        enable_power_fencing(lab.record, node)
         vm = cluster.add_vm(VMID, node, managed=False, name="protected")
     _show(node, "ha-manager", "add", vm.sid)
     with Step("Waiting until HA has started it"):
         cluster.wait_started(vm, node)
+    with Step("Adding a BMC for each node"):
+        enable_power_fencing(lab.record, node)
     return vm
 
 
