@@ -14,6 +14,7 @@ from lab import wait_for
 from lab.cluster import wait_api
 from lab.package import ensure_package
 from lab.plain import ensure_plain_root
+from lab.releases import RELEASES, node_suite, own_suite
 from lab.setup import ROOT, VENV
 from tests.lab.guide import PAGES, Action, perform, perform_and_count, read_guide
 from tests.lab.support_package import APT_SECONDS, SEEN, UNATTENDED, page
@@ -68,6 +69,11 @@ def mirror(tmp_path_factory):
 def wheels(mirror):
     argv = [VENV / "bin/pip", "wheel", "--wheel-dir", mirror / "wheels", ROOT, "setuptools"]
     subprocess.run(argv, check=True)
+    if node_suite() != own_suite():
+        directory, python = mirror / "wheels", RELEASES[node_suite()].python
+        options = ["--dest", directory, "--find-links", directory, "--python-version", python]
+        argv = [VENV / "bin/pip", "download", "--only-binary=:all:", *options, *directory.glob("quorate-*")]
+        subprocess.run(argv, check=True)
 
 
 @pytest.fixture(scope="module")
