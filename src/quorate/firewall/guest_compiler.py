@@ -42,6 +42,13 @@ MAX_RULES: Final = 10_000
 MAX_SETS: Final = 200
 """Named sets of one guest, for the same reason."""
 
+_REFUSED: Final = 1 << 30
+"""In a connection's mark, above all VMIDs: its first packets did not reach the guest.
+
+The kernel confirms a routed connection before the bridge drops its packet, and would then count the guest's
+own packets as replies. The bit is set before the guest's rules, and cleared for a packet that survives them.
+"""
+_IS_REFUSED: Final = equals(f"ct mark & {_REFUSED}", 0, negated=True)
 _VLAN_TAGS: Final = (0x8100, 0x88A8)
 _RARP: Final = 0x8035
 """Always allowed: QEMU announces a migrated VM with it."""
@@ -69,6 +76,10 @@ def compile_guests(
         table.frame.append(f"map ports-{direction} {{ type ifname : verdict; }}")
         table.hooks[hook] = f"hook {hook} priority 0"
         table.chains[hook] = [NftRule((), Verdict.CONTINUE, statement=f"{key} vmap @ports-{direction}")]
+        way = Match("ct direction", "original" if direction == "in" else "reply")
+        clear = f"ct mark set ct mark & {0xFFFFFFFF ^ _REFUSED}"
+        table.hooks[f"passed-{direction}"] = f"hook {hook} priority 1"
+        table.chains[f"passed-{direction}"] = [NftRule((_IS_REFUSED, way), Verdict.CONTINUE, statement=clear)]
     by_guest: dict[int, list[GuestPort]] = {}
     for port in ports:
         by_guest.setdefault(port.vmid, []).append(port)
@@ -126,7 +137,8 @@ def _guest_chains(
     vmid, rules = ports[0].vmid, list(counter_keys(lines))
     path, sets_before = guest_file(vmid), len(builder.table.sets)
     # For migrations. Between two local guests the opener's mark stays: no rule would readmit its replies.
-    mark = NftRule((equals("ct mark", 0),), Verdict.CONTINUE, statement=f"ct mark set {vmid}")
+    is_unmarked = equals(f"ct mark & {0xFFFFFFFF ^ _REFUSED}", 0)
+    mark = NftRule((is_unmarked,), Verdict.CONTINUE, statement=f"ct mark set ct mark | {vmid}")
     chains: dict[str, list[NftRule]] = {}
     for port in ports:
         for direction in ("out", "in"):
@@ -200,7 +212,11 @@ def _common_chain(builder: Builder, file: FirewallFile, direction: str, allow_in
             "option 'radv'", Verdict.ACCEPT if "radv" in enabled else Verdict.DROP, 134, 137
         )
     known, *invalid = builder.connection_state(allow_invalid=allow_invalid)
-    rules.append(known)  # as early as possible: nearly all packets end here
+    # As early as possible: nearly all packets end here
+    rules.append(known._replace(matches=(*known.matches, _IS_REFUSED._replace(negated=False))))
+    if direction == "in":
+        is_early = (Match("ct direction", "original"), Match("ct status", "confirmed"))
+        rules.append(NftRule(is_early, Verdict.CONTINUE, statement=f"ct mark set ct mark | {_REFUSED}"))
     if "dhcp" in enabled:
         rules += builder.builtin("option 'dhcp'", Verdict.ACCEPT, _dhcp(builder, direction))
     if "ndp" in enabled:

@@ -50,6 +50,19 @@ while True:
         sender.sendto(b"", ("10.99.0.255", port))
     time.sleep(0.05)
 """
+UDP_PEERS = """
+import ctypes, os, select, socket, sys, time
+node = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+assert ctypes.CDLL(None).setns(os.open(f"/proc/{sys.argv[1]}/ns/net", os.O_RDONLY), 0) == 0
+guest = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+for each in (node, guest):
+    each.bind(("", 51821))
+for each, address in [(node, "10.99.0.201"), (guest, "10.99.0.1")] * 4:
+    each.sendto(b"x", (address, 51821))
+    time.sleep(0.3)
+print(*(bool(select.select([each], [], [], 1)[0]) for each in (node, guest)))
+"""
+"""The node and a guest send to each other from the same port, as WireGuard peers do."""
 CONNECT = "import socket, sys; socket.create_connection((sys.argv[1], int(sys.argv[2])), timeout=10)"
 RULES = f"""[OPTIONS]
 enable: 1
@@ -169,6 +182,29 @@ def test_container_is_filtered_at_start_hot_plug_and_migration(nodes):
     with filtered_from_the_first_packet(n1, n2, "veth200i0"):
         sh(n1, "pct migrate 200 n2 --restart 1")
     sh(n2, "pct stop 200")
+
+
+@pytest.mark.parametrize(
+    ("policies", "passes"),
+    [(("DROP", "DROP"), False), (("DROP", "ACCEPT"), True), (("ACCEPT", "DROP"), True)],
+)
+def test_dropped_packet_from_the_ip_layer_does_not_open_a_connection(nodes, policies, passes):
+    n1 = nodes[0]
+    upload_template(n1, ensure_busybox_template(), BUSYBOX)
+    sh(n1, f"pct create 201 {BUSYBOX} --rootfs local:0 --net0 name=eth0,ip=10.99.0.201/24,{NIC}")
+    n1.write_file(
+        "/etc/pve/firewall/201.fw", "[OPTIONS]\nenable: 1\npolicy_in: {}\npolicy_out: {}\n".format(*policies)
+    )
+    sh(n1, "pct start 201; conntrack --flush; ip neigh flush dev vmbr0")
+    sh(n1, "lxc-attach -n 201 -- sh -c 'ip link set eth0 up; ip address add 10.99.0.201/24 dev eth0; true'")
+    n1.run(
+        ["nft", "table inet tracking { chain output { type filter hook output priority 0; ct state new; }; }"]
+    )
+    try:
+        received = n1.python(UDP_PEERS, sh(n1, "lxc-info -n 201 -pH").strip())
+        assert received.split() == [str(passes)] * 2
+    finally:
+        sh(n1, "nft delete table inet tracking; pct stop 201; pct destroy 201")
 
 
 def test_real_packets_get_the_simulated_verdicts(lab):
