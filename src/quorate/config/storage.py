@@ -216,6 +216,15 @@ def disk_formats(kind: str) -> tuple[str, ...]:
     return known.formats or (("raw",) if known.contents is not None else ())
 
 
+def mount_port(storage: Storage) -> int:
+    """Return the mount option ``port``; 0 for the default. Raises ValueError."""
+    given = re.findall(r"(?:^|,)port=([^,]*)", str(storage.options.get("options", "")))
+    port = given[-1] if given else "0"
+    if not re.fullmatch("[0-9]{1,5}", port) or int(port) > 0xFFFF:
+        raise ValueError(f"invalid mount option 'port={port}': expected a number up to 65535")
+    return int(port)
+
+
 def parse_storages(text: str) -> dict[str, Storage]:
     """All storages by name."""
     return read_storages(text)[0]

@@ -66,6 +66,7 @@ def changing(host: Host, path: str, author: Author) -> Iterator[tuple[FirewallFi
         text = format_firewall(file)
         changed = parse_firewall(text, file.level, cluster)
         _refuse_new_faults(path, file, changed)
+        _refuse_excess(path, previous, changed, cluster)
         _refuse_without_effect(path, file, changed, changed if path == CLUSTER_FILE else cluster)
         if path == CLUSTER_FILE and names - _names(changed):
             _check_dependents(host, parse_firewall(previous, Level.CLUSTER), changed)
@@ -139,6 +140,21 @@ def _refuse_new_faults(path: str, before: FirewallFile, after: FirewallFile) -> 
     old, new = (Counter(p.cause for p in file.problems if p.widens) for file in (before, after))
     for cause in new - old:
         raise EditError(f"the change would leave a blocking rule or an IP set in {path} faulty: {cause}")
+
+
+def _refuse_excess(path: str, previous: str, after: FirewallFile, cluster: FirewallFile) -> None:
+    """A file that is too large already can still be shortened or disabled."""
+    from quorate.firewall.guest_compiler import MAX_RULES
+    from quorate.firewall.limits import MAX_HOST_RULES, excess_text, first_excess
+
+    limit = MAX_RULES if after.level is Level.GUEST else MAX_HOST_RULES
+    if first_excess(after, limit) is None:
+        return
+    before = parse_firewall(previous, after.level, cluster)
+    is_disabled = after.options.get("enable") == 0 != before.options.get("enable")
+    is_shorter = len(format_firewall(after)) < len(format_firewall(before))
+    if first_excess(before, limit) is None or not (is_shorter or is_disabled):
+        raise EditError(f"{path} would compile to {excess_text(limit)}")
 
 
 def _refuse_without_effect(

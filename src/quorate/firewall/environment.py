@@ -17,7 +17,7 @@ from quorate.config.fence import FENCE_FILE, parse_fence_config
 from quorate.config.firewall_model import TCP, UDP, Network, Service
 from quorate.config.firewall_values import parse_network
 from quorate.config.lines import decode
-from quorate.config.storage import parse_storages
+from quorate.config.storage import mount_port, parse_storages
 from quorate.corosync.conf import ConfError, CorosyncConf, node_links, parse, text_of
 from quorate.corosync.conf_verify import resolve
 from quorate.firewall.automatic import CEPH, CEPH_OSDS, Environment, Link, Server
@@ -224,6 +224,9 @@ def _storage_servers(text: str, node: str, resolver: Resolver) -> Iterator[Serve
         services = _STORAGE_SERVICES.get(storage.kind)
         if services is None or not storage.covers(node):
             continue
+        if storage.kind == "cifs":
+            with suppress(ValueError):  # the mount reports it
+                services = (Service(TCP, dports=numbers(139, 445, mount_port(storage) or 445)),)
         for key in SERVER_KEYS:
             for endpoint in split_list(str(storage.options.get(key, ""))):
                 server, port = split_endpoint(endpoint)

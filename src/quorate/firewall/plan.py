@@ -22,6 +22,7 @@ from quorate.firewall.automatic import Environment
 from quorate.firewall.guest_compiler import allowed_sources, compile_guests
 from quorate.firewall.guest_port import GuestPort
 from quorate.firewall.host_compiler import compile_host, helper_declaration
+from quorate.firewall.limits import cut_at_limit
 from quorate.firewall.loader import is_supported
 from quorate.firewall.ruleset import GUESTS, HOST, Table
 from quorate.firewall.state import State, read_json, read_text, store_text
@@ -198,6 +199,8 @@ class Planner:
         key = (text, level, id(cluster))
         if key not in self._parsed:
             self._parsed[key] = parse_firewall(text, level, cluster), cluster  # keeps the ID in use
+            if level is not Level.GUEST:
+                cut_at_limit(self._parsed[key][0])
         self._used.add(key)
         return self._parsed[key][0]
 

@@ -10,7 +10,7 @@ from typing import Final
 
 from quorate.base.commands import CommandError
 from quorate.base.packages import PACKAGES
-from quorate.config.storage import Storage
+from quorate.config.storage import Storage, mount_port
 from quorate.node.host import Host
 from quorate.schema.formats import is_ip
 from quorate.storage.names import StorageError
@@ -70,11 +70,10 @@ def check_server(server: str) -> None:
 
 def server_port(storage: Storage) -> int:
     """Return the port of the mount option ``port``, or the protocol's default. Raises StorageError."""
-    given = re.findall(r"(?:^|,)port=([^,]*)", str(storage.options.get("options", "")))
-    port = given[-1] if given else "0"
-    if not re.fullmatch("[0-9]{1,5}", port) or int(port) > 0xFFFF:
-        raise StorageError(f"invalid mount option 'port={port}': expected a number up to 65535")
-    return int(port) or PORTS[storage.kind]
+    try:
+        return mount_port(storage) or PORTS[storage.kind]
+    except ValueError as err:
+        raise StorageError(str(err)) from err
 
 
 def connect(server: str, port: int) -> None:

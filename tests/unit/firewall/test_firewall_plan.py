@@ -10,6 +10,7 @@ from quorate.config.firewall import format_firewall, parse_firewall
 from quorate.config.firewall_model import CLUSTER_FILE, Level
 from quorate.firewall import environment
 from quorate.firewall.builder import Builder
+from quorate.firewall.editing import Author, EditError, changing
 from quorate.firewall.files import begin_trial
 from quorate.firewall.guest_port import GuestPort
 from quorate.firewall.nft_text import Rendered
@@ -250,3 +251,34 @@ def test_configured_servers_are_reachable_under_policy_drop(node, monkeypatch, p
     store_json(State(node.settings).names, {"names": node.names})
     del node.names["far"]
     assert verdict() == "ACCEPT"
+
+
+def test_cifs_server_is_reachable_on_the_port_of_its_mount_options(node):
+    node.write(CLUSTER_FILE, CLOSED)
+    node.write("storage.cfg", f"cifs: nas\n\tserver {BAD}\n\tshare a\n\toptions port=4450\n")
+    assert [node.verdict("host", "outside", dest=BAD, dport=port) for port in (4450, 4451)] == [
+        "ACCEPT",
+        "DROP",
+    ]
+
+
+@pytest.mark.parametrize("header", ["[RULES]\n", "[RULES]\nGROUP big\n[group big]\n"])
+def test_cluster_file_past_its_limit_is_faulty_and_opens_nothing(node, monkeypatch, header):
+    monkeypatch.setattr("quorate.firewall.limits.MAX_HOST_RULES", 60)
+    rules = "".join(f"IN DROP -p tcp -sport 1,3,5 -dport {port} -log info\n" for port in range(1, 500))
+    node.write(CLUSTER_FILE, f"{ENABLED}policy_in: ACCEPT\n{header}{rules}")
+    plan = apply(node)
+    assert "more than 60 kernel rules" in str(plan.findings[0])
+    assert sum(map(len, plan.tables["inet"].chains.values())) < 300
+    assert node.verdict(source=BAD, sport=1, dport=499) == "DROP"
+
+
+def test_rule_that_crosses_the_limit_is_refused(node, monkeypatch):
+    monkeypatch.setattr("quorate.firewall.guest_compiler.MAX_RULES", 6)
+    node.write("priv/lock/other", "")
+    node.write(GUEST, f"{ENABLED}[RULES]\n" + "IN DROP -p tcp -dport 1,3,5\n" * 4)
+    for _ in range(2):
+        with changing(node.host, GUEST, Author()) as (file, _):
+            file.rules.lines.pop()
+    with pytest.raises(EditError, match="more than 6"), changing(node.host, GUEST, Author()) as (file, _):
+        file.rules.lines.append(file.rules.lines[0])
