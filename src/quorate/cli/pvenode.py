@@ -5,6 +5,7 @@ What a command takes, checks and returns is said by the operation of the API tha
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -133,11 +134,13 @@ def _with_dry_run(settings: Settings, command: Command) -> Command:
 
         if not params.pop("dry-run", False):
             return command.run(params)
-        given = {key: value for key, value in params.items() if key != "timeout"}
+        given = {key: value for key, value in params.items() if key not in ("timeout", "force")}
         plan: Any = call(
             settings, _BY_NAME["GET /nodes/{node}/management-bridge"], {**given, "node": local_node()}
         )
         print(plan["changes"], end="")
+        for text in plan["warnings"]:
+            print(f"WARN: {text}", file=sys.stderr)
         return 0
 
     dry_run = Boolean(description="Only show how /etc/network/interfaces would change.", optional=True)

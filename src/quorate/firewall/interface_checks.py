@@ -4,10 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from quorate.config.firewall_model import CLUSTER_FILE, Rule, RuleList, guest_file, host_file
+from quorate.config.firewall_model import CLUSTER_FILE, Rule, RuleList, guest_file, host_file, shown
+from quorate.config.firewall_options import option
+from quorate.firewall.editing import read_file
 from quorate.firewall.guest_port import GuestPort
 from quorate.firewall.plan import Finding, Plan
 from quorate.firewall.ruleset import HOST
+from quorate.firewall.state import State
+from quorate.node.altnames import alternative_names
 from quorate.node.host import Host
 
 
@@ -36,6 +40,25 @@ def check_guest_rules(plan: Plan, ports: Sequence[GuestPort]) -> Iterator[Findin
             if name.startswith("ipfilter-") and (vmid, nic := name.removeprefix("ipfilter-")) not in nics:
                 message = f"the IP set '{name}' filters nothing: the guest has no NIC '{nic}'"
                 yield Finding(guest_file(vmid), message, is_error=False)
+
+
+def rules_lost_to_bridge(host: Host, port: str, bridge: str) -> Iterator[Finding]:
+    """Yield the rules that stop matching once ``port`` is in a bridge. Raises CfsError.
+
+    Those that can block are errors, unless the firewall is off or the same rule exists for the bridge.
+    """
+    if not host.cfs.mounted() and not State(host.settings).boot_script.exists():
+        return
+    own, cluster = read_file(host, host_file(host.node))
+    names = {port, *alternative_names().get(port, ())}
+    is_enabled = bool(option(cluster, "enable") and option(own, "enable"))
+    lists = [(CLUSTER_FILE, rules) for rules in (cluster.rules, *cluster.groups.values())]
+    for path, rules in ((host_file(host.node), own.rules), *lists):
+        present = {rule.text for rule, _ in _with_interface(rules)}
+        for rule, name in _with_interface(rules):
+            if name in names and Rule({**rule.fields, "iface": bridge}).text not in present:
+                message = f"'{shown(rule.text)}' will no longer match: add the same rule for '{bridge}'"
+                yield Finding(path, message, rule.line, is_enabled and rule.fields["action"] != "ACCEPT")
 
 
 def _with_interface(rules: RuleList) -> list[tuple[Rule, str]]:

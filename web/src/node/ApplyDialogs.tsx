@@ -7,7 +7,7 @@ import { change } from "../api/client";
 import { usePolled } from "../api/hooks";
 import { useTasks } from "../app/tasksContext";
 import { Failure } from "../shared/Failure";
-import { ChoiceField } from "../shared/fields";
+import { CheckField, ChoiceField } from "../shared/fields";
 import { FormDialog } from "../shared/FormDialog";
 import { useSubmit } from "../shared/useSubmit";
 
@@ -25,14 +25,16 @@ const TIMEOUTS = [
 export function BridgeDialog({ node, onClose }: Props): ReactElement {
   const tasks = useTasks();
   const plan = usePolled("/nodes/{node}/management-bridge", { node }, 60);
+  const [force, setForce] = useState(false);
+  const needsForce = Boolean(plan.data?.["needs-force"]);
   return (
     <FormDialog
       title={`Create a bridge for guests on ${node}`}
       submitLabel="Create bridge"
       size="medium"
-      canSubmit={plan.data !== undefined && plan.failure === undefined}
+      canSubmit={plan.data !== undefined && plan.failure === undefined && (force || !needsForce)}
       onSubmit={async () => {
-        tasks.open(await change("POST", "/nodes/{node}/management-bridge", { node }));
+        tasks.open(await change("POST", "/nodes/{node}/management-bridge", force ? { node, force } : { node }));
         return undefined;
       }}
       onClose={onClose}
@@ -49,6 +51,10 @@ export function BridgeDialog({ node, onClose }: Props): ReactElement {
               <pre className="q-log" role="region" aria-label="Planned changes" tabIndex={0}>
                 {plan.data.changes}
               </pre>
+              {plan.data.warnings?.map((text) => (
+                <Alert key={text} variant="warning" isInline title={text} />
+              ))}
+              {needsForce && <CheckField label="Proceed without these rules" value={force} onChange={setForce} />}
             </>
           )}
         </>

@@ -10,7 +10,8 @@ from quorate.node.ifacefile import Line, Stanza, is_automatic, parse, render
 
 _LINK_OPTIONS: Final = re.compile(r"(bond|vlan|link|ethernet|hardware|offload|pause|ring|coalesce)_.*|slaves")
 """They configure the device itself, and stay with it."""
-_LINK_COMMANDS: Final = re.compile(r"\b(ethtool|mii-tool|ifenslave)\b")
+_LINK_COMMANDS: Final = re.compile(r"\b(ethtool|mii-tool|ifenslave|ip\s+l(ink)?\s+set)\b|/sys/class/net/")
+_ADDRESS_COMMANDS: Final = re.compile(r"\b(ip6?tables|nft|route|sysctl|ip(\s+-\w+)*\s+(a|r|n)[a-z]*)\s")
 _HOOKS: Final = ("pre_up", "up", "post_up", "pre_down", "down", "post_down")
 
 
@@ -42,9 +43,22 @@ def with_bridge(text: str, port: str, bridge: str, mac: str) -> str:
     return f"{kept}\n\n{''.join([*added, *aliases.values()]).rstrip()}\n"
 
 
+def stale_commands(text: str, port: str) -> list[tuple[str, str]]:
+    """Return interface and line of each hook that still expects ``port`` to have an address."""
+    return [
+        (stanza.iface, line.text)
+        for stanza in parse(text)
+        for line in stanza.options
+        if stanza.iface
+        and line.key in _HOOKS
+        and not _stays(line)
+        and re.search(_name_pattern(port), line.value)
+    ]
+
+
 def _stays(line: Line) -> bool:
     if line.key in _HOOKS:
-        return _LINK_COMMANDS.search(line.value) is not None
+        return bool(_LINK_COMMANDS.search(line.value)) and not _ADDRESS_COMMANDS.search(line.value)
     return _LINK_OPTIONS.fullmatch(line.key) is not None
 
 
@@ -52,7 +66,13 @@ def _renamed(line: Line, port: str, bridge: str) -> str:
     """Routes and NAT rules in hooks name the interface that has the address."""
     if line.key not in _HOOKS:
         return line.text
-    return re.sub(rf"(?<![\w.-]){re.escape(port)}(?![\w.-])", bridge, line.text)
+    return re.sub(_name_pattern(port), bridge, line.text)
+
+
+def _name_pattern(port: str) -> str:
+    """Match the name as a word, and in a sysctl's key, where a VLAN's dot is a slash."""
+    in_key = re.escape(port.replace(".", "/"))
+    return rf"(?<![\w.-]){re.escape(port)}(?![\w.-])|(?:(?<=\.conf\.)|(?<=\.neigh\.)){in_key}(?=\.[a-z])"
 
 
 def _make_manual(stanza: Stanza, port: str, *, is_first: bool) -> None:

@@ -6,11 +6,11 @@ import json
 from contextlib import suppress
 from dataclasses import dataclass
 
-from quorate.config.lines import encode
+from quorate.config.lines import decode, encode
 from quorate.node import ifaceedit
 from quorate.node.files import HostFileError, changing, read_file
 from quorate.node.host import AddressError, Host
-from quorate.node.netchange.bridge_edit import with_bridge
+from quorate.node.netchange.bridge_edit import stale_commands, with_bridge
 from quorate.node.netchange.managers import require_unmanaged
 from quorate.node.netchange.tools import check_tools
 from quorate.node.netchange.witnesses import default_interface
@@ -50,6 +50,18 @@ def plan_bridge(host: Host, bridge: str, port: str | None = None) -> BridgePlan:
         )
     check_tools(host, network.present, content)
     return BridgePlan(port, bridge, Network(content, network.present, True))
+
+
+def stale_hooks(host: Host, plan: BridgePlan) -> list[str]:
+    """Describe the commands of other interfaces that name the port, such as NAT for guests."""
+    texts = {FILE: plan.network.text}
+    for path, _ in sourced_interfaces(host.settings, plan.network.text):
+        texts[path] = decode(read_file(host.settings.at(path)))
+    return [
+        f"{path}: '{iface}' has a command that must name '{plan.bridge}' instead of '{plan.port}': {line}"
+        for path, text in texts.items()
+        for iface, line in stale_commands(text, plan.port)
+    ]
 
 
 def stage_bridge(host: Host, bridge: str, port: str | None = None) -> BridgePlan:

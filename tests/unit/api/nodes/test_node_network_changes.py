@@ -482,3 +482,21 @@ def test_list_may_be_separated_by_nul_but_not_mixed_with_lines(api: Api, setting
     assert "bridge_vids" in _refused(api, "POST", "/nodes/n1/network", **bridge, bridge_vids="2\n3\x004")
     api("POST", "/nodes/n1/network", **bridge, bridge_vids="2-9\x0020")
     assert "bridge-vids 2-9 20\n" in _pending(settings)
+
+
+def test_bridge_names_what_still_uses_its_port_and_keeps_blocking_rules(api, settings, monkeypatch):
+    _with_ifreload(settings, "")
+    _run_at_once(monkeypatch)
+    nat = "post-up iptables -t nat -A POSTROUTING -o eno2 -j MASQUERADE"
+    rules = "[OPTIONS]\nenable: 1\n[RULES]\nIN DROP -i eno2\nOUT DROP -i eno2\nOUT DROP -i vmbr0\n"
+    interfaces = f"iface eno2 inet dhcp\n\niface vmbr1 inet manual\n\tbridge-ports none\n\t{nat}\n"
+    _card(settings, "eno2", ("/etc/network/interfaces", interfaces), ("/etc/pve/firewall/cluster.fw", rules))
+    settings.at("/etc/pve/local").symlink_to("nodes/n1")
+    rule, command = api("GET", "/nodes/n1/management-bridge", iface="eno2")["warnings"]
+    assert "(line 4)" in rule
+    assert command.endswith(nat)
+    with pytest.raises(ApiError, match="lose their effect"):
+        api("POST", "/nodes/n1/management-bridge", iface="eno2")
+    assert not settings.at("/etc/network/interfaces.new").exists()
+    api("POST", "/nodes/n1/management-bridge", iface="eno2", force=1)
+    assert "iface vmbr0" in settings.at("/etc/network/interfaces").read_text()

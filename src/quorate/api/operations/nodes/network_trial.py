@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Sequence
+from typing import Any, Final
 
 from quorate.api.operations.nodes.names import MODIFY
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.cfs.log import record
+from quorate.node.files import HostFileError
 from quorate.node.host import Host
 from quorate.node.netchange import trial
-from quorate.node.netchange.management_bridge import plan_bridge, stage_bridge
+from quorate.node.netchange.management_bridge import plan_bridge, stage_bridge, stale_hooks
 from quorate.node.network import ROLLBACK
-from quorate.schema import Boolean, Context, Integer, Object, Operation, String
+from quorate.schema import Array, Boolean, Context, Integer, Object, Operation, String
 from quorate.tasks import start_worker
 
 DEFAULT_BRIDGE: Final = "vmbr0"
@@ -40,17 +42,31 @@ _BRIDGE: Final = {
 }
 
 
-def start_trial(ctx: Context, timeout: int) -> str:
+def start_trial(ctx: Context, timeout: int, warnings: Sequence[str] = ()) -> str:
     """Start the task that applies the pending changes."""
     settings = ctx.settings
-    return str(
-        start_worker("srvreload", "networking", ctx.user, lambda _: trial.apply(settings, timeout), settings)
-    )
+
+    def apply(_: object) -> None:
+        for text in warnings:
+            Host(settings=settings, node=ctx.node).out.warning(text)
+        trial.apply(settings, timeout)
+
+    return str(start_worker("srvreload", "networking", ctx.user, apply, settings))
 
 
-def _plan(ctx: Context, node: str, name: str = DEFAULT_BRIDGE, iface: str | None = None) -> dict[str, str]:
-    plan = plan_bridge(Host(settings=ctx.settings, node=ctx.node), name, iface)
-    return {"name": plan.bridge, "iface": plan.port, "changes": plan.network.difference}
+def _plan(ctx: Context, node: str, name: str = DEFAULT_BRIDGE, iface: str | None = None) -> dict[str, Any]:
+    from quorate.firewall.interface_checks import rules_lost_to_bridge
+
+    host = Host(settings=ctx.settings, node=ctx.node)
+    plan = plan_bridge(host, name, iface)
+    rules = list(rules_lost_to_bridge(host, plan.port, name))
+    return {
+        "name": plan.bridge,
+        "iface": plan.port,
+        "changes": plan.network.difference,
+        "warnings": [*map(str, rules), *stale_hooks(host, plan)],
+        "needs-force": any(rule.is_error for rule in rules),
+    }
 
 
 def _create(
@@ -59,12 +75,17 @@ def _create(
     name: str = DEFAULT_BRIDGE,
     iface: str | None = None,
     timeout: int = trial.DEFAULT_SECONDS,
+    force: bool = False,
 ) -> str:
+    preview = _plan(ctx, node, name, iface)
+    if preview["needs-force"] and not force:
+        refusal = "firewall rules that block packets would lose their effect: correct them, or use 'force'"
+        raise HostFileError("\n".join([refusal, *preview["warnings"]]))
     plan = stage_bridge(Host(settings=ctx.settings, node=ctx.node), name, iface)
     record(
         ctx.settings, f"moving the addresses of '{plan.port}' to '{name}' on node '{ctx.node}'", user=ctx.user
     )
-    return start_trial(ctx, timeout)
+    return start_trial(ctx, timeout, preview["warnings"])
 
 
 def _status(ctx: Context, node: str) -> dict[str, bool]:
@@ -88,6 +109,12 @@ OPERATIONS: Final = [
                 "name": String(description="Name of the bridge."),
                 "iface": String(description="Its port."),
                 "changes": String(description="The change of /etc/network/interfaces, as a diff."),
+                "warnings": Array(
+                    description="Rules and commands that still name the port.", items=String(), optional=True
+                ),
+                "needs-force": Boolean(
+                    description="A blocking firewall rule would lose its effect.", optional=True
+                ),
             }
         ),
         permission=MODIFY,
@@ -101,7 +128,13 @@ OPERATIONS: Final = [
         description="Move the management interface's addresses to a new bridge for guests. The change is"
         " rolled back unless the node is reachable afterwards.",
         handler=_create,
-        parameters={**_BRIDGE, "timeout": TIMEOUT},
+        parameters={
+            **_BRIDGE,
+            "timeout": TIMEOUT,
+            "force": Boolean(
+                description="Proceed although blocking firewall rules lose their effect.", optional=True
+            ),
+        },
         returns=String(description="Identifier of the task."),
         permission=MODIFY,
         protected=True,
