@@ -21,6 +21,7 @@ from quorate.config.mappings import Kind, MappingFile, Mappings
 from quorate.config.storage import FILE as STORAGE_FILE, Storage, parse_storages
 from quorate.guests.config import container, virtual_machine
 from quorate.guests.migration.blockers import node_blockers
+from quorate.guests.qemu import node_support
 from quorate.guests.replication.entries import local_entries
 from quorate.guests.replication.replicas import read_replicas, replicas_of
 from quorate.guests.replication.risk import read_risk
@@ -53,6 +54,7 @@ class GuestFacts:
         self._storages: Mapping[str, Storage] = {}
         self._mappings: Mappings = {}
         self._nodes: list[str] = []
+        self._qemus: Mapping[str, bytes] = {}
         self._blockers: dict[tuple[str, bool], tuple[object, Mapping[str, str]]] = {}
 
     def load(self) -> Load:
@@ -152,8 +154,9 @@ class GuestFacts:
         self._guests_version = version
 
     def _refresh_cluster(self, changes: Changes) -> None:
+        self._qemus = self._cfs.status_of_all(node_support.KEY)
         files = (STORAGE_FILE, *(kind.file for kind in Kind))
-        version = (changes.starttime, changes.clinfo, *map(changes.paths.get, files))
+        version = (changes.starttime, changes.clinfo, *map(changes.paths.get, files), self._qemus)
         if version == self._cluster_version:
             return
         self._storages = parse_storages(decode(self._cfs.read_fresh(STORAGE_FILE) or b""))
@@ -181,7 +184,8 @@ class GuestFacts:
             for node, volumes in copied.items()
         }
         if guest.kind == "qemu":
-            return node_blockers(
+            lacking = node_support.unsupported(file.current.values, self._qemus)
+            return {node: lacking[node] for node in others if node in lacking} | node_blockers(
                 file,
                 self._storages,
                 others,

@@ -24,7 +24,7 @@ from quorate.config.storage import Storage
 from quorate.guests.lxc.cgroups import rebalance
 from quorate.guests.lxc.reports import KEY as CONTAINERS_KEY
 from quorate.guests.lxc.runtime import running_containers
-from quorate.guests.qemu import whereabouts
+from quorate.guests.qemu import node_support, whereabouts
 from quorate.guests.qemu.monitors import Monitors
 from quorate.guests.qemu.runtime import running_machines, running_pid
 from quorate.node.usage import NodeUsage, Space, node_value
@@ -120,6 +120,7 @@ class Cycle:
             ("send the node's size", self._tell_size),
             ("send the version", self._tell_version),
             ("send the list of Ceph daemons", self._publish_ceph_daemons),
+            ("send what QEMU supports", self._publish_qemu_support),
             ("check the ticket key", self._check_key),
             ("look for a newer corosync.conf", self._lost_quorum.check),
             ("check the QDevice's vote", lambda: self._qdevice.check(now, monotonic)),
@@ -236,6 +237,11 @@ class Cycle:
         value = json.dumps({"cpus": self._readers.processors, "memory": self._memory.total}).encode() + b"\0"
         if self._status.status_get(SIZE_KEY) != value:
             self._status.status_set(SIZE_KEY, value)
+
+    def _publish_qemu_support(self) -> None:
+        value = node_support.own_value(self._settings, self._node)
+        if (self._status.status_get(node_support.KEY) or b"") != value:
+            self._status.status_set(node_support.KEY, value)
 
     def _publish_ceph_daemons(self) -> None:
         if self._settings.at("/var/lib/ceph").is_dir():

@@ -147,3 +147,20 @@ def test_container_with_a_local_volume_is_recovered_onto_its_replica(cluster, fa
     cluster.files["replication.cfg"] = b"local: 101-0\n\ttarget n3\n"
     record(cluster, "n3", "101-0", "local:101/vm-101-disk-0.raw")
     assert sorted(facts.blockers("ct:101", recovery=True)) == ["n1"]
+
+
+@pytest.mark.parametrize(
+    ("config", "lacks"),
+    [
+        ("machine: pc-q35-10.0+pve1", True),
+        ("cpu: EPYC-Genoa", True),
+        ("machine: pc-q35-7.2\ncpu: custom-a", False),
+    ],
+)
+def test_node_whose_qemu_cannot_run_the_vm_is_ruled_out_until_its_upgrade(cluster, facts, config, lacks):
+    cluster.files[VM] = config.encode()
+    old, new = b'{"version":[7,2,9],"cpus":[]}\0', b'{"version":[10,0,2],"cpus":["EPYC-Genoa"]}\0'
+    cluster.values["kv/quorate-qemu"] = {"n1": new, "n2": old}
+    assert ("QEMU 7.2 lacks" in facts.blockers("vm:100", recovery=True).get("n2", "")) == lacks
+    cluster.values["kv/quorate-qemu"] = {"n1": new, "n2": new}
+    assert facts.blockers("vm:100", recovery=True) == {}

@@ -9,12 +9,13 @@ from __future__ import annotations
 import signal
 import time
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
 from dataclasses import replace
 from types import FrameType
 from typing import Final
 
 from quorate.base.lock import LockTimeoutError, file_lock
+from quorate.cfs.client import CfsError
 from quorate.guests.config_store import LABELS
 from quorate.guests.guest import Guest, MigrationOptions
 from quorate.guests.migration import disks
@@ -32,6 +33,7 @@ from quorate.guests.migration.replica_source import ReplicaTransfer, choose_repl
 from quorate.guests.migration.situation import Situation
 from quorate.guests.migration.source import DECISION_SECONDS, Here, Journey, There, Way
 from quorate.guests.migration.trim import trim_there
+from quorate.guests.qemu import node_support
 from quorate.guests.qemu.configuration import read_config
 from quorate.guests.qemu.guest_agent import trims_copied_disks
 from quorate.guests.qemu.hotplug.live import prepare_migration
@@ -155,6 +157,11 @@ def _prepare(
         if running or not wishes.force:
             raise MigrationError(f"can't migrate VM: {'; '.join(blockers)}")
         say(f"the VM will not start on the target: {'; '.join(blockers)}")
+    if not running:
+        with suppress(CfsError):  # the next step needs the cluster file system too, and reports it
+            published = host.cfs.status_of_all(node_support.KEY)
+            if reason := node_support.unsupported(conf, published).get(wishes.target):
+                host.out.warning(f"the VM will not start on node '{wishes.target}': {reason}")
     replica = None
     if guest is not None and wishes.target in situation.replicas:
         address = target_address(host, wishes.target, network)
