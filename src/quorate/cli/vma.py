@@ -1,4 +1,4 @@
-"""``vma``: lists, checks and unpacks VM backup archives. Needs neither root nor a cluster."""
+"""``vma``: lists, checks, unpacks and packs VM backup archives. Needs neither root nor a cluster."""
 
 from __future__ import annotations
 
@@ -12,18 +12,25 @@ from typing import Any, Final, NoReturn
 
 from quorate.backup.reading import ArchiveStream, open_archive
 from quorate.backup.source import BackupError
+from quorate.backup.vma.creation import create_archive
 from quorate.backup.vma.layout import Header
 from quorate.backup.vma.reader import read_extents, read_header
 from quorate.base.settings import Settings
 from quorate.cli.commandtree import Command, CommandFailed, CommandTree, complete_from_environment
 from quorate.cli.program import run_command_line
 from quorate.cli.root_commands import tree_with_help
-from quorate.schema import Parameters, String
+from quorate.schema import Array, Parameters, String
 
 PROGRAM: Final = "vma"
 _FILE: Final = String(description="The archive, compressed or not; '-' for standard input.")
 _CONFIG: Final = String(description="The file to print.", default="qemu-server.conf", optional=True)
 _DIRECTORY: Final = String(description="A directory that does not exist yet.")
+_DRIVES: Final = String(description="Only these disks, as in '-d drive-scsi0,drive-scsi1'.", optional=True)
+_CREATE: Final[Parameters] = {
+    "file": String(description="The archive, which must not exist."),
+    "disks": Array(description="Raw images, each as NAME=FILE.", items=String(), optional=True),
+    "config": Array(description="A configuration file; may be repeated.", items=String(), optional=True),
+}
 _VERBOSE: Final = "-v"
 """Accepted for scripts; the output is the same."""
 
@@ -35,7 +42,12 @@ def main(argv: Sequence[str]) -> int:
     tree = build_tree(Settings())
     if list(argv[:1]) == ["bashcomplete"]:
         return complete_from_environment(tree, os.environ)
-    return tree.run([word for word in argv if word != _VERBOSE], prepare=lambda _: None)
+    words = [word for word in argv if word != _VERBOSE]
+    if words[:1] == ["c"]:  # unambiguous before there was 'create'
+        words[0] = "config"
+    if words[:1] == ["create"]:
+        words = [word for word in words if word != "-d"]
+    return tree.run(["--drives" if word == "-d" else word for word in words], prepare=lambda _: None)
 
 
 def entry() -> NoReturn:
@@ -50,7 +62,19 @@ def build_tree(_settings: Settings) -> CommandTree:
         _command("config", _config, "Print the VM's configuration.", {"config": _CONFIG}),
         _command("verify", _verify, "Read a whole archive and check that it is complete."),
         _command(
-            "extract", _extract, "Unpack the files, and the disks as raw images.", {"directory": _DIRECTORY}
+            "extract",
+            _extract,
+            "Unpack the files, and the disks as raw images.",
+            {"directory": _DIRECTORY, "drives": _DRIVES},
+        ),
+        Command(
+            name="create",
+            group=0,
+            run=_create,
+            parameters=_CREATE,
+            positionals=("file", "disks"),
+            description="Pack configuration files and raw images into a new archive.",
+            mounted=False,
         ),
     ]
     return tree_with_help(PROGRAM, commands)
@@ -76,6 +100,14 @@ def _command(name: str, action: _Action, description: str, more: Parameters | No
         description=description,
         mounted=False,
     )
+
+
+def _create(params: dict[str, Any]) -> int:
+    try:
+        create_archive(Path(params["file"]), [*map(Path, params.get("config", ()))], params.get("disks", ()))
+    except BackupError as err:
+        raise CommandFailed(str(err), 1) from err
+    return 0
 
 
 def _list(_stream: ArchiveStream, header: Header, _params: dict[str, Any]) -> None:
@@ -104,6 +136,10 @@ def _verify(stream: ArchiveStream, header: Header, _params: dict[str, Any]) -> N
 def _extract(stream: ArchiveStream, header: Header, params: dict[str, Any]) -> None:
     """Leaves nothing behind if the archive turns out to be damaged."""
     directory = Path(params["directory"])
+    names = [device.name for device in header.devices.values()]
+    wanted = params["drives"].split(",") if "drives" in params else names
+    if unknown := [name for name in wanted if name not in names]:
+        raise BackupError(f"the archive has no disk '{unknown[0]}': see 'vma list'")
     with ExitStack() as undo, ExitStack() as files:
 
         def create(name: str) -> int:
@@ -118,14 +154,19 @@ def _extract(stream: ArchiveStream, header: Header, params: dict[str, Any]) -> N
             directory.mkdir(0o700)
             undo.callback(_remove_if_empty, directory)
             configs = {create(name): content for name, content in header.configs.items()}
-            disks = {number: create(f"disk-{device.name}.raw") for number, device in header.devices.items()}
+            disks = {
+                number: create(f"disk-{device.name}.raw")
+                for number, device in header.devices.items()
+                if device.name in wanted
+            }
             for fd, content in configs.items():
                 _write_all(fd, memoryview(content), 0)
             for number, fd in disks.items():
                 os.ftruncate(fd, header.devices[number].size)
             for extent in read_extents(stream, header):
                 for device, offset, data in extent.pieces:
-                    _write_all(disks[device], data, offset)
+                    if device in disks:
+                        _write_all(disks[device], data, offset)
             for fd in (*configs, *disks.values()):
                 os.fsync(fd)
         except OSError as err:

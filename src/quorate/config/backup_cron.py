@@ -17,9 +17,20 @@ FILE: Final = "vzdump.cron"
 WEEKDAYS: Final = ("sun", "mon", "tue", "wed", "thu", "fri", "sat")
 
 _JOB: Final = re.compile(
-    r"\s*(?P<minute>[0-5]?\d)\s+(?P<hour>[01]?\d|2[0-3])\s+\*\s+\*\s+(?P<days>\S+)\s+root\s+"
+    r"\s*(?P<times>@\w+|[\d*]\S*(?:\s+\S+){4})\s+root\s+"
     r"(?:/\S+/)?(?P<disabled>#)?vzdump(?:\s+(?P<arguments>.*?))?\s*"
 )
+_REDIRECTIONS: Final = re.compile(r"(?:\s+[12&]?>>?\s*(?:&[12]|[\w/.-]+)){1,3}$")
+_MONTHS: Final = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
+_SHORTHANDS: Final = {
+    "@hourly": "0 * * * *",
+    "@daily": "0 0 * * *",
+    "@midnight": "0 0 * * *",
+    "@weekly": "0 0 * * 0",
+    "@monthly": "0 0 1 * *",
+    "@yearly": "0 0 1 1 *",
+    "@annually": "0 0 1 1 *",
+}
 
 
 def parse_cron_jobs(text: str) -> dict[str, Job]:
@@ -42,16 +53,50 @@ def _job_lines(text: str) -> Iterator[tuple[str, int, re.Match[str]]]:
 
 def _job(name: str, match: re.Match[str]) -> Job:
     try:
-        given, problems = _options(shlex.split(match["arguments"] or "")), []
+        given, problems = _options(shlex.split(_REDIRECTIONS.sub("", match["arguments"] or ""))), []
     except ValueError as err:
         given, problems = {}, [str(err)]
     values: dict[str, Any]
     values, errors = verify(given, OPTIONS, words=True)
     problems += [f"{key}: {' '.join(text.split())}" for key, text in errors.items()]
-    days = re.sub(r"[0-7]", lambda digit: WEEKDAYS[int(digit[0]) % 7], match["days"].replace("0-7", "*"))
-    time = f"{int(match['hour']):02}:{int(match['minute']):02}"
-    values["schedule"] = time if days == "*" else f"{days.lower().replace('-', '..')} {time}"
+    try:
+        values["schedule"] = _schedule(match["times"].lower())
+    except ValueError:
+        values["schedule"] = match["times"]
+        problems.append(f"cron's times '{match['times']}' cannot be written as a schedule: set a new one")
     return Job(name, {**values, "enabled": not match["disabled"]}, tuple(problems), is_in_cron=True)
+
+
+def _schedule(times: str) -> str:
+    """Translate cron's five fields. Raises ValueError."""
+    minute, hour, day, month, weekday = _SHORTHANDS.get(times, times).split()
+    if not day.startswith("*") and not weekday.startswith("*"):
+        raise ValueError(times)  # cron runs on either day, a schedule only on both
+    days = sorted({number % 7 for number in _numbers(weekday, 0, 7, WEEKDAYS)})
+    if re.fullmatch(r"\w+(-\w+)?(,\w+(-\w+)?)*", weekday):
+        names = re.sub(r"0?([0-7])", lambda digit: WEEKDAYS[int(digit[1]) % 7], weekday).replace("-", "..")
+    else:
+        names = ",".join(WEEKDAYS[number] for number in days)
+    date = f"*-{_field(month, 1, 12, _MONTHS)}-{_field(day, 1, 31)}"
+    time = f"{_field(hour, 0, 23)}:{_field(minute, 0, 59)}"
+    return " ".join([*[names] * (len(days) < 7), *[date] * (date != "*-*-*"), time])
+
+
+def _field(text: str, first: int, last: int, names: tuple[str, ...] = ()) -> str:
+    return text if text == "*" else ",".join(f"{number:02}" for number in _numbers(text, first, last, names))
+
+
+def _numbers(text: str, first: int, last: int, names: tuple[str, ...]) -> list[int]:
+    found: set[int] = set()
+    for part in text.replace("*", f"{first}-{last}").split(","):
+        span, _, step = part.partition("/")
+        ends = [names.index(end) + first if end in names else int(end) for end in span.split("-", 1)]
+        if names is WEEKDAYS and ends[0] > ends[-1] == 0:
+            ends[-1] = 7
+        if not first <= ends[0] <= ends[-1] <= last or int(step or 1) < 1:
+            raise ValueError(text)
+        found.update(range(ends[0], ends[-1] + 1, int(step or 1)))
+    return sorted(found)
 
 
 def _options(argv: list[str]) -> dict[str, Any]:

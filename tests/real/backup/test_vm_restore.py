@@ -293,3 +293,24 @@ def test_vma_lists_verifies_and_extracts_and_leaves_nothing_of_a_damaged_archive
         path.write_bytes(data)
         assert vma.main(["extract", str(path), str(tmp_path / "second")]) == 1
     assert sorted(path.name for path in tmp_path.iterdir()) == ["a.vma.zst", "out"]
+
+
+def test_vma_packs_images_and_extracts_a_single_one(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    for name, content in {**CONTENTS, "a.conf": b"x", "qcow2": b"QFI\xfb" * 128, "odd": b"1"}.items():
+        (tmp_path / name).write_bytes(content)
+    for image in ("qcow2", "odd", "missing"):
+        assert vma.main(["create", "a.vma", f"drive-scsi0={image}"]) == 1
+    create = [
+        "create",
+        "a.vma",
+        "-c",
+        "a.conf",
+        "drive-scsi0=scsi0",
+        "-d",
+        "format=raw:drive-virtio1=virtio1",
+    ]
+    assert [vma.main(create), vma.main(create)] == [0, 1]
+    assert [vma.main(["extract", "a.vma", "out", "-d", name]) for name in ("scsi0", "drive-scsi0")] == [1, 0]
+    extracted = {path.name: path.read_bytes() for path in (tmp_path / "out").iterdir()}
+    assert extracted == {"a.conf": b"x", "disk-drive-scsi0.raw": CONTENTS["scsi0"]}

@@ -2,7 +2,9 @@
 
 import pytest
 
+from quorate.backup.jobs import next_run
 from quorate.backup.options import Options
+from quorate.config.backup_cron import parse_cron_jobs
 from quorate.config.backup_options import parse_defaults
 from quorate.schema import ApiError
 from tests.unit.backup.backup_world import api as api, world as world
@@ -163,3 +165,21 @@ def test_job_needs_privileges_on_its_storages_and_the_clusters_keys_stay_with_ro
     world.grant("/storage/disks", "Datastore.Allocate")
     for change in ({"storage": "disks"}, {"delete": "storage"}, {"delete": "cluster-config"}):
         assert "'cluster-config'" in refused(world, "PUT", JOB, **change)
+
+
+@pytest.mark.parametrize(
+    ("times", "schedule"),
+    [
+        ("0 3 1 * *", "*-*-01 03:00"),
+        ("0 */6 * * *", "00,06,12,18:00"),
+        ("30 1 * jan,7 1-5", "mon..fri *-01,07-* 01:30"),
+        ("@weekly", "sun 00:00"),
+        ("0 3 1 * sat", None),
+        ("0 25 * * *", None),
+        ("@reboot", None),
+    ],
+)
+def test_every_cron_line_is_a_job_or_a_named_problem(times, schedule):
+    (job,) = parse_cron_jobs(f"{times} root vzdump 400 --quiet 1 >/dev/null 2>&1\n").values()
+    assert (job.values["vmid"], job.values["schedule"]) == (["400"], schedule or times)
+    assert bool(job.problems) == (schedule is None) == (next_run(job) is None)
