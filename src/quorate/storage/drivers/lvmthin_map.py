@@ -24,6 +24,8 @@ GRANULE: Final = 1 << 20
 """The smallest hole worth skipping."""
 MAX_GRANULES: Final = 1 << 22
 """Bounds memory: above 4 TiB, the granules grow."""
+MAX_MAPPED: Final = 0.9
+"""The map of a volume that is fuller than this costs more than it saves."""
 
 _SECTOR: Final = 512
 _ELEMENT: Final = re.compile(r"\s*<(/?\w+)")
@@ -40,7 +42,12 @@ def mapped_ranges(group: VolumeGroup, pool: str, name: str, size: int) -> list[t
     metadata = Path("/dev/mapper", group.mapper_name(f"{pool}_tmeta"))
     try:
         flush_device(group.path(name))  # cached writes have no blocks yet
-        with TemporaryFile("w+") as dump:
+        # START LENGTH thin MAPPED-SECTORS HIGHEST-SECTOR
+        mapped = "".join(run_tool(["dmsetup", "status", group.mapper_name(name)], _WHAT).stdout.split()[3:4])
+        if mapped.isdecimal() and int(mapped) * _SECTOR > size * MAX_MAPPED:
+            return [(0, size)]
+        # Not a pipe, which would hold the snapshot while this parses; and not /tmp, which may be RAM
+        with TemporaryFile("w+", dir="/var/tmp") as dump:
             with _metadata_snapshot(group, pool):
                 argv = ["thin_dump", "--metadata-snap", "--dev-id", table[4], str(metadata)]
                 run_tool(argv, _WHAT, timeout=None, stdout=dump.fileno())
