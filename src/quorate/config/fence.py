@@ -11,7 +11,7 @@ from __future__ import annotations
 import json
 import re
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, TypeAlias
 
@@ -73,8 +73,8 @@ class FenceConfig:
         return self.broken.get(node) or self.broken.get(None)
 
 
-def parse_fence_config(text: str) -> FenceConfig:
-    """Parse the file. Broken lines are returned as problems."""
+def parse_fence_config(text: str, members: Collection[str] = ()) -> FenceConfig:
+    """Parse the file. Broken lines are returned as problems, and with ``members`` also unknown nodes."""
     devices: dict[str, Device] = {}
     repeated: set[str] = set()
     connections: list[Connection] = []
@@ -84,7 +84,7 @@ def parse_fence_config(text: str) -> FenceConfig:
     def reject(number: int, cause: str, *nodes: str | None) -> None:
         problems.append(Problem(file=FENCE_FILE, line=number, cause=cause))
         for node in nodes:
-            broken.setdefault(node, problems[-1])
+            broken.setdefault(node if node in members or not members else None, problems[-1])
 
     for number, line in enumerate(split_lines(split_mark(text)[1]), 1):
         try:
@@ -103,6 +103,8 @@ def parse_fence_config(text: str) -> FenceConfig:
             reject(connection.line, f"there is no valid device '{connection.device}'", connection.node)
         elif connection.device in repeated:
             reject(connection.line, f"device '{connection.device}' is defined twice", connection.node)
+        if members and connection.node not in members:
+            reject(connection.line, f"the cluster has no node '{connection.node}'", connection.node)
     usable = [connection for connection in connections if connection.device in devices]
     return FenceConfig(devices, usable, sorted(problems, key=lambda problem: problem.line), broken)
 
@@ -209,6 +211,8 @@ def _parse_line(line: str, number: int) -> Device | Connection | None:
     if keyword == "device":
         if len(words) < 3 or not re.fullmatch(AGENT_NAME, words[2]):
             raise ValueError("the device's name must be followed by an agent, such as fence_ipmilan")
+        if _NODE.search(line) and any(word.endswith("connect") for word in words[2:]):
+            raise ValueError("'connect' must start a line of its own")
         return Device(words[1], words[2], parse_options(words[3:]), number)
     options = parse_options(words[2:])
     node = options.pop("node", "")

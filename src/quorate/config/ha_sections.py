@@ -13,6 +13,7 @@ from functools import cached_property
 from typing import Final
 from urllib.parse import unquote
 
+from quorate.config.editing_mistakes import intended_key
 from quorate.config.lines import Grammar, Line, is_comment
 from quorate.config.sections import Section, SectionFile, SectionType, Warnings, section_grammar
 from quorate.schema import Boolean, Parameter, String
@@ -227,7 +228,13 @@ class HaFile(SectionFile):
                 entry.errors.append(Fault(line.number, f"{quote(line.text)}: a list must be on one line"))
             elif key not in declared:
                 entry.texts.setdefault(key, text)
-                entry.notes.append(Fault(line.number, f"unknown option {quote(key)} has no effect", key))
+                meant = intended_key(key, ["state"] if "state" in declared else [])
+                if meant and all(other.key != meant for other in entry.lines()):  # the default would start it
+                    entry.errors.append(
+                        Fault(line.number, f"unknown option {quote(key)}: is it 'state'?", meant)
+                    )
+                else:
+                    entry.notes.append(Fault(line.number, f"unknown option {quote(key)} has no effect", key))
             elif key not in seen:
                 seen[key] = text
                 self._convert(entry, declared[key], line, text)

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final
 from urllib.parse import quote, unquote
 
 from quorate.config.complaints import complain
+from quorate.config.editing_mistakes import detached_lines, duplicate_sections, intended_key
+from quorate.config.lines import is_comment
 from quorate.config.sections import SectionFile, SectionType, check_sections
 from quorate.schema import Boolean, Integer, Number, String
 
@@ -55,7 +57,39 @@ class Job:
 def load_jobs(text: str) -> list[Job]:
     """Return the valid jobs, ordered by guest and number."""
     jobs: Mapping[str, Mapping[str, Any]] = parse_jobs(text)
-    return [Job(**{key: job[key] for key in Job.__slots__ if key in job}) for job in jobs.values()]
+    loaded = [Job(**{key: job[key] for key in Job.__slots__ if key in job}) for job in jobs.values()]
+    unclear_limit, unclear_removal = _unclear_jobs(SectionFile(text))
+    loaded = [replace(job, max_loss=0) if job.id in unclear_limit else job for job in loaded]
+    return [replace(job, remove_job=None) if job.id in unclear_removal else job for job in loaded]
+
+
+def file_problems(text: str) -> list[str]:
+    """Describe the lines that have no effect, or not the one that they seem to have."""
+    file = SectionFile(text)
+    warnings = check_sections(file, {"local": _LOCAL}, _problem)[1]
+    return [
+        *(" ".join(message.split()) for _, message in sorted(warnings)),
+        *duplicate_sections(file).values(),
+    ]
+
+
+def _unclear_jobs(file: SectionFile) -> tuple[set[str | None], set[str | None]]:
+    """Return the jobs with a ``max_loss`` that does not apply as written, and those merged with another."""
+    checked, warnings = check_sections(file, {"local": _LOCAL}, _problem)
+    if not warnings and not duplicate_sections(file):
+        return set(), set()
+    lines = [(section.name, line) for section in file for line in section.values.lines]
+    lines += detached_lines(file, lambda word: intended_key(word, _KEY_ORDER))
+    limits = {
+        normalize_id(name)
+        for name, line in lines
+        if name in checked
+        and not is_comment(line.text)
+        and intended_key(line.text, ["max_loss"])
+        and line.text.split() != ["max_loss", str(checked[name].values.get("max_loss"))]
+    }
+    merged = (section for section in file if any(line.key == "target" for line in section.values.surplus()))
+    return limits, {normalize_id(section.name) for section in merged}
 
 
 def normalize_id(name: str) -> str | None:

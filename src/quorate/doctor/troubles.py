@@ -498,6 +498,16 @@ class Kind(Enum):
         "a failover has left writes behind",
         "The guest continued from an older replica. Its former disk takes space until you delete it.",
     )
+    REPLICATION_CONFIG = (
+        _WARNING,
+        "a line of replication.cfg is not in effect",
+        "A job that is skipped protects nothing. An unreadable 'max_loss' allows no loss at all.",
+    )
+    VOLUME_UNUSED = (
+        _WARNING,
+        "no guest uses a volume",
+        "It takes space, and is in no backup. It may be an incomplete copy, or hold a guest's older data.",
+    )
     REPLICATION_ORPHANED = (
         _WARNING,
         "a replication job has lost its guest or its target",

@@ -9,6 +9,7 @@ from quorate.backup.target import open_target
 from quorate.base.commands import Result
 from quorate.config.backup_jobs import parse_jobs
 from quorate.node.host import Host
+from tests.support.damage import damaged
 from tests.unit.backup.backup_world import api as api, world as world
 
 JOB = (
@@ -18,24 +19,6 @@ JOB = (
 OTHER_JOB = "vzdump: other\n\tschedule 1:00\n\tvmid 101\n"
 STORAGE = "dir: nas\n\tpath /nas\n\tcontent backup\n\tprune-backups keep-last=2,keep-monthly=12\n"
 DEFAULTS = "storage: nas\nprune-backups: keep-last=2,keep-monthly=12\n"
-
-
-def damaged(text):
-    """Yield the text with one mistake each, for every line."""
-    lines = text.splitlines(keepends=True)
-    for index, line in enumerate(lines):
-        key, value = line.split()
-        word = key.rstrip(":")
-        typos = {word[:at] + word[at + 1 :] for at in range(len(word))}
-        typos |= {word[:at] + word[at + 1] + word[at] + word[at + 2 :] for at in range(len(word) - 1)}
-        for variant in (
-            *(line.replace(word, typo, 1) for typo in sorted(typos)),
-            *(f"\n{line}", f"\n# note\n{line}", line.lstrip(), f"\n{line.lstrip()}", f"\n{word}: {value}\n"),
-            *(line.replace(":", "", 1), line.replace(",", ",\n\t"), line.replace(",", "\n\n\t")),
-            line.replace(",", "\n" + line.partition(" ")[0] + " "),
-        ):
-            yield "".join([*lines[:index], variant, *lines[index + 1 :]])
-    yield f"{text}\n{text.replace('=12', '=1')}"
 
 
 @pytest.fixture

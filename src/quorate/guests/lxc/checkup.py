@@ -7,18 +7,22 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
+from tempfile import NamedTemporaryFile
+from typing import Final
 
 from quorate.config.guest import DIRECTORIES, GuestFile
 from quorate.config.keyvalue import KeyValues
-from quorate.config.lines import decode
+from quorate.config.lines import decode, encode
 from quorate.doctor.troubles import Kind, Trouble
 from quorate.guests.lxc import cgroups, network, options, prerequisites, stage
-from quorate.guests.lxc.idmap import IdMap, id_map
-from quorate.guests.lxc.lxc_config import NodeFacts, generate
+from quorate.guests.lxc.idmap import RAW_KEYS as ID_MAP_KEYS, IdMap, id_map
+from quorate.guests.lxc.lxc_config import NodeFacts, generate, raw_lines
 from quorate.guests.lxc.runtime import running_containers
 from quorate.guests.power import GuestError
 from quorate.guests.startup import is_true
 from quorate.node.host import Host
+
+_LXC_INFO: Final = "/usr/bin/lxc-info"
 
 
 def check_containers(host: Host) -> list[Trouble]:
@@ -85,6 +89,7 @@ def _start_problems(host: Host, vmid: int, section: KeyValues) -> Iterator[str]:
     except ValueError as err:
         yield str(err)
         return
+    yield from _rejected_lines(host, section)
     checks: list[Callable[[], object]] = [partial(cgroups.controllers, settings)]
     checks += (partial(network.check_nic, host, vmid, nic) for nic in options.nics(conf))
     checks += (partial(stage.describe_device, settings, Path(), device) for device in options.devices(conf))
@@ -95,6 +100,22 @@ def _start_problems(host: Host, vmid: int, section: KeyValues) -> Iterator[str]:
             check()
         except GuestError as err:
             yield str(err)
+
+
+def _rejected_lines(host: Host, section: KeyValues) -> Iterator[str]:
+    """Ask LXC's own parser, since the valid keys depend on its version."""
+    # These are translated, or valid only after the generated lines
+    lines = [line for line in raw_lines(section) if not line[0].startswith((*ID_MAP_KEYS, "lxc.net."))]
+    if lines and host.settings.at(_LXC_INFO).exists() and not _is_accepted(host, lines):
+        for key in dict.fromkeys(line[0] for line in lines if not _is_accepted(host, [line])):
+            yield f"LXC does not accept its line '{key}': correct or remove it"
+
+
+def _is_accepted(host: Host, lines: list[tuple[str, str]]) -> bool:
+    with NamedTemporaryFile("wb", buffering=0) as file:
+        file.write(encode("".join(f"{key} = {value}\n" for key, value in lines)))
+        argv = [_LXC_INFO, "--name", "quorate-check", "--rcfile", file.name, "--state"]
+        return "Failed to load rcfile" not in host.run(argv, check=False).stderr
 
 
 def _shared_ids(host: Host, maps: list[IdMap]) -> Iterator[Trouble]:

@@ -131,6 +131,11 @@ def static_addresses(nic: Nic) -> Iterator[tuple[int, str | None, str | None]]:
         yield version, address if address and "/" in address else None, gateway
 
 
+def raw_lines(section: KeyValues) -> list[tuple[str, str]]:
+    """Return key and value of the ``lxc.*`` lines, with the keys' present names."""
+    return [(_OLDER_KEYS.get(key, key), value) for key, value in options.raw_entries(section)]
+
+
 def check_section(section: KeyValues) -> None:
     """Refuse what cannot be left to a warning: another root file system, or privileges by a typo."""
     if parse_boolean(text := section.values.get("unprivileged", "0")) is None:
@@ -146,7 +151,7 @@ class _Generator:
         self._vmid, self._node = vmid, node
         self._conf = options.section_values(section)
         self._ids = id_map(section)
-        self._raw = [(_OLDER_KEYS.get(key, key), value) for key, value in options.raw_entries(section)]
+        self._raw = raw_lines(section)
         self._raw_values = dict(self._raw)
         self._features = Features.parse(self._conf.get("features"))
         self._warnings = list(_mistakes(section))

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from quorate.config.replication import FILE
+from quorate.config.replication import FILE, file_problems
 from quorate.doctor.troubles import Kind, Trouble
 from quorate.guests.replication import plan
-from quorate.guests.replication.jobs import read_jobs
+from quorate.guests.replication.jobs import read_file, read_jobs
 from quorate.guests.replication.lost_writes import list_lost
 from quorate.guests.replication.replicas import read_replica
 from quorate.guests.replication.risk import read_risk
@@ -22,10 +22,14 @@ OVERDUE: Final = 3600
 def check_replication(host: Host) -> list[Trouble]:
     """Raises CfsError."""
     jobs = read_jobs(host.cfs)
-    if not jobs:
-        return []
-    guests, members = host.cfs.guests(), host.cfs.members().nodes
     troubles = [
+        Trouble(Kind.REPLICATION_CONFIG, problem, (f"editor /etc/pve/{FILE}",))
+        for problem in file_problems(read_file(host.cfs).to_text())
+    ]
+    if not jobs:
+        return troubles
+    guests, members = host.cfs.guests(), host.cfs.members().nodes
+    troubles += [
         Trouble(
             Kind.REPLICATION_ORPHANED,
             f"guest {job.guest} of job {job.id} does not exist",

@@ -47,7 +47,11 @@ class FenceFiles:
 
 def read_fence_config(cfs: Cfs) -> FenceConfig:
     """Return the devices without their stored secrets. Raises CfsError."""
-    return parse_fence_config(decode(_read(cfs, FENCE_FILE)))
+    return _parse(cfs, decode(_read(cfs, FENCE_FILE)))
+
+
+def _parse(cfs: Cfs, text: str) -> FenceConfig:
+    return parse_fence_config(text, cfs.members().nodes if text else ())
 
 
 def read_fence_files(cfs: Cfs) -> FenceFiles:
@@ -60,7 +64,7 @@ def read_fence_files(cfs: Cfs) -> FenceFiles:
         raise FenceError(str(err)) from err
     text = decode(content)
     digest = hashlib.sha1(content, usedforsecurity=False).hexdigest()
-    return FenceFiles(text, parse_fence_config(text), secrets, digest)
+    return FenceFiles(text, _parse(cfs, text), secrets, digest)
 
 
 @dataclass(slots=True)

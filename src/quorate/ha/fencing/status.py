@@ -62,7 +62,7 @@ def _problems(host: Host, config: FenceConfig, nodes: Collection[str], enabled: 
         place = f"{FENCE_FILE}, line {entry.line}"
         if isinstance(entry, Device) and entry.agent not in agents:
             yield f"{place}: {entry.agent} is not installed on {host.node}; install the package fence-agents"
-        if isinstance(entry, Connection) and entry.node not in nodes:
+        if isinstance(entry, Connection) and entry.node not in nodes and not config.blocker(entry.node):
             yield f"{place}: the cluster has no node '{entry.node}'"
         if any(map(is_secret, entry.options)):
             name = entry.name if isinstance(entry, Device) else entry.device

@@ -26,6 +26,7 @@ def _doctor(ctx: Context, node: str) -> dict[str, object]:
     from quorate.doctor.templates import check_template_indexes
     from quorate.guests.lxc.checkup import check_containers
     from quorate.guests.lxc.volume_checkup import check_container_volumes
+    from quorate.guests.orphans import check_orphans
     from quorate.guests.qemu.disk_view.checkup import check_filters
     from quorate.guests.qemu.hotplug.checkup import device_mismatches
     from quorate.guests.qemu.layout_review import review_layouts
@@ -55,6 +56,7 @@ def _doctor(ctx: Context, node: str) -> dict[str, object]:
         "backups": Look(partial(check_backups, host)),
         "passed-through devices": Look(partial(check_passthrough, host)),
         "replication": Look(partial(check_replication, host)),
+        "unused volumes": Look(partial(check_orphans, host)),
         "lost writes": Look(partial(check_lost_writes, host)),
     }
     mismatches = Look(partial(device_mismatches, host))

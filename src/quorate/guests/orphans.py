@@ -1,0 +1,98 @@
+"""Finds guest volumes that no config and no replica uses, as a killed task or a failover can leave them."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from typing import Final
+
+from quorate.cfs.client import Guest
+from quorate.config.guest import path_of
+from quorate.config.lines import decode
+from quorate.doctor.troubles import Kind, Trouble
+from quorate.guests.replication.jobs import read_jobs
+from quorate.guests.replication.replicas import read_replica
+from quorate.node.host import Host
+from quorate.storage.names import StorageError
+from quorate.storage.storages import Storages
+
+_ALLOCATED: Final = re.compile(r"(?:vm|subvol)-([0-9]+)-(?:disk|state)-[^/]*$")
+"""Other names, such as those of Kubernetes' volumes, are meant to exist without a guest."""
+_CONTENTS: Final = frozenset(("images", "rootdir"))
+_VOLUME: Final = re.compile(r"[\w.-]+:[^\s,:=]+|(?<=[ =])/[^\s,]+")
+
+
+def check_orphans(host: Host) -> list[Trouble]:
+    """Storages that do not answer have a finding of their own. Raises CfsError, StorageError."""
+    storages = Storages(host)
+    volumes = list(_volumes(storages))  # before the configs: a task adds its volume to a config later
+    if not volumes:
+        return []
+    guests = host.cfs.guests()
+    here: set[str] = set()
+    anywhere: set[str] = set()
+    busy = set()
+    for vmid, guest in guests.items():
+        try:
+            text = decode(host.cfs.read(path_of(guest.node, guest.kind, vmid)))
+        except FileNotFoundError:  # it has just moved
+            busy.add(vmid)
+            continue
+        (here if guest.node == host.node else anywhere).update(_VOLUME.findall(text))
+        if re.search(r"^lock:", text, re.MULTILINE):
+            busy.add(vmid)
+    jobs = {job.guest: job for job in read_jobs(host.cfs) if job.target == host.node and job.guest in guests}
+    here.update(volid for volid, owner, _ in volumes if owner in jobs and volid in anywhere)
+    here.update(*(replica.volumes for job in jobs.values() if (replica := read_replica(host.cfs, job))))
+    anywhere |= here
+    unnamed = [
+        (volid, owner, is_shared)
+        for volid, owner, is_shared in volumes
+        if owner not in busy and volid not in (anywhere if is_shared else here)
+    ]
+    if not unnamed:
+        return []
+    paths = {True: _paths(storages, anywhere), False: _paths(storages, here)}
+    troubles = []
+    for volid, owner, is_shared in unnamed:
+        # Two storages may share a directory
+        if paths[is_shared].isdisjoint({*_paths(storages, [volid]), volid.partition(":")[2]}):
+            troubles.append(_trouble(host, volid, owner, guests.get(owner), is_shared))
+    return troubles
+
+
+def _trouble(host: Host, volid: str, owner: int, guest: Guest | None, is_shared: bool) -> Trouble:
+    if guest and (is_shared or guest.node == host.node):
+        prompt = "" if guest.node == host.node else f"{guest.node}# "
+        command = f"{prompt}{'qm' if guest.kind == 'qemu' else 'pct'} rescan --vmid {owner}"
+        return Trouble(Kind.VOLUME_UNUSED, f"'{volid}' is not in the config of guest {owner}", (command,))
+    where = f"is on node '{guest.node}'" if guest else "does not exist"
+    command = f"pvesm free {volid}  # if no other host uses this storage's data, and nothing needs the volume"
+    return Trouble(Kind.VOLUME_UNUSED, f"'{volid}': guest {owner} {where}", (command,))
+
+
+def _volumes(storages: Storages) -> Iterator[tuple[str, int, bool]]:
+    """Yield each volume's ID, its guest, and whether its storage is shared."""
+    for name in storages.names():
+        with suppress(StorageError):
+            storage = storages.storage(name)
+            if _CONTENTS.isdisjoint(storage.contents):
+                continue
+            for volid in (
+                str(each["volid"]) for each in storages.volumes(name) if each["content"] in _CONTENTS
+            ):
+                if match := _ALLOCATED.search(volid):
+                    yield volid, int(match[1]), storage.shared
+
+
+def _paths(storages: Storages, volumes: Iterable[str]) -> set[str]:
+    """A volume of a disabled or unknown storage could be anywhere, and is represented by its name."""
+    paths = set()
+    for volume in filter(_ALLOCATED.search, volumes):
+        try:
+            paths.add(os.path.realpath(volume if volume.startswith("/") else storages.path(volume)))
+        except StorageError:
+            paths.add(volume.partition(":")[2])
+    return paths
