@@ -128,17 +128,23 @@ class Bmc:
         )
 
 
-def enable_power_fencing(record: Record, node: Node) -> dict[str, Bmc]:
-    """Start a BMC for every node of the lab, and configure the cluster of ``node`` to fence with them.
-
-    HA must have a resource: dormant CRMs do not query the devices.
-    """
+def add_fence_devices(record: Record, node: Node) -> dict[str, Bmc]:
+    """Start a BMC for every node of the lab, and configure the cluster of ``node`` to fence with them."""
     bmcs = {name: Bmc(record, name) for name in record.node_names()}
     for name, bmc in bmcs.items():
         bmc.start()
         add = ["ha-manager", "fence", "add", f"bmc-{name}", "fence_ipmilan", "--node", name]
         node.run([*add, "--password", PASSWORD, *bmc.options])
     node.run(["pvesh", "set", "/cluster/options", "--fencing", "both"])
+    return bmcs
+
+
+def enable_power_fencing(record: Record, node: Node) -> dict[str, Bmc]:
+    """Add the fence devices, and wait until HA relies on them.
+
+    HA must have a resource: dormant CRMs do not query the devices.
+    """
+    bmcs = add_fence_devices(record, node)
     proofs = [f"/etc/pve/nodes/{name}/fence_proofs" for name in bmcs]
     wait_for(
         lambda: len(node.run(["cat", *proofs], check=False).stdout.split()) == len(bmcs),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import errno
+import os
 import subprocess
 import sys
 import tempfile
@@ -36,6 +37,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     words = list(sys.argv[1:] if argv is None else argv)
     if words[:1] == ["test"]:  # what follows belongs to pytest, options included
         return _guard(_test, argparse.Namespace(arguments=words[1:]))
+    if words[:1] == ["lifetime"]:
+        return _guard(_lifetime, argparse.Namespace(arguments=words[1:]))
     if words in ([], ["help"]):
         words = ["--help"]
     arguments = _parser().parse_args(words)
@@ -129,6 +132,8 @@ def _parser() -> argparse.ArgumentParser:
     command.add_argument("--nodes", type=int, default=3, metavar="N", help="number of nodes (3)")
     command.add_argument("--kills", type=int, default=200, metavar="N", help="of a pmxcfs afterwards (200)")
     command.set_defaults(handler=_history)
+
+    commands.add_parser("lifetime", help="mix random work on guests with faults, and check their data")
 
     command = commands.add_parser("shell", help="open a shell on a node, or run a command")
     _with_lab(command)
@@ -333,6 +338,17 @@ def _history(arguments: argparse.Namespace) -> int:
     return history(
         minutes=arguments.minutes, seed=arguments.seed, nodes=arguments.nodes, kills=arguments.kills
     )
+
+
+def _lifetime(arguments: argparse.Namespace) -> int:
+    from lab.setup import ROOT, VENV, ensure_setup
+
+    require_machine()
+    ensure_setup(tests=True)
+    argv = [str(VENV / "bin/python"), "-m", "tests.lifetime.run", *arguments.arguments]
+    sys.stdout.flush()
+    # Not a child: subprocess.run would kill it at Ctrl-C, before it has removed its lab
+    os.execve(argv[0], argv, {**os.environ, "PYTHONPATH": str(ROOT)})
 
 
 def _lab_up(arguments: argparse.Namespace) -> int:

@@ -1,0 +1,107 @@
+"""The end of a run: once the faults are over, all must work again and nothing may be left behind."""
+
+import re
+
+from lab import WaitTimeoutError, wait_for
+from tests.lifetime import admin, site
+from tests.lifetime.model import ViolationError
+from tests.lifetime.steps import Step
+
+REPAIR_ROUNDS = 6
+REPLICATION_SECONDS = 240
+
+
+def finish(player, play):
+    """``play`` performs a step, and returns the error if it failed."""
+    world = player.world
+    while step := next(admin.healing(world), None):
+        play(step)
+    for _ in range(REPAIR_ROUNDS):
+        for step in list(admin.repairs(world)):
+            play(step)
+    for step in list(admin.repairs(world)):
+        player.report(step.guests[0], ViolationError(4, f"'{step}' does not repair it"))
+    for check in (_runs, _replicates, _keeps_lost_writes):
+        for vmid in list(world.guests):
+            with player.judging(vmid):
+                if vmid in world.guests:
+                    check(player, play, world.view.guests[vmid])
+    for node in player.lab.nodes:
+        _check_leftovers(player, node)
+
+
+def _runs(player, play, seen):
+    error = None if seen.process else play(Step("start", (seen.vmid,)))
+    if player.world.view.guests[seen.vmid].process not in ("", "running"):
+        error = play(Step("resume", (seen.vmid,)))
+    if (after := player.world.view.guests[seen.vmid]).process != "running":
+        raise ViolationError(4, f"it does not run: {error or after.process or after.service}")
+    _await(
+        player,
+        lambda: seen.vmid in player.read_disks() or seen.vmid not in player.world.guests,
+        "its config stays locked",
+    )
+
+
+def _replicates(player, play, seen):
+    if seen.job and seen.vmid in player.world.purged:
+        refusal = player.run(seen.node, f"pvesr enable {seen.vmid}-0; pvesr run --id {seen.vmid}-0").stdout
+        for volumes in re.findall(r"No common base snapshot on volume\(s\) (\S+)", refusal)[:1]:
+            player.run(seen.job["target"], "; ".join(f"pvesm free {each}" for each in volumes.split(",")))
+    if "remove_job" in seen.job:
+        _await(player, lambda: not player.look().guests[seen.vmid].job, "its deleted job is not removed")
+    elif seen.job.get("schedule") == "yearly" or "disable" in seen.job:
+        if "disable" in seen.job:
+            play(Step("job", (seen.vmid, "enable")))
+        if error := play(Step("replicate", (seen.vmid,))):
+            raise ViolationError(4, f"replication fails: {error}")
+    elif seen.job:
+        now = player.world.view.reports[seen.node]["now"]
+        _await(
+            player,
+            lambda: any(each["time"] >= now for each in player.look().guests[seen.vmid].replicas.values()),
+            "replication does not resume",
+        )
+
+
+def _await(player, condition, complaint):
+    try:
+        slowness = player.lab.nodes[0].slowness
+        wait_for(condition, timeout=REPLICATION_SECONDS, period=5, slowness=slowness, what=complaint)
+    except WaitTimeoutError:
+        raise ViolationError(4, complaint) from None
+
+
+def _keeps_lost_writes(player, _play, seen):
+    for name, serials in player.world.guests[seen.vmid].owed.items():
+        node = player.lab.node(name)
+        own = [
+            each for each in site.ask(node, "volumes", *player.world.storages) if _owner(each) == seen.vmid
+        ]
+        if missing := serials - set(site.ask(node, "writes_in", *own)):
+            raise ViolationError(
+                2, f"the writes {sorted(missing)}, which a failover left on {name}, are gone"
+            )
+
+
+def _check_leftovers(player, node):
+    said = player.run(node.name, "pvecm doctor").stdout
+    guests = player.look().guests
+    for volume in site.ask(node, "volumes", *player.world.storages):
+        seen = guests.get(_owner(volume))
+        is_used = seen and volume in seen.volumes and (seen.node == node.name or volume.startswith("shared:"))
+        is_replica = seen and seen.job and volume in seen.replicas.get(node.name, {}).get("volumes", ())
+        if not (is_used or is_replica or volume in said):
+            text = f"nothing uses {volume} on {node.name}, and 'pvecm doctor' does not name it"
+            player.report(_owner(volume), ViolationError(4, text))
+    if node.has_own_kernel and (
+        found := player.run(node.name, "grep -ls 1 /sys/block/*/dm/suspended").stdout
+    ):
+        player.report("", ViolationError(4, f"{node.name} has suspended devices: {found}"))
+    if crash := re.search(r".*Traceback \(most recent.*", node.journal()):
+        player.report("", ViolationError(4, f"a service has crashed: {crash[0]}"))
+
+
+def _owner(volume):
+    found = re.search(r"\d{3}", volume)
+    return found[0] if found else ""

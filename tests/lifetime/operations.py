@@ -1,0 +1,346 @@
+"""What an admin does to a guest: for each operation its arguments, its command and its effect. No I/O."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from tests.lifetime.model import Guest
+from tests.lifetime.node_agent import is_vm
+from tests.lifetime.view import sid_of
+
+ROM = "/usr/share/qemu/halt.rom"
+TEMPLATE = "local:vztmpl/busybox.tar.zst"
+SCHEDULES = {"manual": "yearly", "often": "*:*:0/30"}
+MAX_GUESTS = 5
+_VM = f"--kvm 0 --memory 32 --vga none --scsihw virtio-scsi-pci --startup down=1 --args '-bios {ROM}'"
+
+
+@dataclass(frozen=True)
+class Operation:
+    weight: float
+    """How often it is chosen; 0 for the repairs, which `admin` makes when they are due."""
+    choices: Callable
+    """(world, seen) -> the argument lists that make sense now."""
+    command: Callable
+    """(seen, *args) -> a script for the guest's node, where ``$g`` is qm or pct and ``$id`` the guest."""
+    effect: Callable = lambda world, seen, sure, *args: None
+    """Changes the model. ``seen`` is the guest before the command, ``sure`` whether that succeeded."""
+    may: str = ""
+    """What it may do: "stop" the guest, remove "unused" disks or "snapshots", leave a "lock" if it fails."""
+    is_task: bool = False
+    """Whether it is worth interrupting."""
+
+
+def places(world, vmid):
+    """Return the storages for a guest's disk, each with a format if that is not the default."""
+    return [*world.storages, *["dir/qcow2" if is_vm(vmid) else "btrfs/subvol"] * 2]
+
+
+def _new_disk(vmid, place):
+    storage, _, form = place.partition("/")
+    if is_vm(vmid):
+        return f"{storage}:0.0078125" + (f",format={form}" if form else "")
+    return f"{storage}:{0 if form else 0.03125}"
+
+
+def _create(seen, _node, place):
+    disk = _new_disk(seen.vmid, place)
+    if seen.is_vm:
+        return f"qm create $id {_VM} --scsi0 {disk}"
+    return f"pct create $id {TEMPLATE} --unprivileged 1 --rootfs {disk}"
+
+
+def _created(world, seen, _sure, *_):
+    world.guests[seen.vmid] = Guest([{"scsi0" if seen.is_vm else "rootfs": ()}])
+
+
+def _extra_keys(seen, *, used):
+    keys = ["scsi1", "scsi2"] if seen.is_vm else [] if seen.process else ["mp0"]
+    return [key for key in keys if (key in seen.disks) == used]
+
+
+def _set_disk(seen, key, volume):
+    return f"$g set $id --{key} {volume}" + ("" if seen.is_vm else f",mp=/{key},backup=1")
+
+
+def _can_replicate(seen, place):
+    return not place.startswith(("shared",) if seen.is_vm else ("shared", "dir", "thin"))
+
+
+def _suits_job(seen, place):
+    return not seen.job or _can_replicate(seen, place)
+
+
+def _attachable(world, seen):
+    fitting = _fitting_places(world, seen)
+    unused = [
+        key
+        for key, volume in seen.unused.items()
+        if volume.partition(":")[0] in fitting and volume not in world.partial
+    ]
+    return [(key, each) for key in _extra_keys(seen, used=False) for each in unused]
+
+
+def _fitting_places(world, seen):
+    """A guest with both shared and replicated disks has no single state after a failover."""
+    is_shared = any(volume.startswith("shared:") for volume in seen.disks.values())
+    return [
+        place
+        for place in places(world, seen.vmid)
+        if (place == "shared") == is_shared and _suits_job(seen, place)
+    ]
+
+
+def _added(world, seen, sure, key, _place):
+    guest = world.guests[seen.vmid]
+    guest.loose.add(())
+    guest.change([{**state, key: ()} for state in guest.states], sure=sure)
+
+
+def _attached(world, seen, sure, key, _unused):
+    guest = world.guests[seen.vmid]
+    guest.change([{**state, key: disk} for state in guest.states for disk in guest.loose], sure=sure)
+
+
+def _detached(world, seen, sure, key):
+    guest = world.guests[seen.vmid]
+    guest.release()
+    guest.at_risk.clear()
+    guest.change([{k: disk for k, disk in state.items() if k != key} for state in guest.states], sure=sure)
+
+
+def _moves(world, seen):
+    return [
+        (key, place)
+        for key, volume in seen.disks.items()
+        for place in _fitting_places(world, seen)
+        if not (seen.snapshots if seen.is_vm else seen.process)
+        and not volume.startswith(place.partition("/")[0])
+    ]
+
+
+def _move(seen, key, place):
+    storage, _, form = place.partition("/")
+    command = f"qm disk move --format {form or 'raw'}" if seen.is_vm else "pct move-volume"
+    return f"{command} $id {key} {storage} --delete {int(not seen.snapshots)}"
+
+
+def _snapshots(_world, seen):
+    is_raw = any(
+        each.startswith(("dir:", "shared:")) and each.endswith("raw") for each in seen.disks.values()
+    )
+    kinds = ["disks", "disks", *["ram"] * (seen.is_vm and bool(seen.process))]
+    return [
+        (name, kind) for name in ("s1", "s2") for kind in kinds if name not in seen.snapshots and not is_raw
+    ]
+
+
+def _snapshotted(world, seen, _sure, name, _kind):
+    guest = world.guests[seen.vmid]
+    guest.snapshots[name] = guest.states
+
+
+def _rolled_back(world, seen, sure, name):
+    guest = world.guests[seen.vmid]
+    guest.replace(guest.snapshots[name], sure=sure, torn=world.view.guests[seen.vmid].lock == "rollback")
+
+
+def _clones(world, seen):
+    if len(world.guests) >= MAX_GUESTS or (seen.process and not seen.is_vm):
+        return []
+    return [(world.free_id(vm=seen.is_vm), storage) for storage in world.storages]
+
+
+def _cloned(world, seen, _sure, new, _storage):
+    world.guests[new] = Guest(world.guests[seen.vmid].states)
+
+
+def _destroyed(world, seen, _sure):
+    world.doomed.add(seen.vmid)
+    if seen.job:
+        world.purged.add(seen.vmid)
+
+
+def _backed_up(world, seen, sure, _mode):
+    earlier = [] if sure else world.backups.get(seen.vmid, [])
+    world.backups[seen.vmid] = world.guests[seen.vmid].states + earlier
+
+
+def _restore(seen, storage):
+    archive = "$(ls /mnt/shared/dump/vzdump-*-$id-*.zst | tail -1)"
+    command = f"qmrestore {archive} $id" if seen.is_vm else f"pct restore $id {archive}"
+    return f"{command} --force 1 --storage {storage}"
+
+
+def _restored(world, seen, sure, _storage):
+    world.guests[seen.vmid].replace(world.backups[seen.vmid], sure=sure)
+
+
+def _others(world, seen):
+    return [(node,) for node in world.view.online if node != seen.node]
+
+
+def _migrate(seen, node):
+    if seen.requested not in ("", "ignored"):
+        return f"ha-manager migrate {sid_of(seen.vmid)} {node} --wait"
+    options = "--online --with-local-disks" if seen.is_vm else "--restart"
+    return f"$g migrate $id {node} {options if seen.process else ''}"
+
+
+def _new_jobs(world, seen):
+    if seen.job or not all(_can_replicate(seen, volume) for volume in seen.disks.values()):
+        return []
+    return [(*node, schedule) for node in _others(world, seen) for schedule in (*["manual"] * 3, "often")]
+
+
+def _request(seen, state):
+    """The VMs ignore a shutdown request, for which HA would wait a minute."""
+    stop = "qm stop $id; " * bool(
+        seen.is_vm
+        and seen.process
+        and state in ("stopped", "disabled")
+        and seen.service.get("state") == "started"
+    )
+    return f"{stop}ha-manager set {sid_of(seen.vmid)} --state {state}"
+
+
+def _when(condition):
+    return lambda world, seen: [()] * bool(condition(seen))
+
+
+def _script(text):
+    return lambda seen, *args: text.format(*args, sid=sid_of(seen.vmid))
+
+
+def _usable_snapshots(_world, seen):
+    return [(name,) for name, values in seen.snapshots.items() if "snapstate" not in values]
+
+
+_NEVER = _when(lambda seen: False)
+OPERATIONS = {
+    "create": Operation(0, _NEVER, _create, _created, is_task=True),
+    "start": Operation(25, _when(lambda seen: not seen.process), _script("$g start $id")),
+    "stop": Operation(3, _when(lambda seen: seen.process), _script("$g stop $id"), may="stop"),
+    "pause": Operation(1, _when(lambda seen: seen.is_vm and seen.process), _script("qm suspend $id")),
+    "resume": Operation(12, _when(lambda seen: seen.process == "paused"), _script("qm resume $id")),
+    "snapshot": Operation(
+        8,
+        _snapshots,
+        lambda seen, name, kind: f"$g snapshot $id {name}" + " --vmstate 1" * (kind == "ram"),
+        _snapshotted,
+        is_task=True,
+    ),
+    "rollback": Operation(
+        8, _usable_snapshots, _script("$g rollback $id {}"), _rolled_back, "stop unused lock", is_task=True
+    ),
+    "delsnapshot": Operation(
+        3,
+        lambda world, seen: [(name,) for name in seen.snapshots],
+        _script("$g delsnapshot $id {}"),
+        may="snapshots lock",
+        is_task=True,
+    ),
+    "add": Operation(
+        2,
+        lambda world, seen: [
+            (key, place) for key in _extra_keys(seen, used=False) for place in _fitting_places(world, seen)
+        ],
+        lambda seen, key, place: _set_disk(seen, key, _new_disk(seen.vmid, place)),
+        _added,
+    ),
+    "resize": Operation(
+        2,
+        lambda world, seen: [(key,) for key, volume in seen.disks.items() if not volume.endswith("subvol")],
+        _script("$g resize $id {} +4M"),
+    ),
+    "move": Operation(
+        3, _moves, _move, lambda world, seen, *_: world.guests[seen.vmid].release(), is_task=True
+    ),
+    "detach": Operation(
+        2,
+        lambda world, seen: [(key,) for key in _extra_keys(seen, used=True)],
+        _script("$g set $id --delete {}"),
+        _detached,
+    ),
+    "attach": Operation(
+        3,
+        _attachable,
+        lambda seen, key, unused: _set_disk(seen, key, seen.unused.get(unused)),
+        _attached,
+        "unused",
+    ),
+    "drop": Operation(
+        1,
+        lambda world, seen: [(key,) for key in seen.unused],
+        _script("$g set $id --delete {}"),
+        may="unused",
+    ),
+    "clone": Operation(1, _clones, _script("$g clone $id {} --full 1 --storage {}"), _cloned, is_task=True),
+    "destroy": Operation(
+        0.8,
+        _when(lambda seen: not seen.process),
+        _script("$g destroy $id --purge 1 --destroy-unreferenced-disks 1"),
+        _destroyed,
+        is_task=True,
+    ),
+    "backup": Operation(
+        3,
+        lambda world, seen: [
+            ("snapshot",),
+            ("suspend",),
+            *[("stop",)] * (not seen.requested and not (seen.is_vm and seen.process)),
+        ],
+        _script("vzdump $id --storage shared --mode {} --compress zstd --prune-backups keep-last=1"),
+        _backed_up,
+        is_task=True,
+    ),
+    "restore": Operation(
+        12,
+        lambda world, seen: [
+            (each,)
+            for each in world.storages
+            if seen.vmid in world.backups and not seen.process and _suits_job(seen, each)
+        ],
+        _restore,
+        _restored,
+        "unused snapshots",
+        is_task=True,
+    ),
+    "migrate": Operation(4, _others, _migrate, is_task=True),
+    "protect": Operation(
+        20,
+        _new_jobs,
+        lambda seen, node, schedule: (
+            f"pvesr create-local-job $id-0 {node} --schedule '{SCHEDULES[schedule]}'"
+        ),
+    ),
+    "replicate": Operation(
+        4,
+        _when(lambda seen: seen.job and "disable" not in seen.job),
+        _script("pvesr run --id $id-0"),
+        is_task=True,
+    ),
+    "job": Operation(
+        1,
+        lambda world, seen: (
+            [("enable",)] if "disable" in seen.job else [("disable",), ("delete",)] * bool(seen.job)
+        ),
+        _script("pvesr {} $id-0"),
+    ),
+    "manage": Operation(12, _when(lambda seen: not seen.requested), _script("ha-manager add {sid}")),
+    "unmanage": Operation(0.5, _when(lambda seen: seen.requested), _script("ha-manager remove {sid}")),
+    "request": Operation(
+        1,
+        lambda world, seen: [("started",), ("stopped",), ("disabled",), ("ignored",)] * bool(seen.requested),
+        _request,
+        may="stop",
+    ),
+    "accept-loss": Operation(
+        0,
+        _NEVER,
+        _script("pvesr accept-loss $id-0"),
+        lambda world, seen, _sure: world.accepted.add(seen.vmid),
+    ),
+    "unlock": Operation(0, _NEVER, _script("$g unlock $id")),
+    "revert": Operation(0, _NEVER, _script("$g set $id --revert {}")),
+    "force-delsnapshot": Operation(0, _NEVER, _script("$g delsnapshot $id {} --force 1"), may="snapshots"),
+}

@@ -1,0 +1,233 @@
+"""Performs steps on a lab, and has the result of each judged."""
+
+import itertools
+import re
+import shlex
+import threading
+import time
+from collections import Counter
+from contextlib import contextmanager, suppress
+
+from lab import LabError, WaitTimeoutError, wait_for
+from quorate.guests.sizes import parse_size
+from tests.lifetime import site
+from tests.lifetime.model import ViolationError, Write
+from tests.lifetime.operations import OPERATIONS
+from tests.lifetime.view import Seen, View, sid_of
+from tests.lifetime.world import World
+
+FAULTS = ("power-cut", "isolate", "shutdown", "return", "restart", "maintenance", "fill", "free")
+FENCE_SECONDS = 20
+SETTLE_SECONDS = 300
+"""Twice what fencing by watchdog takes."""
+
+
+class Player:
+    def __init__(self, lab, log):
+        """``log``: a file for every command and its output."""
+        self.lab, self.log = lab, log
+        self.world = World(site.STORAGES[lab.hardware.kernel])
+        self.steps, self.findings, self.durations = [], [], {}
+        self.succeeded, self.failed = Counter(), Counter()
+        self._serials = itertools.count(1)
+        self._failed_at = {}
+        self.settle()
+
+    def play(self, step):
+        """Return the command's last line if it failed, else None."""
+        self.steps.append(step)
+        print(f"{time.strftime('%T')} == {step}", file=self.log, flush=True)
+        before, error, may = self.world.view, None, ""
+        if step.name in FAULTS:
+            getattr(self, f"_{step.name.replace('-', '_')}")(*step.args)
+            self.settle()
+        elif step.name != "create" and not self.world.guests.keys() & step.guests[:1]:
+            return "skipped: no such guest"
+        elif step.name == "write":
+            return self._write(*step.args)
+        else:
+            error, may = self._operate(step)
+        (self.failed if error else self.succeeded)[step.name] += 1
+        for vmid in list(self.world.guests):
+            with self.judging(vmid):
+                last = before.guests.get(vmid)
+                was_down = bool(last and last.node == before.down)
+                self.world.judge(vmid, last, may * (vmid in step.guests) + " stop" * was_down)
+        self.read_disks()
+        return error
+
+    @contextmanager
+    def judging(self, vmid):
+        try:
+            yield
+        except ViolationError as violation:
+            self.report(vmid, violation)
+
+    def report(self, vmid, violation):
+        """Record a violation, and go on without the guest."""
+        if vmid in self.world.abandoned:
+            return
+        self.findings.append((vmid, str(violation), list(self.steps)))
+        print(f"VIOLATION {vmid} {violation}\n{self.world.view.guests.get(vmid)}", file=self.log, flush=True)
+        if vmid:
+            self.world.abandoned.add(vmid)
+            self.world.guests.pop(vmid, None)
+
+    def run(self, node, script):
+        done = site.sh(self.lab.node(node), script, check=False)
+        print(f"{node}# {script}\n{done.stdout}", end="", file=self.log, flush=True)
+        return done
+
+    def look(self):
+        reports = {}
+        for node in self.lab.nodes:
+            with suppress(*[LabError] * (node.name == self.world.down)):
+                reports[node.name] = site.ask(node, "look")
+        return View(reports, self.world.down)
+
+    def settle(self):
+        """Wait until no task runs and HA has done what it can. Raises LabError if the cluster is stuck."""
+        world, waiting = self.world, []
+
+        def is_settled():
+            world.view = self.look()
+            for vmid, nodes in world.view.running_twice().items():
+                # The nodes are asked in turn, and a migration can end in between
+                if vmid in self.look().running_twice():
+                    self.report(vmid, ViolationError(3, f"it runs on {' and '.join(nodes)}"))
+            waiting[:] = world.view.unsettled(world.abandoned)
+            return not waiting
+
+        deadline = time.monotonic() + SETTLE_SECONDS * self.lab.nodes[0].slowness
+        while not is_settled() and time.monotonic() < deadline:
+            time.sleep(2)
+        for vmid, text in waiting:
+            if vmid not in world.guests and vmid not in world.abandoned:
+                raise LabError(f"The cluster does not settle: {text}")
+            self.report(vmid, ViolationError(4, f"it does not settle: {text}"))
+
+    def read_disks(self):
+        """Judge the disks of the running guests; return the IDs of those that could be read."""
+        world, read = self.world, set()
+        running = [world.view.guests[vmid] for vmid in world.guests if vmid not in world.doomed]
+        for node in world.view.online:
+            vmids = [seen.vmid for seen in running if seen.node == node and seen.process]
+            for vmid, disks in (site.ask(self.lab.node(node), "read", *vmids) if vmids else {}).items():
+                read.add(vmid)
+                with self.judging(vmid):
+                    self._judge_disks(vmid, disks)
+        return read
+
+    def _judge_disks(self, vmid, disks):
+        self.succeeded["(disks read)"] += 1
+        if self.world.guests[vmid].see_disks({key: slots for key, (slots, _) in disks.items()}):
+            self.succeeded["(failovers with a loss)"] += 1
+            since = f"--since=@{self._failed_at[vmid]:.0f}"
+            journal = "".join(node.journal("pve-ha-crm", since) for node in self.lab.nodes)
+            if not re.search(rf"{sid_of(vmid)}'.*(are missing|precedes the last)", journal):
+                raise ViolationError(1, "a failover has lost writes, and HA did not report the span")
+        config = self.world.view.guests[vmid].sections[""]
+        for key, (_, size) in disks.items():
+            if size and (stated := re.search(r"size=(\w+)", config[key])) and size < parse_size(stated[1]):
+                raise ViolationError(1, f"{key} has {size} bytes, but the config says {stated[1]}")
+
+    def _write(self, vmid, key):
+        seen, guest = self.world.view.guests[vmid], self.world.guests[vmid]
+        if seen.node == self.world.down or guest.at_risk:
+            return
+        node, serial = self.lab.node(seen.node), next(self._serials)
+        if flushed_at := site.ask(node, "write", vmid, key, str(serial)):
+            print(f"write {serial} on {node.name}", file=self.log, flush=True)
+            guest.write(key, Write(serial, flushed_at))
+        (self.succeeded if flushed_at else self.failed)["write"] += 1
+        return
+
+    def _operate(self, step):
+        world, operation, (vmid, *args) = self.world, OPERATIONS[step.name], step.args
+        seen = Seen(vmid, args[0], {"": {}}) if step.name == "create" else world.view.guests[vmid]
+        node = world.view.online[0] if seen.node == world.down else seen.node
+        script = (
+            operation.command(seen, *args).replace("$g", "qm" if seen.is_vm else "pct").replace("$id", vmid)
+        )
+        started = time.monotonic()
+        done = self._run_interrupted(node, script, step) if step.interrupt else self.run(node, script)
+        sure = done.returncode == 0
+        if sure and not step.interrupt:
+            self.durations[step.name] = time.monotonic() - started
+        if sure and step.name == "accept-loss":
+            with suppress(WaitTimeoutError):  # something else may still hold it
+                wait_for(lambda: self.look().guests[vmid].node != seen.node, timeout=60, period=2, what="HA")
+        self.settle()
+        if "Traceback" in done.stdout and "KeyboardInterrupt" not in done.stdout:
+            self.report(vmid, ViolationError(4, f"'{script}' crashed: {done.stdout[-300:]}"))
+        if vmid not in world.abandoned:
+            operation.effect(world, seen, sure, *args)
+        if step.name in ("create", "clone") and not sure:
+            new = world.view.guests.get(step.guests[-1])
+            if new is None or new.lock:
+                world.doomed.add(step.guests[-1])
+        if step.name in ("restore", "move") and not sure and vmid in world.view.guests:
+            world.partial |= {*world.view.guests[vmid].unused.values()} - seen.volumes
+        may = operation.may.replace("lock", "") if sure else operation.may
+        if step.interrupt in ("kill", "power"):
+            may += " lock stop"
+        return None if sure else (done.stdout.strip().splitlines() or ["no output"])[-1], may
+
+    def _run_interrupted(self, node, script, step):
+        if step.interrupt != "power":
+            words = [*site.AGENT, "interrupt", step.interrupt, str(step.delay), step.args[0], script]
+            return self.run(node, shlex.join(words))
+        timer = threading.Timer(step.delay, self._power_cut, [node])
+        timer.start()
+        try:
+            return self.run(node, script)
+        finally:
+            timer.join()
+
+    def _fail(self, node, *, planned=False):
+        view = self.world.view
+        now = min(report["now"] for report in view.reports.values())
+        self._failed_at |= {vmid: now for vmid, seen in view.guests.items() if seen.node == node}
+        self.lab.node(node).boot_after_reset(False)
+        self.world.fail(node, planned=planned)
+
+    def _power_cut(self, node):
+        self._fail(node)
+        self.lab.node(node).power_cut()
+
+    def _isolate(self, node):
+        self._fail(node)
+        self.lab.cut(node)
+
+    def _shutdown(self, name):
+        self._fail(name, planned=True)
+        node = self.lab.node(name)
+        self.run(name, "systemctl poweroff")
+        wait_for(
+            lambda: not node.is_on, timeout=900, period=1, slowness=node.slowness, what=f"{name} to be off"
+        )
+
+    def _return(self, node):
+        if self.lab.node(node).is_on:
+            time.sleep(FENCE_SECONDS)  # a fence that has begun would hit it after its return
+        self.lab.heal()
+        self.lab.node(node).power_on()
+        self.world.down = ""
+
+    def _restart(self, node, unit):
+        site.sh(self.lab.node(node), f"systemctl restart {unit}")
+
+    def _maintenance(self, node, action):
+        self.world.maintenance = node if action == "enable" else ""
+        self.run(
+            self.world.view.online[0],
+            f"ha-manager crm-command node-maintenance {action} {node} --wait --wait-timeout 20",
+        )
+
+    def _fill(self, node, storage):
+        self.world.full = node, storage
+        site.fill(self.lab.node(node), storage)
+
+    def _free(self, node, storage):
+        self.world.full = ()
+        site.free(self.lab.node(node), storage)

@@ -1,0 +1,97 @@
+"""The models of all guests, the faults in force, and the judgement of each new view. No I/O."""
+
+import itertools
+from dataclasses import dataclass, field
+
+from tests.lifetime.model import ViolationError
+from tests.lifetime.view import View
+
+NODES = ("n1", "n2", "n3")
+FIRST_RUN_SECONDS = 30
+
+
+@dataclass
+class World:
+    storages: tuple
+    view: View = None
+    guests: dict = field(default_factory=dict)
+    backups: dict = field(default_factory=dict)
+    """The possible states of each ID's last backup."""
+    doomed: set = field(default_factory=set)
+    """Guests whose creation or destruction is incomplete."""
+    abandoned: set = field(default_factory=set)
+    """Guests that have broken a rule. They are left as they are."""
+    disturbed: set = field(default_factory=set)
+    """Guests that may have a stale lock, since a task or its node was killed."""
+    purged: set = field(default_factory=set)
+    """IDs of which a destroyed guest has left a replica, with a warning."""
+    partial: set = field(default_factory=set)
+    """Unused disks that a killed copy has left."""
+    accepted: set = field(default_factory=set)
+    down: str = ""
+    is_planned: bool = False
+    """Whether `down` was shut down cleanly."""
+    before_failure: View = None
+    full: tuple = ()
+    """The node and the storage that has no space left."""
+    maintenance: str = ""
+
+    def free_id(self, *, vm):
+        taken = {*self.view.guests, *self.abandoned}
+        return next(vmid for vmid in map(str, itertools.count(100 if vm else 200)) if vmid not in taken)
+
+    def fail(self, node, *, planned=False):
+        self.down, self.is_planned, self.before_failure = node, planned, self.view
+        self.accepted.clear()
+        if not planned:
+            self.disturbed |= {vmid for vmid, seen in self.view.guests.items() if seen.node == node}
+
+    def judge(self, vmid, before, may=""):
+        """Compare a guest with its model and with ``before``, as it was seen last. Raises ViolationError."""
+        guest, seen = self.guests[vmid], self.view.guests.get(vmid)
+        if seen is None:
+            if vmid not in self.doomed:
+                raise ViolationError(2, "the config is gone")
+            del self.guests[vmid]
+            self.doomed.remove(vmid)
+            return
+        if vmid in self.doomed:
+            return
+        if "lock" in may:
+            self.disturbed.add(vmid)
+        if not seen.lock:
+            self.disturbed.discard(vmid)
+        elif vmid not in self.disturbed:
+            raise ViolationError(4, f"the lock '{seen.lock}' remains although no task was killed")
+        if before and before.node == self.down != seen.node:
+            self._judge_failover(seen)
+        elif before:
+            _judge_removals(before, seen, may + " stop" * (self.down == seen.node))
+        guest.see_keys(seen.disks)
+
+    def _judge_failover(self, seen):
+        last = self.before_failure.guests.get(seen.vmid, seen)
+        is_accepted = seen.vmid in self.accepted
+        was_at_risk = not self.is_planned and last.requested == "started"
+        is_shared = all(volume.startswith("shared:") for volume in seen.disks.values())
+        # Without a record before the failure, the first run ended meanwhile
+        announced = (
+            last.replicas.get(seen.node)
+            or {"time": self.before_failure.reports[self.down]["now"] - FIRST_RUN_SECONDS}
+        )["time"]
+        if (was_at_risk or is_accepted) and not is_shared:
+            self.guests[seen.vmid].fail_over(self.down, announced, accepted=is_accepted)
+
+
+def _judge_removals(before, seen, may):
+    if before.process and not seen.process and "stop" not in may and seen.service.get("state") != "error":
+        raise ViolationError(4, "it has stopped without being asked to")
+    if len(seen.unused) < len(before.unused) and "unused" not in may:
+        raise ViolationError(2, f"of the unused disks {before.unused}, only {seen.unused} are left")
+    complete = {name for name, values in before.snapshots.items() if "snapstate" not in values}
+    if (
+        gone := complete
+        - {name for name, values in seen.snapshots.items() if values.get("snapstate") != "lost"}
+        - {"vzdump"}
+    ) and "snapshots" not in may:
+        raise ViolationError(2, f"the snapshots {sorted(gone)} are gone")

@@ -1,0 +1,81 @@
+"""The lifetime test's judge accepts what the guides allow, and nothing else."""
+
+import json
+
+import pytest
+
+from tests.lifetime.model import Guest, ViolationError, Write, slots_of
+from tests.lifetime.node_agent import GARBAGE, STRIDE, block, decode
+from tests.lifetime.steps import concerning, parse_steps
+from tests.lifetime.view import View
+from tests.lifetime.world import NODES, World
+
+A, B, C = Write(1, 10), Write(2, 30), Write(3, 40)
+CONFIG = "scsi0: dir:a\nscsi1: dir:b\nunused0: dir:c\n[s1]\nsnaptime: 1\n"
+
+
+def view(node, config=CONFIG, *, running=None, state="started", down=""):
+    files = {
+        f"nodes/{node}/qemu-server/100.conf": config,
+        "ha/resources.cfg": f"vm: 100\n\tstate {state}\n",
+        "nodes/n2/replicas/100": json.dumps({"time": 20}),
+    }
+    processes = {name: {"100": "running"} for name in ([node] if running is None else running)}
+    return View({name: {"files": files, "processes": processes.get(name, {})} for name in NODES}, down)
+
+
+def world_on_n1(**options):
+    return World(("dir",), view("n1", **options), {"100": Guest([{"scsi0": (A, B), "scsi1": (C,)}])})
+
+
+def after_failover(first, second, *, planned=False, state="started"):
+    world = world_on_n1(state=state)
+    world.fail("n1", planned=planned)
+    world.view = view("n2", down="n1")
+    world.judge("100", world.before_failure.guests["100"])
+    world.guests["100"].see_disks({"scsi0": slots_of(first), "scsi1": slots_of(second)})
+    return world.guests["100"]
+
+
+def test_crash_may_lose_the_writes_after_the_replica_which_its_node_must_keep():
+    assert after_failover([A], []).owed == {"n1": {2, 3}}
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "options"),
+    [([], [], {}), ([A], [C], {}), ([A, B], [], {"planned": True}), ([A, B], [], {"state": "stopped"})],
+    ids=["more than announced", "not one moment", "clean shutdown", "stopped guest"],
+)
+def test_any_other_loss_is_a_violation(first, second, options):
+    with pytest.raises(ViolationError, match="rule 1"):
+        after_failover(first, second, **options)
+
+
+@pytest.mark.parametrize(
+    ("after", "rule"),
+    [
+        (view("n1", CONFIG.replace("scsi1", "x")), 1),
+        (view("n1", CONFIG.replace("unused0", "x")), 2),
+        (view("n1", CONFIG + "snapstate: lost\n"), 2),
+        (view("n1", "lock: backup\n" + CONFIG), 4),
+        (view("n1", running=[]), 4),
+    ],
+)
+def test_change_that_nobody_asked_for_is_a_violation(after, rule):
+    world = world_on_n1()
+    before, world.view = world.view, after
+    with pytest.raises(ViolationError, match=f"rule {rule}"):
+        world.judge("100", before.guests["100"])
+
+
+def test_second_instance_is_seen_on_a_node_that_is_cut_off():
+    assert view("n2", running=["n1", "n2"], down="n1").running_twice() == {"100": ["n1", "n2"]}
+
+
+def test_torn_block_is_garbage():
+    assert decode(block(8).ljust(STRIDE, b"\0") + block(9)[:4096])[:3] == [8, GARBAGE, 0]
+
+
+def test_replay_of_a_clone_has_its_origin_and_the_faults():
+    lines = ["create 100 n1 dir", "start 101", "isolate n1", "clone 100 102 dir !kill:0.5", "stop 100"]
+    assert [str(step) for step in concerning(parse_steps("\n".join(lines)), "102")] == [lines[0], *lines[2:4]]
