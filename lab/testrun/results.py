@@ -16,6 +16,7 @@ from typing import Any
 
 from lab.errors import LabError
 from lab.record import write_atomically
+from lab.releases import own_suite
 from lab.testrun.plan import Plan, Shard
 
 PASSED = "tests/passed"
@@ -69,6 +70,8 @@ class ShardResult:
         self.shard, self.release = shard, release
         self.name = shard.name if release == "bookworm" else f"{shard.name}@{release}"
         self.files = plan.files_of(shard)
+        if release != own_suite():  # the others use the machine's programs, and would show nothing new
+            self.files = [file for file in self.files if not file.startswith("tests/real/")] or self.files
         self._plan = plan
         self._code = {file: self._fingerprint(tree, file) for file in self.files}
         self._record = plan.root / PASSED / f"{self.name}.json"

@@ -15,7 +15,7 @@ import pytest
 
 from lab.cluster import wait_mounted
 from lab.qemu_release import PROGRAM, VERSIONS, ensure_qemu_root, launcher
-from lab.releases import own_suite
+from lab.releases import node_suite
 from lab.waiting import wait_for
 from quorate.tasks import Upid
 from tests.real.support_backup import unpack
@@ -215,14 +215,16 @@ class Site:
 
 
 @pytest.mark.parametrize(
-    "suite", VERSIONS, ids=[f"qemu{major}.{minor}" for major, minor in VERSIONS.values()]
+    "suite",
+    [suite for suite in VERSIONS if VERSIONS[suite] >= VERSIONS[node_suite()]],
+    ids=lambda suite: "qemu{}.{}".format(*VERSIONS[suite]),
 )
 def test_50_backups_are_exact_with_power_cuts_kills_and_a_failing_target_in_between(
     new_lab, tmp_path_factory, allow_warnings, request, suite
 ):
     allow_warnings("removed left over backup lock")
     allow_warnings("storage 'nas'")  # it is mounted only after the boot
-    root = None if suite == own_suite() else ensure_qemu_root(suite)
+    root = None if suite == node_suite() else ensure_qemu_root(suite)
     (node,) = new_lab(nodes=1, seen={str(root): str(root)} if root else {}).nodes
     if root:
         node.write_file(PROGRAM, launcher(root))
