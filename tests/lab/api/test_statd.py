@@ -262,3 +262,13 @@ def test_sandbox_permits_mail_and_cpuset_changes(pair):
     node.write_file("/run/systemd/system/sandboxed.service", f"{sandbox}[Service]\nType=oneshot\n{command}\n")
     node.run(["systemctl", "start", "sandboxed"])
     assert "Subject: pool is full" in node.read_file("/tmp/mail")
+
+
+def test_nodes_publish_what_their_qemu_supports(pair):
+    script = (
+        "from quorate.guests.qemu.node_support import KEY, unsupported; from quorate.node.host import Host;"
+        " values = Host().cfs.status_of_all(KEY); assert all(b'\"Haswell\"' in v for v in values.values());"
+        " print(*sorted(unsupported({'machine': 'pc-q35-99.0'}, values)))"
+    )
+    names = [node.name for node in pair.nodes]
+    wait_for(lambda: pair.nodes[0].python(script).split() == names, timeout=60, what="the QEMU versions")

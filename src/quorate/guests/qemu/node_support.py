@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import lru_cache
@@ -44,15 +45,18 @@ def unsupported(conf: Mapping[str, str], published: Mapping[str, bytes]) -> dict
 
 @lru_cache(maxsize=1)
 def _query(settings: Settings, node: str, _installed_at: int) -> bytes:
+    from quorate.base.commands import CommandError
     from quorate.guests.power import GuestError
-    from quorate.guests.qemu.capabilities import cpu_models
     from quorate.guests.qemu.installed import qemu_version
     from quorate.node.host import Host
 
     host = Host(settings=settings, node=node)
     try:
-        return json.dumps({"version": qemu_version(host), "cpus": sorted(cpu_models(host))}).encode() + b"\0"
-    except GuestError as err:
+        # Not the monitor: a machine needs executable memory, which pvestatd's sandbox denies
+        listing = host.run([PROGRAM, "-cpu", "help"]).stdout.partition("\n\n")[0]
+        models = re.findall(r"^(?:x86| ) (\S+)", listing, re.MULTILINE)
+        return json.dumps({"version": qemu_version(host), "cpus": models}).encode() + b"\0"
+    except (GuestError, CommandError) as err:
         raise ValueError(str(err)) from err
 
 
