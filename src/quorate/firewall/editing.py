@@ -143,7 +143,7 @@ def _refuse_new_faults(path: str, before: FirewallFile, after: FirewallFile) -> 
 
 
 def _refuse_excess(path: str, previous: str, after: FirewallFile, cluster: FirewallFile) -> None:
-    """A file that is too large already can still be shortened or disabled."""
+    """A file that is too large already can still be changed, but gets no further rule."""
     from quorate.firewall.guest_compiler import MAX_RULES
     from quorate.firewall.limits import MAX_HOST_RULES, excess_text, first_excess
 
@@ -151,9 +151,11 @@ def _refuse_excess(path: str, previous: str, after: FirewallFile, cluster: Firew
     if first_excess(after, limit) is None:
         return
     before = parse_firewall(previous, after.level, cluster)
-    is_disabled = after.options.get("enable") == 0 != before.options.get("enable")
-    is_shorter = len(format_firewall(after)) < len(format_firewall(before))
-    if first_excess(before, limit) is None or not (is_shorter or is_disabled):
+    old, new = (
+        sum(rule.enable for rules in (file.rules, *file.groups.values()) for rule in rules.rules)
+        for file in (before, after)
+    )
+    if new > old or first_excess(before, limit) is None:
         raise EditError(f"{path} would compile to {excess_text(limit)}")
 
 

@@ -49,6 +49,12 @@ The kernel confirms a routed connection before the bridge drops its packet, and 
 own packets as replies. The bit is set before the guest's rules, and cleared for a packet that survives them.
 """
 _IS_REFUSED: Final = equals(f"ct mark & {_REFUSED}", 0, negated=True)
+_OWN_PACKET: Final = Match("ct state", "new,established")
+_PASSED: Final = {
+    # The packet's own mark tells it from a flooded copy on a port without rules
+    "in": (equals(f"meta mark & {_REFUSED}", 0, negated=True), _OWN_PACKET),
+    "out": (_IS_REFUSED, Match("ct direction", "reply"), _OWN_PACKET),
+}
 _VLAN_TAGS: Final = (0x8100, 0x88A8)
 _RARP: Final = 0x8035
 """Always allowed: QEMU announces a migrated VM with it."""
@@ -76,10 +82,9 @@ def compile_guests(
         table.frame.append(f"map ports-{direction} {{ type ifname : verdict; }}")
         table.hooks[hook] = f"hook {hook} priority 0"
         table.chains[hook] = [NftRule((), Verdict.CONTINUE, statement=f"{key} vmap @ports-{direction}")]
-        way = Match("ct direction", "original" if direction == "in" else "reply")
         clear = f"ct mark set ct mark & {0xFFFFFFFF ^ _REFUSED}"
         table.hooks[f"passed-{direction}"] = f"hook {hook} priority 1"
-        table.chains[f"passed-{direction}"] = [NftRule((_IS_REFUSED, way), Verdict.CONTINUE, statement=clear)]
+        table.chains[f"passed-{direction}"] = [NftRule(_PASSED[direction], Verdict.CONTINUE, statement=clear)]
     by_guest: dict[int, list[GuestPort]] = {}
     for port in ports:
         by_guest.setdefault(port.vmid, []).append(port)
@@ -216,7 +221,8 @@ def _common_chain(builder: Builder, file: FirewallFile, direction: str, allow_in
     rules.append(known._replace(matches=(*known.matches, _IS_REFUSED._replace(negated=False))))
     if direction == "in":
         is_early = (Match("ct direction", "original"), Match("ct status", "confirmed"))
-        rules.append(NftRule(is_early, Verdict.CONTINUE, statement=f"ct mark set ct mark | {_REFUSED}"))
+        marks = f"ct mark set ct mark | {_REFUSED} meta mark set meta mark | {_REFUSED}"
+        rules.append(NftRule(is_early, Verdict.CONTINUE, statement=marks))
     if "dhcp" in enabled:
         rules += builder.builtin("option 'dhcp'", Verdict.ACCEPT, _dhcp(builder, direction))
     if "ndp" in enabled:

@@ -197,14 +197,13 @@ def test_dropped_packet_from_the_ip_layer_does_not_open_a_connection(nodes, poli
     )
     sh(n1, "pct start 201; conntrack --flush; ip neigh flush dev vmbr0")
     sh(n1, "lxc-attach -n 201 -- sh -c 'ip link set eth0 up; ip address add 10.99.0.201/24 dev eth0; true'")
-    n1.run(
-        ["nft", "table inet tracking { chain output { type filter hook output priority 0; ct state new; }; }"]
-    )
     try:
         received = n1.python(UDP_PEERS, sh(n1, "lxc-info -n 201 -pH").strip())
         assert received.split() == [str(passes)] * 2
+        entry = sh(n1, "conntrack -L -p udp --dport 51821")  # confirmed in any case
+        assert f"mark={201 if passes else 201 + (1 << 30)} " in entry
     finally:
-        sh(n1, "nft delete table inet tracking; pct stop 201; pct destroy 201")
+        sh(n1, "pct stop 201; pct destroy 201")
 
 
 def test_real_packets_get_the_simulated_verdicts(lab):
