@@ -6,6 +6,7 @@ import os
 import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 from quorate.cfs.client import Guest
@@ -21,7 +22,7 @@ from quorate.storage.storages import Storages
 _ALLOCATED: Final = re.compile(r"(?:vm|subvol)-([0-9]+)-(?:disk|state)-[^/]*$")
 """Other names, such as those of Kubernetes' volumes, are meant to exist without a guest."""
 _CONTENTS: Final = frozenset(("images", "rootdir"))
-_VOLUME: Final = re.compile(r"[\w.-]+:[^\s,:=]+|(?<=[ =])/[^\s,]+")
+_VOLUME: Final = re.compile(r"(?<=[\s:=])(?<!\n)(?:[\w.-]+:[^\s,:=]+|/[^\s,]+)")
 
 
 def check_orphans(host: Host) -> list[Trouble]:
@@ -59,11 +60,18 @@ def check_orphans(host: Host) -> list[Trouble]:
     for volid, owner, is_shared in unnamed:
         # Two storages may share a directory
         if paths[is_shared].isdisjoint({*_paths(storages, [volid]), volid.partition(":")[2]}):
-            troubles.append(_trouble(host, volid, owner, guests.get(owner), is_shared))
+            troubles.append(_trouble(host, volid, owner, guests.get(owner), is_shared, volid in anywhere))
     return troubles
 
 
-def _trouble(host: Host, volid: str, owner: int, guest: Guest | None, is_shared: bool) -> Trouble:
+def _trouble(
+    host: Host, volid: str, owner: int, guest: Guest | None, is_shared: bool, is_named: bool
+) -> Trouble:
+    if is_named:
+        evidence = f"'{volid}' is here, but a guest of another node names it: it may be the only copy"
+        return Trouble(
+            Kind.VOLUME_UNUSED, evidence, (f"pvesm list {volid.partition(':')[0]}  # on both nodes",)
+        )
     if guest and (is_shared or guest.node == host.node):
         prompt = "" if guest.node == host.node else f"{guest.node}# "
         command = f"{prompt}{'qm' if guest.kind == 'qemu' else 'pct'} rescan --vmid {owner}"
@@ -74,14 +82,16 @@ def _trouble(host: Host, volid: str, owner: int, guest: Guest | None, is_shared:
 
 
 def _volumes(storages: Storages) -> Iterator[tuple[str, int, bool]]:
-    """Yield each volume's ID, its guest, and whether its storage is shared."""
+    """Yield each volume's ID, its guest, and whether its storage is shared. Activates nothing."""
     for name in storages.names():
-        with suppress(StorageError):
+        with suppress(StorageError, OSError):
             storage = storages.storage(name)
             if _CONTENTS.isdisjoint(storage.contents):
                 continue
             for volid in (
-                str(each["volid"]) for each in storages.volumes(name) if each["content"] in _CONTENTS
+                str(each["volid"])
+                for each in storages.driver(name).list_volumes(None)
+                if each["content"] in _CONTENTS
             ):
                 if match := _ALLOCATED.search(volid):
                     yield volid, int(match[1]), storage.shared
@@ -89,10 +99,14 @@ def _volumes(storages: Storages) -> Iterator[tuple[str, int, bool]]:
 
 def _paths(storages: Storages, volumes: Iterable[str]) -> set[str]:
     """A volume of a disabled or unknown storage could be anywhere, and is represented by its name."""
-    paths = set()
-    for volume in filter(_ALLOCATED.search, volumes):
+    paths: set[str] = set()
+    for volume in volumes:
         try:
-            paths.add(os.path.realpath(volume if volume.startswith("/") else storages.path(volume)))
+            if volume.startswith("/"):  # a bind mount may be of a directory inside a volume
+                path = Path(os.path.realpath(volume))
+                paths.update(map(str, (path, *path.parents)))
+            elif _ALLOCATED.search(volume):
+                paths.add(os.path.realpath(storages.path(volume)))
         except StorageError:
             paths.add(volume.partition(":")[2])
     return paths

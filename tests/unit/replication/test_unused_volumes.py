@@ -27,5 +27,6 @@ def test_only_volumes_without_a_user_are_named(cluster):
     for vmid in (102, 103):
         cluster.set_guest(vmid, f"scsi0: aa:{vmid}/vm-{vmid}-disk-0.raw\n", "n2")
     cluster.put("replication.cfg", "local: 102-0\n\ttarget n1\n")
+    assert "pvesm free aa:103" not in str(check_orphans(cluster.host))
     named = {trouble.evidence.split("'")[1].rpartition("/")[2] for trouble in check_orphans(cluster.host)}
     assert named == {"vm-100-disk-1.raw", "vm-103-disk-0.raw"}
