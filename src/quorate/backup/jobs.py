@@ -68,6 +68,10 @@ def update_job(
         merged = {key: value for key, value in {**job.values, **values}.items() if key not in dropped}
         if values != {"enabled": False}:  # a broken job can always be switched off
             _check(merged)
+        if is_old and merged.get("enabled", True):
+            moved = backup_jobs.parse_jobs(_with_job("", "moved", merged))["moved"]
+            if moved.problems:
+                raise BackupError(f"the job would stop running outside of cron: {'; '.join(moved.problems)}")
         if is_old:
             file.text = _with_job(file.text, _new_id(), merged)
             cron.text = backup_cron.without_cron_job(cron.text, name)

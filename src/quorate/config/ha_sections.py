@@ -228,7 +228,8 @@ class HaFile(SectionFile):
                 entry.errors.append(Fault(line.number, f"{quote(line.text)}: a list must be on one line"))
             elif key not in declared:
                 entry.texts.setdefault(key, text)
-                meant = intended_key(key, ["state"] if "state" in declared else [])
+                word = "state" if text in ("stopped", "disabled", "ignored") else key
+                meant = intended_key(word, ["state"] if "state" in declared else [])
                 if meant and all(other.key != meant for other in entry.lines()):  # the default would start it
                     entry.errors.append(
                         Fault(line.number, f"unknown option {quote(key)}: is it 'state'?", meant)

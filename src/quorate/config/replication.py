@@ -10,7 +10,7 @@ from urllib.parse import quote, unquote
 
 from quorate.config.complaints import complain
 from quorate.config.editing_mistakes import detached_lines, duplicate_sections, intended_key
-from quorate.config.lines import is_comment
+from quorate.config.lines import Line, is_comment
 from quorate.config.sections import SectionFile, SectionType, check_sections
 from quorate.schema import Boolean, Integer, Number, String
 
@@ -86,10 +86,16 @@ def _unclear_jobs(file: SectionFile) -> tuple[set[str | None], set[str | None]]:
         if name in checked
         and not is_comment(line.text)
         and intended_key(line.text, ["max_loss"])
-        and line.text.split() != ["max_loss", str(checked[name].values.get("max_loss"))]
+        and line.text.split()[-1] != str(checked[name].values.get("max_loss", ""))
     }
-    merged = (section for section in file if any(line.key == "target" for line in section.values.surplus()))
+    merged = (section for section in file if any(map(_is_damaged_header, section.values.lines)))
     return limits, {normalize_id(section.name) for section in merged}
+
+
+def _is_damaged_header(line: Line) -> bool:
+    return not is_comment(line.text) and (
+        line.key is None or (line.key not in _KEY_ORDER and bool(_ID.search(line.text)))
+    )
 
 
 def normalize_id(name: str) -> str | None:

@@ -154,9 +154,9 @@ class GuestFacts:
         self._guests_version = version
 
     def _refresh_cluster(self, changes: Changes) -> None:
-        self._qemus = self._cfs.status_of_all(node_support.KEY)
+        qemus = [keys.get(node_support.KEY) for keys in changes.status.values()]
         files = (STORAGE_FILE, *(kind.file for kind in Kind))
-        version = (changes.starttime, changes.clinfo, *map(changes.paths.get, files), self._qemus)
+        version = (changes.starttime, changes.clinfo, *map(changes.paths.get, files), qemus)
         if version == self._cluster_version:
             return
         self._storages = parse_storages(decode(self._cfs.read_fresh(STORAGE_FILE) or b""))
@@ -164,6 +164,7 @@ class GuestFacts:
             kind: MappingFile(kind, decode(self._cfs.read_fresh(kind.file) or b"")).mappings()
             for kind in Kind
         }
+        self._qemus = self._cfs.status_of_all(node_support.KEY)
         self._nodes = sorted(self._cfs.members().nodes)
         self._blockers.clear()
         self._cluster_version = version

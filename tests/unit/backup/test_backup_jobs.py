@@ -183,3 +183,12 @@ def test_every_cron_line_is_a_job_or_a_named_problem(times, schedule):
     (job,) = parse_cron_jobs(f"{times} root vzdump 400 --quiet 1 >/dev/null 2>&1\n").values()
     assert (job.values["vmid"], job.values["schedule"]) == (["400"], schedule or times)
     assert bool(job.problems) == (schedule is None) == (next_run(job) is None)
+
+
+def test_cron_job_stays_in_cron_until_it_has_a_valid_schedule(world):
+    (world.mount / "vzdump.cron").write_text("0 1 1 * 1 root vzdump 100\n")
+    (job,) = world.api("GET", "/cluster/backup")
+    with pytest.raises(ApiError, match="would stop running"):
+        world.api("PUT", f"/cluster/backup/{job['id']}", comment="x")
+    world.api("PUT", f"/cluster/backup/{job['id']}", schedule="mon 1:00")
+    assert (world.mount / "vzdump.cron").read_text() == ""

@@ -34,7 +34,7 @@ def test_damaged_fence_file_never_switches_only_one_of_two_feeds(typed):
 
 
 def test_damaged_resource_is_never_started():
-    for text in damaged(RESOURCES):
+    for text in (*damaged(RESOURCES), RESOURCES.replace("state", "status")):
         config = parse_config(resources=text)
         assert config.problems or config.resources == parse_config(resources=RESOURCES).resources, text
         assert all(

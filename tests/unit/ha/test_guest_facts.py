@@ -163,4 +163,5 @@ def test_node_whose_qemu_cannot_run_the_vm_is_ruled_out_until_its_upgrade(cluste
     cluster.values["kv/quorate-qemu"] = {"n1": new, "n2": old}
     assert ("QEMU 7.2 lacks" in facts.blockers("vm:100", recovery=True).get("n2", "")) == lacks
     cluster.values["kv/quorate-qemu"] = {"n1": new, "n2": new}
+    cluster.counters = {"n2": {"kv/quorate-qemu": 1}}
     assert facts.blockers("vm:100", recovery=True) == {}

@@ -89,10 +89,11 @@ def test_comments_and_indentation_affect_nothing():
 def test_commands_for_the_device_stay_and_those_for_the_address_move():
     device = ["pre-up /sbin/ip link set eth0 up", "post-up ip link set dev eth0 mtu 9000"]
     address = [
+        "up ip link set tunnel0 up",
         "up sysctl -w net.ipv4.conf.{}.proxy_arp=1",
         "up echo 0 > /proc/sys/net/ipv6/conf/{}/accept_ra",
     ]
     text = "\n\t".join(["iface eth0 inet dhcp", *device, *(line.format("eth0") for line in address)])
     after = by_name(with_bridge(text + "\n", "eth0", "vmbr0", MAC))
     assert after["eth0"]["options"] == device
-    assert after["vmbr0"]["options"][:2] == [line.format("vmbr0") for line in address]
+    assert after["vmbr0"]["options"][:3] == [line.format("vmbr0") for line in address]

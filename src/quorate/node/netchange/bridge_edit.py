@@ -10,7 +10,7 @@ from quorate.node.ifacefile import Line, Stanza, is_automatic, parse, render
 
 _LINK_OPTIONS: Final = re.compile(r"(bond|vlan|link|ethernet|hardware|offload|pause|ring|coalesce)_.*|slaves")
 """They configure the device itself, and stay with it."""
-_LINK_COMMANDS: Final = re.compile(r"\b(ethtool|mii-tool|ifenslave|ip\s+l(ink)?\s+set)\b|/sys/class/net/")
+_LINK_COMMANDS: Final = re.compile(r"\b(ethtool|mii-tool|ifenslave)\b")
 _ADDRESS_COMMANDS: Final = re.compile(r"\b(ip6?tables|nft|route|sysctl|ip(\s+-\w+)*\s+(a|r|n)[a-z]*)\s")
 _HOOKS: Final = ("pre_up", "up", "post_up", "pre_down", "down", "post_down")
 
@@ -25,7 +25,7 @@ def with_bridge(text: str, port: str, bridge: str, mac: str) -> str:
     own = [stanza for stanza in stanzas if stanza.iface == port]
     added = [f"auto {bridge}\n"]
     for stanza in own:
-        moved = [line for line in stanza.options if not _stays(line)]
+        moved = [line for line in stanza.options if not _stays(line, port)]
         added.append(" ".join(["iface", bridge, *stanza.words[2:]]) + "\n")
         added += [f"\t{_renamed(line, port, bridge)}\n" for line in moved]
         if stanza is own[0]:
@@ -51,14 +51,18 @@ def stale_commands(text: str, port: str) -> list[tuple[str, str]]:
         for line in stanza.options
         if stanza.iface
         and line.key in _HOOKS
-        and not _stays(line)
+        and not _stays(line, port)
         and re.search(_name_pattern(port), line.value)
     ]
 
 
-def _stays(line: Line) -> bool:
+def _stays(line: Line, port: str) -> bool:
     if line.key in _HOOKS:
-        return bool(_LINK_COMMANDS.search(line.value)) and not _ADDRESS_COMMANDS.search(line.value)
+        name = rf"""["']?({re.escape(port)}|\${{?IFACE)(?![\w.-])"""
+        sets_port = re.search(rf"(\bip\s+l(ink)?\s+set\s+(dev\s+)?|/sys/class/net/){name}", line.value)
+        return bool(
+            _LINK_COMMANDS.search(line.value) or (sets_port and not _ADDRESS_COMMANDS.search(line.value))
+        )
     return _LINK_OPTIONS.fullmatch(line.key) is not None
 
 
