@@ -12,7 +12,7 @@ import traceback
 from collections.abc import Callable, Sequence
 
 from bench.arguments import add_arguments
-from lab import labcommands
+from lab import labcommands, lifetime
 from lab.backends import BACKENDS
 from lab.errors import LabError
 from lab.hardware import DEFAULT_MEMORY_MIB, SHARED_KERNEL
@@ -37,11 +37,9 @@ def main(argv: Sequence[str] | None = None) -> int:
     words = list(sys.argv[1:] if argv is None else argv)
     if words[:1] == ["test"]:  # what follows belongs to pytest, options included
         return _guard(_test, argparse.Namespace(arguments=words[1:]))
-    if words[:1] == ["lifetime"]:
-        return _guard(_lifetime, argparse.Namespace(arguments=words[1:]))
     if words in ([], ["help"]):
         words = ["--help"]
-    arguments = _parser().parse_args(words)
+    arguments = _parser().parse_args(words, argparse.Namespace(given=words[1:]))
     handler: Handler = arguments.handler
     return _guard(handler, arguments)
 
@@ -133,7 +131,11 @@ def _parser() -> argparse.ArgumentParser:
     command.add_argument("--kills", type=int, default=200, metavar="N", help="of a pmxcfs afterwards (200)")
     command.set_defaults(handler=_history)
 
-    commands.add_parser("lifetime", help="mix random work on guests with faults, and check their data")
+    command = commands.add_parser(
+        "lifetime", help="mix random work on guests with faults, and check their data"
+    )
+    lifetime.add_options(command)
+    command.set_defaults(handler=_lifetime)
 
     command = commands.add_parser("shell", help="open a shell on a node, or run a command")
     _with_lab(command)
@@ -345,7 +347,7 @@ def _lifetime(arguments: argparse.Namespace) -> int:
 
     require_machine()
     ensure_setup(tests=True)
-    argv = [str(VENV / "bin/python"), "-m", "tests.lifetime.run", *arguments.arguments]
+    argv = [str(VENV / "bin/python"), "-m", "tests.lifetime.run", *arguments.given]
     sys.stdout.flush()
     # Not a child: subprocess.run would kill it at Ctrl-C, before it has removed its lab
     os.execve(argv[0], argv, {**os.environ, "PYTHONPATH": str(ROOT)})

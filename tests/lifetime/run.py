@@ -10,8 +10,8 @@ from pathlib import Path
 
 from lab import LabError
 from lab.layer import ROOT
+from lab.lifetime import add_options
 from lab.progress import Step as Progress
-from lab.releases import RELEASES
 from tests.lifetime import admin, site
 from tests.lifetime.ending import finish
 from tests.lifetime.model import ViolationError
@@ -94,16 +94,8 @@ def _steps_file(name):
 
 def main(argv=None):
     parser = argparse.ArgumentParser(prog="./dev lifetime", description=__doc__)
-    parser.add_argument("--minutes", type=float, default=30, help="of random steps (30)")
-    parser.add_argument("--seed", type=int, default=secrets.randbelow(1_000_000), help="(a new one)")
-    parser.add_argument(
-        "--kernel", choices=site.STORAGES, default="shared", help="uml adds LVM-thin, qemu also ZFS"
-    )
-    parser.add_argument("--release", choices=RELEASES, help="of the nodes")
-    parser.add_argument("--replay", type=_steps_file, metavar="FILE", help="play these steps instead")
-    parser.add_argument(
-        "--source", type=Path, default=ROOT, metavar="DIR", help="test another clone's source"
-    )
+    add_options(parser, _steps_file)
+    parser.set_defaults(seed=secrets.randbelow(1_000_000))
     options = parser.parse_args(argv)
     is_random = options.replay is None
     print(f"lifetime test: {f'--seed {options.seed}' if is_random else 'replay'}", flush=True)

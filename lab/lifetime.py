@@ -1,0 +1,22 @@
+"""The options of ``./dev lifetime``. The test itself is in tests/lifetime."""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import Callable
+from pathlib import Path
+
+from lab.backends import BACKENDS
+from lab.hardware import SHARED_KERNEL
+from lab.layer import ROOT
+from lab.releases import RELEASES
+
+
+def add_options(parser: argparse.ArgumentParser, read_steps: Callable[[str], object] = str) -> None:
+    add = parser.add_argument
+    add("--minutes", type=float, default=30, help="of random steps (30)")
+    add("--seed", type=int, help="(a new one)")
+    add("--kernel", choices=BACKENDS, default=SHARED_KERNEL, help="uml adds LVM-thin, qemu also ZFS")
+    add("--release", choices=RELEASES, help="of the nodes")
+    add("--replay", type=read_steps, metavar="FILE", help="play these steps instead")
+    add("--source", type=Path, default=ROOT, metavar="DIR", help="test another clone's source")
