@@ -69,8 +69,10 @@ def test_job_deletes_its_replica_but_no_copy_or_other_name_of_it(nodes):
         assert not [text for text in ("full sync", "stale volume", "alias:") if text in log]
 
         sh(n1, "pvesm set alias --disable 1; qm migrate 102 n2")
+        n2.systemctl("stop", "pvescheduler")  # it would follow the change with a run of its own
         sh(n2, "qm disk unlink 102 --idlist scsi1 --force 1; pvesm set alias --disable 0")
         assert sh(n2, run).count("delete stale volume") == 1
+        n2.systemctl("start", "pvescheduler")
         assert "disk-1" not in sh(n1, "pvesm list btrfs --vmid 102")
 
         sh(n1, forget)
