@@ -11,6 +11,7 @@ from tests.lab.support_lvm import speed_up
 from tests.lab.support_replication import sh, wait_for_replica
 
 PROVOKED = "corosync-qdevice|space of storage|100-0: got unexpected replication job error"
+UNUSED_SERVICES = ("pvestatd", "pveproxy", "pvedaemon", "pve-firewall")
 SPARE_SYSTEMD = "rm -f /etc/init.d/corosync-qdevice; sync"
 """In User-Mode Linux, reloads for an init script take minutes."""
 
@@ -62,8 +63,9 @@ def test_replication_guide(laboratories, kernel, tmp_path, allow_warnings, recor
     with laboratories.cluster(nodes=3, members=2, kernel=kernel, token=None) as lab:
         n1, n2, server = lab.nodes
         server.systemctl("stop", "pvescheduler", *HA_DAEMONS)
-        for node in lab.nodes:  # they only cost time here
-            node.systemctl("mask", "--now", "pvestatd", "pveproxy", "pvedaemon", "pve-firewall")
+        for node in lab.nodes:
+            for verb in ("stop", "mask"):  # systemd warns if a unit is masked while it has a stored socket
+                node.systemctl(verb, *UNUSED_SERVICES)
         cluster = HaCluster(lab, tmp_path, nodes=[n1, n2], storage=False)
         cluster.kvm = False  # as the page creates the VM
         vm = HaVM(cluster, 100)
