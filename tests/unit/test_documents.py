@@ -77,6 +77,11 @@ def test_the_index_lists_every_page():
     assert missing == [], "add them to docs/README.md"
 
 
+def test_the_index_names_each_guide_by_its_title():
+    for text, link in re.findall(r"\[(.*)\]\((guide/.*)\)", (ROOT / "docs/README.md").read_text()):
+        assert text.startswith(re.search(r"^# (.+)", (ROOT / "docs" / link).read_text(), re.MULTILINE)[1])
+
+
 def test_every_citation_leads_somewhere() -> None:
     """How one reads: docs/spec/README.md."""
     where = citations.known()
