@@ -209,10 +209,11 @@ def _replicas(host: Host, params: Params) -> None:
 def _lost(host: Host, params: Params) -> None:
     from quorate.guests.sizes import render_bytes
 
-    found, row = _call(host, f"GET {_LOST}"), "{:<10} {:>20} {:>11} {}".format
-    print(row("Guest", "Kept since", "Size", "Volume"))
+    found, row = _call(host, f"GET {_LOST}"), "{:<10} {:>20} {:>20} {:>11} {}".format
+    print(row("Guest", "Kept since", "Expires", "Size", "Volume"))
     for disk in found["volumes"]:
-        print(row(disk["guest"], _time(disk["time"]), render_bytes(disk["size"]), disk["volid"]))
+        expires = _time(disk["expires"]) if "expires" in disk else "never"
+        print(row(disk["guest"], _time(disk["time"]), expires, render_bytes(disk["size"]), disk["volid"]))
     if found["unchecked"]:
         raise CommandFailed(f"the list may be incomplete: {'; '.join(found['unchecked'])}")
 

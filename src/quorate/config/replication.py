@@ -26,13 +26,24 @@ _LOCAL: Final = SectionType(
         "schedule": _TEXT,
         "rate": Number(minimum=1, optional=True),
         "max_loss": Integer(minimum=0, optional=True),
+        "keep_lost": Integer(minimum=1, optional=True),
         "comment": _TEXT,
         "disable": Boolean(optional=True),
         "remove_job": String(enum=("local", "full"), optional=True),
     }
 )
 
-_KEY_ORDER: Final = ("comment", "disable", "target", "max_loss", "rate", "remove_job", "schedule", "source")
+_KEY_ORDER: Final = (
+    "comment",
+    "disable",
+    "target",
+    "keep_lost",
+    "max_loss",
+    "rate",
+    "remove_job",
+    "schedule",
+    "source",
+)
 _UNQUOTED: Final = "".join(chr(code) for code in range(0x20, 0x7F) if chr(code) not in ":%")
 
 
@@ -52,6 +63,8 @@ class Job:
     """Marked for removal: ``full`` with the replica, ``local`` without."""
     max_loss: int | None = None
     """Seconds of writes that HA may lose by a recovery from this replica."""
+    keep_lost: int | None = None
+    """Days after which a volume with lost writes is deleted."""
 
 
 def load_jobs(text: str) -> list[Job]:
@@ -66,10 +79,12 @@ def load_jobs(text: str) -> list[Job]:
 def file_problems(text: str) -> list[str]:
     """Describe the lines that have no effect, or not the one that they seem to have."""
     file = SectionFile(text)
-    warnings = check_sections(file, {"local": _LOCAL}, _problem)[1]
+    sections, warnings = check_sections(file, {"local": _LOCAL}, _problem)
+    ignored = sorted({str(normalize_id(name)) for name in sections} - parse_jobs(text).keys())
     return [
         *(" ".join(message.split()) for _, message in sorted(warnings)),
         *duplicate_sections(file).values(),
+        *(f"job '{job}' is ignored: its guest has another job to the same target" for job in ignored),
     ]
 
 

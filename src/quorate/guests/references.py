@@ -13,6 +13,7 @@ from quorate.config.sections import SectionFile
 from quorate.guests.power import GuestError
 from quorate.guests.replication.jobs import jobs_of
 from quorate.guests.replication.marks import clear_marks
+from quorate.guests.replication.recent_losses import forget_loss
 from quorate.guests.replication.replicas import forget_replica
 from quorate.node.host import Host
 from quorate.schema.formats import split_list
@@ -43,6 +44,7 @@ def purge(host: Host, vmid: int, label: str = "VM") -> None:
         )
     _change(host, replication.FILE, lambda file: _remove_jobs(file, vmid))
     clear_marks(host.cfs, vmid)
+    forget_loss(host.cfs, vmid)
     if host.cfs.exists(ha.RESOURCES_FILE) or host.cfs.exists(ha.RULES_FILE):
         for kind in _HA_TYPES:
             ResourceStore(host.cfs, host.out.error).remove_resource(ha.resource_id(kind, vmid))

@@ -58,6 +58,8 @@ class Facts:
     """The commands that wait for the master, by SID; under None those that concern no resource."""
     lacks_third_vote: bool = False
     """The cluster has two nodes and no QDevice."""
+    losses: Mapping[str, str] = field(default_factory=dict)
+    """By SID: what a recent recovery from a replica has lost."""
 
     @property
     def in_use(self) -> bool:
@@ -96,7 +98,8 @@ def explain(entries: Sequence[Entry], facts: Facts) -> list[Entry]:
         explainer = explainers.get(str(entry["type"]))
         extra = explainer(entry, facts) if explainer else {}
         if entry["type"] == "service":
-            extra["warnings"] = _queued(str(entry["sid"]), facts)
+            sid = str(entry["sid"])
+            extra["warnings"] = _queued(sid, facts) + ([facts.losses[sid]] if sid in facts.losses else [])
         explained.append(entry | {key: value for key, value in extra.items() if value not in (None, [])})
     return explained
 

@@ -9,11 +9,12 @@ from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
 from quorate.cfs.lease import lock_age
 from quorate.config.fence import FENCE_FILE
-from quorate.config.ha import COMMANDS_FILE, MANAGER_FILE
+from quorate.config.ha import COMMANDS_FILE, MANAGER_FILE, resource_id
 from quorate.config.ha_commands import command_lines, pending_commands, subject
 from quorate.config.ha_model import HaConfig, HaSettings
 from quorate.config.ha_state import AgentStatus, ManagerStatus, parse_manager_status
 from quorate.config.lines import decode
+from quorate.guests.replication.recent_losses import recent_losses
 from quorate.ha.engine.effects import MANAGER_LOCK, agent_lock
 from quorate.ha.explanations import Facts, LocalWatchdog, PowerFencing
 from quorate.ha.fencing.confirmations import recorded_nodes
@@ -48,7 +49,14 @@ def read_facts(store: HaStore) -> Facts:
         lock_ages=_lock_ages(store, members, manager, now),
         queued=_queued(store, config, manager),
         lacks_third_vote=votes is not None and not votes.device_votes,
+        losses=_losses(store, now),
     )
+
+
+def _losses(store: HaStore, now: float) -> dict[str, str]:
+    losses = recent_losses(store.cfs, now)
+    guests = store.cfs.guests() if losses else {}
+    return {resource_id(guests[vmid].kind, vmid): text for vmid, text in losses.items() if vmid in guests}
 
 
 def _queued(store: HaStore, config: HaConfig, manager: ManagerStatus) -> dict[str | None, list[str]]:

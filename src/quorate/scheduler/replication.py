@@ -11,6 +11,7 @@ from quorate.cfs.client import CfsError
 from quorate.guests.power import GuestError
 from quorate.guests.replication import plan
 from quorate.guests.replication.errors import ReplicationError
+from quorate.guests.replication.lost_expiry import delete_expired, expired_volumes
 from quorate.guests.replication.snapshots.marker import marked_guests
 from quorate.guests.replication.state import States
 from quorate.guests.replication.status import JobStatus, read_status
@@ -25,6 +26,8 @@ BUSY_INTERVAL: Final = 20.0
 """Seconds between rounds while the same jobs stay due, because their guests are locked."""
 TIDY_INTERVAL: Final = 60.0
 """Seconds between rounds that have no due job, and only clean up."""
+EXPIRY_INTERVAL: Final = 3600.0
+"""Seconds between two searches for expired volumes."""
 
 
 class ReplicationPlanner:
@@ -34,6 +37,7 @@ class ReplicationPlanner:
         self._host = Host(settings=settings)
         self._started: dict[str, float] = {}
         self._tried: list[int] = []
+        self._expiry_checked = -EXPIRY_INTERVAL
 
     def poll(self, now: float, children: Spawner) -> float | None:
         statuses = read_status(self._host)
@@ -46,6 +50,10 @@ class ReplicationPlanner:
                 self._tried = due
         elif self._needs_tidying(statuses):
             self._spawn(children, now, TIDY_INTERVAL, None)
+        if abs(now - self._expiry_checked) >= EXPIRY_INTERVAL:
+            self._expiry_checked = now
+            if expired_volumes(self._host):
+                children.spawn("expiry of lost writes", partial(_expire, self._host))
         return min([now + POLL_INTERVAL, *(time for time in due if time > now)])
 
     def _needs_tidying(self, statuses: list[JobStatus]) -> bool:
@@ -66,6 +74,13 @@ class ReplicationPlanner:
             return False
         self._started[name] = now
         return True
+
+
+def _expire(host: Host) -> None:
+    try:
+        delete_expired(host)
+    except CfsError as err:
+        _log.info("the expiry of lost writes has to wait: %s", err)
 
 
 def _work(host: Host, job: str | None) -> None:

@@ -137,6 +137,21 @@ def test_reported_loss_ends_at_the_failure_and_not_at_the_recovery(replicated):
     assert (config, loss.partition(": ")[2]) == (f"{DISK}\n", "the writes of the last 15 s are missing")
 
 
+@pytest.mark.parametrize(
+    ("is_planned", "days", "is_shown"), [(False, 2, True), (False, 3, False), (True, 0, False)]
+)
+def test_ha_status_shows_a_loss_for_three_days(replicated, monkeypatch, is_planned, days, is_shown):
+    replicated.put("ha/resources.cfg", "vm: 100\n")
+    if is_planned:
+        mark_change(replicated.host, 100, Mark.SHUTDOWN)
+        replicated.round()
+    replicated.sleep(40)
+    recover(replicated)
+    monkeypatch.setattr("time.time", lambda: replicated.now + days * 86400)
+    entry = replicated.api("GET", "/cluster/ha/status/current")[-1]
+    assert ["last 40 s are missing" in text for text in entry.get("warnings", ())] == [True] * is_shown
+
+
 @pytest.mark.parametrize(("storage", "lost"), [("thin", 2), ("zfs", 1)])
 def test_recovery_marks_the_snapshots_and_drops_the_unused_disks_that_the_replica_lacks(
     cluster, storage, lost

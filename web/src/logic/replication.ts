@@ -46,13 +46,14 @@ export interface JobForm {
   schedule: string;
   rate: string;
   maxLoss: string;
+  keepLost: string;
   comment: string;
   isEnabled: boolean;
 }
 
 /** The options that the form sets, and the names of those that it leaves empty. */
-export function jobOptions(form: JobForm): { values: { schedule?: string; rate?: number; max_loss?: number; comment?: string; disable?: boolean }; unset: string[] } {
+export function jobOptions(form: JobForm): { values: { schedule?: string; rate?: number; max_loss?: number; keep_lost?: number; comment?: string; disable?: boolean }; unset: string[] } {
   const [schedule, rate, comment] = [form.schedule.trim(), form.rate.trim(), form.comment.trim()];
-  const values = { ...(schedule && { schedule }), ...(rate && { rate: Number(rate) }), ...(form.maxLoss.trim() && { max_loss: Number(form.maxLoss) }), ...(comment && { comment }), ...(!form.isEnabled && { disable: true }) };
-  return { values, unset: ["schedule", "rate", "max_loss", "comment", "disable"].filter((key) => !(key in values)) };
+  const values = { ...(schedule && { schedule }), ...(rate && { rate: Number(rate) }), ...(form.maxLoss.trim() && { max_loss: Number(form.maxLoss) }), ...(form.keepLost.trim() && { keep_lost: Number(form.keepLost) }), ...(comment && { comment }), ...(!form.isEnabled && { disable: true }) };
+  return { values, unset: ["schedule", "rate", "max_loss", "keep_lost", "comment", "disable"].filter((key) => !(key in values)) };
 }

@@ -32,7 +32,7 @@ interface Props {
 export function JobDialog({ job, guests, jobs, live, onClose }: Props): ReactElement {
   const [vmid, setVmid] = useState(guests.length === 1 ? String(guests[0]?.vmid) : "");
   const [chosen, setChosen] = useState("");
-  const [form, setForm] = useState<JobForm>({ schedule: job?.schedule ?? DEFAULT_SCHEDULE, rate: job?.rate?.toString() ?? "", maxLoss: job?.max_loss?.toString() ?? "", comment: job?.comment ?? "", isEnabled: !job?.disable });
+  const [form, setForm] = useState<JobForm>({ schedule: job?.schedule ?? DEFAULT_SCHEDULE, rate: job?.rate?.toString() ?? "", maxLoss: job?.max_loss?.toString() ?? "", keepLost: job?.keep_lost?.toString() ?? "", comment: job?.comment ?? "", isEnabled: !job?.disable });
   const set = (values: Partial<JobForm>): void => setForm({ ...form, ...values });
   const guest = guests.find((each) => String(each.vmid) === vmid);
   const targets = live.members.map(({ name }) => name).filter((name) => name !== guest?.node && !jobs.some((other) => other.guest === guest?.vmid && other.target === name));
@@ -52,10 +52,10 @@ export function JobDialog({ job, guests, jobs, live, onClose }: Props): ReactEle
       description={job ? `It copies guest ${job.guest} to ${job.target}.` : "The first run copies all local disks, later ones only the changes. Guest snapshots are copied on ZFS and btrfs only."}
       submitLabel={job ? "Save" : "Add"}
       size="medium"
-      canSubmit={(job !== undefined || (guest !== undefined && target !== "")) && !rateFault(form.rate) && !lossFault(form.maxLoss)}
+      canSubmit={(job !== undefined || (guest !== undefined && target !== "")) && !rateFault(form.rate) && !lossFault(form.maxLoss) && !lossFault(form.keepLost)}
       onSubmit={send}
       onClose={onClose}
-      fields={["schedule", "rate", "max_loss", "comment"]}
+      fields={["schedule", "rate", "max_loss", "keep_lost", "comment"]}
     >
       {(faults) => (
         <>
@@ -91,6 +91,15 @@ export function JobDialog({ job, guests, jobs, live, onClose }: Props): ReactEle
             placeholder="unlimited"
             hint="If a failover would lose more, HA leaves the guest down until you accept that."
             fault={lossFault(form.maxLoss) ?? faults["max_loss"]}
+          />
+          <TextField
+            label="Keep lost writes (days)"
+            value={form.keepLost}
+            onChange={(keepLost) => set({ keepLost })}
+            inputMode="numeric"
+            placeholder="unlimited"
+            hint="The disks that later failovers leave behind are deleted after this time."
+            fault={lossFault(form.keepLost) ?? faults["keep_lost"]}
           />
           <TextField label="Comment" value={form.comment} onChange={(comment) => set({ comment })} fault={faults["comment"]} />
           <CheckField label="Enabled" value={form.isEnabled} onChange={(isEnabled) => set({ isEnabled })} />

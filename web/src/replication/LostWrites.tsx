@@ -26,7 +26,7 @@ export function LostWrites({ node, vmid }: { node: string; vmid: number | undefi
       {rows.length > 0 && (
         <>
           <Title headingLevel="h2">{label}</Title>
-          <p className="q-subtle">These disks are as a failover left them. They stay until you delete them from their storage.</p>
+          <p className="q-subtle">These disks are as a failover left them. They stay until they expire, or you delete them from their storage.</p>
           <DataTable
             label={label}
             rows={rows}
@@ -35,6 +35,7 @@ export function LostWrites({ node, vmid }: { node: string; vmid: number | undefi
             columns={[
               { label: "Volume", show: ({ volid }) => volid, isLong: true },
               { label: "Kept since", show: (row) => time(row.time) },
+              { label: "Expires", show: ({ expires }) => (expires ? time(expires) : "never") },
               { label: "Size", show: ({ size }) => bytes(size) },
             ]}
             actions={({ volid, guest }) => [{ title: "Add to a guest", isDisabled: !rights.on(`/vms/${guest}`, "VM.Config.Disk"), onClick: () => setForm({ volume: volid, vmid: String(guest) }) }]}

@@ -13,6 +13,7 @@ from quorate.guests.replication import plan
 from quorate.guests.replication.errors import ReplicationError
 from quorate.guests.replication.jobs import editing
 from quorate.guests.replication.marks import clear_marks
+from quorate.guests.replication.recent_losses import forget_loss
 from quorate.guests.replication.replicas import forget_replica
 from quorate.guests.replication.state import update_state
 from quorate.guests.replication.status import read_status
@@ -21,7 +22,7 @@ from quorate.node.files import check_digest
 from quorate.node.host import Host
 from quorate.storage.storages import Storages
 
-DELETABLE: Final = ("comment", "disable", "max_loss", "rate", "schedule", "source", "remove_job")
+DELETABLE: Final = ("comment", "disable", "keep_lost", "max_loss", "rate", "schedule", "source", "remove_job")
 
 
 def create_job(host: Host, job_id: str, target: str, values: Mapping[str, object]) -> None:
@@ -51,6 +52,7 @@ def create_job(host: Host, job_id: str, target: str, values: Mapping[str, object
         forget_replica(host.cfs, vmid, target)
         if not others:
             clear_marks(host.cfs, vmid)
+            forget_loss(host.cfs, vmid)
         set_job(file, job_id, {**values, "target": target, "source": guest.node})
 
 

@@ -12,6 +12,7 @@ from quorate.guests.replication.entries import local_entries
 from quorate.guests.replication.errors import ReplicationError
 from quorate.guests.replication.jobs import find_job
 from quorate.guests.replication.marks import Mark, read_marks, write_mark
+from quorate.guests.replication.recent_losses import record_loss
 from quorate.guests.replication.replicas import Replica, read_replica, replicas_of
 from quorate.guests.replication.risk import is_online, read_risk
 from quorate.guests.sizes import parse_size, size_text
@@ -60,6 +61,8 @@ def fit_to_replica(host: Host, file: GuestFile, source: str, target: str) -> lis
     if replica is None:
         return []
     notes = [_describe(host, file.vmid, replica), *_fit_sections(host, file, replica, source)]
+    if len(notes) > 1 or read_risk(host.cfs, file.vmid, replica, host.clock.now()).loss:
+        record_loss(host.cfs, file.vmid, host.clock.now(), [f"recovered from node '{source}'", *notes])
     write_mark(host.cfs, file.vmid, Mark.RECOVERED, replica.time)
     return notes
 

@@ -1,6 +1,6 @@
 """Keeps a disk with writes that a failover left behind as a volume of its own: ``vm-ID-lost-TIME-disk-N``.
 
-Unlike a snapshot, such a volume outlives the replica, its job and a move of the disk. Replication never
+Unlike a snapshot, such a volume outlives the replica, its job and a move of the disk. Only `lost_expiry`
 deletes one. Functions raise StorageError.
 """
 
@@ -10,6 +10,7 @@ import re
 from dataclasses import dataclass
 from typing import Final
 
+from quorate.guests.replication.lost_expiry import schedule_expiry
 from quorate.node.host import Host
 from quorate.storage.names import LOST_COPY, StorageError, parse_any_name, parse_volume_id, stem_of
 from quorate.storage.storages import Storages
@@ -43,6 +44,7 @@ def keep_lost_writes(host: Host, volid: str, now: int) -> str:
             f" to node '{host.node}' waits until that is fixed, or until 'pvesm free {volid}' there discards"
             " them"
         ) from err
+    schedule_expiry(host, volume.owner, driver.volid(copy))
     return driver.volid(copy)
 
 

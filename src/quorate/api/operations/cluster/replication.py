@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from quorate.api.dispatch.caller import Caller
@@ -43,6 +43,7 @@ JOB_FIELDS: Final = {
     "schedule": String(description=f"When the job runs; {DEFAULT_SCHEDULE} if missing.", optional=True),
     "rate": Number(description="Rate limit in MB/s.", optional=True),
     "max_loss": Integer(description="Seconds of writes that a recovery by HA may lose.", optional=True),
+    "keep_lost": Integer(description="Days after which lost writes are deleted.", optional=True),
     "hold": String(description="Why HA would not recover the guest from this replica.", optional=True),
     "comment": String(description="Description.", optional=True),
     "disable": Boolean(description="The job is disabled.", optional=True),
@@ -62,6 +63,14 @@ def checked_id(ctx: Context, job: str, privilege: str) -> str:
     if not Caller.of(ctx).may(path, privilege):
         raise ApiError(403, f"Permission check failed ({path}, {privilege})")
     return normalize_id(job) or job
+
+
+def _checked_change(ctx: Context, job: str, values: Mapping[str, object]) -> str:
+    job_id = checked_id(ctx, job, "VM.Replicate")
+    stored = parse_jobs(decode(read_content(ctx, FILE))).get(job_id, {})
+    if values.get("keep_lost") not in (None, stored.get("keep_lost")):
+        checked_id(ctx, job, "VM.Config.Disk")
+    return job_id
 
 
 def host_of(ctx: Context) -> Host:
@@ -95,7 +104,7 @@ def _read(ctx: Context, id: str) -> dict[str, object]:  # noqa: A002
 def _create(ctx: Context, id: str, type: str, target: str, **values: Any) -> None:  # noqa: A002
     from quorate.guests.replication.editing import create_job
 
-    create_job(host_of(ctx), checked_id(ctx, id, "VM.Replicate"), target, values)
+    create_job(host_of(ctx), _checked_change(ctx, id, values), target, values)
 
 
 def _update(
@@ -107,7 +116,7 @@ def _update(
 ) -> None:
     from quorate.guests.replication.editing import update_job
 
-    update_job(host_of(ctx), checked_id(ctx, id, "VM.Replicate"), values, delete, digest)
+    update_job(host_of(ctx), _checked_change(ctx, id, values), values, delete, digest)
 
 
 def _delete(ctx: Context, id: str, keep: bool = False, force: bool = False) -> None:  # noqa: A002
@@ -138,6 +147,13 @@ _OPTIONS: Final[Parameters] = {
     "max_loss": Integer(
         description="Seconds of writes that a recovery may lose; beyond that HA waits. Default: no limit.",
         minimum=0,
+        optional=True,
+    ),
+    "keep_lost": Integer(
+        description="Days after which a volume with the lost writes of a later failover is deleted."
+        " Needs VM.Config.Disk. Default: it is kept.",
+        minimum=1,
+        maximum=36500,
         optional=True,
     ),
     "comment": String(description="Description.", max_length=4096, optional=True),

@@ -12,12 +12,16 @@ from quorate.schema import All, ApiError, Array, Context, Integer, Object, Opera
 
 
 def _list(ctx: Context, node: str) -> dict[str, object]:
+    from quorate.guests.replication.lost_expiry import expiry_of
     from quorate.guests.replication.lost_writes import list_lost
 
     caller, (disks, errors) = Caller.of(ctx), list_lost(host_of(ctx))
     if errors and not caller.may(f"/nodes/{node}", "Sys.Audit"):
         errors = ["a storage does not answer"]
     shown = [asdict(disk) for disk in disks if caller.may(f"/vms/{disk.guest}", "VM.Audit")]
+    for volume in shown:
+        if expires := expiry_of(host_of(ctx), volume["volid"]):
+            volume["expires"] = expires
     return {"volumes": shown, "unchecked": errors}
 
 
@@ -41,6 +45,7 @@ _VOLUME: Final = Object(
         "volid": String(description="The volume."),
         "guest": Integer(description="The guest that wrote to it."),
         "time": Integer(description="When it was set aside.", unit="epoch"),
+        "expires": Integer(description="When it is deleted, if ever.", unit="epoch", optional=True),
         "size": Integer(description="Size of the disk.", unit="bytes"),
     }
 )
