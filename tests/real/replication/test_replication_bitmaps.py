@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import subprocess
 
 import pytest
@@ -238,6 +239,14 @@ def test_unreplicated_data_is_kept_and_unknown_volumes_are_not_overwritten(vm, r
     (kept,) = list_lost(replica.host)[0]
     storages.copy(kept.volid, qcow2)
     assert replica.content("virtio1") == lost
+
+
+@pytest.mark.long
+def test_replica_that_its_storage_rounded_up_is_not_taken_for_another_disk(vm, replica, writer):
+    os.truncate(Storages(vm.host).path(replica.volid("scsi0")), 4 * MIB + 512)
+    for _ in range(2):
+        replica.replicate()
+    assert "but the disk only" not in str(replica.log)
 
 
 @pytest.mark.long

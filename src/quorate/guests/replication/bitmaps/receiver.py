@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack, closing
 from dataclasses import dataclass, field, replace
+from typing import Final
 
 from quorate.guests.replication.bitmaps.sender import Offer, Outcome, checksum
 from quorate.storage.names import StorageError
@@ -17,6 +18,9 @@ from quorate.storage.replicas.clusters import Ranges
 from quorate.storage.replicas.journal import Change, encode_change, encode_end, encode_start
 from quorate.storage.replicas.record import Entry, Pending, States
 from quorate.storage.replicas.store import JOURNAL, Image, Output, Store
+
+ALLOCATION_UNIT: Final = 4096
+"""A new file is rounded up to at most this. Saved RAM can have any length."""
 
 
 @dataclass(kw_only=True)
@@ -144,7 +148,8 @@ class Receiver:
         larger = [
             volid
             for volid, size in offer.sizes.items()
-            if (entry := self._store.entry(volid)) and entry.complete and self._store.size(volid) > size
+            if (entry := self._store.entry(volid)) and entry.complete
+            if self._store.size(volid) > size + -size % ALLOCATION_UNIT
         ]
         free_replicas(self._store, lambda volid: volid in larger and volid in offer.replaceable, self._log)
         for volid in filter(self._store.exists, larger):
