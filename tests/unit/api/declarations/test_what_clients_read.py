@@ -212,6 +212,7 @@ def test_status_of_a_vm_on_another_node_is_its_last_report(guests, world):
     file.write_text("serial1: socket\nvga: std,clipboard=vnc\n")
     world.usage["pve-vm-9.0/102"] = world.usage["pve-vm-9.0/100"]
     status = guests("GET", "/nodes/n3/qemu/102/status/current")
+    assert status.pop("stale") == 1
     assert (status["status"], status["serial"], status["clipboard"]) == ("running", 1, "vnc")
 
 

@@ -79,6 +79,8 @@ def _current(kind: str, ctx: Context, node: str, vmid: str) -> dict[str, object]
         entry["maxswap"] = container(int(vmid), decode(content)).maxswap
         if node == ctx.node:
             entry |= _local_container_status(ctx, int(vmid), decode(content))
+    if node != ctx.node:
+        entry["stale"] = 1
     in_ha = state.ha.get(resource_id(kind, int(vmid)))
     return {**entry, "ha": {"managed": 1, "state": in_ha} if is_managed(in_ha) else {"managed": 0}}
 
@@ -303,6 +305,9 @@ def _operations(kind: str) -> Iterator[Operation]:
                     description="Whether it is managed by HA.",
                 ),
                 "agent": Integer(description="Whether the guest agent is enabled.", enum=(1,), optional=True),
+                "stale": Integer(
+                    description="The node is offline: this is its last report.", enum=(1,), optional=True
+                ),
                 **(_VM_FIELDS if kind == "qemu" else _CONTAINER_FIELDS),
             }
         ),
