@@ -294,7 +294,7 @@ class Kind(Enum):
     HA_SERVICE_WAITS = (
         _ERROR,
         "a managed guest is down and waits",
-        "The guest should run, but HA cannot start it anywhere at present.",
+        "The guest should run, but HA has to wait until its node is fenced, or until another node fits.",
     )
     HA_NO_MAJORITY = (
         _ERROR,

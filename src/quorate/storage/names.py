@@ -153,6 +153,8 @@ def _advice(text: str) -> str:
     """Return the correct spelling of a name that lacks its directory, as in commands written for LVM."""
     if FILES["iso"].fullmatch(text):
         return f": an ISO image is named 'iso/{text}'"
+    if size := re.fullmatch(r"([0-9.]+)G(?:i?B)?", text, re.IGNORECASE):
+        return f": a new disk's size is in GiB and has no unit, as in 'STORAGE:{size[1]}'"
     if "/" in text or (numbered := _NUMBERED.match(text)) is None:
         return ""
     file = text if _DISK.fullmatch(text) else f"{text}.raw"

@@ -100,6 +100,13 @@ def test_names(text, found):
             "debian.iso",
             "unable to parse directory volume name 'debian.iso': an ISO image is named 'iso/debian.iso'",
         ),
+        (
+            "2G",
+            (
+                "unable to parse directory volume name '2G': a new disk's size is in GiB and has no unit,"
+                " as in 'STORAGE:2'"
+            ),
+        ),
         ("106/../107/vm-107-disk-0.raw", "unable to parse volume filename '..'"),
         ("106/.hidden.raw", "unable to parse volume filename '.hidden.raw'"),
         ("106/a/b.raw", "unable to parse volume filename 'a/b.raw'"),

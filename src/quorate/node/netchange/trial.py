@@ -99,7 +99,9 @@ def _try_out(host: Host, before: bytes, after: bytes, evidence: witnesses.Eviden
             replace_file(settings.at(BEFORE), before, like=settings.at(FILE))
         _end_trial(host)
         revert(settings)
-    host.out.line(f"'{PENDING}' is '{FILE}' now" if before != after else f"'{FILE}' is in force")
+    host.out.line(
+        f"the change is confirmed and saved in '{FILE}'" if before != after else f"'{FILE}' is in force"
+    )
 
 
 def _await_evidence(host: Host, evidence: witnesses.Evidence, seconds: int) -> None:

@@ -369,7 +369,7 @@ def test_applying_puts_the_file_in_place_and_reloads(
     assert capfd.readouterr().out.splitlines()[1:] == [
         "ifreload -a",
         f"reloading -a with {len(wanted.splitlines())}",
-        "'/etc/network/interfaces.new' is '/etc/network/interfaces' now",
+        "the change is confirmed and saved in '/etc/network/interfaces'",
     ]
     assert api("PUT", PATH) == "UPID"  # nothing waits: the file in use once more
     assert settings.at("/etc/network/interfaces.old").read_text() == INTERFACES
