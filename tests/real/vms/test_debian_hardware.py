@@ -4,15 +4,17 @@ Secure Boot and the TPM. Everything is asked through the API and the guest agent
 from __future__ import annotations
 
 import shutil
+import subprocess
 from pathlib import Path
 
 import pytest
 
-from lab.debian_guest import ensure_debian_guest
+from lab.debian_guest import ROOT_OFFSET, ensure_debian_guest
 from lab.hardware_guest import HARDWARE_GUEST
 from lab.waiting import wait_for
 from quorate.guests.qemu.configuration import write_config
 from quorate.schema import ApiError
+from tests.real.support_backup import back_up, unpack
 from tests.real.support_vm import VMID, api as api, vm as vm
 from tests.support.links import ip, link
 from tests.support.private_network import private_network
@@ -135,6 +137,22 @@ def test_interface_names_and_hot_plug(guest, machine, names):
     guest.sees(
         "dd if=/dev/$(lsblk -dnro NAME,SERIAL | awk '/again/ {print $1}') bs=7 count=1 || :", "written"
     )
+
+
+def test_backup_freezes_the_file_system_and_has_what_was_only_cached(guest, tmp_path):
+    guest.boot()
+    guest.sh("echo 0 > /proc/sys/vm/dirty_writeback_centisecs; echo cached > /file")
+    archive = back_up(guest.vm).path
+    assert guest.sh("echo later > /file; sync; cat /file") == "later"
+    root = tmp_path / "root.img"
+    root.write_bytes(memoryview(unpack(archive)[1]["scsi0"])[ROOT_OFFSET:])
+    content, features = (
+        subprocess.check_output(["debugfs", "-R", request, root], text=True)
+        for request in ("cat /file", "features")
+    )
+    for path in (archive, root):
+        path.unlink()
+    assert (content, "has_journal" in features, "needs_recovery" in features) == ("cached\n", True, False)
 
 
 def test_a_q35_guest_of_the_released_version_keeps_its_interface_name(guest):
