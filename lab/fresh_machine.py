@@ -138,4 +138,14 @@ def _remove(machine: FreshMachine) -> None:
     kill_cgroup(machine.cgroup)
     remove_cgroup(machine.cgroup)
     if machine.root.parent.exists():
-        shutil.rmtree(machine.root.parent)
+        remove_tree(machine.root.parent)
+
+
+def remove_tree(directory: Path) -> None:
+    """Delete a tree even if it has immutable files, such as the templates' disks that tests leave."""
+    try:
+        shutil.rmtree(directory)
+    except PermissionError:
+        unprotect = ["find", str(directory), "-xdev", "-type", "f", "-exec", "chattr", "-f", "-i", "{}", "+"]
+        subprocess.run(unprotect, check=False)  # the second attempt reports what remains
+        shutil.rmtree(directory)
