@@ -35,6 +35,8 @@ def lvm_nodes(laboratories):
     with pair(laboratories, kernel="uml") as nodes:
         for node in nodes:
             speed_up(node)
+            # With this kernel's RT_GROUP_SCHED, a real-time process blocks the CPU controller
+            sh(node, "chrt --all-tasks --other --pid 0 $(pidof corosync)")
         add_lvm(nodes)
         yield nodes
 
