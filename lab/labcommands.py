@@ -16,6 +16,7 @@ from lab.host import require_host
 from lab.laboratory import Lab, end_stale_labs
 from lab.layer import ROOT
 from lab.node import Node
+from lab.packages import ensure_packages
 from lab.progress import Step
 
 DEMO = "demo"
@@ -51,6 +52,7 @@ def logs(arguments: argparse.Namespace) -> int:
         return node.shell(["journalctl", "--no-pager", "-q", *options, *(["-f"] if arguments.follow else [])])
     if arguments.follow:
         raise LabError(f"{node.name} is off: there is nothing to follow. Without -f its old log is shown.")
+    ensure_packages(["systemd"])  # for journalctl
     sys.stdout.write(node.journal(None, *options))
     return 0
 

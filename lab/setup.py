@@ -117,6 +117,8 @@ TESTS = (
     "cifs-utils",
     # for the fence agent that drives the simulated BMC
     "ipmitool",
+    # journald, and journalctl for nodes that are off
+    "systemd",
     # the compiled modules
     *COMPILERS,
 )
