@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import math
 import os
+import re
 import secrets
 import subprocess
 import time
@@ -145,12 +146,21 @@ def _print_outcome(outcome: Outcome) -> None:
             print(line, flush=True)
 
 
+def _causes(log: str) -> list[str]:
+    """Return the first error's place and first lines, which a long message pushes out of the log's end."""
+    places = re.findall(r"^tests/\S+\.py:\d+: \S.*", log, re.MULTILINE)
+    return [line[:200] for line in places[:2] + re.findall(r"^E  .*", log, re.MULTILINE)[:5]]
+
+
 def _print_summary(outcomes: Sequence[Outcome]) -> int:
     failed = [outcome for outcome in outcomes if not outcome.passed]
     for outcome in failed:
         print(f"\n== the end of {outcome.log} ({SEED}={outcome.job.seed})")
         print("\n".join(outcome.log.read_text(errors="replace").splitlines()[-LOG_LINES:]))
     names = [name for outcome in failed for name in outcome.failed_tests or [outcome.job.file]]
-    print("\n== summary", *(f"FAILED {name}" for name in names), sep="\n")
+    print("\n== summary")
+    for outcome in failed:
+        print(*_causes(outcome.log.read_text(errors="replace")), sep="\n")
+    print(*(f"FAILED {name}" for name in names), sep="\n")
     print(f"{sum(outcome.passed_tests for outcome in outcomes)} passed, {len(names)} failed")
     return 1 if failed else 0

@@ -56,9 +56,11 @@ def test_a_person_makes_a_cluster_and_lives_with_it(
     first_visit(admin)
     create_cluster(admin)
     information = copy_join_information(admin)
+    lab.delay("n2", 4, link=1)  # its join ends with a warning
     for node in (n2, n3):
         newcomer = Person(browser, node)
         join_cluster(newcomer, information)
+        lab.heal()
         admin.sees_node(node.name, "online")
         assert newcomer.faults == []
         newcomer.context.close()
@@ -76,7 +78,7 @@ def test_a_person_makes_a_cluster_and_lives_with_it(
     admin.picture("09-node-off")
     remove_node(admin, "n3")
     admin.sees_quorum("2 of 2 votes present, 2 needed", "Losing one more node stops changes")
-    the_log_tells_of_the_removal(admin)
+    the_log_tells_of_the_removal(admin, expected_join_status(n2))
     for node in (n1, n2):
         certificate_is_the_one_that_is_served(admin, node)
 
@@ -301,7 +303,15 @@ def remove_node(admin: Person, name: str) -> None:
     expect(table.get_by_role("row")).to_have_count(3, timeout=PATIENCE)
 
 
-def the_log_tells_of_the_removal(admin: Person) -> None:
+def expected_join_status(node: Node) -> str:
+    """The slow link causes one warning, and a busy machine adds others about timing."""
+    log = node.run(["sh", "-c", "cat /var/log/pve/tasks/?/UPID:*:clusterjoin:*"]).stdout
+    warnings = re.findall(r"WARN: .*", log)
+    assert all(re.search("ms on average|round trips differ", line) for line in warnings), log
+    return f"WARNINGS: {len(warnings)}"
+
+
+def the_log_tells_of_the_removal(admin: Person, join_status: str) -> None:
     """On the page of the log, and in the panel at the bottom of every page, which has the tasks as well."""
     page = admin.page
     panel = page.get_by_role("region", name="Recent tasks and log")
@@ -313,10 +323,14 @@ def the_log_tells_of_the_removal(admin: Person) -> None:
     expect(panel).to_contain_text("n2: Restart service pvestatd")
     panel.get_by_role("button", name="Recent tasks").click()
     tasks = panel.get_by_role("grid", name="Recent tasks")
-    for node, title in (("n1", "Create Cluster"), ("n2", "Join Cluster"), ("n2", "Restart service pvestatd")):
+    for node, title, status in (
+        ("n1", "Create Cluster", "OK"),
+        ("n2", "Join Cluster", join_status),
+        ("n2", "Restart service pvestatd", "OK"),
+    ):
         row = tasks.get_by_role("row").filter(has=page.get_by_role("button", name=title))
         row = row.filter(has=page.get_by_role("gridcell", name=node, exact=True))
-        expect(row.get_by_role("gridcell", name="OK", exact=True)).to_be_visible()
+        expect(row.get_by_role("gridcell", name=status, exact=True)).to_be_visible()
     admin.picture("10-recent-tasks")
     panel.get_by_role("button", name="Cluster log").click()
     tells_of_the_removal(log)
