@@ -18,6 +18,15 @@ storages = Storages(Host(), parse_storages(CONFIG) if CONFIG else None)
 def sh(script):
     return subprocess.run(["sh", "-ec", script], check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
 
+@contextmanager
+def slow_writes(device):
+    table = sh(f"modprobe dm-delay; dmsetup table {device}")
+    start, size, _, *target = table.split()
+    load = lambda table: sh(f"dmsetup reload {device} --table '{table}'; dmsetup resume {device}")
+    load(" ".join([start, size, "delay", *target, "0", *target, "300"]))
+    yield
+    load(table)
+
 def lvs(group):
     return sorted(sh(f"lvs --noheadings -o lv_name {group}").split())
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import shutil
+import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -151,6 +152,8 @@ def _group_problems(
         if pool is not None and pool.kind == "t" and not pool.zeroes_new_blocks:
             name = group.full_name(pool.name)
             yield Trouble(Kind.LVM_NO_ZEROING, f"thin pool '{name}'", (f"lvchange --zero y {name}",))
+        if pool is not None:
+            yield from _pending_problems(group, pool.name)
         return
     disks = [each for name, each in volumes.items() if re.match("(snap_)?vm-[0-9]+-", name) and not each.pool]
     if group.is_shared():
@@ -173,6 +176,36 @@ def _group_problems(
             remove = f"lvremove -f {full_name}  # {_NO_TASKS}"
             commands = (f"{wipe}  # {_NO_TASKS}", remove) if storage.options.get("saferemove") else (remove,)
             yield Trouble(Kind.LVM_LEFTOVER, f"'{full_name}' takes {each.size >> 20} MiB", commands)
+
+
+def _pending_problems(group: VolumeGroup, pool: str) -> Iterator[Trouble]:
+    """LVM queues a change in its metadata, sends it to the kernel and removes it, all under the group's lock.
+
+    No report has the queue. A killed command leaves it, and so does a deletion from an inactive pool, which
+    is harmless.
+    """
+    with tempfile.TemporaryDirectory() as directory:
+        path = Path(directory, "metadata")
+        run_tool(["vgcfgbackup", "--file", str(path), group.name], f"unable to read group '{group.name}'")
+        text = path.read_text(errors="replace")
+    for name in re.findall(r'message\d+ {\s*create = "(.*)"', _section(text, pool)):
+        evidence = f"thin pool '{group.full_name(pool)}' has not finished creating '{name}'"
+        device = f"{group.mapper_name(pool)}-tpool"
+        retry = f"lvchange -ay -K {group.full_name(name)}"
+        commands = [retry]
+        for number in re.findall(r"device_id = (\d+)", _section(text, name)):
+            commands += [
+                f"dmsetup message {device} 0 delete {number}  # only if LVM says that this device exists",
+                retry,
+            ]
+        yield Trouble(Kind.LVM_PENDING, evidence, tuple(commands))
+
+
+def _section(metadata: str, volume: str) -> str:
+    found = re.search(rf"^\t\t{re.escape(volume)} {{$.*?^\t\t}}", metadata, re.MULTILINE | re.DOTALL)
+    if found is None:
+        raise ValueError(f"LVM's metadata lacks the volume '{volume}'")
+    return found[0]
 
 
 def _is_member(host: Host, hostname: str | None) -> bool:

@@ -405,6 +405,11 @@ class Kind(Enum):
         "an interrupted operation left a logical volume",
         "No guest uses it, but it takes space and may contain the data of a deleted disk.",
     )
+    LVM_PENDING = (
+        _ERROR,
+        "a thin pool has an unfinished change",
+        "An LVM command was killed. Creating and deleting volumes in the pool may fail.",
+    )
     LVM_SUSPENDED = (
         _ERROR,
         "a logical volume is suspended",

@@ -125,27 +125,21 @@ def test_task_stopped_during_a_snapshot_leaves_the_pool_usable(run, name):
         storages.activate_volume(volid)
         write(volid, b"data")
         suspended = storages.driver("thin").group.sysfs("vm-100-disk-0") / "dm/suspended"
-        sh("modprobe dm-delay")
-        table = sh("dmsetup table disk1")
-        start, size, _, *target = table.split()
-        slow = " ".join([start, size, "delay", *target, "0", *target, "300"])
-        load = lambda table: sh("dmsetup reload disk1 --table '%s'; dmsetup resume disk1" % table)
-        load(slow)
-        if (task := os.fork()) == 0:
-            try:
-                os.setpgrp()
-                signal.signal(signal.SIGINT, signal.default_int_handler)
-                storages.snapshot(volid, "create", "s")
-            finally:
-                os._exit(0)
-        while suspended.read_text().strip() == "0":
-            assert os.waitpid(task, os.WNOHANG) == (0, 0), "the volume was never suspended"
-            time.sleep(0.02)
-        os.killpg(task, signal.{name})
-        os.waitpid(task, 0)
-        assert storages.snapshots(volid) == ["s"]
-        assert suspended.read_text().strip() == "0"
-        load(table)
+        with slow_writes("disk1"):
+            if (task := os.fork()) == 0:
+                try:
+                    os.setpgrp()
+                    signal.signal(signal.SIGINT, signal.default_int_handler)
+                    storages.snapshot(volid, "create", "s")
+                finally:
+                    os._exit(0)
+            while suspended.read_text().strip() == "0":
+                assert os.waitpid(task, os.WNOHANG) == (0, 0), "the volume was never suspended"
+                time.sleep(0.02)
+            os.killpg(task, signal.{name})
+            os.waitpid(task, 0)
+            assert storages.snapshots(volid) == ["s"]
+            assert suspended.read_text().strip() == "0"
         assert storages.free(storages.allocate("thin", 101, MIB))
         assert read(volid, "s")[:4] == b"data"
 
@@ -154,6 +148,36 @@ def test_task_stopped_during_a_snapshot_leaves_the_pool_usable(run, name):
         (trouble,) = doctor.check_lvm(Host())
         sh(trouble.commands[0])
         assert suspended.read_text().strip() == "0"
+    """)
+
+
+def test_change_that_a_killed_command_left_queued_is_reported_and_repaired(run):
+    run("""
+        import time
+        from quorate.doctor import lvm as doctor
+        doctor.configured_storages = lambda host: parse_storages(CONFIG)
+        pending = lambda: [each for each in doctor.check_lvm(Host()) if each.kind.name == "LVM_PENDING"]
+        volid = storages.allocate("thin", 100, 4 * MIB)
+        storages.activate_volume(volid)
+        write(volid, b"data")
+        assert pending() == []
+        suspended = storages.driver("thin").group.sysfs("vm-100-disk-0") / "dm/suspended"
+        with slow_writes("disk1"):
+            command = subprocess.Popen("lvcreate -s -n killed a-vg/vm-100-disk-0".split())
+            while suspended.read_text().strip() == "0":
+                assert command.poll() is None, "the volume was never suspended"
+                time.sleep(0.02)
+            command.kill()
+            command.wait()
+        for trouble in doctor.check_lvm(Host()):
+            sh(trouble.commands[0])
+        (trouble,) = pending()
+        assert "creating 'killed'" in trouble.evidence
+        for line in trouble.commands:
+            subprocess.run(line, shell=True, stdout=2)
+        assert pending() == []
+        assert storages.free(storages.allocate("thin", 101, MIB))
+        assert read(volid)[:4] == b"data"
     """)
 
 
