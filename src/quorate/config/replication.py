@@ -26,7 +26,7 @@ _LOCAL: Final = SectionType(
         "schedule": _TEXT,
         "rate": Number(minimum=1, optional=True),
         "max_loss": Integer(minimum=0, optional=True),
-        "keep_lost": Integer(minimum=1, optional=True),
+        "keep_lost": Integer(minimum=1, maximum=36500, optional=True),
         "comment": _TEXT,
         "disable": Boolean(optional=True),
         "remove_job": String(enum=("local", "full"), optional=True),

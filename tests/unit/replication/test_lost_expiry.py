@@ -16,6 +16,7 @@ from tests.unit.replication.job_world import JOBS, USERS, cluster as cluster
 DISK = "local:100/vm-100-disk-0.raw"
 JOB = "local: 100-0\n\ttarget n1\n\tkeep_lost 7\n"
 SECOND_JOB = "local: 100-1\n\ttarget n3\n"
+LONGER_JOB = f"{SECOND_JOB}\tkeep_lost 9\n"
 
 
 def set_aside(cluster, jobs=JOB):
@@ -45,7 +46,7 @@ def test_scheduler_deletes_the_volume_at_its_listed_time(cluster):
 
 @pytest.mark.parametrize(
     ("then", "now"),
-    [(SECOND_JOB, JOB), (JOB, ""), (JOB, JOB + SECOND_JOB), (JOB, f"{JOB}{SECOND_JOB}\tkeep_lost 9\n")],
+    [(SECOND_JOB, JOB), (JOB, ""), (JOB, JOB + SECOND_JOB), (JOB, JOB + LONGER_JOB), (JOB + LONGER_JOB, JOB)],
 )
 def test_volume_stays_unless_all_jobs_agreed_then_and_agree_now(cluster, then, now):
     volid = set_aside(cluster, then)
@@ -56,8 +57,7 @@ def test_volume_stays_unless_all_jobs_agreed_then_and_agree_now(cluster, then, n
 def test_damaged_job_never_shortens_the_time(cluster):
     set_aside(cluster)
     cluster.sleep(8 * DAY)
-    longer = f"{SECOND_JOB}\tkeep_lost 9\n"
-    for text in (*damaged(JOB + longer), JOB + longer.replace("n3", "n1")):
+    for text in (*damaged(JOB + LONGER_JOB), JOB + LONGER_JOB.replace("n3", "n1")):
         cluster.put("replication.cfg", text)
         assert expired_volumes(cluster.host) == [], text
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 from typing import Final
 
@@ -9,6 +10,7 @@ from quorate.config.replication import FILE, file_problems
 from quorate.doctor.troubles import Kind, Trouble
 from quorate.guests.replication import plan
 from quorate.guests.replication.jobs import read_file, read_jobs
+from quorate.guests.replication.lost_expiry import expiry_of
 from quorate.guests.replication.lost_writes import list_lost
 from quorate.guests.replication.replicas import read_replica
 from quorate.guests.replication.risk import read_risk
@@ -53,11 +55,17 @@ def check_lost_writes(host: Host) -> list[Trouble]:
     return [
         Trouble(
             Kind.REPLICA_LOST_WRITES,
-            f"'{disk.volid}' has writes of guest {disk.guest} that were never replicated",
+            f"'{disk.volid}' has writes of guest {disk.guest} that were never replicated"
+            + _expiry_text(host, disk.volid),
             (f"pvesr rescue {disk.volid}", f"pvesm free {disk.volid}  # if they are not needed"),
         )
         for disk in (list_lost(host)[0] if host.cfs.exists(FILE) else ())
     ]
+
+
+def _expiry_text(host: Host, volid: str) -> str:
+    end = expiry_of(host, volid)
+    return time.strftime(", and expires on %Y-%m-%d", time.localtime(end)) if end else ""
 
 
 def _check_job(host: Host, status: JobStatus) -> Iterator[Trouble]:

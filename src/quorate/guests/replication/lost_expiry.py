@@ -1,12 +1,14 @@
 """Deletes volumes with lost writes after the days that their guest's jobs give in ``keep_lost``.
 
-Only a volume that this node set aside while the option was set can expire. It has an empty file in `RECORDS`:
-its name alone could also be that of an admin's copy, or of an earlier guest with the same ID.
+Only a volume that this node set aside while the option was set can expire. It has a file in `RECORDS`, since
+its name alone could also be that of an admin's copy. The file holds the days of that moment, which no later
+job can shorten: that may belong to another guest with the same ID.
 """
 
 from __future__ import annotations
 
 import logging
+import os
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -28,18 +30,22 @@ RECORDS: Final = "/var/lib/pve-manager/expiring-volumes"
 def schedule_expiry(host: Host, vmid: int, volid: str) -> None:
     """Record a volume that has just been set aside. If that fails, the volume stays."""
     with suppress(CfsError, OSError):
-        if _days(host.cfs, vmid) is not None:
+        if (days := _days(host.cfs, vmid)) is not None:
             host.settings.at(RECORDS).mkdir(parents=True, exist_ok=True)
-            _record(host, volid).touch()
+            _record(host, volid).write_text(f"{days}\n")
 
 
 def expiry_of(host: Host, volid: str) -> int | None:
     """Return the Unix time from which a volume may be deleted. Raises CfsError."""
     match = LOST_COPY.search(volid)
-    if match is None or not _record(host, volid).exists():
+    try:
+        promised = int(_record(host, volid).read_text())
+    except (OSError, ValueError):
+        return None
+    if match is None:
         return None
     days = _days(host.cfs, int(match[1]))
-    return None if days is None else int(match[2]) + days * DAY
+    return None if days is None else int(match[2]) + max(days, promised) * DAY
 
 
 def expired_volumes(host: Host) -> list[str]:
@@ -58,7 +64,7 @@ def delete_expired(host: Host) -> None:
         try:
             listed = (entry["volid"] for entry in storages.volumes(volid.partition(":")[0]))
             if volid in listed and not _is_in_a_config(host.cfs, volid):
-                if storages.is_open(volid):
+                if storages.is_open(volid) or _has_loop_device(volid):
                     raise StorageError("it is in use")
                 storages.free(volid)
                 _log.info("deleted '%s': its lost writes have expired", volid)
@@ -82,6 +88,12 @@ def _is_in_a_config(cfs: Cfs, volid: str) -> bool:
         name in cfs.read(path_of(guest.node, guest.kind, vmid)).replace(b"--", b"-")  # as in /dev/mapper
         for vmid, guest in cfs.guests_fresh().items()
     )
+
+
+def _has_loop_device(volid: str) -> bool:
+    """An admin who mounts an image to look at it takes no lock."""
+    stem = os.fsencode(Path(volid.partition(":")[2]).stem)
+    return any(stem in entry.read_bytes() for entry in Path("/sys/block").glob("loop*/loop/backing_file"))
 
 
 def _record(host: Host, volid: str) -> Path:
