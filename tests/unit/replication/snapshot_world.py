@@ -184,8 +184,10 @@ class World:
         job.recorded, job.recorded_volumes = request.started, request.volumes
 
     def remove_job(self, job_id="100-0"):
-        target = self.nodes[self.jobs.pop(job_id).target]
-        target.receiver.prepare(job_id, [], list(target.volumes), last_sync=1, now=self.tick())
+        job = self.jobs[job_id]
+        target, last_sync = self.nodes[job.target], min(job.last_sync, 1)
+        target.receiver.prepare(job_id, [], list(target.volumes), last_sync=last_sync, now=self.tick())
+        del self.jobs[job_id]
 
     def can_fail_over(self, job_id="100-0"):
         return set(self.disks) <= set(self.jobs[job_id].recorded_volumes)

@@ -180,6 +180,23 @@ def test_writes_that_a_failover_lost_are_kept_after_a_fault_at_any_step(linear):
 
 
 @both_storages
+def test_job_that_is_deleted_before_the_failed_node_returns_keeps_the_lost_writes(linear):
+    start = World(linear=linear)
+    increment(start)
+    (lost,) = start.moments("a")
+    start.fail_over()
+    for step in count():
+        world = deepcopy(start)
+        if was_hit := world.attempt(world.remove_job, ReplicationError, step):
+            world.remove_job()
+        former = world.nodes["a"]
+        assert (former.volumes, set(former.kept)) == ({}, {lost})
+        assert len(former.kept) >= len(world.disks)
+        if not was_hit:
+            break
+
+
+@both_storages
 def test_writes_that_only_another_job_has_sent_are_kept(linear):
     world = World(linear=linear, nodes="abc")
     world.run("100-0")

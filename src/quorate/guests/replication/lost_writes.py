@@ -12,7 +12,15 @@ from typing import Final
 
 from quorate.guests.replication.lost_expiry import schedule_expiry
 from quorate.node.host import Host
-from quorate.storage.names import LOST_COPY, StorageError, parse_any_name, parse_volume_id, stem_of
+from quorate.storage.driver import Driver
+from quorate.storage.names import (
+    LOST_COPY,
+    StorageError,
+    VolumeName,
+    parse_any_name,
+    parse_volume_id,
+    stem_of,
+)
 from quorate.storage.storages import Storages
 
 _DISK: Final = re.compile(r"(?:vm|base|subvol|basevol)-\d+-")
@@ -33,10 +41,8 @@ def keep_lost_writes(host: Host, volid: str, now: int) -> str:
     driver = Storages(host).driver(storage)
     volume = driver.parse_name(name)
     assert volume.owner is not None
-    prefix = "subvol" if volume.format == "subvol" else "vm"
-    stem = f"{prefix}-{volume.owner}-lost-{now}-{_DISK.sub('', stem_of(volume), count=1)}"
     try:
-        copy = driver.volume_name(volume.owner, stem, volume.format)
+        copy = _lost_name(driver, volume, now)
         driver.duplicate(volume, copy)
     except StorageError as err:
         raise StorageError(
@@ -46,6 +52,27 @@ def keep_lost_writes(host: Host, volid: str, now: int) -> str:
         ) from err
     schedule_expiry(host, volume.owner, driver.volid(copy))
     return driver.volid(copy)
+
+
+def set_aside(host: Host, volid: str, now: int) -> str:
+    """Rename a volume that no job will use again; return its ID, which is the old one if that fails."""
+    storage, name = parse_volume_id(volid)
+    driver = Storages(host).driver(storage)
+    volume = driver.parse_name(name)
+    try:
+        if driver.is_open(volume):
+            return volid
+        driver.rename(volume, new := _lost_name(driver, volume, now))
+    except StorageError:
+        return volid  # 'pvecm doctor' reports it as unused
+    return driver.volid(new)
+
+
+def _lost_name(driver: Driver, volume: VolumeName, now: int) -> VolumeName:
+    assert volume.owner is not None
+    prefix = "subvol" if volume.format == "subvol" else "vm"
+    stem = f"{prefix}-{volume.owner}-lost-{now}-{_DISK.sub('', stem_of(volume), count=1)}"
+    return driver.volume_name(volume.owner, stem, volume.format)
 
 
 def list_lost(host: Host) -> tuple[list[LostDisk], list[str]]:

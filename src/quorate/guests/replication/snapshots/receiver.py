@@ -108,6 +108,10 @@ class Receiver:
         self._ledger.record(replicas)
         stale = [name for name in replicas if self._is_stale(job, name, snapshots[name], wanted, before)]
         found = [volume for volume in wanted if volume in snapshots and volume not in stale]
+        if last_sync == KEEP_ALL and not before.is_torn:
+            for volume in stale:
+                if volume not in before.incomplete:
+                    self._keep_unreplicated(job, volume, snapshots[volume], now)
         incomplete = tuple(sorted({*stale, *wanted} - {*found}))
         marker = Marker(job=job, volumes=tuple(wanted), incomplete=incomplete, is_torn=before.is_torn)
         self._markers.write(marker)

@@ -20,7 +20,7 @@ from quorate.guests.replication.replicas import forget_replica, replicas_of
 from quorate.guests.replication.snapshots import sender
 from quorate.guests.replication.snapshots.ledger import LedgerFile
 from quorate.guests.replication.snapshots.local_volumes import LocalVolumes
-from quorate.guests.replication.snapshots.model import DELETE_ALL, Snapshot, Snapshots, of_job
+from quorate.guests.replication.snapshots.model import DELETE_ALL, KEEP_ALL, Snapshot, Snapshots, of_job
 from quorate.guests.replication.state import States, update_state
 from quorate.guests.replication.volumes import select_volumes
 from quorate.guests.volume_stream import Meter, StreamError, pipe
@@ -74,8 +74,12 @@ class SnapshotMethod:
     def remove(self, job: str, vmid: int, volumes: Sequence[str], peer: Peer | None) -> None:
         storages = self._volumes.capable_storages()
         if peer is not None and storages:
-            argv = [job, "--scan", ",".join(storages), "--last_sync", str(DELETE_ALL), "--force"]
-            _call(self._host, peer, "prepare-local-job", argv, self._host.out.line)
+            # Until the first run after a failover, the target's volumes have the writes that it lost
+            found = find_job(self._host.cfs, job)
+            has_run = found is not None and States(self._host.settings).of(found).last_sync
+            last_sync, timeout = (DELETE_ALL, COMMAND_TIMEOUT) if has_run else (KEEP_ALL, KEEP_TIMEOUT)
+            argv = [job, "--scan", ",".join(storages), "--last_sync", str(last_sync), "--force"]
+            _call(self._host, peer, "prepare-local-job", argv, self._host.out.line, timeout)
         recorded = self._ledger.recorded() or {}
         own = [
             volume
