@@ -32,6 +32,7 @@ from quorate.guests.lxc.compared_config import compared_values, effective_values
 from quorate.guests.lxc.options import MOUNT_POINTS, NICS, ROOTFS, UNUSED, MountPoint, MountType, Nic
 from quorate.guests.power import GuestError
 from quorate.guests.replication.lock import guest_lock
+from quorate.guests.replication.volume_changes import warn_if_not_replicable
 from quorate.guests.startup import is_true
 from quorate.node.host import Host
 from quorate.storage.streams import enlarge_pipe, write_all
@@ -116,6 +117,7 @@ def restore_container(
         _free_replaced(config, {old.values[key] for key in saved if key in old.values})
     elif request.overwrite:
         host.out.line("kept the old volumes as unused ones, since files may have been skipped")
+    warn_if_not_replicable(host, vmid)
     if is_template:
         make_template(host, vmid)
 

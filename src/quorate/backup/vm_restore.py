@@ -37,6 +37,7 @@ from quorate.guests.qemu.drives import (
 )
 from quorate.guests.qemu.preparation import warn_about_start
 from quorate.guests.replication.lock import guest_lock
+from quorate.guests.replication.volume_changes import warn_if_not_replicable
 from quorate.guests.sizes import size_text
 from quorate.guests.startup import is_true
 from quorate.node.host import Host
@@ -120,6 +121,7 @@ def restore_vm(
             replacement.switch(file, firewall)
         replacement.free_replaced(file)
         warn_about_start(host, vmid, file.current.values)
+    warn_if_not_replicable(host, vmid)
     if is_template:
         make_template(host, vmid)
 

@@ -25,6 +25,7 @@ from quorate.guests.lxc.volumes import (
     volume_name,
 )
 from quorate.guests.power import GuestError
+from quorate.guests.replication.volume_changes import warn_if_not_replicable
 from quorate.guests.startup import is_true
 from quorate.guests.volume_handover import Handover, Slot
 from quorate.node.host import Host
@@ -64,9 +65,10 @@ def move_to_storage(
                     free_volume(host, point.volume)
                 except GuestError as err:
                     host.out.warning(f"the old volume stays as '{unused}': {err}")
-                    return
-                del conf[unused]
-                config.write(file)
+                else:
+                    del conf[unused]
+                    config.write(file)
+    warn_if_not_replicable(host, slot.vmid)
 
 
 def reassign(host: Host, source: Slot, target: Slot) -> MountPoint:

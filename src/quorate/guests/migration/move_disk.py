@@ -63,7 +63,7 @@ from quorate.guests.qemu.reconfigure import opened
 from quorate.guests.qemu.run_state import reactivate_disks
 from quorate.guests.qemu.runtime import running_pid, wait_for_end
 from quorate.guests.qemu.volumes import activate_volume, deactivate_volume, free_volumes
-from quorate.guests.replication.volume_changes import release_volume_name
+from quorate.guests.replication.volume_changes import release_volume_name, warn_if_not_replicable
 from quorate.guests.sizes import size_text
 from quorate.guests.watcher import watched
 from quorate.node.host import Host
@@ -126,6 +126,7 @@ def move_disk(
             deactivate_volume(host, vmid, drive.file)
         if delete or drive.is_cloud_init:
             _delete_old(host, vmid, drive.file)
+    warn_if_not_replicable(host, vmid)
     if was_executing and disk in DRIVES and not drive.is_cdrom and trims_copied_disks(file.current.values):
         trim_here(host, vmid)
 

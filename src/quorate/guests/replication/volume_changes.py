@@ -48,6 +48,19 @@ def check_new_volumes(host: Host, vmid: int, kind: str, values: Mapping[str, str
                     ) from err
 
 
+def warn_if_not_replicable(host: Host, vmid: int) -> None:
+    """Call after a restore or a move, which an admin may need even if it ends the guest's replication."""
+    try:
+        for job in jobs_of(host.cfs, vmid):
+            if not job.remove_job:
+                from quorate.guests.replication.volumes import replicated_volumes
+
+                for volume in replicated_volumes(host, vmid).volumes:
+                    Storages(host).storage(parse_volume_id(volume).storage, job.target)
+    except (CfsError, GuestError, ReplicationError, StorageError) as err:
+        host.out.warning(f"the replication of guest {vmid} will fail: {err}")
+
+
 def release_volume_name(host: Host, volid: str) -> None:
     """Call before a volume is deleted or renamed, so that HA does not count on the wrong one.
 
