@@ -12,6 +12,7 @@ from quorate.config.lines import decode, encode
 from quorate.config.sections import SectionFile
 from quorate.guests.power import GuestError
 from quorate.guests.replication.jobs import jobs_of
+from quorate.guests.replication.left_snapshots import forget_left
 from quorate.guests.replication.marks import clear_marks
 from quorate.guests.replication.recent_losses import forget_loss
 from quorate.guests.replication.replicas import forget_replica
@@ -34,21 +35,29 @@ def check_unreferenced(host: Host, vmid: int, label: str = "VM") -> None:
         )
 
 
-def purge(host: Host, vmid: int, label: str = "VM") -> None:
-    """Take the guest out of all of them. Raises CfsError or HaError."""
+def purge(host: Host, vmid: int, label: str = "VM", *, replicas: bool = False) -> None:
+    """Take the guest out of all of them, and with ``replicas`` delete those. Raises CfsError or HaError."""
     host.out.line(f"purging {label} {vmid} from related configurations..")
+    unmanage(host, vmid)
     for job in jobs_of(host.cfs, vmid):
         forget_replica(host.cfs, vmid, job.target)
-        host.out.warning(
-            f"the replica of job {job.id} stays on node '{job.target}': delete it there with 'pvesm free'"
-        )
+        for node in (host.node, job.target):
+            forget_left(host.cfs, vmid, node)
+        if replicas:
+            from quorate.guests.replication.purge import purge_replica  # slow to import
+
+            purge_replica(host, job)
     _change(host, replication.FILE, lambda file: _remove_jobs(file, vmid))
     clear_marks(host.cfs, vmid)
     forget_loss(host.cfs, vmid)
+    _change(host, backup_jobs.FILE, lambda file: _leave_backups(file, vmid))
+
+
+def unmanage(host: Host, vmid: int) -> None:
+    """Take the guest out of HA's resources and rules. Raises CfsError or HaError."""
     if host.cfs.exists(ha.RESOURCES_FILE) or host.cfs.exists(ha.RULES_FILE):
         for kind in _HA_TYPES:
             ResourceStore(host.cfs, host.out.error).remove_resource(ha.resource_id(kind, vmid))
-    _change(host, backup_jobs.FILE, lambda file: _leave_backups(file, vmid))
 
 
 def _is_managed(host: Host, vmid: int) -> bool:

@@ -7,7 +7,7 @@ import pytest
 from lab import wait_for
 from lab.ha import FAILOVER_SECONDS, HaCluster
 from tests.lab.support_ha import NODE_FAILURE
-from tests.lab.support_replication import sh, wait_for_replica
+from tests.lab.support_replication import sh, snapshots, wait_for_replica
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 PROVOKED = (
@@ -83,6 +83,9 @@ def test_clean_power_off_loses_no_write(cluster):
         write(n1, vmid, 2)
     add_vm(cluster, 103, "local:0.0078125,format=qcow2")
     sh(n1, "qm snapshot 103 s1")
+    add_vm(cluster, 104, "local:0.0078125,format=qcow2")
+    sh(n1, "qm snapshot 104 s1; qm snapshot 104 s2")
+    n1.run(["qm", "monitor", "104"], input="snapshot_blkdev_internal drive-virtio0 foreign\n")
     sh(n1, "pvesr disable 101-0")
     impact = sh(n1, "pvecm ok-to-stop || true")
     assert "will be replicated once stopped" in impact
@@ -101,6 +104,10 @@ def test_clean_power_off_loses_no_write(cluster):
     assert first_byte(n1, disk(101)) == 2
     wait_for_replica(n2, 100, n1)  # without schedule-now
     assert "vm-100" not in sh(n1, "pvesr lost")
+    wait_for_replica(n2, 104, n1)
+    sh(n2, "qm delsnapshot 104 s1; pvesr run --id 104-0")
+    assert snapshots(n1, "local:104/vm-104-disk-0.qcow2") == ["s2", "foreign"]
+    assert "compar" not in sh(n2, "pvesr run --id 104-0 --verbose")
     sh(n1, "ha-manager remove vm:101; ha-manager remove vm:103")
 
 
@@ -178,3 +185,18 @@ def test_full_storage_keeps_the_replica_and_the_lost_writes(cluster):
     assert "keeping them in" in sh(n2, "qm start 120; qm migrate 120 n1 --online", fails=True)
     (lost,) = re.findall(r"small:\S+", sh(n1, "pvesr lost"))
     assert (first_byte(n1, volume), first_byte(n1, lost)) == (1, 2)
+
+
+def test_replica_whose_update_fails_halfway_is_withdrawn(cluster):
+    n1, n2, _ = cluster.nodes
+    sh(n1, "qm create 121 --virtio0 local:0.0078125; pvesr create-local-job 121-0 n2 --schedule yearly")
+    wait_for_replica(n1, 121, n2)
+    path = sh(n1, f"pvesm path {disk(121)}").strip()
+    sh(n1, f"qemu-io -f raw -c 'write -P 2 0 1M' {path}")
+    sh(n2, f"mount --bind -o ro {path} {path}")
+    assert "cannot be used until a run has succeeded" in sh(n1, "pvesr run --id 121-0", fails=True)
+    assert "121" not in sh(n1, "ls /etc/pve/nodes/n2/replicas")
+    sh(n2, f"umount {path}")
+    sh(n1, "pvesr run --id 121-0")
+    wait_for_replica(n1, 121, n2)
+    assert first_byte(n2, disk(121)) == 2

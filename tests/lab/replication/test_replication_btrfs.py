@@ -83,3 +83,47 @@ def test_job_deletes_its_replica_but_no_copy_or_other_name_of_it(nodes):
         assert [snapshots(node, copy) for node in nodes] == [[snapshot]] * 2
     finally:
         sh(n1, "pvesm remove hdd; pvesm remove alias")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("vmid", "storage"), [(110, "btrfs"), (111, "local")])
+def test_purging_a_guest_deletes_its_replica(nodes, vmid, storage):
+    n1, n2 = nodes
+    sh(n1, f"qm create {vmid} --scsi0 {storage}:0.01 --protection 1")
+    sh(n1, f"pvesr create-local-job {vmid}-0 n2 --schedule yearly")
+    wait_for_replica(n1, vmid, n2)
+    sh(n2, f"pvesm alloc {storage} {vmid} vm-{vmid}-disk-7.raw 1M")
+    sh(n1, f"qm destroy {vmid} --purge", fails=True)
+    assert len(volumes_of(n2, vmid, storage)) == 2
+    assert "WARN" not in sh(n1, f"qm set {vmid} --protection 0; qm destroy {vmid} --purge")
+    assert volumes_of(n2, vmid, storage) == [f"{storage}:{vmid}/vm-{vmid}-disk-7.raw"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("vmid", "storage"), [(112, "btrfs"), (113, "local")])
+def test_deleting_the_job_after_a_failover_keeps_the_lost_writes(nodes, vmid, storage):
+    n1, n2 = nodes
+    sh(n1, f"qm create {vmid} --scsi0 {storage}:0.01; pvesr create-local-job {vmid}-0 n2 --schedule yearly")
+    wait_for_replica(n1, vmid, n2)
+    (disk,) = volumes_of(n1, vmid, storage)
+    sh(n1, f"pvesr disable {vmid}-0; qemu-io -f raw -c 'write -P 7 0 64k' $(pvesm path {disk})")
+    sh(n2, f"mv /etc/pve/nodes/n1/qemu-server/{vmid}.conf /etc/pve/local/qemu-server/; pvesr delete {vmid}-0")
+    wait_for_removal(n2, f"{vmid}-0")
+    (kept,) = volumes_of(n1, vmid, storage)
+    assert kept in sh(n1, "pvesr lost")
+    sh(n1, f"qemu-io -f raw -c 'read -P 7 0 64k' $(pvesm path {kept})")
+
+
+@pytest.mark.long
+def test_restore_to_a_storage_that_the_target_lacks_warns(nodes):
+    n1, _ = nodes
+    sh(n1, "pvesm add dir single --path /srv/single --content images --nodes n1")
+    sh(n1, "qm create 114 --kvm 0 --memory 32 --scsi0 btrfs:0.01; vzdump 114")
+    sh(n1, "pvesr create-local-job 114-0 n2 --disable 1")
+    restore = "qmrestore /var/lib/vz/dump/*-114-*.vma 114 --force 1 --storage"
+    assert "replication of guest 114 will fail" in sh(n1, f"{restore} single")
+    assert "will fail" not in sh(n1, f"{restore} btrfs")
+
+
+def volumes_of(node, vmid, storage):
+    return [word for word in sh(node, f"pvesm list {storage} --vmid {vmid}").split() if f":{vmid}/" in word]

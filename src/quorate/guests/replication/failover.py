@@ -8,9 +8,10 @@ from typing import Final
 
 from quorate.config.guest import LOST_SNAPSHOT, PENDING, GuestFile
 from quorate.guests.config_store import ConfigStore
-from quorate.guests.replication.entries import local_entries
+from quorate.guests.replication.entries import entries, local_entries
 from quorate.guests.replication.errors import ReplicationError
 from quorate.guests.replication.jobs import find_job
+from quorate.guests.replication.left_snapshots import record_left
 from quorate.guests.replication.marks import Mark, read_marks, write_mark
 from quorate.guests.replication.recent_losses import record_loss
 from quorate.guests.replication.replicas import Replica, read_replica, replicas_of
@@ -60,7 +61,12 @@ def fit_to_replica(host: Host, file: GuestFile, source: str, target: str) -> lis
     replica = next((each for each in replicas_of(host.cfs, file.vmid) if each.node == target), None)
     if replica is None:
         return []
+    usable = [name for name in file if "snapstate" not in file[name].values]
     notes = [_describe(host, file.vmid, replica), *_fit_sections(host, file, replica, source)]
+    lost = [name for name in usable if "snapstate" in file[name].values]
+    if lost and not _has_snapshots(host, replica):
+        left = [(entry.volume, name) for name in lost for entry in entries(file[name].values)]
+        record_left(host.cfs, file.vmid, source, left)
     if len(notes) > 1 or read_risk(host.cfs, file.vmid, replica, host.clock.now()).loss:
         record_loss(host.cfs, file.vmid, host.clock.now(), [f"recovered from node '{source}'", *notes])
     write_mark(host.cfs, file.vmid, Mark.RECOVERED, replica.time)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import textwrap
 from collections.abc import Sequence
 from typing import Final
 
@@ -12,9 +13,17 @@ from quorate.guests.replication.jobs import read_jobs
 DIRECTORY: Final = "replica-losses"
 SHOWN_SECONDS: Final = 3 * 86400
 """Long enough for a failure at the start of a weekend."""
+MAX_EARLIER: Final = 500
+"""Characters."""
 
 
 def record_loss(cfs: Cfs, vmid: int, now: float, notes: Sequence[str]) -> None:
+    """A loss that is still shown stays in the text, as far as that has room."""
+    earlier = recent_losses(cfs, now).get(vmid)
+    if earlier and not earlier.startswith("; ".join(notes)):  # a recovery can be repeated
+        notes = [*notes, f"before that, {textwrap.shorten(earlier, MAX_EARLIER)}"]
+    elif earlier:
+        return
     cfs.make_directory(DIRECTORY)
     cfs.write(f"{DIRECTORY}/{vmid}", json.dumps({"time": int(now), "notes": notes}).encode() + b"\n")
 

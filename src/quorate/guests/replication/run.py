@@ -18,6 +18,7 @@ from quorate.guests.replication import plan
 from quorate.guests.replication.errors import BusyError, ReplicationError
 from quorate.guests.replication.job_log import JobLog, log_path
 from quorate.guests.replication.jobs import editing, find_job, jobs_of
+from quorate.guests.replication.left_snapshots import forget_left
 from quorate.guests.replication.marks import STOPS, Mark, clear_marks, last_change, read_marks
 from quorate.guests.replication.method import Method, MethodName, Peer, Run
 from quorate.guests.replication.network import find_peer, replication_network
@@ -235,6 +236,7 @@ class Runner:
             else:
                 host.out.line(f"node '{job.target}' has left the cluster: its copy is not deleted")
         forget_replica(host.cfs, job.guest, job.target)
+        forget_left(host.cfs, job.guest, job.target)
         self.remove_data(host, job.id, state.method, peer)
         with editing(host) as file:
             current = find_job(host.cfs, job.id)

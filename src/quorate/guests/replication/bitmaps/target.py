@@ -21,7 +21,8 @@ from quorate.guests.replication.bitmaps import wire
 from quorate.guests.replication.bitmaps.channel import Channel
 from quorate.guests.replication.bitmaps.receiver import Patcher, Receiver, free_replicas
 from quorate.guests.replication.bitmaps.sender import Offer, Outcome
-from quorate.guests.replication.lost_writes import keep_lost_writes
+from quorate.guests.replication.left_snapshots import delete_obsolete
+from quorate.guests.replication.lost_writes import keep_lost_writes, set_aside
 from quorate.guests.replication.replicas import forget_replica
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
@@ -92,6 +93,8 @@ class _Session:
                     for volid, outcome in fields["volumes"].items()
                 }
                 self._active.commit(outcomes)
+                if not self._is_migrating:
+                    delete_obsolete(self._host, self._vmid, self._source, outcomes, self._log)
                 self.end_run()
                 self._respond({})
             case "remove":
@@ -160,7 +163,9 @@ class _Session:
             self._check_sender()
             free_replicas(store, lambda _: True, self._log)
             for volid in [volid for volid, entry in record.volumes.items() if entry.written]:
-                self._log(f"keeping '{volid}', which has changes that were never replicated")
+                if store.exists(volid):
+                    kept = set_aside(self._host, volid, int(self._host.clock.now()))
+                    self._log(f"'{volid}' has changes that were never replicated: keeping them in '{kept}'")
                 store.update({volid: None})
             if record.volumes:
                 raise StorageError(f"unable to delete {', '.join(record.volumes)}")

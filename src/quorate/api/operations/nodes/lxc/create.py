@@ -149,13 +149,13 @@ def _destroy(
     def work(host: Host, number: int) -> None:
         def forget() -> None:
             if purge:
-                references.purge(host, number, config.label)
+                references.purge(host, number, config.label, replicas=True)
             forget_guest(ctx, vmid)
 
         if force and is_running(host.settings, number):
             host.out.line(f"stopping CT {vmid}")
             if purge:  # or HA would start it again
-                references.purge(host, number, config.label)
+                references.unmanage(host, number)
             load_guest(host, number).stop(timeout=None, skiplock=False, owner=None)
         destroy.destroy(host, number, unreferenced=destroy_unreferenced_disks, forget=forget)
 

@@ -135,7 +135,7 @@ def _destroy(
     def work(host: Host, number: int) -> None:
         def forget() -> None:
             if purge:
-                references.purge(host, number)
+                references.purge(host, number, replicas=True)
             forget_guest(ctx, vmid)
 
         creation.destroy(

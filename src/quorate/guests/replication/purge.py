@@ -1,0 +1,36 @@
+"""Deletes the replicas of a guest that is being destroyed."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from typing import Final
+
+from quorate.config.replication import Job
+from quorate.guests.registry import load_guest
+from quorate.guests.replication.errors import ReplicationError
+from quorate.guests.replication.lock import guest_lock
+from quorate.guests.replication.network import find_peer, replication_network
+from quorate.guests.replication.risk import is_online
+from quorate.guests.replication.run import FAILURES, Runner
+from quorate.node.host import Host
+
+RUN_TIMEOUT: Final = 60.0
+"""Seconds to wait for a running job. One that waits for the config lock gives way."""
+
+
+def purge_replica(host: Host, job: Job) -> None:
+    """Call once the guest's own volumes are gone. A replica that cannot be deleted is a warning."""
+    try:
+        if job.remove_job == "local":
+            raise ReplicationError("the job was deleted with --keep")
+        if not is_online(host.cfs, job.target):
+            raise ReplicationError("the node is offline")
+        guest = load_guest(host, job.guest)
+        with guest_lock(host, job.guest, RUN_TIMEOUT), closing(Runner(host, guest)) as runner:
+            peer = find_peer(host, job.target, replication_network(host))
+            runner.remove_data(host, job.id, "bitmap" if guest.kind == "qemu" else None, peer)
+    except FAILURES as err:
+        host.out.warning(
+            f"the replica of job {job.id} stays on node '{job.target}' ({err}): delete it there with"
+            " 'pvesm free'"
+        )
