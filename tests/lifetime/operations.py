@@ -154,9 +154,9 @@ def _cloned(world, seen, _sure, new, _storage):
     world.guests[new] = Guest(world.guests[seen.vmid].states)
 
 
-def _destroyed(world, seen, _sure):
+def _destroyed(world, seen, sure):
     world.doomed.add(seen.vmid)
-    if seen.job:
+    if seen.job and (seen.job["target"] in (world.down, *world.full) or not sure):
         world.purged.add(seen.vmid)
 
 

@@ -11,6 +11,7 @@ from lab.bmc import add_fence_devices
 from lab.cluster import form_cluster
 from lab.debian_container import ensure_busybox_template
 from lab.shared import share
+from tests.lab.support_lvm import speed_up
 from tests.lab.support_running_containers import upload_template
 from tests.lifetime import node_agent
 from tests.lifetime.operations import ROM, TEMPLATE
@@ -40,6 +41,8 @@ ExecStart=/bin/sh -ec '{}'
 [Install]
 WantedBy=multi-user.target
 """
+_NO_REAL_TIME = "[Service]\nExecStartPost=/usr/bin/chrt --all-tasks --other --pid 0 $MAINPID\n"
+"""With the RT_GROUP_SCHED of User-Mode Linux, a real-time process keeps containers from starting."""
 _FILL = {
     "thin": "lvcreate -n filler -V 1G -T local/data;"
     " free=$(lvs --noheadings -o data_percent local/data | awk '{print int((100 - $1) * 2.56 * 16) - 2}');"
@@ -75,6 +78,11 @@ def prepared_lab(kernel, **options):
         )
         mounts = stack.enter_context(ExitStack())
         lab = stack.enter_context(Lab(nodes=3, kernel=kernel, zfs=kernel == "qemu", **options))
+        for node in lab.nodes if kernel == "uml" else ():
+            speed_up(node)
+            sh(node, "mkdir -p /etc/systemd/system/corosync.service.d")
+            node.write_file("/etc/systemd/system/corosync.service.d/lab.conf", _NO_REAL_TIME)
+            node.systemctl("daemon-reload")
         form_cluster(lab, token=None)
         (directory / "shared").mkdir()
         share(directory / "shared", lab.nodes, "/mnt/shared", lasting=True)

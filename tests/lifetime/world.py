@@ -24,7 +24,7 @@ class World:
     disturbed: set = field(default_factory=set)
     """Guests that may have a stale lock, since a task or its node was killed."""
     purged: set = field(default_factory=set)
-    """IDs of which a destroyed guest has left a replica, with a warning."""
+    """IDs of which a destroyed guest may have left a replica, with a warning."""
     partial: set = field(default_factory=set)
     """Unused disks that a killed copy has left."""
     accepted: set = field(default_factory=set)
