@@ -181,31 +181,22 @@ def _group_problems(
 def _pending_problems(group: VolumeGroup, pool: str) -> Iterator[Trouble]:
     """LVM queues a change in its metadata, sends it to the kernel and removes it, all under the group's lock.
 
-    No report has the queue. A killed command leaves it, and so does a deletion from an inactive pool, which
-    is harmless.
+    No report has the queue. A queued deletion is harmless, and so is a change that the kernel has.
     """
     with tempfile.TemporaryDirectory() as directory:
         path = Path(directory, "metadata")
         run_tool(["vgcfgbackup", "--file", str(path), group.name], f"unable to read group '{group.name}'")
         text = path.read_text(errors="replace")
-    for name in re.findall(r'message\d+ {\s*create = "(.*)"', _section(text, pool)):
-        evidence = f"thin pool '{group.full_name(pool)}' has not finished creating '{name}'"
-        device = f"{group.mapper_name(pool)}-tpool"
-        retry = f"lvchange -ay -K {group.full_name(name)}"
-        commands = [retry]
-        for number in re.findall(r"device_id = (\d+)", _section(text, name)):
-            commands += [
-                f"dmsetup message {device} 0 delete {number}  # only if LVM says that this device exists",
-                retry,
-            ]
-        yield Trouble(Kind.LVM_PENDING, evidence, tuple(commands))
-
-
-def _section(metadata: str, volume: str) -> str:
-    found = re.search(rf"^\t\t{re.escape(volume)} {{$.*?^\t\t}}", metadata, re.MULTILINE | re.DOTALL)
-    if found is None:
-        raise ValueError(f"LVM's metadata lacks the volume '{volume}'")
-    return found[0]
+    section = re.search(rf"^\t\t{re.escape(pool)} {{$.*?^\t\t}}", text, re.MULTILINE | re.DOTALL)
+    if section is None:
+        raise ValueError(f"the metadata of volume group '{group.name}' lacks the pool '{pool}'")
+    for name in re.findall(r'message\d+ {\s*create = "(.*)"', section[0]):
+        argv = ["dmsetup", "status", "--noflush", "--", f"{group.mapper_name(pool)}-tpool"]
+        status = run_tool(argv, f"unable to read the pool '{pool}'", accept=(0, 1)).stdout  # may be inactive
+        if re.findall(r"thin-pool (\d+)", status) != re.findall(r"transaction_id = (\d+)", section[0]):
+            evidence = f"thin pool '{group.full_name(pool)}' has not finished creating '{name}'"
+            command = f"lvchange -ay -K {group.full_name(name)}  # repeats it; if it fails, see lvmthin(7)"
+            yield Trouble(Kind.LVM_PENDING, evidence, (command,))
 
 
 def _is_member(host: Host, hostname: str | None) -> bool:

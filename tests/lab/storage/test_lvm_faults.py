@@ -173,8 +173,7 @@ def test_change_that_a_killed_command_left_queued_is_reported_and_repaired(run):
             sh(trouble.commands[0])
         (trouble,) = pending()
         assert "creating 'killed'" in trouble.evidence
-        for line in trouble.commands:
-            subprocess.run(line, shell=True, stdout=2)
+        sh(trouble.commands[0])
         assert pending() == []
         assert storages.free(storages.allocate("thin", 101, MIB))
         assert read(volid)[:4] == b"data"

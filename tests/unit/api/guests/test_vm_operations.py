@@ -221,7 +221,7 @@ def test_a_number_is_free_only_when_nothing_speaks_of_its_vm_any_more(
 ) -> None:
     create(api)
 
-    def fails(*_: object) -> None:
+    def fails(*_: object, **_options) -> None:
         raise CfsError("no answer")
 
     with monkeypatch.context() as broken:
