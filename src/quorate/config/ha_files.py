@@ -113,7 +113,8 @@ def _may_be_binding(entry: Entry) -> bool:
         return True
     if entry.values.get("disable"):
         return False
-    return entry.type != "node-affinity" or "strict" in entry.texts or bool(entry.values.get("strict"))
+    is_unclear = "strict" in entry.texts or any(fault.key == "strict" for fault in entry.errors)
+    return entry.type != "node-affinity" or is_unclear or bool(entry.values.get("strict"))
 
 
 def _named(lines: Iterable[Line], resources: Mapping[str, Resource]) -> list[str]:

@@ -25,6 +25,8 @@ MAX_QUOTE: Final = 60
 _NAME_RULE: Final = "a letter followed by one or more letters, digits, '-' or '_'"
 _CLEAN_HEADER: Final = re.compile(r"\s*(\S+?):\s*(\S+)(?:\s+#.*)?\s*", re.DOTALL)
 _FIRST_WORD: Final = re.compile(r"\s*([\w-]*)")
+_RESTRICTING: Final = ("state", "group", "strict", "restricted")
+"""Without one of these, a guest would start although it should not, or where it should not."""
 _LIST_ITEM: Final = re.compile(r",|(?:vm|ct):[0-9]")
 _ENCODED: Final = re.compile(r"[^\x20-\x24\x26-\x39\x3b-\x7e]+")
 
@@ -229,10 +231,10 @@ class HaFile(SectionFile):
             elif key not in declared:
                 entry.texts.setdefault(key, text)
                 word = "state" if text in ("stopped", "disabled", "ignored") else key
-                meant = intended_key(word, ["state"] if "state" in declared else [])
-                if meant and all(other.key != meant for other in entry.lines()):  # the default would start it
+                meant = intended_key(word, [each for each in _RESTRICTING if each in declared])
+                if meant and all(other.key != meant for other in entry.lines()):
                     entry.errors.append(
-                        Fault(line.number, f"unknown option {quote(key)}: is it 'state'?", meant)
+                        Fault(line.number, f"unknown option {quote(key)}: is it '{meant}'?", meant)
                     )
                 else:
                     entry.notes.append(Fault(line.number, f"unknown option {quote(key)} has no effect", key))

@@ -2,6 +2,7 @@
 
 import pytest
 
+from quorate.config import datacenter
 from quorate.config.fence import parse_fence_config
 from quorate.config.ha_files import parse_config
 from quorate.config.replication import file_problems, load_jobs
@@ -11,7 +12,7 @@ JOB = "local: 100-0\n\ttarget n2\n\tmax_loss 60\n"
 DELETED_JOB = "local: 101-0\n\ttarget n3\n\tremove_job full\n"
 FENCE = "device a fence_apc\ndevice b fence_apc\nconnect a node=n1 plug=1\nconnect b node=n1 plug=1\n"
 RESOURCES = "vm: 100\n\tstate stopped\nvm: 101\n\tstate ignored\n"
-RULES = "node-affinity: a\n\tresources vm:100\n\tnodes n1,n2\n\tstrict 1\n"
+RULES = "node-affinity: rule\n\tresources vm:100\n\tnodes n1,n2\n\tstrict 1\n"
 
 
 def test_damaged_replication_job_never_allows_more_loss_or_deletes_another_replica():
@@ -44,6 +45,49 @@ def test_damaged_resource_is_never_started():
 
 def test_damaged_strict_rule_applies_or_sets_its_resource_aside():
     intact = parse_config(resources=RESOURCES, rules=RULES)
+    assert not intact.set_aside
     for text in damaged(RULES):
         config = parse_config(resources=RESOURCES, rules=text)
-        assert config.rules == intact.rules or "vm:100" in config.set_aside, text
+        assert config.rules == intact.rules or config.problems, text
+        if "vm:100" in text and "vm:100" not in config.set_aside:
+            assert [(rule.strict, rule.nodes.keys() <= {"n1", "n2"}) for rule in config.rules] == [
+                (True, True)
+            ], text
+
+
+def test_damaged_separation_applies_or_is_reported_and_never_joins_the_guests():
+    rule = "resource-affinity: rule\n\tresources vm:100,vm:101\n\taffinity negative\n"
+    intact = parse_config(resources="vm: 100\nvm: 101\n", rules=rule)
+    assert intact.rules
+    for text in damaged(rule):
+        config = parse_config(resources="vm: 100\nvm: 101\n", rules=text)
+        assert config.rules == intact.rules or (config.problems and "vm:100" in config.set_aside), text
+
+
+def test_damaged_restricted_group_applies_or_sets_its_resource_aside():
+    group, resources = "group: pair\n\tnodes n1,n2\n\trestricted 1\n", "vm: 100\n\tgroup pair\n"
+    intact = parse_config(resources=resources, groups=group)
+    assert not intact.set_aside
+    for text in damaged(group):
+        config = parse_config(resources=resources, groups=text)
+        assert config.groups == intact.groups or config.problems, text
+        assert "vm:100" in config.set_aside or [each.restricted for each in config.groups] == [True], text
+
+
+def test_damaged_datacenter_option_of_ha_applies_or_is_reported():
+    options = "fencing: watchdog\nha: shutdown_policy=freeze\n"
+    intact = parse_config(datacenter=options)
+    for text in damaged(options):
+        config = parse_config(datacenter=text)
+        assert config.settings == intact.settings or config.problems or datacenter.parse(text)[1], text
+
+
+def test_damaged_job_that_is_disabled_stays_so_or_is_reported():
+    for text in damaged(f"{JOB}\tdisable 1\n"):
+        assert [job.disable for job in load_jobs(text)] == [True] or file_problems(text), text
+
+
+def test_duplicate_line_of_the_fence_file_never_drops_a_feed():
+    for copy in (*FENCE.splitlines(), FENCE):
+        config = parse_fence_config(FENCE + copy, ["n1", "n2"])
+        assert config.blocker("n1") or {each.device for each in config.connections_of("n1")} == {"a", "b"}
