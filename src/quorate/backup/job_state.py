@@ -11,6 +11,8 @@ from urllib.parse import quote
 from quorate.base.durable import write_file
 from quorate.base.settings import Settings
 
+JOURNAL: Final = "/var/lib/vzdump"
+"""The directory of `journal`, which the scheduler watches without importing that module."""
 DIRECTORY: Final = "/var/lib/pve-manager/jobs"
 _TYPES: Final = {"state": str, "time": int, "updated": int, "upid": str, "msg": str, "config": dict}
 

@@ -14,13 +14,14 @@ from typing import Final
 
 from quorate.backup import leftovers, sources, status
 from quorate.backup.directory import BackupDirectory
+from quorate.backup.job_state import JOURNAL
 from quorate.backup.log import RunLog
 from quorate.base.durable import write_file
 from quorate.base.settings import Settings
 from quorate.guests.config_store import ConfigStore
 from quorate.node.host import Host
 
-DIRECTORY: Final = "/var/lib/vzdump"
+DIRECTORY: Final = JOURNAL
 VERSION: Final = 1
 
 

@@ -65,7 +65,11 @@ class Job:
     @property
     def options(self) -> dict[str, Any]:
         options = {key: value for key, value in self.values.items() if key in OPTIONS}
-        return {**options, **KEEP_ALL} if any(map(resembles_retention, self._unknown_keys)) else options
+        # A guest that was meant to be excluded may have archives of a job that keeps more
+        is_unclear = not all(map(_is_vmid, self.values.get("exclude", ())))
+        if is_unclear or any(map(resembles_retention, self._unknown_keys)):
+            return {**options, **KEEP_ALL}
+        return options
 
     @property
     def warnings(self) -> list[str]:

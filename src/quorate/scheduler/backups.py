@@ -8,7 +8,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from quorate.backup.job_state import JobState, read_state, remove_other_states, write_state
+from quorate.backup.job_state import JOURNAL, JobState, read_state, remove_other_states, write_state
 from quorate.backup.jobs import next_run, read_jobs
 from quorate.base.failures import Failures
 from quorate.base.settings import Settings
@@ -25,6 +25,8 @@ CLOCK_TOLERANCE: Final = 3600
 a large one the job must not wait for years."""
 BOOT_TIMEOUT: Final = 3600.0
 """Seconds that a job waits for the guests' start at boot, which would skip a guest that is locked."""
+CLEANUP_INTERVAL: Final = 55.0
+"""Seconds between attempts to unlock the guests of a backup that ended without quorum, or with its node."""
 _BOOT_POLL_INTERVAL: Final = 2.0
 
 
@@ -36,6 +38,7 @@ class BackupPlanner:
         self._failures = Failures()
         self._fired: dict[str, int] = {}
         """The last starts, in case the state files cannot be written."""
+        self._cleaned = started
 
     def poll(self, now: float, children: Spawner) -> float | None:
         jobs = read_jobs(self._host.cfs, with_cron=False)
@@ -44,6 +47,10 @@ class BackupPlanner:
             name: at for name, at in self._fired.items() if name in jobs and at <= now + CLOCK_TOLERANCE
         }
         self._started = min(self._started, now)
+        if abs(now - self._cleaned) >= CLEANUP_INTERVAL:
+            self._cleaned = now
+            if any(self._host.settings.at(JOURNAL).glob("*.json")):
+                children.spawn("cleanup after backups", partial(_clean_up, self._host))
         return min(filter(None, (self._poll_job(job, now, children) for job in jobs.values())), default=None)
 
     def _poll_job(self, job: Job, now: float, children: Spawner) -> float | None:
@@ -149,6 +156,13 @@ def _start_task(host: Host, job: Job) -> Upid | None:
         raise BackupError(error)
 
     return start_worker("vzdump", "", ROOT, fail, host.settings)
+
+
+def _clean_up(host: Host) -> None:
+    from quorate.backup.run import recover_if_idle
+
+    _wait_for_boot(host)
+    recover_if_idle(host)
 
 
 def _wait_for_boot(host: Host) -> None:

@@ -32,7 +32,9 @@ def test_damaged_job_is_unchanged_or_does_not_run_and_doctor_reports_it(world, h
     for text in damaged(JOB):
         (world.mount / "jobs.cfg").write_text(before + text)
         job = parse_jobs(before + text).get("monthly")
-        assert job in (None, intact) or job.problems, text
+        assert job in (None, intact) or job.problems or job.options["prune-backups"] == {"keep-all": True}, (
+            text
+        )
         assert bool(check_backups(host)) == (job != intact), text
 
 

@@ -5,6 +5,7 @@ import os
 import re
 import signal
 import subprocess
+from types import SimpleNamespace
 
 import pytest
 
@@ -12,9 +13,12 @@ from lab.waiting import wait_for
 from quorate.backup import journal, status
 from quorate.backup.options import Options
 from quorate.backup.source import BackupError
+from quorate.base.commands import Result
 from quorate.base.lock import file_lock
 from quorate.cfs.client import Cfs, CfsError
 from quorate.config.backup_jobs import parse_jobs
+from quorate.node.host import Host
+from quorate.scheduler.backups import BackupPlanner
 from quorate.schema import ApiError
 from quorate.storage import stall
 from quorate.tasks import TaskInterrupted
@@ -102,6 +106,26 @@ def test_short_loss_of_quorum_fails_no_guest(world, monkeypatch):
     world.back_up(vmid="100,101")
     assert len(world.archives()) == 2
     assert "lock" not in world.config(100).read_text() + world.config(101).read_text()
+
+
+def test_scheduler_unlocks_the_guest_and_records_the_failure_after_a_long_loss_of_quorum(world, monkeypatch):
+    def refuse(*_, **__):
+        raise CfsError("no quorum")
+
+    def lose_quorum(_vmid):
+        outage.setattr(Cfs, "quorate", lambda _: False)
+        outage.setattr(Cfs, "write", refuse)
+        raise BackupError("disk is gone")
+
+    world.during = lose_quorum
+    monkeypatch.setattr("quorate.guests.config_store.QUORUM_SECONDS", 0)
+    with monkeypatch.context() as outage, pytest.raises(ApiError, match="job errors"):
+        world.back_up(vmid=100)
+    assert "lock: backup" in world.config().read_text()
+    host = Host(settings=world.api.settings, node="n1", run=lambda *_, **__: Result(0))
+    BackupPlanner(host, 0).poll(60, SimpleNamespace(spawn=lambda _, work: work()))
+    assert "lock" not in world.config().read_text()
+    assert world.protection()["backup-error"] == "the backup was interrupted"
 
 
 @pytest.mark.parametrize("has_attributes", [True, False])
