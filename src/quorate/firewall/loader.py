@@ -32,6 +32,9 @@ class Loader:
         stored = read_json(self._state.loaded)
         self._generation = stored.get("generation")
         self._identities: dict[str, str] = stored.get("identities", {})
+        self._digests: dict[str, str] = stored.get("digests", {})
+        self.is_suspect: bool = stored.get("suspect", False)
+        """Whether another program has changed any table since the last `verify`. `damaged` sets it."""
         self.tables = {
             family: Inventory(
                 t["frame"], {n: tuple(c) for n, c in t["chains"].items()}, t["sets"], t["ports"]
@@ -44,6 +47,7 @@ class Loader:
         with _errors("read the loaded rules"):
             if not self.tables or (generation := netlink.generation()) == self._generation:
                 return []
+            self.is_suspect = True
             damaged = [
                 family
                 for family, table in self.tables.items()
@@ -54,9 +58,30 @@ class Loader:
                 self._generation = generation
             return damaged
 
+    def verify(self) -> bool:
+        """Return whether the tables are known to have none of the edits that `damaged` cannot see.
+
+        If not, replace them and call `record_digests`. So a node without other users of nftables never
+        pays for a digest.
+        """
+        if self.is_suspect and self._digests.keys() == self.tables.keys():
+            with _errors("read the loaded rules"):
+                self.is_suspect = any(netlink.content_digest(f) != d for f, d in self._digests.items())
+            self.save()
+        return not self.is_suspect
+
+    def record_digests(self) -> None:
+        """Call once all tables have been replaced."""
+        with _errors("read the loaded rules"):
+            digests = {family: netlink.content_digest(family) for family in self.tables}
+            if netlink.generation() == self._generation:
+                self._digests, self.is_suspect = digests, False
+        self.save()
+
     def forget(self, family: str) -> None:
         """Make the next `load` replace the table. It still counts as loaded, so that `remove` works."""
         self.tables[family] = Inventory()
+        self._digests.pop(family, None)
 
     def distrust(self) -> None:
         """Make the next `load` of each table replace it, and continue its hit counts."""
@@ -102,6 +127,7 @@ class Loader:
         }
         with _errors("record the loaded rules"):
             content = {"generation": self._generation, "identities": self._identities, "tables": tables}
+            content |= {"digests": self._digests, "suspect": self.is_suspect}
             store_json(self._state.loaded, content if tables else {})
 
     def _apply(self, family: str, script: str, inventory: Inventory | None) -> None:

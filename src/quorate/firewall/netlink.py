@@ -6,7 +6,9 @@
 from __future__ import annotations
 
 import errno
+import hashlib
 import os
+import re
 import socket
 import struct
 from collections import Counter
@@ -31,6 +33,11 @@ _DUMP_INTERRUPTED: Final = 0x10
 _GET_RULE, _GET_GENERATION = 10 << 8 | 7, 10 << 8 | 16
 _GET_TABLE, _TABLE_NAME, _TABLE_FLAGS, _TABLE_HANDLE = 10 << 8 | 1, 1, 2, 4
 _RULE_TABLE, _RULE_CHAIN, _RULE_EXPRESSIONS, _RULE_USERDATA = 1, 2, 4, 7
+_GET_CHAIN, _GET_SET, _GET_ELEMENTS = 10 << 8 | 4, 10 << 8 | 10, 10 << 8 | 13
+_CHAIN_NAME, _CHAIN_POLICY, _SET_NAME, _SET_FLAGS, _ELEMENTS = 3, 5, 2, 3, 3
+_SET_ANONYMOUS, _SET_DYNAMIC = 0x1, 0x20
+_COUNTER: Final = re.compile(rb"counter\0.{28}", re.DOTALL)
+"""The expression's name, and its nested attribute with two numbers of 64 bits."""
 _FAMILIES: Final = {HOST: 1, GUESTS: 7}
 
 
@@ -56,6 +63,23 @@ def chain_lengths(family: str) -> dict[str, int]:
         next(value for kind, value in attributes(rule[4:]) if kind == _RULE_CHAIN) for rule in _rules(family)
     )
     return {name.rstrip(b"\0").decode(): count for name, count in Counter(chains).items()}
+
+
+def content_digest(family: str) -> str:
+    """Hash our table's policies, rules and elements, without what packets change. Slow for large sets."""
+    name = f"{TABLE}\0".encode()
+    table = attribute(_TABLE_NAME, name)
+    digest = hashlib.sha256(_COUNTER.sub(b"", b"".join(rule[4:] for rule in _rules(family))))
+    for chain in (dict(attributes(reply[4:])) for reply in _dump(_GET_CHAIN, family, b"")):
+        if chain[_TABLE_NAME] == name:
+            digest.update(chain[_CHAIN_NAME] + chain.get(_CHAIN_POLICY, b""))
+    for each in (dict(attributes(reply[4:])) for reply in _dump(_GET_SET, family, table)):
+        if not int.from_bytes(each.get(_SET_FLAGS, b"")) & (_SET_ANONYMOUS | _SET_DYNAMIC):
+            replies = _dump(_GET_ELEMENTS, family, table + attribute(_SET_NAME, each[_SET_NAME]))
+            lists = (dict(attributes(reply[4:])).get(_ELEMENTS, b"") for reply in replies)
+            elements = {element for part in lists for _, element in attributes(part)}
+            digest.update(each[_SET_NAME] + b"".join(sorted(elements)))
+    return digest.hexdigest()
 
 
 def counts(family: str, chain: str) -> dict[str, tuple[int, int]]:
@@ -133,9 +157,13 @@ def _rules(family: str, chain: str | None = None) -> list[bytes]:
     body = attribute(_RULE_TABLE, f"{TABLE}\0".encode())
     if chain is not None:
         body += attribute(_RULE_CHAIN, f"{chain}\0".encode())
+    return _dump(_GET_RULE, family, body)
+
+
+def _dump(kind: int, family: str, body: bytes) -> list[bytes]:
     for _ in range(MAX_DUMPS - 1):
         try:
-            return query(_GET_RULE, DUMP, _FAMILIES[family], body)
+            return query(kind, DUMP, _FAMILIES[family], body)
         except InterruptedError:
             continue
-    return query(_GET_RULE, DUMP, _FAMILIES[family], body)
+    return query(kind, DUMP, _FAMILIES[family], body)

@@ -123,9 +123,13 @@ class Synchronizer:
             return True
         if (generation := netlink.generation()) != self._generation:
             self._generation = generation
-            if damaged := Loader(host).damaged():
+            loader = Loader(host)
+            if damaged := loader.damaged():
                 _log.warning(_DAMAGED, " and ".join(damaged))
                 return True
+            if loader.is_suspect:
+                with locked(host) as loader:
+                    return not loader.verify()
         return False
 
     def _restore_without_files(self, host: Host) -> None:
@@ -182,7 +186,8 @@ class Synchronizer:
             self._report(plan)
             if plan.changes_host_files():
                 self._guard.before_change(host, texts.digest)
-            if self._tables is None:
+            is_verified = loader.verify()
+            if self._tables is None or not is_verified:
                 loader.distrust()
             self._tables = plan.tables
             rendered = {family: Rendered(table) for family, table in plan.tables.items()}
@@ -195,6 +200,8 @@ class Synchronizer:
                     if family == HOST:
                         script = rendered[HOST].replacement() if HOST in rendered else ""
                         store_text(self._state.boot_script, script, durable=True)
+            if not is_verified and not errors:
+                loader.record_digests()
             plan.remember_safe_texts()
             self._remove_leftovers(texts)
         store_json(self._state.names, {"names": self._resolver.known} if plan.is_enabled else {})

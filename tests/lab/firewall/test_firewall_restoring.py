@@ -9,6 +9,17 @@ from tests.lab.support_firewall import CLOSED, CLUSTER_FW, close, is_loaded, sh
 pytestmark = pytest.mark.long
 
 OLD, NEW = "203.0.113.66", "203.0.113.5"
+LISTING = "nft -s list table inet quorate | sort"
+IS_SUSPECT = """
+from quorate.firewall.loader import Loader
+from quorate.node.host import Host
+loader = Loader(Host())
+print(loader.damaged() or loader.is_suspect)
+"""
+
+
+def wait_verified(node):
+    wait_for(lambda: node.python(IS_SUSPECT).strip() == "False", timeout=60, what="the daemon's check")
 
 
 def wait_for_rule(node, address):
@@ -31,11 +42,26 @@ def test_replaced_and_removed_rules_return(new_lab, allow_warnings):
 
     sh(node, "nft -f /root/saved.nft")
     wait_for_rule(node, NEW)
+    wait_verified(node)
     assert OLD not in sh(node, "nft list ruleset")
 
     name = sh(node, "nft list chain inet quorate cluster-in | grep -o 'set-[0-9a-f]*'").strip()
-    sh(node, f"nft flush set inet quorate {name}; systemctl restart pve-firewall")
-    wait_for_rule(node, NEW)
+    handle = f"$(nft -a list chain inet quorate cluster-in | sed -n '/{name}/s/.* //p')"
+    intact = sh(node, LISTING)
+    for edit in (
+        f"flush set inet quorate {name}",
+        f"delete element inet quorate {name} {{ {NEW} }}",
+        f"replace rule inet quorate cluster-in handle {handle} accept",
+    ):
+        sh(node, f"nft {edit}")
+        wait_for(lambda: sh(node, LISTING) == intact, timeout=60, what=f"the end of '{edit}'")
+
+    # Neither packets nor another program's table cause a reload
+    wait_verified(node)
+    handles = sh(node, "nft -as list table inet quorate")
+    sh(node, f"ping -c 1 {node.address()}; nft add table ip other")
+    wait_verified(node)
+    assert sh(node, "nft -as list table inet quorate") == handles
 
     sh(node, "systemctl stop pve-cluster; nft flush ruleset")
     wait_for_rule(node, NEW)

@@ -108,6 +108,17 @@ def test_damaged_line_changes_nothing_or_is_reported_and_opens_nothing(tmp_path,
                 assert accepted - expected == set(), variant
 
 
+@pytest.mark.parametrize("name", SECTIONS)
+def test_duplicate_section_opens_nothing(tmp_path, name):
+    firewall, files = Firewall(tmp_path), {key: "".join(sections) for key, sections in SECTIONS.items()}
+    expected = firewall.accepted(firewall.plan(**files))
+    for section in SECTIONS[name]:
+        for copy in (section, section.partition("\n")[0]):
+            plan = firewall.plan(**files | {name: files[name] + copy})
+            accepted = firewall.accepted(plan)
+            assert accepted == expected or (accepted < expected and plan.findings), copy
+
+
 @pytest.mark.parametrize("before", SECTIONS["cluster"][:3], ids=["options", "aliases", "ipset"])
 @pytest.mark.parametrize(
     "header", ["[IPSET blacklist", "[IPST blacklist]", "[IPSET\xa0blacklist]", "IPSET blacklist"]
