@@ -104,7 +104,18 @@ def _change(settings: Settings, operation: Operation, params: dict[str, Any]) ->
         operation,
         {**params, "options": [_with_secret(option, params["device"]) for option in options]},
     )
+    if "node" in params:
+        _check_outlet(settings, params["device"], params["node"])
     return 0
+
+
+def _check_outlet(settings: Settings, device: str, node: str) -> None:
+    for result in _query(settings, _OPERATIONS["test_fence_devices"], {"node": node})[0]:
+        if result["device"] == device and "message" in result:
+            text = f"the connection is saved, but its test failed: {result['message']}"
+            if result["power"] == "off":
+                raise CommandFailed(text)
+            print(f"warning: {text}", file=sys.stderr)
 
 
 def _with_secret(option: str, device: str) -> str:

@@ -9,6 +9,7 @@ import pytest
 
 from lab.waiting import wait_for
 from quorate.base.settings import Settings
+from quorate.cli import ha_manager
 from quorate.ha.fencing import switch
 from quorate.ha.fencing.devices import read_fence_config
 from quorate.ha.fencing.proofs import unproven
@@ -104,6 +105,23 @@ def test_off_is_an_error_only_for_a_running_node(api, tmp_path, online):
     api("POST", f"{PATH}/devices", device="pdu", agent="fence_dummy", node="n2", options=options)
     [result] = api("POST", f"{PATH}/test", node="n2")
     assert (result["power"], "n2 is running" in result.get("message", "")) == ("off", online)
+
+
+def test_commands_and_status_complain_until_the_outlet_of_a_running_node_is_on(api, tmp_path, capsys):
+    def fence(*words):
+        return ha_manager.main(["fence", *words], api.settings), "".join(capsys.readouterr())
+
+    (api.settings.mountpoint / "datacenter.cfg").write_text("fencing: both\n")
+    for words in (
+        ["add", "pdu", "fence_dummy", f"status_file={tmp_path}/outlet", "--node", "n2"],
+        ["test", "n2"],
+    ):
+        status, text = fence(*words)
+        assert (bool(status), "n2 is running" in text) == (True, True)
+    assert "never reported n2 as on" in fence("status")[1]
+    (tmp_path / "outlet").write_text("on")
+    assert fence("test", "n2")[0] == 0
+    assert "never reported" not in fence("status")[1]
 
 
 def test_off_counts_only_for_an_outlet_that_has_been_on(api, tmp_path):
