@@ -144,7 +144,8 @@ class RrdWriter:
                 return  # pvestatd was started anew, or the guest moved: librrd takes nothing older
             path = self._directory / update.file
             text = second + colon + values
-            if not path.exists():
+            # librrd does not flush a new file, so a power cut can leave it empty
+            if not path.exists() or (update.file not in self._seconds and not path.stat().st_size):
                 self._create(update, path, begin=min(now, max(int(second), now - LATE_SECONDS)) - 1)
             elif settled and update.file not in self._looked_at:
                 self._looked_at.add(update.file)

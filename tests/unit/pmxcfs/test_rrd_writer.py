@@ -74,7 +74,7 @@ class Files:
     def _create(self, path: str, step: int, start: int, arguments: list[str]) -> None:
         self.created.append(path)
         self.begun.append(start)
-        Path(path).touch()
+        Path(path).write_bytes(b"RRD")
 
 
 @pytest.fixture
@@ -118,6 +118,17 @@ def test_the_recorded_lines(
     assert cached.connections == 1
     assert files.updated == []
     assert len(files.created) == 4
+
+
+@pytest.mark.parametrize("content", [b"", b"RRD"])
+def test_file_that_a_power_cut_left_empty_is_created_again(tmp_path, files, content):
+    path = tmp_path / "pve-storage-9.0/n1/local"
+    path.parent.mkdir(parents=True)
+    path.write_bytes(content)
+    writer = writer_in(tmp_path)
+    writer.submit(KEY, VALUE)
+    writer.stop(10)
+    assert (len(files.created), len(files.updated)) == (0 if content else 1, 1)
 
 
 def test_without_rrdcached_the_file_is_written(tmp_path: Path, files: Files) -> None:
