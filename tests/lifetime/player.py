@@ -13,6 +13,7 @@ from quorate.guests.sizes import parse_size
 from tests.lifetime import site
 from tests.lifetime.model import ViolationError, Write
 from tests.lifetime.operations import OPERATIONS
+from tests.lifetime.steps import Played
 from tests.lifetime.view import Seen, View, sid_of
 from tests.lifetime.world import World
 
@@ -27,7 +28,7 @@ class Player:
         """``log``: a file for every command and its output."""
         self.lab, self.log = lab, log
         self.world = World(site.STORAGES[lab.hardware.kernel])
-        self.steps, self.findings, self.durations = [], [], {}
+        self.played, self.findings, self.durations = [], [], {}
         self.succeeded, self.failed = Counter(), Counter()
         self._serials = itertools.count(1)
         self._failed_at = {}
@@ -35,7 +36,8 @@ class Player:
 
     def play(self, step):
         """Return the command's last line if it failed, else None."""
-        self.steps.append(step)
+        nodes = {vmid: {seen.node, seen.job.get("target")} for vmid, seen in self.world.view.guests.items()}
+        self.played.append(Played(step, nodes))
         print(f"{time.strftime('%T')} == {step}", file=self.log, flush=True)
         before, error, may = self.world.view, None, ""
         if step.name in FAULTS:
@@ -47,6 +49,9 @@ class Player:
             return self._write(*step.args)
         else:
             error, may = self._operate(step)
+            is_unchanged = before.guests.get(step.args[0]) == self.world.view.guests.get(step.args[0])
+            is_refused = bool(error and is_unchanged and not (step.interrupt or self.world.full))
+            self.played[-1] = Played(step, nodes, is_refused, self.world.down * (step.interrupt == "power"))
         (self.failed if error else self.succeeded)[step.name] += 1
         for vmid in list(self.world.guests):
             with self.judging(vmid):
@@ -67,7 +72,7 @@ class Player:
         """Record a violation, and go on without the guest."""
         if vmid in self.world.abandoned:
             return
-        self.findings.append((vmid, str(violation), list(self.steps)))
+        self.findings.append((vmid, str(violation), list(self.played)))
         print(f"VIOLATION {vmid} {violation}\n{self.world.view.guests.get(vmid)}", file=self.log, flush=True)
         if vmid:
             self.world.abandoned.add(vmid)

@@ -17,7 +17,7 @@ from tests.lifetime.ending import finish
 from tests.lifetime.model import ViolationError
 from tests.lifetime.operations import OPERATIONS
 from tests.lifetime.player import FAULTS, Player
-from tests.lifetime.steps import concerning, parse_steps
+from tests.lifetime.steps import parse_steps, shortened
 
 ARTIFACTS = ROOT / "artifacts/lifetime"
 _LOGS = "tail -n 200 /var/log/pve/replicate/* /var/log/pve/tasks/?/UPID*"
@@ -59,7 +59,7 @@ def run(steps_for, directory, kernel="shared", **lab_options):
 
 
 def _keep_evidence(player, directory):
-    (directory / "all.steps").write_text("".join(f"{step}\n" for step in player.steps))
+    (directory / "all.steps").write_text("".join(f"{each.step}\n" for each in player.played))
     for node in player.lab.nodes:
         (directory / f"{node.name}.journal").write_text(node.journal(), errors="replace")
         if node.is_on:
@@ -72,13 +72,13 @@ def summarize(player, directory):
     print(f"\n{'step':24} succeeded  failed")
     for name in sorted(player.succeeded | player.failed):
         print(f"{name:24} {player.succeeded[name]:9} {player.failed[name]:7}")
-    for vmid, text, steps in player.findings:
+    for vmid, text, played in player.findings:
         file = directory / f"{vmid or 'cluster'}.steps"
-        short = concerning(steps, vmid) if vmid else steps
+        short = shortened(played, vmid) if vmid else [each.step for each in played]
         file.write_text("".join(f"{step}\n" for step in short))
         print(f"\n{f'Guest {vmid}' if vmid else 'The cluster'} broke {text}")
         print("  " + "; ".join(str(step) for step in short if step.name != "write"))
-        print(f"  Repeat it with: ./dev lifetime --replay {file}")
+        print(f"  Repeat it with: ./dev lifetime --replay {file}  (or all.steps beside it)")
     print(f"\n{len(player.findings)} violations. Commands, journals and task logs are in {directory}")
 
 

@@ -87,7 +87,7 @@ def prepared_lab(kernel, **options):
         (directory / "shared").mkdir()
         share(directory / "shared", lab.nodes, "/mnt/shared", lasting=True)
         for node in lab.nodes:
-            node.systemctl("disable", "--now", "pveproxy", "pvedaemon", "pve-firewall")  # no step uses them
+            node.systemctl("mask", "--now", "pveproxy", "pvedaemon", "pve-firewall")  # no step uses them
             node.write_file(AGENT[-1], Path(node_agent.__file__).read_text())
             sh(node, rf"head -c 65536 /dev/zero | tr '\0' '\364' > {ROM}")  # all HLT: the VM uses no CPU
             upload_template(node, ensure_busybox_template(), TEMPLATE)

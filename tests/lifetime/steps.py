@@ -23,6 +23,15 @@ class Step(NamedTuple):
         return [word for word in self.args if word.isdecimal()]
 
 
+class Played(NamedTuple):
+    step: Step
+    nodes: dict
+    """By guest: its node and its job's target, before the step."""
+    is_refused: bool = False
+    cut: str = ""
+    """The node whose power its interrupt has cut."""
+
+
 def parse_steps(text):
     """Raises ValueError."""
     steps = []
@@ -46,3 +55,42 @@ def concerning(steps, vmid):
         if step.name in ("create", "clone") and step.guests[-1] != vmid and not step.interrupt:
             wanted.discard(step.guests[-1])
     return kept[::-1]
+
+
+def shortened(played, vmid):
+    """Return the steps that most likely caused a guest's violation. ``played``: a list of `Played`.
+
+    It leaves out earlier guests of that ID, refused commands, and faults on nodes that it was not using.
+    """
+    steps = [each.step for each in played]
+    births = [at for at, step in enumerate(steps) if step.name == "create" and step.guests == [vmid]]
+    is_clone = any(step.name == "clone" and step.guests[-1] == vmid for step in steps)
+    is_restored = any(step.name == "restore" and step.guests == [vmid] for step in steps)
+    first = births[-1] if births and not (is_clone or is_restored) else 0
+    dropped = {
+        at for at, each in enumerate(played[:-1]) if each.step.guests and (at < first or each.is_refused)
+    }
+    for at, each in enumerate(played):
+        if each.cut and (at < first or not (is_clone or vmid in each.step.guests)):
+            steps[at] = Step("power-cut", (each.cut,))
+            dropped.discard(at)
+        if (ending := _ending(steps[at])) is not None:
+            end = steps.index(ending, at) if ending in steps[at:] else None
+            during = played[max(at, first) : None if end is None else end + 1]
+            if not any(ending.args[0] in other.nodes.get(vmid, ()) for other in during):
+                dropped |= {at, end}
+    return concerning([step for at, step in enumerate(steps) if at not in dropped], vmid)
+
+
+def _ending(step):
+    """Return the step that ends a fault; None if ``step`` begins none."""
+    match step.name, step.args:
+        case "power-cut" | "isolate" | "shutdown", _:
+            return Step("return", step.args)
+        case "fill", _:
+            return Step("free", step.args)
+        case "maintenance", (node, "enable"):
+            return Step("maintenance", (node, "disable"))
+        case "restart", _:
+            return step
+    return None

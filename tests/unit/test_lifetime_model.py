@@ -6,7 +6,7 @@ import pytest
 
 from tests.lifetime.model import Guest, ViolationError, Write, slots_of
 from tests.lifetime.node_agent import GARBAGE, STRIDE, block, decode
-from tests.lifetime.steps import concerning, parse_steps
+from tests.lifetime.steps import Played, concerning, parse_steps, shortened
 from tests.lifetime.view import View
 from tests.lifetime.world import NODES, World
 
@@ -79,3 +79,22 @@ def test_torn_block_is_garbage():
 def test_replay_of_a_clone_has_its_origin_and_the_faults():
     lines = ["create 100 n1 dir", "start 101", "isolate n1", "clone 100 102 dir !kill:0.5", "stop 100"]
     assert [str(step) for step in concerning(parse_steps("\n".join(lines)), "102")] == [lines[0], *lines[2:4]]
+
+
+def test_short_list_has_only_the_guests_life_and_the_faults_on_its_nodes():
+    kept = ["create 100 n1 dir", "power-cut n1", "return n1", "restart n1 corosync", "start 100"]
+    lines = [
+        "create 100 n1 btrfs",
+        "isolate n1",
+        "return n1",
+        "destroy 100",
+        kept[0],
+        "fill n2 dir",
+        "stop 100",
+    ]
+    lines += ["start 101 !power:1", kept[2], "free n2 dir", "restart n3 corosync", *kept[3:]]
+    played = [
+        Played(step, {"100": {"n1"}}, step.name == "stop", "n1" * bool(step.interrupt))
+        for step in parse_steps("\n".join(lines))
+    ]
+    assert [*map(str, shortened(played, "100"))] == kept
