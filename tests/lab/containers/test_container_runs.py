@@ -253,6 +253,7 @@ def test_line_that_lxc_refuses_is_named(ct):
     for line, cause in (("lxc.include: /missing.conf", "/missing.conf"), ("lxc.bogus: 1", "lxc.bogus")):
         ct.node.write_file("/etc/pve/local/lxc/100.conf", f"{config}{line}\n")
         assert cause in ct.refusal("start")
+    assert "its line 'lxc.bogus'" in " ".join(ct.node.run(["pvecm", "doctor"], check=False).stdout.split())
 
 
 @long

@@ -167,6 +167,15 @@ def test_stopped_vm_migrates_with_saved_ram_and_rolls_back_on_target(vm, nodes):
 
 
 @pytest.mark.long
+def test_offline_migration_warns_of_a_machine_type_that_the_target_lacks(nodes):
+    n1, n2 = nodes
+    n1.write_file("/etc/pve/local/qemu-server/990.conf", "machine: pc-q35-99.0\n")
+    done = n1.run(["qm", "migrate", "990", n2.name])
+    assert "lacks machine type 'pc-q35-99.0'" in done.stdout + done.stderr
+    n2.run(["qm", "destroy", "990"])
+
+
+@pytest.mark.long
 def test_evacuation_moves_running_and_stopped_vms_and_back(new_vm, nodes):
     n1, n2 = nodes
     running, stopped, bound = new_vm(), new_vm(), new_vm()

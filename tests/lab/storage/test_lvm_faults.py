@@ -238,6 +238,18 @@ def test_large_empty_thin_volume_is_copied_by_its_data(run):
     assert "another program holds the metadata snapshot" in errors
 
 
+def test_block_map_of_a_full_thin_volume_is_not_read(run):
+    run("""
+        from quorate.storage.drivers.lvmthin_map import mapped_ranges
+        volid = storages.allocate("thin", 100, 4 * MIB)
+        for size, dumps in ((MIB, 1), (4 * MIB, 0)):
+            write(volid, b"x" * size)
+            with storages.activated(volid), tool_calls() as calls:
+                ranges = mapped_ranges(storages.driver("thin").group, "data", "vm-100-disk-0", 4 * MIB)
+            assert (ranges, [argv[0] for argv in calls].count("thin_dump")) == ([(0, size)], dumps)
+    """)
+
+
 def test_thick_volumes_of_the_native_tools_are_taken_over(run):
     run("""
         sh('''

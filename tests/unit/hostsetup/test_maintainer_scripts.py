@@ -35,6 +35,10 @@ def run(tmp_path: Path, script: str, *words: str, hanging: str = "") -> list[str
     (home / "bin/python3").symlink_to("../../../bin/python3.11")
     text = (DEBIAN / script).read_text().replace("@UNITS@", " ".join(enabled_units(DEBIAN)))
     text = text.replace(". /usr/share/debconf/confmodule\n", "").replace("/usr/lib/quorate", str(home))
+    text = text.replace("/etc/default/", f"{tmp_path}/").replace(
+        "-c /dev/watchdog", f"-e {tmp_path}/identity"
+    )
+    text = text.replace("/sys/class/watchdog/watchdog0", str(tmp_path))
     text = text.replace("/run/systemd/system", str(tmp_path)).replace(
         "PATH=/usr/sbin:/usr/bin:/sbin:/bin ", ""
     )
@@ -94,3 +98,21 @@ def test_removal_is_cancelled_if_the_lrm_does_not_stop(tmp_path):
     with pytest.raises(subprocess.CalledProcessError):
         run(tmp_path, "prerm", "remove", hanging="pve-ha-lrm.service")
     assert (tmp_path / "calls").read_text() == "deb-systemd-invoke stop pve-ha-lrm.service\n"
+
+
+@pytest.mark.parametrize(
+    ("version", "identity", "setting", "is_kept"),
+    [
+        ("0.3.0", "iTCO_wdt", "#WATCHDOG_DEVICE=\n", True),
+        ("0.3.0", "Software Watchdog", "", False),
+        ("0.3.0", "iTCO_wdt", "WATCHDOG_DEVICE=/dev/watchdog1\n", False),
+        ("0.4.0", "iTCO_wdt", "", False),
+    ],
+)
+def test_upgrade_keeps_the_hardware_watchdog_in_use(tmp_path, version, identity, setting, is_kept):
+    (tmp_path / "identity").write_text(f"{identity}\n")
+    (tmp_path / "pve-ha-manager").write_text(setting)
+    run(tmp_path, "postinst", "configure", version)
+    assert (
+        tmp_path / "pve-ha-manager"
+    ).read_text() == setting + "\nWATCHDOG_DEVICE=/dev/watchdog\n" * is_kept
