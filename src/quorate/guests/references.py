@@ -39,14 +39,14 @@ def purge(host: Host, vmid: int, label: str = "VM", *, replicas: bool = False) -
     """Take the guest out of all of them, and with ``replicas`` delete those. Raises CfsError or HaError."""
     host.out.line(f"purging {label} {vmid} from related configurations..")
     unmanage(host, vmid)
+    if replicas and jobs_of(host.cfs, vmid):
+        from quorate.guests.replication.purge import purge_replicas  # slow to import
+
+        purge_replicas(host, vmid)
     for job in jobs_of(host.cfs, vmid):
         forget_replica(host.cfs, vmid, job.target)
         for node in (host.node, job.target):
             forget_left(host.cfs, vmid, node)
-        if replicas:
-            from quorate.guests.replication.purge import purge_replica  # slow to import
-
-            purge_replica(host, job)
     _change(host, replication.FILE, lambda file: _remove_jobs(file, vmid))
     clear_marks(host.cfs, vmid)
     forget_loss(host.cfs, vmid)

@@ -113,7 +113,8 @@ def test_clean_power_off_loses_no_write(cluster):
 
 def test_loss_by_a_power_cut_is_bounded_reported_and_recoverable(cluster):
     n1, n2, n3 = cluster.nodes
-    running, stopped, limited, changed = 110, 111, 112, 113
+    running, stopped, limited, changed, undone = 110, 111, 112, 113, 114
+    add_vm(cluster, undone, "local:0.0078125,format=qcow2")
     add_vm(cluster, running)
     add_vm(cluster, stopped)
     add_vm(cluster, limited, job="--max_loss 5")
@@ -122,6 +123,7 @@ def test_loss_by_a_power_cut_is_bounded_reported_and_recoverable(cluster):
     for vmid in (running, stopped):
         write(n1, vmid, 2)
     sh(n1, f"qm stop {stopped}; qm resize {running} virtio0 +8M; qm snapshot {changed} s1")
+    sh(n1, f"qm snapshot {undone} good; qm rollback {undone} good")
     assert "accept-loss" in sh(n1, f"qm set {changed} --virtio1 local:0.01,replicate=0")
     cluster.wait_service(f"vm:{stopped}", n1, state="stopped")
     assert "is online" in sh(n2, f"pvesr accept-loss {limited}-0", fails=True)
@@ -134,6 +136,7 @@ def test_loss_by_a_power_cut_is_bounded_reported_and_recoverable(cluster):
     journal = n2.journal("pve-ha-crm") + n3.journal("pve-ha-crm")
     assert re.search(rf"vm:{running}': the replica .* the writes of the last \d+ \w+ are missing", journal)
     wait_held(cluster, stopped, "older than its last stop")
+    wait_held(cluster, undone, "rollback")
     wait_held(cluster, limited, "limit of 5 s")
     wait_held(cluster, changed, "its replica lacks")
     assert "are missing" in sh(n2, f"pvesr accept-loss {limited}-0")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from lab import wait_for
 from lab.btrfs import mount_btrfs
 from tests.lab.support_replication import (
     ReplicatedVM,
@@ -115,7 +116,7 @@ def test_deleting_the_job_after_a_failover_keeps_the_lost_writes(nodes, vmid, st
 
 
 @pytest.mark.long
-def test_restore_to_a_storage_that_the_target_lacks_warns(nodes):
+def test_restore_or_move_to_a_storage_that_the_target_lacks_warns(nodes):
     n1, _ = nodes
     sh(n1, "pvesm add dir single --path /srv/single --content images --nodes n1")
     sh(n1, "qm create 114 --kvm 0 --memory 32 --scsi0 btrfs:0.01; vzdump 114")
@@ -123,6 +124,29 @@ def test_restore_to_a_storage_that_the_target_lacks_warns(nodes):
     restore = "qmrestore /var/lib/vz/dump/*-114-*.vma 114 --force 1 --storage"
     assert "replication of guest 114 will fail" in sh(n1, f"{restore} single")
     assert "will fail" not in sh(n1, f"{restore} btrfs")
+    assert "will fail" in sh(n1, "qm disk move 114 scsi0 single")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("vmid", "storage"), [(115, "btrfs"), (116, "local")])
+def test_guest_returns_to_its_former_disks(nodes, vmid, storage):
+    n1, n2 = nodes
+    sh(n1, f"qm create {vmid} --scsi0 {storage}:0.01; pvesr create-local-job {vmid}-0 n2 --schedule yearly")
+    wait_for_replica(n1, vmid, n2)
+    (disk,) = volumes_of(n1, vmid, storage)
+    take = f"mv /etc/pve/nodes/*/qemu-server/{vmid}.conf /etc/pve/local/qemu-server/"
+    sh(n1, f"pvesr disable {vmid}-0; qemu-io -f raw -c 'write -P 1 0 64k' $(pvesm path {disk})")
+    sh(n2, f"{take}; qemu-io -f raw -c 'write -P 2 0 64k' $(pvesm path {disk})")
+    wait_for(
+        lambda: '"source": "n2"' in sh(n2, f"pvesr read {vmid}-0").replace(" :", ":"),
+        timeout=120,
+        period=2,
+        what="the reversal",
+    )
+    sh(n1, f"{take}; pvesr enable {vmid}-0; pvesr run --id {vmid}-0")
+    (kept,) = set(volumes_of(n2, vmid, storage)) - {disk}
+    for node, volume, byte in ((n1, disk, 1), (n2, disk, 1), (n2, kept, 2)):
+        sh(node, f"qemu-io -r -f raw -c 'read -P {byte} 0 64k' $(pvesm path {volume})")
 
 
 def volumes_of(node, vmid, storage):

@@ -6,12 +6,16 @@ import pytest
 
 from quorate.doctor.troubles import Kind
 from quorate.guests.recovery import take_over
+from quorate.guests.references import purge
 from quorate.guests.registry import load_guest
 from quorate.guests.replication.checkup import check_replication
 from quorate.guests.replication.marks import Mark, mark_change
+from quorate.guests.replication.recent_losses import recent_losses, record_loss
 from quorate.guests.replication.replicas import Replica
 from quorate.guests.replication.risk import assess
 from quorate.guests.replication.starting import before_start
+from quorate.ha.daemons import crm
+from quorate.ha.engine.effects import TakeOverGuest
 from quorate.schema import ApiError
 from tests.unit.replication.job_world import JOBS, STATUS, cluster as cluster
 
@@ -150,6 +154,35 @@ def test_ha_status_shows_a_loss_for_three_days(replicated, monkeypatch, is_plann
     monkeypatch.setattr("time.time", lambda: replicated.now + days * 86400)
     entry = replicated.api("GET", "/cluster/ha/status/current")[-1]
     assert ["last 40 s are missing" in text for text in entry.get("warnings", ())] == [True] * is_shown
+
+
+def test_recovery_from_a_replica_is_notified_with_its_loss(replicated, monkeypatch):
+    def recovery(*_):
+        yield TakeOverGuest("vm:100", "n1", "n2")
+
+    sent = []
+    monkeypatch.setattr(crm, "send_detached", lambda _, event: sent.append(event))
+    monkeypatch.setattr(crm.Crm, "round", recovery)
+    replicated.sleep(40)
+    crm.CrmDaemon(replicated.host).round(0)
+    assert ["last 40 s are missing" in event.text for event in sent] == [True]
+
+
+def test_second_loss_does_not_hide_the_first(replicated):
+    for text in ("first", "second", "second"):
+        record_loss(replicated.host.cfs, 100, replicated.now, [text])
+    assert recent_losses(replicated.host.cfs, replicated.now) == {100: "second; before that, first"}
+
+
+@pytest.mark.parametrize(("removal", "reason"), [("", "is offline"), ("\tremove_job local\n", "--keep")])
+def test_purge_names_the_replica_that_it_leaves(replicated, monkeypatch, removal, reason):
+    warnings = []
+    monkeypatch.setattr(type(replicated.host.out), "warning", lambda _, text: warnings.append(text))
+    replicated.put("replication.cfg", f"local: 100-0\n\ttarget n1\n\tsource n2\n{removal}")  # just recovered
+    replicated.set_members(n1=1, n2=0)
+    purge(replicated.host, 100, replicas=True)
+    assert ["node 'n2'" in text and reason in text for text in warnings] == [True]
+    assert replicated.api("GET", JOBS) == []
 
 
 @pytest.mark.parametrize(("storage", "lost"), [("thin", 2), ("zfs", 1)])

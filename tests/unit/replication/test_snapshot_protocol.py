@@ -302,7 +302,17 @@ def test_former_source_keeps_a_detached_disk_that_has_unreplicated_data(linear):
     world.disks.remove("v2")
     world.run()
     world.run()
-    assert world.nodes["a"].volumes["v2"] == before
+    world.remove_job()
+    assert (world.nodes["a"].volumes, world.nodes["a"].kept) == ({}, [before.head] * 2)
+
+
+@both_storages
+def test_lost_writes_in_a_snapshot_of_an_older_version_outlive_the_job(linear):
+    world = World(linear=linear)
+    world.run()
+    world.nodes["b"].create_snapshot("v2", "__lost_100-0_7__")
+    world.remove_job()
+    assert list(world.nodes["b"].volumes) == ["v2"]
 
 
 @both_storages

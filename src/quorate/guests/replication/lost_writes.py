@@ -65,6 +65,7 @@ def set_aside(host: Host, volid: str, now: int) -> str:
         driver.rename(volume, new := _lost_name(driver, volume, now))
     except StorageError:
         return volid  # 'pvecm doctor' reports it as unused
+    schedule_expiry(host, owner_of_lost(driver.volid(new)), driver.volid(new))
     return driver.volid(new)
 
 

@@ -23,7 +23,7 @@ def check_new_volumes(host: Host, vmid: int, kind: str, values: Mapping[str, str
         raise GuestError(str(err)) from err
     if not jobs:
         return
-    from quorate.guests.replication.volumes import select_volumes
+    from quorate.guests.replication.volumes import EXCLUDE, select_volumes
 
     for key, value in values.items():
         file, storages = GuestFile("", vmid), Storages(host)
@@ -43,9 +43,7 @@ def check_new_volumes(host: Host, vmid: int, kind: str, values: Mapping[str, str
                 try:
                     storages.storage(parse_volume_id(volume).storage, job.target)
                 except StorageError as err:
-                    raise GuestError(
-                        f"{what}: {err}; use another storage, or give it the option replicate=0"
-                    ) from err
+                    raise GuestError(f"{what}: {err}; use another storage, or {EXCLUDE}") from err
 
 
 def warn_if_not_replicable(host: Host, vmid: int) -> None:

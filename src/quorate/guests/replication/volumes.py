@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from typing import Final
 
 from quorate.config.guest import GuestFile
 from quorate.guests.config_store import ConfigStore
@@ -13,6 +14,8 @@ from quorate.guests.replication.method import MethodName
 from quorate.node.host import Host
 from quorate.storage.names import parse_volume_id
 from quorate.storage.storages import Storages
+
+EXCLUDE: Final = "give it the option replicate=0, after which a failover waits for 'pvesr accept-loss'"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -66,7 +69,7 @@ def select_volumes(storages: Storages, file: GuestFile, kind: str, node: str) ->
     if without_snapshots and kind != "qemu":
         raise ReplicationError(
             f"missing replicate feature on volume '{without_snapshots[0]}': a container's volumes must be on"
-            " ZFS or btrfs and no linked clones; move it, or give it the option replicate=0"
+            f" ZFS or btrfs and no linked clones; move it, or {EXCLUDE}"
         )
     return Selection(
         volumes=tuple(volumes),

@@ -83,6 +83,8 @@ def _stop(host: Host, job: Job) -> FinishedJob:
         status = _wait(host, task, timeout + STOP_GRACE_SECONDS)
         if _is_stopped(host, job):
             _replicate_stopped(host, job)
+        elif job.uid is None:  # the node goes down all the same, and no run has the last writes
+            mark_change(host, _vmid(job), Mark.SHUTDOWN)
     elif _needs_last_run(host, job):
         _replicate_stopped(host, job)
     return _verdict(job, _is_stopped(host, job), status, "the guest is still running")

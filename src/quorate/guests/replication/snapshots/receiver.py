@@ -106,12 +106,16 @@ class Receiver:
         snapshots = {volume: self._volumes.snapshots(volume) for volume in sorted(existing)}
         replicas = self._find_replicas(job, snapshots, wanted, before)
         self._ledger.record(replicas)
-        stale = [name for name in replicas if self._is_stale(job, name, snapshots[name], wanted, before)]
+        keeps_copies = last_sync == KEEP_ALL and not before.is_torn and self._keep is not None
+        stale = [
+            name
+            for name in replicas
+            if self._is_stale(job, name, snapshots[name], wanted, before, is_copied=keeps_copies)
+        ]
         found = [volume for volume in wanted if volume in snapshots and volume not in stale]
-        if last_sync == KEEP_ALL and not before.is_torn:
-            for volume in stale:
-                if volume not in before.incomplete:
-                    self._keep_unreplicated(job, volume, snapshots[volume], now)
+        for volume in stale:
+            if keeps_copies and volume not in before.incomplete:
+                self._keep_unreplicated(job, volume, snapshots[volume], now)
         incomplete = tuple(sorted({*stale, *wanted} - {*found}))
         marker = Marker(job=job, volumes=tuple(wanted), incomplete=incomplete, is_torn=before.is_torn)
         self._markers.write(marker)
@@ -207,7 +211,14 @@ class Receiver:
         return replicas
 
     def _is_stale(
-        self, job: str, volume: str, names: Snapshots, wanted: Sequence[str], before: Marker
+        self,
+        job: str,
+        volume: str,
+        names: Snapshots,
+        wanted: Sequence[str],
+        before: Marker,
+        *,
+        is_copied: bool,
     ) -> bool:
         has_copy = bool(of_job(job, names))
         if volume in before.incomplete and (volume not in wanted or not has_copy):
@@ -215,7 +226,8 @@ class Receiver:
         if volume in wanted or not has_copy:
             return False
         has_lost = any(name.startswith(LOST_PREFIX) for name in names)
-        if wanted and (has_lost or (volume not in before.volumes and self._volumes.is_modified(volume))):
+        is_disposable = is_copied or not wanted or volume in before.volumes
+        if has_lost or (not is_disposable and self._volumes.is_modified(volume)):
             self._log(
                 f"{job}: keeping '{volume}', which has data that was never replicated: see 'pvesm free'"
             )

@@ -237,7 +237,7 @@ OPERATIONS: Final = [
                 description="Stop the container if it is running.", default=False, optional=True
             ),
             "purge": Boolean(
-                description="Also remove the container from backup jobs, replication jobs and HA.",
+                description="Also remove the container from all jobs and from HA, and delete its replicas.",
                 default=False,
                 optional=True,
             ),

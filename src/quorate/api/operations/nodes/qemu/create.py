@@ -210,7 +210,7 @@ OPERATIONS: Final = [
         parameters={
             **ONE,
             "purge": Boolean(
-                description="Also remove the VM from backup jobs, replication jobs and HA.",
+                description="Also remove the VM from all jobs and from HA, and delete its replicas.",
                 default=False,
                 optional=True,
             ),
