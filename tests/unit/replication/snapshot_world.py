@@ -111,6 +111,7 @@ class World:
         self.nodes = {name: Node(self) for name in nodes}
         self.owner, self.guest_snapshots, self.parent = "a", [], None
         self.jobs = {f"100-{number}": Job(name) for number, name in enumerate(nodes[1:])}
+        self.rolled_back = 0
         self.disks, self.aliases = ["v1", "v2"], {}
         self.source.volumes = {disk: Volume(self.now) for disk in self.disks}
         self.fault, self.steps_left, self.full_copies = None, None, 0
@@ -162,7 +163,7 @@ class World:
     def roll_back(self, name):
         for disk in self.disks:
             self.source.revert(disk, name)
-        self.parent = name
+        self.parent, self.rolled_back = name, self.now
 
     def run(self, job_id="100-0"):
         job = self.jobs[job_id]
@@ -174,6 +175,7 @@ class World:
             parent=self.parent,
             guest_snapshots=self.guest_snapshots,
             recorded=job.recorded_volumes,
+            is_held=0 < job.last_sync <= self.rolled_back,
             has_unsynced_sibling=any(
                 other is not job and not other.last_sync for other in self.jobs.values()
             ),

@@ -65,7 +65,15 @@ def lost_state(world):
     world.jobs["100-0"].last_sync = 0
 
 
+def reused_snapshot_name(world):
+    world.take_snapshot("s")
+    increment(world)
+    world.delete_snapshot("s")
+    world.take_snapshot("s")
+
+
 SCENARIOS = (
+    reused_snapshot_name,
     first_copy,
     increment,
     guest_snapshots,
@@ -192,6 +200,28 @@ def test_job_that_is_deleted_before_the_failed_node_returns_keeps_the_lost_write
         former = world.nodes["a"]
         assert (former.volumes, set(former.kept)) == ({}, {lost})
         assert len(former.kept) >= len(world.disks)
+        if not was_hit:
+            break
+
+
+@both_storages
+@pytest.mark.parametrize("has_job_snapshot", [True, False])
+def test_replica_that_ha_counts_on_never_goes_back_to_an_old_guest_snapshot(linear, has_job_snapshot):
+    start = World(linear=linear)
+    start.take_snapshot("january")
+    start.write()
+    (replicated,) = start.moments("a")
+    lost_state(start)
+    for volume in () if has_job_snapshot else start.source.volumes.values():
+        volume.snapshots.popitem()
+    for step in count():
+        world = deepcopy(start)
+        was_hit = world.attempt(world.run, Died, step)
+        assert world.can_fail_over() or not has_job_snapshot
+        if world.can_fail_over():
+            world.fail_over()
+            world.recover()
+            assert min(world.moments("b")) >= replicated
         if not was_hit:
             break
 

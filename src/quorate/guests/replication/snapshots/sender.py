@@ -33,6 +33,8 @@ class Request:
     """The volumes that the record of this job's replica lists."""
     has_unsynced_sibling: bool = False
     """Another job of the guest has not succeeded on this node yet, as after a failover."""
+    is_held: bool = False
+    """The guest was rolled back since the last run, so HA does not use the replica by itself."""
 
 
 class Link(Protocol):
@@ -100,9 +102,9 @@ class _Run:
         unrelated: list[str] = []
         for volume in request.volumes:
             local, there = self._local.snapshots(volume), remote.get(volume)
-            bases[volume] = common_base(
-                local, there or {}, (self._previous, request.parent), request.guest_snapshots
-            )
+            # A linear target discards all that is newer than the base
+            parent = None if self._local.is_linear(volume) else request.parent
+            bases[volume] = common_base(local, there or {}, (self._previous, parent), request.guest_snapshots)
             if there is None or bases[volume] is not None:
                 continue
             # Known to be only a replica: of a volume whose name was reused, or from before two failovers
@@ -159,8 +161,11 @@ class _Run:
 
     def _sets_back(self, volume: str, base: str | None, remote: Mapping[str, Snapshots]) -> bool:
         """After a failover to an older replica, the base can precede the state that HA counts on."""
-        if base is None or not base.startswith(REPLICATION_PREFIX) or not self._local.is_linear(volume):
+        if base is None or not self._local.is_linear(volume):
             return False
+        if not base.startswith(REPLICATION_PREFIX):
+            names = list(remote[volume])
+            return not self._request.is_held and not of_job(self._request.job, names[: names.index(base)])
         return time_of(base) < min(map(time_of, of_job(self._request.job, remote[volume])), default=0)
 
     def _send(self, volume: str, base: str | None, there: Snapshots) -> None:
@@ -175,8 +180,9 @@ class _Run:
                 or (name.startswith(REPLICATION_PREFIX) and not of_job(self._request.job, [name]))
                 if name not in there or there[name].id != local[name].id
             ] + names
-            if reused := [name for name in names if name in there]:
-                self._link.delete(volume, reused)
+        sent = local if self._local.is_linear(volume) else names
+        if reused := [name for name in sent if name in there and there[name].id != local[name].id]:
+            self._link.delete(volume, reused)
         for name in names:
             self._log(
                 f"incremental sync '{volume}' ({base} => {name})"

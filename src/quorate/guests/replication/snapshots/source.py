@@ -15,6 +15,7 @@ from quorate.guests.guest import Guest
 from quorate.guests.power import GuestError
 from quorate.guests.replication.errors import BusyError, ReplicationError
 from quorate.guests.replication.jobs import find_job, jobs_of
+from quorate.guests.replication.marks import Mark, read_marks
 from quorate.guests.replication.method import Peer, Run
 from quorate.guests.replication.replicas import forget_replica, replicas_of
 from quorate.guests.replication.snapshots import sender
@@ -63,6 +64,7 @@ class SnapshotMethod:
             parent=file.current.values.get("parent"),
             guest_snapshots=[name for name in file if name not in PENDING.values()],
             recorded=next((each.volumes for each in replicas if each.job == run.job), ()),
+            is_held=0 < run.last_sync <= read_marks(host.cfs, run.vmid).get(Mark.ROLLBACK, 0),
             has_unsynced_sibling=any(
                 job.id != run.job and not states.of(job).last_sync for job in jobs_of(host.cfs, run.vmid)
             ),
