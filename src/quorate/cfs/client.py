@@ -421,8 +421,9 @@ def _guests(found: dict[str, Any]) -> dict[int, Guest]:
 
 
 def is_outage(cfs: Cfs, error: BaseException) -> bool:
-    """Return whether an error comes from a file system that was stopped, restarted or lost quorum."""
-    return is_disconnect(error) or isinstance(error, NoQuorumError) or not cfs.quorate()
+    """Return whether an error comes from a file system that was stopped, lost quorum or is synchronizing."""
+    is_busy = isinstance(error.__cause__, OSError) and error.__cause__.errno == errno.EBUSY
+    return is_busy or is_disconnect(error) or isinstance(error, NoQuorumError) or not cfs.quorate()
 
 
 def is_disconnect(error: BaseException) -> bool:

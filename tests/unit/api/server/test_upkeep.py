@@ -59,14 +59,14 @@ def test_a_failure_is_logged_once(
     assert caplog.messages == ["unable to renew the key that signs tickets: no luck"]
 
 
-@pytest.mark.parametrize("outage", ["unmounted", "restarted"])
+@pytest.mark.parametrize("outage", ["unmounted", "restarted", "synchronizing"])
 def test_file_system_that_stops_during_the_key_check_causes_no_warning(
     settings: Settings, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, outage: str
 ) -> None:
     def read(*_: object) -> bytes:
         if outage == "unmounted":
             (settings.mountpoint / "local").unlink()
-        code = errno.EIO if outage == "unmounted" else errno.ECONNABORTED
+        code = {"unmounted": errno.EIO, "restarted": errno.ECONNABORTED, "synchronizing": errno.EBUSY}[outage]
         raise CfsError("unable to read") from OSError(code, os.strerror(code))
 
     (settings.mountpoint / "authkey.pub").write_text("old")
