@@ -71,9 +71,9 @@ class Loader:
         return not self.is_suspect
 
     def record_digests(self) -> None:
-        """Call once all tables have been replaced."""
+        """Call once all tables have been replaced. One that failed to load is tried again anyway."""
         with _errors("read the loaded rules"):
-            digests = {family: netlink.content_digest(family) for family in self.tables}
+            digests = {f: netlink.content_digest(f) for f, table in self.tables.items() if table.frame}
             if netlink.generation() == self._generation:
                 self._digests, self.is_suspect = digests, False
         self.save()
@@ -103,7 +103,8 @@ class Loader:
                 return
         except FirewallError:
             pass  # the table may not be what we recorded; a replacement does not depend on that
-        self._apply(family, rendered.replacement(_counts(family, list(loaded.chains))), rendered.inventory)
+        script = rendered.replacement(_counts(family, list(loaded.chains))) + _allowances(rendered)
+        self._apply(family, script, rendered.inventory)
 
     def add(self, rendered: Rendered) -> bool:
         """Merge some guests' chains into the loaded table; return False if the whole table is needed."""
@@ -176,6 +177,17 @@ def is_supported(host: Host, family: str, declaration: str) -> bool:
 def _counts(family: str, chains: list[str]) -> Counts:
     with _errors("read the hit counts"):
         return {(c, key): sums for c in chains for key, sums in netlink.counts(family, c).items() if sums[0]}
+
+
+def _allowances(rendered: Rendered) -> str:
+    """Return the commands that carry the addresses of `temporary.allow_server` over into a new table."""
+    family, frame = rendered.table.family, rendered.table.frame
+    with _errors("read the temporary addresses"):
+        return "".join(
+            f"add element {family} {TABLE} {name} {{ {address} timeout {seconds}s }}\n"
+            for name in (line.split()[1] for line in frame if line.startswith("set temporary"))
+            for address, seconds in netlink.expiring_addresses(family, name).items()
+        )
 
 
 def _cause(family: str, err: CommandError) -> str:

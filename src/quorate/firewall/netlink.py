@@ -13,6 +13,7 @@ import socket
 import struct
 from collections import Counter
 from collections.abc import Iterator
+from ipaddress import ip_address
 from typing import Final
 
 from quorate.firewall.ruleset import GUESTS, HOST, TABLE
@@ -35,7 +36,8 @@ _GET_TABLE, _TABLE_NAME, _TABLE_FLAGS, _TABLE_HANDLE = 10 << 8 | 1, 1, 2, 4
 _RULE_TABLE, _RULE_CHAIN, _RULE_EXPRESSIONS, _RULE_USERDATA = 1, 2, 4, 7
 _GET_CHAIN, _GET_SET, _GET_ELEMENTS = 10 << 8 | 4, 10 << 8 | 10, 10 << 8 | 13
 _CHAIN_NAME, _CHAIN_POLICY, _SET_NAME, _SET_FLAGS, _ELEMENTS = 3, 5, 2, 3, 3
-_SET_ANONYMOUS, _SET_DYNAMIC = 0x1, 0x20
+_SET_ANONYMOUS, _SET_TIMEOUT, _SET_DYNAMIC = 0x1, 0x10, 0x20
+_ELEMENT_KEY, _ELEMENT_EXPIRATION = 1, 5
 _COUNTER: Final = re.compile(rb"counter\0.{28}", re.DOTALL)
 """The expression's name, and its nested attribute with two numbers of 64 bits."""
 _FAMILIES: Final = {HOST: 1, GUESTS: 7}
@@ -66,7 +68,7 @@ def chain_lengths(family: str) -> dict[str, int]:
 
 
 def content_digest(family: str) -> str:
-    """Hash our table's policies, rules and elements, without what packets change. Slow for large sets."""
+    """Hash our table's policies, rules and elements, without those that expire. Slow for large sets."""
     name = f"{TABLE}\0".encode()
     table = attribute(_TABLE_NAME, name)
     digest = hashlib.sha256(_COUNTER.sub(b"", b"".join(rule[4:] for rule in _rules(family))))
@@ -74,12 +76,22 @@ def content_digest(family: str) -> str:
         if chain[_TABLE_NAME] == name:
             digest.update(chain[_CHAIN_NAME] + chain.get(_CHAIN_POLICY, b""))
     for each in (dict(attributes(reply[4:])) for reply in _dump(_GET_SET, family, table)):
-        if not int.from_bytes(each.get(_SET_FLAGS, b"")) & (_SET_ANONYMOUS | _SET_DYNAMIC):
-            replies = _dump(_GET_ELEMENTS, family, table + attribute(_SET_NAME, each[_SET_NAME]))
-            lists = (dict(attributes(reply[4:])).get(_ELEMENTS, b"") for reply in replies)
-            elements = {element for part in lists for _, element in attributes(part)}
-            digest.update(each[_SET_NAME] + b"".join(sorted(elements)))
+        if not int.from_bytes(each.get(_SET_FLAGS, b"")) & (_SET_ANONYMOUS | _SET_TIMEOUT | _SET_DYNAMIC):
+            digest.update(each[_SET_NAME] + b"".join(sorted(_elements(family, each[_SET_NAME]))))
     return digest.hexdigest()
+
+
+def expiring_addresses(family: str, name: str) -> dict[str, int]:
+    """Return the seconds that each address of a set has left; empty if there is no such set."""
+    try:
+        elements = [dict(attributes(each)) for each in _elements(family, f"{name}\0".encode())]
+    except FileNotFoundError:
+        return {}
+    return {
+        str(ip_address(each[_ELEMENT_KEY][4:])): int.from_bytes(each[_ELEMENT_EXPIRATION]) // 1000 + 1
+        for each in elements
+        if _ELEMENT_EXPIRATION in each
+    }
 
 
 def counts(family: str, chain: str) -> dict[str, tuple[int, int]]:
@@ -158,6 +170,12 @@ def _rules(family: str, chain: str | None = None) -> list[bytes]:
     if chain is not None:
         body += attribute(_RULE_CHAIN, f"{chain}\0".encode())
     return _dump(_GET_RULE, family, body)
+
+
+def _elements(family: str, name: bytes) -> set[bytes]:
+    body = attribute(_TABLE_NAME, f"{TABLE}\0".encode()) + attribute(_SET_NAME, name)
+    lists = (dict(attributes(reply[4:])).get(_ELEMENTS, b"") for reply in _dump(_GET_ELEMENTS, family, body))
+    return {element for part in lists for _, element in attributes(part)}
 
 
 def _dump(kind: int, family: str, body: bytes) -> list[bytes]:

@@ -200,7 +200,7 @@ class Synchronizer:
                     if family == HOST:
                         script = rendered[HOST].replacement() if HOST in rendered else ""
                         store_text(self._state.boot_script, script, durable=True)
-            if not is_verified and not errors:
+            if not is_verified:
                 loader.record_digests()
             plan.remember_safe_texts()
             self._remove_leftovers(texts)

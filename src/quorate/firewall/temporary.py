@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final
 
+from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.firewall.state import State
 from quorate.node.host import Host
 from quorate.schema.formats import is_ip, split_list
@@ -30,12 +31,15 @@ def allow_server(host: Host, server: str) -> None:
     if not State(host.settings).boot_script.exists():
         return
     from quorate.firewall.environment import split_endpoint
+    from quorate.firewall.loader import LOCK_SECONDS
     from quorate.firewall.ruleset import HOST, TABLE
 
     name = split_endpoint(server)[0]
-    with suppress(OSError):
+    with suppress(OSError, LockTimeoutError):
         for address in filter(is_ip, [name] if is_ip(name) else host.lookup(name)):
             where = f"element {HOST} {TABLE} temporary{6 if ':' in address else 4}"
             # Adding an element that exists does not restart its timeout
             renew = f"add {where} {{ {address} }}; delete {where} {{ {address} }}"
-            host.run(["nft", f"{renew}; add {where} {{ {address} timeout {SECONDS}s }}"], check=False)
+            # A replacement of the table that is in progress would drop it
+            with file_lock(State(host.settings).lock, LOCK_SECONDS, mode=0o600):
+                host.run(["nft", f"{renew}; add {where} {{ {address} timeout {SECONDS}s }}"], check=False)

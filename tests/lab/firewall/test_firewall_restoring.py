@@ -10,6 +10,11 @@ pytestmark = pytest.mark.long
 
 OLD, NEW = "203.0.113.66", "203.0.113.5"
 LISTING = "nft -s list table inet quorate | sort"
+ALLOW = """
+from quorate.firewall.temporary import allow_servers
+from quorate.node.host import Host
+allow_servers(Host(), {"server": "192.0.2.77,2001:db8::77"})
+"""
 IS_SUSPECT = """
 from quorate.firewall.loader import Loader
 from quorate.node.host import Host
@@ -62,6 +67,11 @@ def test_replaced_and_removed_rules_return(new_lab, allow_warnings):
     sh(node, f"ping -c 1 {node.address()}; nft add table ip other")
     wait_verified(node)
     assert sh(node, "nft -as list table inet quorate") == handles
+
+    node.python(ALLOW)
+    sh(node, f"nft flush set inet quorate {name}")
+    wait_for_rule(node, NEW)
+    assert all(f"{address} timeout" in sh(node, LISTING) for address in ("192.0.2.77", "2001:db8::77"))
 
     sh(node, "systemctl stop pve-cluster; nft flush ruleset")
     wait_for_rule(node, NEW)
