@@ -103,7 +103,7 @@ export function useGuestActions(guest: Resource | undefined): Found {
     dialog = (
       <DeleteDialog
         what={label}
-        detail={`Its disks are removed as well${guest.hastate ? ", and so is its place in HA, rules and jobs" : ""}. This cannot be undone.`}
+        detail={`Its disks are removed as well${guest.hastate ? ", and so are its replicas and its place in HA, rules and jobs" : ""}. This cannot be undone.`}
         onDelete={async () => {
           tasks.notify(await change("DELETE", `/nodes/{node}/${kind}/{vmid}`, { ...one, purge: guest.hastate ? true : undefined }));
           if (resourceId(parseRoute(location.hash)) === guest.id) go({ place: "datacenter", tab: "summary" });
