@@ -59,7 +59,7 @@ def entries(settings: Settings) -> list[Entry]:
     return found
 
 
-def recover_all(host: Host, log: RunLog) -> None:
+def recover_all(host: Host, log: RunLog, *, may_be_unmounted: bool = False) -> None:
     """Release the guests of interrupted backups and delete their files. Hold the node's backup lock.
 
     A guest that cannot be unlocked, as without quorum, keeps its record for the next attempt.
@@ -73,7 +73,9 @@ def recover_all(host: Host, log: RunLog) -> None:
             continue
         # After the guest, since a dead target may be why the worker was killed
         for path in entry.directories:
-            leftovers.remove(host.settings, BackupDirectory(Path(path)), entry.base, log)
+            removed = leftovers.remove(host.settings, BackupDirectory(Path(path)), entry.base, log)
+            if may_be_unmounted and not removed:
+                leftovers.repeat_later(host.settings, path, entry.base, log)
         end(host.settings, entry.vmid)
 
 

@@ -38,6 +38,11 @@ def remove(settings: Settings, directory: BackupDirectory, base: str, log: RunLo
     return removed
 
 
+def repeat_later(settings: Settings, path: str, base: str, log: RunLog) -> None:
+    """Make the next backup to a directory look again, when its hook or storage has mounted it."""
+    _write(settings, [*dict.fromkeys([*_read(settings), (path, base)])], log)
+
+
 def retry(settings: Settings, directory: BackupDirectory, log: RunLog) -> None:
     """Repeat the removals that have failed in this directory."""
     for path, base in _read(settings):

@@ -104,11 +104,11 @@ def stop_backup(host: Host, say: Callable[[str], None]) -> None:
     recover_if_idle(host, CLEANUP_TIMEOUT)
 
 
-def recover_if_idle(host: Host, timeout: float = 0.0) -> None:
+def recover_if_idle(host: Host, timeout: float = 0.0, *, may_be_unmounted: bool = False) -> None:
     """Clean up after interrupted backups, unless another process keeps the node's backup lock."""
     if journal.entries(host.settings):
         with suppress(LockTimeoutError), file_lock(host.settings.at(BACKUP_LOCK), timeout):
-            journal.recover_all(host, RunLog(host.out))
+            journal.recover_all(host, RunLog(host.out), may_be_unmounted=may_be_unmounted)
 
 
 class Run:

@@ -162,7 +162,7 @@ def _clean_up(host: Host) -> None:
     from quorate.backup.run import recover_if_idle
 
     _wait_for_boot(host)
-    recover_if_idle(host)
+    recover_if_idle(host, may_be_unmounted=True)
 
 
 def _wait_for_boot(host: Host) -> None:

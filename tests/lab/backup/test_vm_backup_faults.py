@@ -110,6 +110,7 @@ class Site:
         assert not self._is_locked()
 
     def cut_power_while_writing(self):
+        self.sh("systemctl mask pvescheduler; sync /etc/systemd/system")  # leave the file to the next run
         with self._slow_backup():
             self.sh(f"sync {DUMP}/*.dat")  # as write-back would, so that there is a partial file to remove
             self._cut_power()
