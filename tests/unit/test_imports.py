@@ -44,7 +44,7 @@ guests.recovery guests.virtual_machine guests.container
 guests.registry
 guests.actions
 guests.node_actions
-guests.replication.rescue guests.replication.service
+guests.replication.purge guests.replication.rescue guests.replication.service
 backup
 scheduler ha
 console statd takeover

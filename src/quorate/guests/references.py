@@ -35,14 +35,10 @@ def check_unreferenced(host: Host, vmid: int, label: str = "VM") -> None:
         )
 
 
-def purge(host: Host, vmid: int, label: str = "VM", *, replicas: bool = False) -> None:
-    """Take the guest out of all of them, and with ``replicas`` delete those. Raises CfsError or HaError."""
+def purge(host: Host, vmid: int, label: str = "VM") -> None:
+    """Take the guest out of all of them. Its replicas stay. Raises CfsError or HaError."""
     host.out.line(f"purging {label} {vmid} from related configurations..")
     unmanage(host, vmid)
-    if replicas and jobs_of(host.cfs, vmid):
-        from quorate.guests.replication.purge import purge_replicas  # slow to import
-
-        purge_replicas(host, vmid)
     for job in jobs_of(host.cfs, vmid):
         forget_replica(host.cfs, vmid, job.target)
         for node in (host.node, job.target):

@@ -6,10 +6,10 @@ import pytest
 
 from quorate.doctor.troubles import Kind
 from quorate.guests.recovery import take_over
-from quorate.guests.references import purge
 from quorate.guests.registry import load_guest
 from quorate.guests.replication.checkup import check_replication
 from quorate.guests.replication.marks import Mark, mark_change
+from quorate.guests.replication.purge import purge_replicas
 from quorate.guests.replication.recent_losses import recent_losses, record_loss
 from quorate.guests.replication.replicas import Replica
 from quorate.guests.replication.risk import assess
@@ -180,9 +180,8 @@ def test_purge_names_the_replica_that_it_leaves(replicated, monkeypatch, removal
     monkeypatch.setattr(type(replicated.host.out), "warning", lambda _, text: warnings.append(text))
     replicated.put("replication.cfg", f"local: 100-0\n\ttarget n1\n\tsource n2\n{removal}")  # just recovered
     replicated.set_members(n1=1, n2=0)
-    purge(replicated.host, 100, replicas=True)
+    purge_replicas(replicated.host, 100)
     assert ["node 'n2'" in text and reason in text for text in warnings] == [True]
-    assert replicated.api("GET", JOBS) == []
 
 
 @pytest.mark.parametrize(("storage", "lost"), [("thin", 2), ("zfs", 1)])

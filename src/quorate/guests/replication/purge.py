@@ -9,6 +9,7 @@ from quorate.config.replication import Job
 from quorate.guests.registry import load_guest
 from quorate.guests.replication.errors import ReplicationError
 from quorate.guests.replication.handover import repair_direction
+from quorate.guests.replication.jobs import jobs_of
 from quorate.guests.replication.lock import guest_lock
 from quorate.guests.replication.network import find_peer, replication_network
 from quorate.guests.replication.replicas import forget_replica
@@ -23,6 +24,8 @@ RUN_TIMEOUT: Final = 60.0
 def purge_replicas(host: Host, vmid: int) -> None:
     """Call once the guest's own volumes are gone. A replica that cannot be deleted is a warning."""
     try:
+        if not jobs_of(host.cfs, vmid):
+            return
         with guest_lock(host, vmid, RUN_TIMEOUT):
             for job in repair_direction(host, vmid):
                 _purge(host, job)

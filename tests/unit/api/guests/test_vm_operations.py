@@ -71,7 +71,7 @@ def test_whoever_has_a_pool_may_make_a_vm_in_it_and_start_it(
     users = api.settings.mountpoint / "user.cfg"
     users.write_text(f"{users.read_text()}pool:lab::::\nacl:1:/pool/lab:bob@pve:PVEVMAdmin:\n")
     started: list[int] = []
-    monkeypatch.setattr(control, "start", lambda _, vmid, **_options: started.append(vmid))
+    monkeypatch.setattr(control, "start", lambda _, vmid: started.append(vmid))
     new = {"vmid": "102", "name": "web", "start": "1"}
     api("POST", "/nodes/n1/qemu", user="bob@pve", pool="lab", **new)
     assert started == [102]

@@ -149,7 +149,10 @@ def _destroy(
     def work(host: Host, number: int) -> None:
         def forget() -> None:
             if purge:
-                references.purge(host, number, config.label, replicas=True)
+                from quorate.guests.replication.purge import purge_replicas  # slow to import
+
+                purge_replicas(host, number)
+                references.purge(host, number, config.label)
             forget_guest(ctx, vmid)
 
         if force and is_running(host.settings, number):

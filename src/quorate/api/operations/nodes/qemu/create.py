@@ -135,7 +135,10 @@ def _destroy(
     def work(host: Host, number: int) -> None:
         def forget() -> None:
             if purge:
-                references.purge(host, number, replicas=True)
+                from quorate.guests.replication.purge import purge_replicas  # slow to import
+
+                purge_replicas(host, number)
+                references.purge(host, number)
             forget_guest(ctx, vmid)
 
         creation.destroy(
