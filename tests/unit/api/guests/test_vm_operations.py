@@ -71,7 +71,7 @@ def test_whoever_has_a_pool_may_make_a_vm_in_it_and_start_it(
     users = api.settings.mountpoint / "user.cfg"
     users.write_text(f"{users.read_text()}pool:lab::::\nacl:1:/pool/lab:bob@pve:PVEVMAdmin:\n")
     started: list[int] = []
-    monkeypatch.setattr(control, "start", lambda _, vmid: started.append(vmid))
+    monkeypatch.setattr(control, "start", lambda _, vmid, **_options: started.append(vmid))
     new = {"vmid": "102", "name": "web", "start": "1"}
     api("POST", "/nodes/n1/qemu", user="bob@pve", pool="lab", **new)
     assert started == [102]
@@ -221,7 +221,7 @@ def test_a_number_is_free_only_when_nothing_speaks_of_its_vm_any_more(
 ) -> None:
     create(api)
 
-    def fails(*_: object, **_options) -> None:
+    def fails(*_: object) -> None:
         raise CfsError("no answer")
 
     with monkeypatch.context() as broken:
