@@ -89,7 +89,7 @@ def test_clean_power_off_loses_no_write(cluster):
     sh(n1, "pvesr disable 101-0")
     impact = sh(n1, "pvecm ok-to-stop || true")
     assert "will be replicated once stopped" in impact
-    assert "vm:103 will LOSE snapshots" in impact
+    assert "vm:103, vm:104 will LOSE snapshots" in impact
     sh(n1, "systemctl stop pvescheduler; qm stop 102; qm stop 103")
     for vmid in (102, 103):
         cluster.wait_service(f"vm:{vmid}", n1, state="stopped")

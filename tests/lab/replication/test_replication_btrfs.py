@@ -136,7 +136,8 @@ def test_guest_returns_to_its_former_disks(nodes, vmid, storage):
     (disk,) = volumes_of(n1, vmid, storage)
     take = f"mv /etc/pve/nodes/*/qemu-server/{vmid}.conf /etc/pve/local/qemu-server/"
     sh(n1, f"pvesr disable {vmid}-0; qemu-io -f raw -c 'write -P 1 0 64k' $(pvesm path {disk})")
-    sh(n2, f"{take}; qemu-io -f raw -c 'write -P 2 0 64k' $(pvesm path {disk})")
+    sh(n2, f"{take}; qm set {vmid} --kvm 0 --memory 32; qm start {vmid}; qm stop {vmid}")
+    sh(n2, f"qemu-io -f raw -c 'write -P 2 0 64k' $(pvesm path {disk})")
     wait_for(
         lambda: '"source": "n2"' in sh(n2, f"pvesr read {vmid}-0").replace(" :", ":"),
         timeout=120,
