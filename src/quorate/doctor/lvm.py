@@ -191,12 +191,17 @@ def _pending_problems(group: VolumeGroup, pool: str) -> Iterator[Trouble]:
     if section is None:
         raise ValueError(f"the metadata of volume group '{group.name}' lacks the pool '{pool}'")
     for name in re.findall(r'message\d+ {\s*create = "(.*)"', section[0]):
-        argv = ["dmsetup", "status", "--noflush", "--", f"{group.mapper_name(pool)}-tpool"]
+        device = f"{group.mapper_name(pool)}-tpool"
+        argv = ["dmsetup", "status", "--noflush", "--", device]
         status = run_tool(argv, f"unable to read the pool '{pool}'", accept=(0, 1)).stdout  # may be inactive
-        if re.findall(r"thin-pool (\d+)", status) != re.findall(r"transaction_id = (\d+)", section[0]):
+        present = [int(each) for each in re.findall(r"thin-pool (\d+)", status)]
+        wanted = [int(each) for each in re.findall(r"transaction_id = (\d+)", section[0])]
+        if present != wanted:
             evidence = f"thin pool '{group.full_name(pool)}' has not finished creating '{name}'"
-            command = f"lvchange -ay -K {group.full_name(name)}  # repeats it; if it fails, see lvmthin(7)"
-            yield Trouble(Kind.LVM_PENDING, evidence, (command,))
+            command = f"lvchange -ay -K {group.full_name(name)}"
+            if [each + 1 for each in present] == wanted:  # if it activates, only the last step is missing
+                command += f" && dmsetup message {device} 0 set_transaction_id {present[0]} {wanted[0]}"
+            yield Trouble(Kind.LVM_PENDING, evidence, (f"{command}  # if this fails, see lvmthin(7)",))
 
 
 def _is_member(host: Host, hostname: str | None) -> bool:
