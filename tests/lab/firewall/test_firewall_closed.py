@@ -3,6 +3,8 @@
 The tests share the cluster and build on each other. n3 is an outside server until it joins.
 """
 
+import re
+
 import pytest
 
 from lab import wait_for
@@ -193,10 +195,18 @@ def test_node_keeps_its_rules_through_readdress_and_rename(lab, allow_warnings):
     wait_for(lambda: is_loaded(n3), timeout=60, what="the rules under the new name")
     assert n1.read_file("/etc/pve/nodes/db/host.fw") == HOST_RULES
     assert probe(n3, n1, 5999) == "DROP"
-    removal = "delete chain inet quorate host-out"
-    assert removal not in n3.journal("monitor")
+
+    def removals():
+        """A restart replaces the table in one transaction, which adds the chain before 'output'."""
+        events = ", ".join(
+            re.findall(r"(?:add|delete) chain inet quorate (?:host-out|output)", n3.journal("monitor"))
+        )
+        events = events.replace(" chain inet quorate ", " ")
+        return events.count("delete host-out") - events.count("add host-out, add output")
+
+    assert removals() == 0
     n1.write_file("/etc/pve/nodes/db/host.fw", "[OPTIONS]\n")
-    wait_for(lambda: removal in n3.journal("monitor"), timeout=60, what="the monitor to show a removal")
+    wait_for(lambda: removals() == 1, timeout=60, what="the monitor to show a removal")
 
 
 def test_corosync_precedes_user_rules(lab):
@@ -223,7 +233,9 @@ def test_removed_node_loses_its_automatic_rules_and_boots_closed_without_quorum(
     assert "jump cluster-in" in sh(n3, "nft list ruleset")
     sh(n3, "systemctl unmask pve-firewall; pve-firewall start")
     wait_for(lambda: is_loaded(n3), timeout=120, what="the daemon to take over without quorum")
+    loads = n3.journal("pve-firewall").count("loaded the")
     sh(n3, "pve-firewall restart")
+    wait_for(lambda: n3.journal("pve-firewall").count("loaded the") > loads, timeout=120, what="the reload")
     assert "removed the" not in n3.journal()
     sh(n3, "systemctl stop pve-firewall")
     assert not has_table(n3)
