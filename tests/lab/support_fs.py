@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 from lab import Lab, LabError, Node, Process, WaitTimeoutError, wait_for
 from lab.cluster import READY_SECONDS, wait_mounted, wait_writable
 from lab.handmade import TEST_TOKEN, corosync_conf, wait_quorate
-from lab.layer import DAEMONS, HA_DAEMONS
+from lab.layer import DAEMONS, GUESTS, HA_DAEMONS
 from quorate.pmxcfs.tree.entry import DIRECTORY
 from quorate.pmxcfs.tree.rows import Row
 from quorate.pmxcfs.tree.tree import Tree
@@ -33,7 +33,7 @@ PYTHON = "/usr/bin/python3"
 CALL_SECONDS = 60.0
 """Far above every bound of the system, so that a hanging call is told from a slow one."""
 CONVERGE_SECONDS = 60.0
-OTHER_UNITS = tuple(unit for unit in (*DAEMONS, *HA_DAEMONS) if unit != "pve-cluster")
+OTHER_UNITS = tuple(unit for unit in (*DAEMONS, *HA_DAEMONS, GUESTS) if unit != "pve-cluster")
 """Masked: they write into /etc/pve by themselves, which the comparison of nodes could meet."""
 
 LOST_QUORUM = r"\[quorum\]|lost quorum"

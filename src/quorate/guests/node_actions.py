@@ -6,11 +6,12 @@ import sys
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from functools import partial
+from typing import TypeVar
 
 from quorate.base.settings import Settings
-from quorate.cfs.client import CfsError
+from quorate.cfs.client import CfsError, is_disconnect
 from quorate.guests import actions
-from quorate.guests.bulk import cold_start, start_when_storages_come, stop_all
+from quorate.guests.bulk import POLL_SECONDS, cold_start, start_when_storages_come, stop_all
 from quorate.guests.guest import MigrationOptions
 from quorate.guests.local import guests_on_storage, local_guests, managed_guests, remove_backup_locks
 from quorate.guests.lxc import runtime
@@ -23,6 +24,8 @@ from quorate.schema.permissions import ROOT
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 from quorate.tasks import Steps, TaskError, TaskStore, Upid, task_status, warn
+
+T = TypeVar("T")
 
 
 class StartSteps(Steps):
@@ -66,9 +69,9 @@ def start_guests(
         return {name for name in absent if vmids.intersection(guests_on_storage(cfs, name))}
 
     return start_when_storages_come(
-        start(only),
-        missing_storages,
-        lambda guests: start({guest.vmid for guest in guests}),
+        _outlasting_pmxcfs(host, partial(start, only)),
+        lambda guests: _outlasting_pmxcfs(host, partial(missing_storages, guests)),
+        lambda guests: _outlasting_pmxcfs(host, partial(start, {guest.vmid for guest in guests})),
         say=_log,
         clock=host.clock,
     )
@@ -164,6 +167,21 @@ class LocalMover:
         return TaskJob(
             _begin(partial(task, options=self._options, wait=True, user=self._user)), self._host.settings
         )
+
+
+def _outlasting_pmxcfs(host: Host, work: Callable[[], T]) -> T:
+    """Repeat ``work`` while it fails because pmxcfs has exited; without a limit, as for quorum."""
+    is_reported = False
+    while True:
+        try:
+            return work()
+        except (CfsError, StorageError, OSError) as err:
+            if not is_disconnect(err):
+                raise
+        if not is_reported:
+            _log("waiting for pmxcfs ...")
+            is_reported = True
+        host.clock.sleep(POLL_SECONDS)
 
 
 def _begin(task: Callable[[], Upid]) -> Upid:

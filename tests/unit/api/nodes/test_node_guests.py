@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import itertools
 import json
 import syslog
 from pathlib import Path
@@ -11,7 +13,9 @@ import pytest
 
 from quorate.api.operations.nodes import guests as node_guests
 from quorate.base.settings import Settings
+from quorate.cfs.client import Cfs, CfsError
 from quorate.guests import actions
+from quorate.guests.local import managed_guests
 from quorate.guests.node_actions import LocalPower
 from quorate.guests.power import GuestError, Job, NoGuests
 from quorate.guests.qemu import control
@@ -94,6 +98,27 @@ def test_startall_leaves_managed_guests_to_ha(
     managed.write_text("vm: 100\n\tstate started\n\nvm: 101\n\tstate stopped\n\nvm: 102\n\n")
     Api(settings)("POST", "/nodes/n1/startall")
     assert capsys.readouterr().err.endswith("left to HA: VM 100, VM 101, VM 102\n")
+
+
+@pytest.mark.parametrize("file", ["storage.cfg", "ha/resources.cfg", "nodes/n1/qemu-server/100.conf"])
+@pytest.mark.parametrize("good_reads", [0, 1])
+def test_startall_outlasts_a_crash_of_pmxcfs(settings, started, monkeypatch, capsys, file, good_reads):
+    """The kernel keeps the attributes of a dead mount, so the node still seems to have quorum."""
+    read, reads = Cfs.read, itertools.count()
+
+    def read_during_crash(cfs, path):
+        if path == file and good_reads <= next(reads) < good_reads + 3:
+            raise CfsError(f"unable to read '{path}'") from OSError(errno.ENOTCONN, "not connected")
+        return read(cfs, path)
+
+    monkeypatch.setattr(Cfs, "read", read_during_crash)
+    monkeypatch.setattr("quorate.guests.node_actions.POLL_SECONDS", 0)
+    monkeypatch.setattr(Refusing, "begin", lambda _: managed_guests(Cfs(settings)))
+    Api(settings)("POST", "/nodes/n1/startall")
+    output = capsys.readouterr().err
+    assert "waiting for pmxcfs ..." in output
+    assert "Starting VM 100\n" in output
+    assert "Starting VM 102\n" in output
 
 
 def test_at_the_nodes_shutdown_guests_end_in_order_though_a_lock_was_left(
