@@ -11,6 +11,7 @@ from lab.cluster import wait_api, wait_writable
 from lab.layer import DAEMONS, INSTALLED, ROOT, compile_sources, make_layer
 from quorate import __version__
 from tests.lab.support_counting import BOOT_SECONDS, create, left_behind
+from tests.lab.support_warnings import SERVICE_RESTART
 
 pytestmark = pytest.mark.timeout(1200)  # the first test also forms the cluster and boots three guests
 
@@ -98,6 +99,7 @@ def upgraded(mixed):
 @pytest.fixture(autouse=True)
 def expected_warnings(allow_warnings):
     allow_warnings("space of storage")  # a busy machine answers late
+    allow_warnings(SERVICE_RESTART)  # the release's daemons warn while the upgrade restarts pmxcfs
 
 
 @pytest.mark.parametrize(
