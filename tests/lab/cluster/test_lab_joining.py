@@ -13,6 +13,7 @@ from lab.cluster import create, fingerprint, join, wait_api, wait_mounted
 from lab.node import Node
 from lab.waiting import wait_for
 from tests.lab.conftest import Laboratories
+from tests.lab.support_pvecm import assert_login_works
 
 JOIN_SECONDS = 240.0
 FILES = (
@@ -130,6 +131,7 @@ def test_nodes_join_over_the_api_and_over_ssh_and_one_leaves(lab: Lab) -> None:
 
     join(n3, n2, links=1)
     wait_for(lambda: set(members(n1)) == {"n1", "n2", "n3"}, timeout=30, what="n1 to know n3")
+    assert_login_works(n1, n2, n3)
     n3.power_cut()
     wait_for(
         lambda: "n3" not in n1.run(["pvecm", "nodes"], check=False).stdout, timeout=60, what="n3 to be missed"
