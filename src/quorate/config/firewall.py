@@ -53,6 +53,10 @@ _HEADER_LIKE: Final = re.compile(
     r"|ipset\s+[\w-]+\s*+(?:#|$)",
     re.IGNORECASE,
 )
+_JOINED_HEADER: Final = re.compile(
+    r"(\w[^#[]*+)(\[(?:options|aliases|rules|(?:ipset|group) [\w-]+)].*)", re.IGNORECASE
+)
+"""As after appending to a file whose last line has no line break."""
 _FILTER_SET: Final = re.compile(r"(?:\b|set)(blacklist|ipfilter-net[0-9]+)(?![\w-])")
 """The IP sets that block packets without any rule."""
 _ADDRESS_LIKE: Final = re.compile(r"!|[0-9]+\.[0-9]|[0-9a-f]*:[0-9a-f]*:", re.IGNORECASE)
@@ -60,8 +64,10 @@ _SIMILAR: Final = 0.65
 """How much a mistyped name resembles the right one; one wrong letter of three gives 0.67."""
 _OPTION: Final = re.compile(r"(\w+)\s*:\s*(\S*)")
 _BLOCKING: Final = re.compile(r"(in|out|forward)\s+(\S+\()?(drop|reject)\b|group\s", re.IGNORECASE)
+_BLOCKING_VALUE: Final = re.compile(r"[^#]*[\s:=](drop|reject)\s*(#.*)?", re.IGNORECASE)
+_POLICIES: Final = ("policy_in", "policy_out", "policy_forward")
 _STRICT: Final[dict[str, int | str]] = {
-    **dict.fromkeys(("policy_in", "policy_out", "policy_forward"), "DROP"),
+    **dict.fromkeys(_POLICIES, "DROP"),
     "ipfilter": 1,
 }
 
@@ -74,6 +80,10 @@ def parse_firewall(text: str, level: Level, cluster: FirewallFile | None = None)
     for number, raw in enumerate(re.split(r"\r*\n|\r", body) if "\r" in body else body.split("\n"), 1):
         if not (line := raw.strip()):
             continue
+        if "[" in line and (joined := _JOINED_HEADER.fullmatch(line)):
+            read(joined[1].strip(), number)
+            line = joined[2]
+            file.problems.append(Problem(number, f"missing line break before {line!a}"))
         header = _HEADER.fullmatch(line) if line[0] == "[" else None
         if header is not None and (header[1] or header[2]).lower() in _SECTIONS[level]:
             read = _begin_section(file, header, number)
@@ -237,6 +247,8 @@ def _read_rule(file: FirewallFile, rules: RuleList, line: str, number: int) -> N
     if line.startswith("#"):
         rules.lines.append(Rule({}, enable=False, line=number, raw=line))
         return
+    if line.startswith("-") and rules.lines and rules.lines[-1].enable:
+        rules.lines[-1].blocks = DIRECTIONS  # the line is wrapped, so that rule lacks its last conditions
     try:
         rules.lines.append(parse_rule(line, number))
     except ValueError as err:
@@ -261,6 +273,9 @@ def _note_rule(file: FirewallFile, line: str, number: int) -> bool:
 def _note_option(file: FirewallFile, line: str) -> bool:
     """Assume the strictest value for the option that a faulty line resembles, if there is one."""
     key = _resembled_name(line, [*OPTIONS[file.level], *FILE_OPTIONS[file.level]])
+    if key not in _POLICIES and _BLOCKING_VALUE.fullmatch(line):
+        file.assumed |= {policy: "DROP" for policy in _POLICIES if policy in OPTIONS[file.level]}
+        return True
     if key is None:
         return False
     if key in _STRICT or (key == "enable" and file.level is Level.GUEST):

@@ -47,6 +47,8 @@ _FLAGS: Final = {
 }
 _MACRO: Final = re.compile(r"(\S+)\((ACCEPT|DROP|REJECT)\)")
 _ACCEPTS: Final = re.compile(r"(\S+\()?accept\)?", re.IGNORECASE)
+_JOINED_RULE: Final = re.compile(r"(in|out|forward) (\w+\()?(drop|reject)\b|group [a-z]")
+"""A blocking rule that has lost the line break before it."""
 _INTERFACE: Final = re.compile(r"[A-Za-z][A-Za-z0-9_.:-]{0,14}")
 _NIC: Final = re.compile(r"net(0|[1-9][0-9]?)")
 _TYPES: Final = {
@@ -108,6 +110,8 @@ def parse_rule(line: str, number: int = 0) -> Rule:
 def blocked_directions(line: str) -> tuple[str, ...]:
     """Return the directions in which a faulty rule may have been meant to block packets."""
     words = line.partition("#")[0].lower().split()
+    if _JOINED_RULE.search(" ".join(words[1:])):
+        return DIRECTIONS
     if not words or line.startswith("|") or (words[0] != "group" and any(map(_ACCEPTS.fullmatch, words[:2]))):
         return ()
     return (words[0],) if words[0] in DIRECTIONS else DIRECTIONS

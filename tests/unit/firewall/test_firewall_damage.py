@@ -25,7 +25,7 @@ SECTIONS = {
         f"[IPSET blacklist] # abuse\n{BLACKLISTED}\n",
         "[group block]\nIN DROP -source scanner\nFORWARD DROP -source scanner\n",
         "[group unused]\nIN ACCEPT\n",
-        "[RULES]\nGROUP block\nIN ACCEPT -p tcp -dport 80\n",
+        "[RULES]\nIN ACCEPT -p tcp -dport 1\nGROUP block\nIN ACCEPT -p tcp -dport 80\n",
     ],
     "host": [
         "[OPTIONS]\nndp: 0\n",
@@ -72,6 +72,7 @@ def damaged(line, rng):
     if is_header:
         yield from (line[1:], line.replace("]", ""), line.replace("]", "}"), line.replace("]", "\xa0]"))
         yield from (line.replace("[", "{"), line.replace(" ", "", 1))
+    yield from (f"{line[: option.start()]}\n{line[option.start() :]}" for option in re.finditer(" -", line))
     for word in list(re.finditer(r"[^\s!]+", line))[: 1 if is_header else None]:
         at = rng.randrange(*word.span())
         yield line[:at] + rng.choice("qxz") + line[at + 1 :]
@@ -97,8 +98,12 @@ def test_damaged_line_changes_nothing_or_is_reported_and_opens_nothing(tmp_path,
 
     lines = files[name].splitlines()
     for index, line in enumerate(lines):
-        for variant in damaged(line, rng):
-            plan = firewall.plan(**files | {name: "\n".join([*lines[:index], variant, *lines[index + 1 :]])})
+        variants = [(variant, 1) for variant in damaged(line, rng)]
+        if line.startswith(("IN", "OUT", "FORWARD", "GROUP")):  # a lost line break
+            variants += [(blank.join(lines[index : index + 2]), 2) for blank in ("", " ")]
+        for variant, count in variants:
+            text = "\n".join([*lines[:index], variant, *lines[index + count :]])
+            plan = firewall.plan(**files | {name: text})
             accepted = firewall.accepted(plan)
             if not any(finding.is_error and finding.line for finding in plan.findings):
                 assert (accepted, options(plan)) == (expected, options(valid)), variant
@@ -106,6 +111,17 @@ def test_damaged_line_changes_nothing_or_is_reported_and_opens_nothing(tmp_path,
                 assert options(plan) == options(valid), variant
             if has_valid_version or (name, line) not in NO_STRICT_MEANING:
                 assert accepted - expected == set(), variant
+
+
+@pytest.mark.parametrize("has_valid_version", [True, False])
+@pytest.mark.parametrize("line", ["output_policy: DROP", "outgoing reject", "default: DROP # all"])
+def test_policy_under_an_unknown_name_opens_nothing(tmp_path, line, has_valid_version):
+    firewall, files = Firewall(tmp_path), {key: "".join(sections) for key, sections in SECTIONS.items()}
+    valid = firewall.plan(**files)
+    if has_valid_version:
+        valid.remember_safe_texts()
+    plan = firewall.plan(**files | {"guest": files["guest"].replace("policy_out: DROP", line)})
+    assert firewall.accepted(plan) <= firewall.accepted(valid)
 
 
 @pytest.mark.parametrize("name", SECTIONS)
