@@ -11,6 +11,7 @@ import struct
 import subprocess
 import sys
 import tempfile
+import time
 import traceback
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -306,11 +307,13 @@ def snapshots(s):
         with refused():
             s.storages.snapshot(volid, "create", "first")
         return
+    started = int(time.time()) - 1
     s.storages.snapshot(volid, "create", "first")
     s.storages.snapshot(volid, "create", "first_2")
     s.write(volid, new)
     assert sorted(s.storages.snapshots(volid)) == ["first", "first_2"]
     assert set(s.listed()) == {volid}
+    assert started <= (s.storages.snapshot_time(volid, "first") or started) <= time.time()
     with refused():
         s.storages.check_rollback(volid, "other")
     with refused():

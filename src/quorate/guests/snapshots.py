@@ -30,6 +30,8 @@ from quorate.storage.storages import Storages
 
 MAX_NAME: Final = 40
 MAX_UNUSED: Final = 256
+CLOCK_TOLERANCE: Final = 10
+"""Seconds by which the clock may have been set back while a snapshot was taken."""
 BOOKKEEPING: Final = ("lock", "parent", "snapstate", "snaptime")
 """Keys that describe a snapshot itself, or an operation in progress."""
 
@@ -109,6 +111,17 @@ class History:
                 if name not in storages.snapshots(volume):
                     raise GuestError(f"'{key}' has no snapshot '{name}' ('{volume}'): nothing was changed")
                 storages.check_rollback(volume, name)
+                self._check_same_snapshot(key, name, storages.snapshot_time(volume, name))
+
+    def _check_same_snapshot(self, key: str, name: str, created: int | None) -> None:
+        """A replica by dirty bitmaps can still have a deleted snapshot whose name was reused."""
+        taken = self.file[name].values.get("snaptime", "")
+        if created and taken.isdecimal() and created < int(taken) - CLOCK_TOLERANCE:
+            raise GuestError(
+                f"'{key}' has an older snapshot of the same name, as after a failover: it is"
+                f" {int(taken) - created} s older than '{name}' in the config. Nothing was changed."
+                f" To roll back to it anyway, set the snapshot's 'snaptime' to {created}"
+            )
 
     def roll_back(
         self,

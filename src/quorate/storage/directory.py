@@ -252,11 +252,18 @@ class DirectoryStorage:
 
     def snapshots(self, volume: VolumeName) -> list[str]:
         """Their names, as often as the image has them; also while a guest uses it."""
+        return [name for name, _ in self._dated_snapshots(volume)]
+
+    def snapshot_time(self, volume: VolumeName, name: str) -> int | None:
+        """Return when the first snapshot of that name was created, which is the one that a rollback takes."""
+        return next((time for each, time in self._dated_snapshots(volume) if each == name), None)
+
+    def _dated_snapshots(self, volume: VolumeName) -> list[tuple[str, int]]:
         self.check_snapshots(volume)
         arguments = ["info", "--force-share", "--output=json", "-f", volume.format, "--"]
         with self._running_qemu_img(f"unable to read volume '{self.name}:{volume.id}'"):
             found = json.loads(qemu_img.query([*arguments, str(self.path(volume))]))
-        return [str(each["name"]) for each in found.get("snapshots", [])]
+        return [(str(each["name"]), int(each["date-sec"])) for each in found.get("snapshots", [])]
 
     def check_snapshots(self, volume: VolumeName) -> None:
         """Refuse images that cannot have any."""

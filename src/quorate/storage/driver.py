@@ -280,6 +280,10 @@ class Driver(ABC):
         """Return their names, also while a guest uses the volume."""
         raise self.unsupported(volume, "snapshotted")
 
+    def snapshot_time(self, volume: VolumeName, name: str) -> int | None:
+        """Return when a snapshot was created, by this host's clock; None if that is not known."""
+        return None
+
     def create_snapshot(self, volume: VolumeName, name: str) -> None:
         raise self.unsupported(volume, "snapshotted")
 

@@ -408,6 +408,11 @@ class Storages:
         driver, volume = self._ready(volid)
         return driver.list_snapshots(volume)
 
+    def snapshot_time(self, volid: str, name: str) -> int | None:
+        """Return when a snapshot was created; None if the storage does not record that."""
+        driver, volume = self._ready(volid)
+        return driver.snapshot_time(volume, name)
+
     def snapshot(self, volid: str, action: str, name: str) -> None:
         """``create``, ``roll back to`` or ``delete`` a snapshot.
 

@@ -164,6 +164,9 @@ class DirectoryDriver(Driver):
     def list_snapshots(self, volume: VolumeName) -> list[str]:
         return self.files.snapshots(volume)
 
+    def snapshot_time(self, volume: VolumeName, name: str) -> int | None:
+        return self.files.snapshot_time(volume, name) if volume.format == "qcow2" else None
+
     def create_snapshot(self, volume: VolumeName, name: str) -> None:
         self.files.snapshot(volume, "create", name)
 

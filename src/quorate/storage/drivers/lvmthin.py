@@ -179,6 +179,10 @@ class LvmThinDriver(LogicalVolumeDriver):
             self.find(volumes, volume)
         return sorted(snapshots, key=lambda name: volumes[snapshots[name]].created or 0)
 
+    def snapshot_time(self, volume: VolumeName, name: str) -> int | None:
+        volumes = self._volumes()
+        return volumes[self._snapshot(volumes, volume, name)].created
+
     def create_snapshot(self, volume: VolumeName, name: str) -> None:
         what = f"unable to create snapshot '{name}' of volume '{self.volid(volume)}'"
         snapshot = checked_name(self.device_name(volume, name))

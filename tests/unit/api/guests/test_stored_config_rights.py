@@ -30,6 +30,7 @@ def roll_back(tenants, monkeypatch):
     users.write_text(f"{users.read_text()}role:Back:VM.Snapshot.Rollback:\nacl:1:/vms:user@pve:Back:\n")
     monkeypatch.setattr(Storages, "snapshots", lambda *_: ["old"])
     monkeypatch.setattr(Storages, "check_rollback", lambda *_: None)
+    monkeypatch.setattr(Storages, "snapshot_time", lambda *_: None)
     monkeypatch.setattr(Storages, "snapshot", lambda _, volid, *__: volumes.append(volid))
 
     def call(present, saved, user="admin@pve"):

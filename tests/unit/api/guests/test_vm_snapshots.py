@@ -310,6 +310,20 @@ def test_no_disk_goes_back_to_a_snapshot_that_another_one_has_lost(api: Api) -> 
     assert (text_of(api), first.read_bytes()) == (before, content)
 
 
+def test_rollback_refuses_an_older_snapshot_of_the_same_name(api: Api) -> None:
+    """After two failovers by hand, the config has a new snapshot and the disk a deleted one."""
+    create(api, scsi0="disks:0.01,format=qcow2")
+    api("POST", SNAPSHOT, snapname="s1")
+    disk = api.settings.root / "disks/images/100/vm-100-disk-0.qcow2"
+    subprocess.run(["qemu-io", "-c", "write -P 7 0 512", disk], capture_output=True, check=True)
+    file = GuestFile(text_of(api))
+    file["s1"].values["snaptime"] = str(int(file["s1"].values["snaptime"]) + 60)
+    (api.settings.mountpoint / "nodes/n1/qemu-server/100.conf").write_text(file.to_text())
+    content = disk.read_bytes()
+    assert "older snapshot of the same name" in refusal(api, "POST", f"{SNAPSHOT}/s1/rollback")
+    assert (text_of(api), disk.read_bytes()) == (file.to_text(), content)
+
+
 def test_no_vm_goes_back_to_a_snapshot_whose_memory_is_lost(api: Api) -> None:
     create(api, scsi0="disks:0.01,format=qcow2")
     api("POST", SNAPSHOT, snapname="s1")
