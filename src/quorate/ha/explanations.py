@@ -60,6 +60,8 @@ class Facts:
     """The cluster has two nodes and no QDevice."""
     losses: Mapping[str, str] = field(default_factory=dict)
     """By SID: what a recent recovery from a replica has lost."""
+    unreplicated: Mapping[str, str] = field(default_factory=dict)
+    """By SID: a warning about the disks that its replication jobs leave out."""
 
     @property
     def in_use(self) -> bool:
@@ -99,7 +101,8 @@ def explain(entries: Sequence[Entry], facts: Facts) -> list[Entry]:
         extra = explainer(entry, facts) if explainer else {}
         if entry["type"] == "service":
             sid = str(entry["sid"])
-            extra["warnings"] = _queued(sid, facts) + ([facts.losses[sid]] if sid in facts.losses else [])
+            replication = [texts[sid] for texts in (facts.losses, facts.unreplicated) if sid in texts]
+            extra["warnings"] = _queued(sid, facts) + replication
         explained.append(entry | {key: value for key, value in extra.items() if value not in (None, [])})
     return explained
 

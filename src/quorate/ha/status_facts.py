@@ -9,11 +9,15 @@ from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
 from quorate.cfs.lease import lock_age
 from quorate.config.fence import FENCE_FILE
+from quorate.config.guest import GuestFile, path_of
 from quorate.config.ha import COMMANDS_FILE, MANAGER_FILE, resource_id
 from quorate.config.ha_commands import command_lines, pending_commands, subject
 from quorate.config.ha_model import HaConfig, HaSettings
 from quorate.config.ha_state import AgentStatus, ManagerStatus, parse_manager_status
 from quorate.config.lines import decode
+from quorate.guests.migration.disks import storages_of
+from quorate.guests.replication.entries import exclusion_warning, local_entries
+from quorate.guests.replication.jobs import read_jobs
 from quorate.guests.replication.recent_losses import recent_losses
 from quorate.ha.engine.effects import MANAGER_LOCK, agent_lock
 from quorate.ha.explanations import Facts, LocalWatchdog, PowerFencing
@@ -50,6 +54,7 @@ def read_facts(store: HaStore) -> Facts:
         queued=_queued(store, config, manager),
         lacks_third_vote=votes is not None and not votes.device_votes,
         losses=_losses(store, now),
+        unreplicated=_unreplicated(store, config),
     )
 
 
@@ -57,6 +62,23 @@ def _losses(store: HaStore, now: float) -> dict[str, str]:
     losses = recent_losses(store.cfs, now)
     guests = store.cfs.guests() if losses else {}
     return {resource_id(guests[vmid].kind, vmid): text for vmid, text in losses.items() if vmid in guests}
+
+
+def _unreplicated(store: HaStore, config: HaConfig) -> dict[str, str]:
+    jobs = {job.guest: job.id for job in read_jobs(store.cfs) if not job.remove_job}
+    if not jobs:
+        return {}
+    guests, storages, warnings = store.cfs.guests(), storages_of(store.host), {}
+    for vmid in jobs.keys() & guests.keys():
+        guest = guests[vmid]
+        sid = resource_id(guest.kind, vmid)
+        if sid not in config.resources:
+            continue
+        file = GuestFile(decode(store.content(path_of(guest.node, guest.kind, vmid))), vmid)
+        local = local_entries(file.current.values, storages)
+        if keys := [entry.key for entry in local if entry.is_attached and not entry.replicate]:
+            warnings[sid] = exclusion_warning(keys, vmid, jobs[vmid])
+    return warnings
 
 
 def _queued(store: HaStore, config: HaConfig, manager: ManagerStatus) -> dict[str | None, list[str]]:

@@ -201,6 +201,25 @@ def test_recovery_marks_the_snapshots_and_drops_the_unused_disks_that_the_replic
     assert len(losses) == 2 + lost
 
 
+@pytest.mark.parametrize("state", ["prepare", "delete"])
+def test_recovery_marks_an_interrupted_snapshot_as_lost(replicated, state):
+    """Otherwise it would block the migration back."""
+    replicated.set_guest(100, f"{DISK}\n\n[s1]\n{DISK}\nsnapstate: {state}\nsnaptime: 1\n")
+    assert "snapstate: lost" in recover(replicated)[0]
+
+
+@pytest.mark.parametrize(("option", "warnings"), [(",replicate=0", 1), ("", 0)])
+def test_ha_status_warns_of_a_disk_that_is_not_replicated(replicated, option, warnings):
+    replicated.put("ha/resources.cfg", "vm: 100\n")
+    replicated.set_guest(
+        100, f"{DISK}\nscsi1: thin:vm-100-disk-1{option}\nscsi2: nas:100/a.raw,replicate=0\n"
+    )
+    entry = replicated.api("GET", "/cluster/ha/status/current")[-1]
+    assert [text.startswith("scsi1 is not replicated") for text in entry.get("warnings", ())] == [
+        True
+    ] * warnings
+
+
 def test_loss_is_accepted_only_for_an_offline_node_and_missing_disks_only_by_name(replicated):
     replicated.set_guest(100, f"{DISK}\nscsi1: thin:vm-100-disk-1,replicate=0\n")
     with pytest.raises(ApiError, match="is online"):

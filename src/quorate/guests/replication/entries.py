@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import zlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache
 from typing import Final, NamedTuple
 
@@ -50,6 +50,14 @@ def local_entries(values: Mapping[str, str], storages: Mapping[str, Storage]) ->
     """Return those of one section that are on a storage that is not shared."""
     local = {name for name, storage in storages.items() if not storage.shared}
     return [entry for entry in entries(values) if entry.volume.partition(":")[0] in local]
+
+
+def exclusion_warning(keys: Sequence[str], vmid: int, job_id: str) -> str:
+    """Say what ``replicate=0`` on these disks means for a failover."""
+    return (
+        f"{', '.join(keys)} {'is' if len(keys) == 1 else 'are'} not replicated, so HA recovers guest {vmid}"
+        f" only after 'pvesr accept-loss {job_id} --without-missing-disks'"
+    )
 
 
 @lru_cache(maxsize=1024)

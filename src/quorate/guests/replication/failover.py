@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Final
 
 from quorate.config.guest import LOST_SNAPSHOT, PENDING, GuestFile
@@ -61,9 +61,9 @@ def fit_to_replica(host: Host, file: GuestFile, source: str, target: str) -> lis
     replica = next((each for each in replicas_of(host.cfs, file.vmid) if each.node == target), None)
     if replica is None:
         return []
-    usable = [name for name in file if "snapstate" not in file[name].values]
+    present = [name for name in file if not _is_lost(file[name].values)]
     notes = [_describe(host, file.vmid, replica), *_fit_sections(host, file, replica, source)]
-    lost = [name for name in usable if "snapstate" in file[name].values]
+    lost = [name for name in present if _is_lost(file[name].values)]
     if lost and not _has_snapshots(host, replica):
         left = [(entry.volume, name) for name in lost for entry in entries(file[name].values)]
         record_left(host.cfs, file.vmid, source, left)
@@ -77,7 +77,7 @@ def lacks_snapshots(host: Host, file: GuestFile, replica: Replica) -> bool:
     """Return whether a recovery would make a snapshot unusable. Raises CfsError, StorageError."""
     fitted = GuestFile(file.to_text(), file.vmid)
     list(_fit_sections(host, fitted, replica, ""))
-    return any(fitted[name].values.get("snapstate") != file[name].values.get("snapstate") for name in file)
+    return any(_is_lost(fitted[name].values) and "snapstate" not in file[name].values for name in file)
 
 
 def finish_recovery(host: Host, kind: str, file: GuestFile, replica_time: int) -> None:
@@ -115,9 +115,13 @@ def _fit_sections(host: Host, file: GuestFile, replica: Replica, source: str) ->
         taken = values.get("snaptime", "")
         is_copied = has_snapshots and taken.isdecimal() and int(taken) <= replica.time
         is_lost = missing or (not is_copied and any(entry.is_attached for entry in local))
-        if is_lost and taken and name and name not in PENDING.values() and "snapstate" not in values:
+        if is_lost and taken and name and name not in PENDING.values() and not _is_lost(values):
             values["snapstate"] = LOST_SNAPSHOT
             yield f"snapshot '{name}' is not in the replica"
+
+
+def _is_lost(section: Mapping[str, str]) -> bool:
+    return section.get("snapstate") == LOST_SNAPSHOT
 
 
 def _has_snapshots(host: Host, replica: Replica) -> bool:

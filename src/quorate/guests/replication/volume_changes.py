@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile
 from quorate.guests.power import GuestError
+from quorate.guests.replication.entries import exclusion_warning
 from quorate.guests.replication.errors import ReplicationError
 from quorate.guests.replication.jobs import jobs_of
 from quorate.guests.replication.replicas import replicas_of, withdraw_volumes
@@ -34,10 +35,7 @@ def check_new_volumes(host: Host, vmid: int, kind: str, values: Mapping[str, str
         except (ReplicationError, StorageError) as err:
             raise GuestError(f"{what}: {err}") from err
         if selection.excluded:
-            host.out.warning(
-                f"{key} is not replicated, so HA recovers guest {vmid} only after"
-                f" 'pvesr accept-loss {jobs[0].id} --without-missing-disks'"
-            )
+            host.out.warning(exclusion_warning([key], vmid, jobs[0].id))
         for volume in selection.volumes:
             for job in jobs:
                 try:
