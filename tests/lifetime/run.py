@@ -1,6 +1,7 @@
 """``./dev lifetime``: a random admin and random faults on three nodes. See docs/guide/lifetime.md."""
 
 import argparse
+import math
 import random
 import secrets
 import sys
@@ -23,9 +24,12 @@ ARTIFACTS = ROOT / "artifacts/lifetime"
 _LOGS = "tail -n 200 /var/log/pve/replicate/* /var/log/pve/tasks/?/UPID*"
 
 
-def random_steps(player, seed, minutes):
+def random_steps(player, seed, minutes=math.inf, count=sys.maxsize):
+    """Yield steps until the time is up, or ``count`` of them besides the writes."""
     rng, end = random.Random(seed), time.monotonic() + minutes * 60
-    while time.monotonic() < end:
+    for _ in range(count):
+        if time.monotonic() >= end:
+            return
         yield from admin.writes(rng, player.world)
         yield admin.next_step(rng, player.world, player.durations)
 
