@@ -5,12 +5,17 @@ from tests.lifetime.steps import Step
 from tests.lifetime.world import NODES
 
 SERVICES = ("corosync", "pve-cluster", "pvestatd", "pvescheduler", "qmeventd", "pve-ha-crm", "pve-ha-lrm")
-MIN_VMS, MIN_CONTAINERS = 3, 1
-FAULT_RATE, HEALING_RATE, INTERRUPT_RATE = 0.12, 0.3, 0.25
+MIN_VMS, MIN_CONTAINERS, MIN_PROTECTED = 3, 1, 2
+FAULT_RATE, HEALING_RATE, INTERRUPT_RATE = 0.08, 0.3, 0.25
+AIMED_FAULT_RATE = 0.3
+"""How often a fault follows work on a protected guest, before replication can catch up."""
 
 
-def next_step(rng, world, durations):
+def next_step(rng, world, durations, last=None):
     """``durations``: the seconds that each operation last took, to place interrupts within it."""
+    worked_on = [seen for seen in reachable(world) if last and seen.vmid in last.guests]
+    if worked_on and is_protected(worked_on[0]) and not world.down and rng.random() < AIMED_FAULT_RATE:
+        return _aimed_fault(rng, world, worked_on[0])
     if (due := list(repairs(world))) and rng.random() < 0.7:
         return rng.choice(due)
     if (ends := list(healing(world))) and rng.random() < HEALING_RATE:
@@ -18,7 +23,7 @@ def next_step(rng, world, durations):
     step = _creation(rng, world)
     if step is None and (rng.random() < FAULT_RATE or not reachable(world)):
         return _fault(rng, world)
-    step = step or _work(rng, world)
+    step = step or _protection(rng, world) or _work(rng, world)
     if OPERATIONS[step.name].is_task and step.name in durations and rng.random() < INTERRUPT_RATE:
         how = rng.choice(["stop", "stop", "kill", "kill", *["power"] * (not world.down)])
         return step._replace(interrupt=how, delay=round(durations[step.name] * rng.uniform(0.4, 1), 2))
@@ -29,6 +34,10 @@ def reachable(world):
     return [
         seen for vmid, seen in world.view.guests.items() if vmid in world.guests and seen.node != world.down
     ]
+
+
+def is_protected(seen):
+    return bool(seen.replicas.keys() - {seen.node} and seen.requested)
 
 
 def writes(rng, world):
@@ -72,18 +81,45 @@ def _creation(rng, world):
     return None
 
 
+def _protection(rng, world):
+    """Return a step towards HA with a replica, while too few guests have both."""
+    if sum(is_protected(world.view.guests[vmid]) for vmid in world.guests) >= MIN_PROTECTED:
+        return None
+    for seen in sorted(reachable(world), key=lambda seen: (not seen.job, rng.random())):
+        name = "protect" if not seen.job else "replicate" if seen.requested else "manage"
+        if not is_protected(seen) and (choices := OPERATIONS[name].choices(world, seen)):
+            return Step(name, (seen.vmid, *rng.choice(choices))) if rng.random() < 0.6 else None
+    return None
+
+
 def _work(rng, world):
     held = [
         vmid for vmid in world.guests if "accept-loss" in world.view.guests[vmid].service.get("reason", "")
     ]
     if held and rng.random() < 0.3:
         return Step("accept-loss", (rng.choice(held),))
-    seen = rng.choice(reachable(world))
+    guests = reachable(world)
+    (seen,) = rng.choices(guests, [2 if is_protected(each) else 1 for each in guests])
     if due := [step for step in repairs(world) if step.guests[0] == seen.vmid]:
         return due[0]
     possible = {name: found for name, each in OPERATIONS.items() if (found := each.choices(world, seen))}
     (name,) = rng.choices(list(possible), [OPERATIONS[name].weight for name in possible])
     return Step(name, (seen.vmid, *rng.choice(possible[name])))
+
+
+def _aimed_fault(rng, world, seen):
+    """Return a fault of the guest's node, or of the storage of its replica."""
+    steps = [Step(name, (seen.node,)) for name in ("power-cut", "power-cut", "shutdown", "isolate")]
+    if seen.job.get("target") in _fillable(world) and seen.disks:
+        storage = rng.choice(sorted(seen.disks.values())).partition(":")[0]
+        steps += [Step("fill", (seen.job["target"], storage))] * (storage != "shared")
+    return rng.choice(steps)
+
+
+def _fillable(world):
+    """Return the nodes without containers, whose own file systems would see write errors."""
+    busy = {seen.node for seen in reachable(world) if not seen.is_vm}
+    return [] if world.full else [node for node in NODES if node not in busy]
 
 
 def _fault(rng, world):
@@ -95,9 +131,7 @@ def _fault(rng, world):
     steps += [Step("restart", (node, rng.choice(SERVICES)))] * 2
     if not world.maintenance:
         steps.append(Step("maintenance", (node, "enable")))
-    # A container's own file system would see write errors
-    spare = [each for each in NODES if all(seen.is_vm or seen.node != each for seen in guests)]
-    if spare and not world.full:
+    if spare := _fillable(world):
         local = [storage for storage in world.storages if storage != "shared"]
         steps += [Step("fill", (rng.choice(spare), rng.choice(local)))] * 2
     return rng.choice(steps)

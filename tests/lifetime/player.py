@@ -68,13 +68,13 @@ class Player:
         except ViolationError as violation:
             self.report(vmid, violation)
 
-    def report(self, vmid, violation):
-        """Record a violation, and go on without the guest."""
-        if vmid in self.world.abandoned:
+    def report(self, vmid, violation, *, is_usable=False):
+        """Record a violation. Go on without the guest, unless it and its model are still usable."""
+        if vmid in self.world.abandoned or (vmid, str(violation)) in [each[:2] for each in self.findings]:
             return
         self.findings.append((vmid, str(violation), list(self.played)))
         print(f"VIOLATION {vmid} {violation}\n{self.world.view.guests.get(vmid)}", file=self.log, flush=True)
-        if vmid:
+        if vmid and not is_usable:
             self.world.abandoned.add(vmid)
             self.world.guests.pop(vmid, None)
 
@@ -130,7 +130,8 @@ class Player:
             since = f"--since=@{self._failed_at[vmid]:.0f}"
             journal = "".join(node.journal("pve-ha-crm", since) for node in self.lab.nodes)
             if not re.search(rf"{sid_of(vmid)}'.*(are missing|precedes the last)", journal):
-                raise ViolationError(1, "a failover has lost writes, and HA did not report the span")
+                unreported = ViolationError(1, "a failover has lost writes, and HA did not report the span")
+                self.report(vmid, unreported, is_usable=True)
         config = self.world.view.guests[vmid].sections[""]
         for key, (_, size) in disks.items():
             if size and (stated := re.search(r"size=(\w+)", config[key])) and size < parse_size(stated[1]):

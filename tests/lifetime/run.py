@@ -26,12 +26,12 @@ _LOGS = "tail -n 200 /var/log/pve/replicate/* /var/log/pve/tasks/?/UPID*"
 
 def random_steps(player, seed, minutes=math.inf, count=sys.maxsize):
     """Yield steps until the time is up, or ``count`` of them besides the writes."""
-    rng, end = random.Random(seed), time.monotonic() + minutes * 60
+    rng, end, step = random.Random(seed), time.monotonic() + minutes * 60, None
     for _ in range(count):
         if time.monotonic() >= end:
             return
         yield from admin.writes(rng, player.world)
-        yield admin.next_step(rng, player.world, player.durations)
+        yield (step := admin.next_step(rng, player.world, player.durations, step))
 
 
 def run(steps_for, directory, kernel="shared", **lab_options):
@@ -76,8 +76,8 @@ def summarize(player, directory):
     print(f"\n{'step':24} succeeded  failed")
     for name in sorted(player.succeeded | player.failed):
         print(f"{name:24} {player.succeeded[name]:9} {player.failed[name]:7}")
-    for vmid, text, played in player.findings:
-        file = directory / f"{vmid or 'cluster'}.steps"
+    for number, (vmid, text, played) in enumerate(player.findings, 1):
+        file = directory / f"{number}-{vmid or 'cluster'}.steps"
         short = shortened(played, vmid) if vmid else [each.step for each in played]
         file.write_text("".join(f"{step}\n" for step in short))
         print(f"\n{f'Guest {vmid}' if vmid else 'The cluster'} broke {text}")
