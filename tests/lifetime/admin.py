@@ -85,7 +85,9 @@ def _protection(rng, world):
     """Return a step towards HA with a replica, while too few guests have both."""
     if sum(is_protected(world.view.guests[vmid]) for vmid in world.guests) >= MIN_PROTECTED:
         return None
-    for seen in sorted(reachable(world), key=lambda seen: (not seen.job, rng.random())):
+    blocked = {world.down, *world.full[:1]}
+    guests = [seen for seen in reachable(world) if not seen.lock and seen.job.get("target") not in blocked]
+    for seen in sorted(guests, key=lambda seen: (not seen.job, rng.random())):
         name = "protect" if not seen.job else "replicate" if seen.requested else "manage"
         if not is_protected(seen) and (choices := OPERATIONS[name].choices(world, seen)):
             return Step(name, (seen.vmid, *rng.choice(choices))) if rng.random() < 0.6 else None
