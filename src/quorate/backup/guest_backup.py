@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shutil
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
@@ -68,6 +68,13 @@ class Outcome:
     size: int = 0
     archive: str = ""
     log: Sequence[str] = field(default_factory=tuple)
+
+
+def _excludes_all_disks(kind: str, config: Mapping[str, str]) -> bool:
+    """Such an archive must not displace the last one with data."""
+    choices = sources.choose_volumes(kind, config)
+    included = [each.included for each in choices if not each.key.startswith(("efidisk", "tpmstate"))]
+    return bool(included) and not any(included)
 
 
 class GuestBackup:
@@ -184,7 +191,10 @@ class GuestBackup:
         with self._config.locked_as("backup"):
             source.recover(self.log)
             self._save(source)
-        self._prune()
+        if _excludes_all_disks(self._kind, values):
+            self.log.warning("all disks are excluded: the archive has no guest data, and nothing is pruned")
+        else:
+            self._prune()
 
     def _save(self, source: Source) -> None:
         if self.options.mode == "stop":

@@ -249,6 +249,21 @@ def test_job_with_a_misspelled_retention_key_prunes_nothing(world, key, limit):
     assert Options.load(world.api.settings, job.options).retention({"maxfiles": 3}).limit == limit
 
 
+@pytest.mark.parametrize(
+    ("disks", "archives"),
+    [
+        ("scsi0: disks:1/a.raw,backup=0", 2),
+        ("bios: ovmf\nefidisk0: disks:1/e.raw\nscsi0: disks:1/a.raw,backup=0", 2),
+        ("name: diskless", 1),
+    ],
+)
+def test_archive_without_the_guests_data_displaces_no_other(world, disks, archives):
+    world.config().write_text(f"{disks}\n")
+    world.old_backup(1)
+    world.back_up(vmid=100, maxfiles=1)
+    assert len(world.archives()) == archives
+
+
 def test_new_archive_survives_pruning_beside_one_from_the_future(world):
     (world.dump / "vzdump-qemu-100-2190_01_01-00_00_00.vma").touch()
     world.back_up(vmid=100, maxfiles=1)
