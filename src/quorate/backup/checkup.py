@@ -7,6 +7,7 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 
+from quorate.access.directory import directory_of
 from quorate.backup.jobs import hidden_job_problems, next_run, read_jobs
 from quorate.backup.log import TIME_FORMAT
 from quorate.backup.options import Options
@@ -67,6 +68,10 @@ def _job_troubles(host: Host, jobs: Mapping[str, Job], guests: Sequence[Protecti
             f"guest {vmid} does not exist"
             for vmid in sorted({*job.selection.vmids} - host.cfs.guests().keys())
         ]
+        if not problems and next_run(job, host.clock.now()) is None:
+            problems.append(f"its schedule '{job.values['schedule']}' has no further event")
+        if (pool := job.values.get("pool")) and pool not in directory_of(host.settings).users.pools:
+            problems.append(f"pool '{pool}' does not exist")
         has_work = job.values.get("cluster-config") or any(name in guest.jobs for guest in guests)
         if has_work and (storage := Options.load(host.settings, job.options)["storage"]) is not None:
             try:

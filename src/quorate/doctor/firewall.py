@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 from quorate.config.firewall_model import CLUSTER_FILE
@@ -12,10 +13,11 @@ from quorate.node.host import Host
 MAX_LINES: Final = 10
 CATCH_UP_SECONDS: Final = 1.5
 """The daemon may be about to load a change."""
+_ENABLE_LIKE: Final = re.compile(rb"^[ \t]*e[a-z]{3,7}[ \t:=]+(?:1|y|true|on)", re.IGNORECASE | re.MULTILINE)
 
 
 def check_firewall(host: Host) -> list[Trouble]:
-    """Return nothing if the firewall is disabled. Raises CfsError, FirewallError, CommandError."""
+    """Return nothing if it is disabled on purpose. Raises CfsError, FirewallError, CommandError."""
     if not host.cfs.exists(CLUSTER_FILE) and not State(host.settings).loaded.exists():
         return []
     from quorate.firewall.report import status
@@ -26,7 +28,11 @@ def check_firewall(host: Host) -> list[Trouble]:
         state = status(host)
     troubles = []
     errors = [str(finding) for finding in state.plan.findings if finding.is_error]
-    if errors and state.plan.is_enabled:
+    if errors and not state.plan.is_enabled and _is_meant_to_be_enabled(host):
+        errors.insert(0, "the firewall is off, probably because of a faulty line")
+    elif not state.plan.is_enabled:
+        errors = []
+    if errors:
         troubles.append(
             Trouble(Kind.FIREWALL_FAULTY, "\n".join(errors[:MAX_LINES]), ("pve-firewall status",))
         )
@@ -39,3 +45,9 @@ def check_firewall(host: Host) -> list[Trouble]:
         cause = state.error or "the loaded rules differ from the files"
         troubles.append(Trouble(Kind.FIREWALL_NOT_LOADED, cause, ("journalctl -b -u pve-firewall",)))
     return troubles
+
+
+def _is_meant_to_be_enabled(host: Host) -> bool:
+    """As with ``enabled: 1``, or with ``enable: 1`` below a mistyped header."""
+    text = host.cfs.read(CLUSTER_FILE) if host.cfs.exists(CLUSTER_FILE) else b""
+    return any(b"ebtables" not in found.lower() for found in _ENABLE_LIKE.findall(text))

@@ -2,6 +2,8 @@
 
 import time
 
+import pytest
+
 from quorate.api.http.exposition import exposition
 from quorate.api.operations.nodes.metrics import guest_protection
 from quorate.backup import status
@@ -48,6 +50,19 @@ def test_doctor_reports_jobs_that_cannot_run_and_backups_that_failed_or_are_over
 def test_doctor_reports_a_job_with_a_guest_that_does_not_exist(world):
     (world.mount / "jobs.cfg").write_text("vzdump: a\n\tschedule daily\n\tvmid 200,999\n")
     assert findings(host_of(world)) == [("BACKUP_JOB_INVALID", "job 'a': guest 999 does not exist")]
+
+
+@pytest.mark.parametrize(
+    ("lines", "problem"),
+    [
+        ("schedule 2020-1-1\n\tall 1", "its schedule '2020-1-1' has no further event"),
+        ("schedule 2-30 21:00\n\tall 1", "its schedule '2-30 21:00' has no further event"),
+        ("schedule daily\n\tpool shpo", "pool 'shpo' does not exist"),
+    ],
+)
+def test_doctor_reports_a_job_that_will_never_back_up_anything(world, lines, problem):
+    (world.mount / "jobs.cfg").write_text(f"vzdump: a\n\t{lines}\n\tstorage nas\n")
+    assert findings(host_of(world)) == [("BACKUP_JOB_INVALID", f"job 'a': {problem}")]
 
 
 def test_doctor_reports_a_job_whose_node_was_removed(world):

@@ -20,6 +20,13 @@ def test_disabled_firewall_is_no_trouble_even_with_a_bad_line(node):
     assert check_firewall(node.host) == []
 
 
+@pytest.mark.parametrize("text", ["[OPTIONS]\nenabled: 1", "[OPTIONS]\nenabel = 1", "[OPTION]\nenable: 1"])
+def test_typo_that_leaves_the_firewall_off_is_named(node, text):
+    node.write("firewall/cluster.fw", f"{text}\n")
+    (faulty,) = check_firewall(node.host)
+    assert faulty.evidence.startswith("the firewall is off")
+
+
 def test_bad_line_and_stopped_daemon_are_named(node):
     node.write("firewall/cluster.fw", f"{ENABLED}[RULES]\nIN DROP -sorce 10.0.0.1\n")
     faulty, not_loaded = check_firewall(node.host)
