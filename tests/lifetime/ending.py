@@ -82,6 +82,9 @@ def _keeps_lost_writes(player, _play, seen):
             raise ViolationError(
                 2, f"the writes {sorted(missing)}, which a failover left on {name}, are gone"
             )
+        listed = player.run(name, "pvesr lost").stdout.split()
+        if hidden := serials - set(site.ask(node, "writes_in", *(each for each in own if each in listed))):
+            raise ViolationError(2, f"'pvesr lost' on {name} lists no disk with the writes {sorted(hidden)}")
 
 
 def _check_leftovers(player, node):

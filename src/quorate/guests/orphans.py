@@ -14,6 +14,7 @@ from quorate.config.guest import path_of
 from quorate.config.lines import decode
 from quorate.doctor.troubles import Kind, Trouble
 from quorate.guests.replication.jobs import read_jobs
+from quorate.guests.replication.lost_writes import find_left
 from quorate.guests.replication.replicas import read_replica
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
@@ -51,7 +52,9 @@ def check_orphans(host: Host) -> list[Trouble]:
     unnamed = [
         (volid, owner, is_shared)
         for volid, owner, is_shared in volumes
-        if owner not in busy and volid not in (anywhere if is_shared else here)
+        if owner not in busy
+        and volid not in (anywhere if is_shared else here)
+        and not find_left(host, volid)  # reported as lost writes
     ]
     if not unnamed:
         return []

@@ -5,13 +5,14 @@ import json
 import pytest
 
 from quorate.doctor.troubles import Kind
+from quorate.guests.orphans import check_orphans
 from quorate.guests.recovery import take_over
 from quorate.guests.registry import load_guest
-from quorate.guests.replication.checkup import check_replication
+from quorate.guests.replication.checkup import check_lost_writes, check_replication
 from quorate.guests.replication.marks import Mark, mark_change
 from quorate.guests.replication.purge import purge_replicas
 from quorate.guests.replication.recent_losses import recent_losses, record_loss
-from quorate.guests.replication.replicas import Replica
+from quorate.guests.replication.replicas import Replica, record_replica
 from quorate.guests.replication.risk import assess
 from quorate.guests.replication.starting import before_start
 from quorate.ha.daemons import crm
@@ -127,6 +128,13 @@ def test_returned_target_is_tried_within_seconds_also_while_it_boots(cluster):
     assert [len(cluster.round(after)) for after in (5, 10, 20, 40, 60, 60)] == [1, 1, 1, 1, 1, 0]
 
 
+@pytest.mark.parametrize(("schedule", "kinds"), [("2199-1-1", []), ("2-30 21:00", [Kind.REPLICA_OUTDATED])])
+def test_job_without_an_event_soon_runs_once_and_one_without_any_is_reported(cluster, schedule, kinds):
+    cluster.create(schedule=schedule)
+    assert (len(cluster.round()), len(cluster.round(3600))) == (1, 0)
+    assert [trouble.kind for trouble in check_replication(cluster.host)] == kinds
+
+
 def recover(cluster):
     losses = []
     take_over(cluster.host, 100, "n1", "n2", losses.append)
@@ -237,6 +245,56 @@ def test_auditor_can_neither_accept_a_loss_nor_take_a_lost_disk(replicated):
             replicated.api("POST", path, "eve@pve", **options)
     with pytest.raises(ApiError, match="was not kept after a failover"):
         replicated.api("POST", "/nodes/n1/lost-writes", volume="thin:vm-100-disk-0")
+
+
+LEFT = "local:100/vm-100-disk-0.raw"
+
+
+@pytest.fixture
+def failed_over(cluster):
+    """VM 100 was recovered on n2 with a loss, and its former disk is still on n1."""
+    cluster.put("storage.cfg", "dir: local\n\tpath /var/lib/vz\n\tcontent images\n")
+    path = cluster.settings.at("/var/lib/vz/images/100/vm-100-disk-0.raw")
+    path.parent.mkdir(parents=True)
+    path.write_bytes(b"unreplicated".ljust(4096))
+    cluster.set_guest(100, f"scsi0: {LEFT}\n")
+    cluster.set_guest(101, "name: rescue\n")
+    cluster.put("replication.cfg", "local: 100-0\n\ttarget n2\n\tsource n1\n")
+    record_replica(cluster.host.cfs, 100, Replica(node="n2", job="100-0", time=1, volumes=(LEFT,)))
+    cluster.set_guest(100, recover(cluster)[0], node="n2")
+    return cluster
+
+
+def lost_volumes(cluster):
+    return [volume["volid"] for volume in cluster.api("GET", "/nodes/n1/lost-writes")["volumes"]]
+
+
+def test_disk_that_a_failover_left_is_listed_until_a_run_has_replaced_it(failed_over):
+    assert lost_volumes(failed_over) == [LEFT]
+    record_replica(failed_over.host.cfs, 100, Replica(node="n1", job="100-0", time=2, volumes=(LEFT,)))
+    assert lost_volumes(failed_over) == []
+
+
+def test_disk_that_a_failover_left_is_not_lost_once_the_guest_is_back_on_it(failed_over):
+    failed_over.host.cfs.remove("nodes/n2/qemu-server/100.conf")
+    failed_over.set_guest(100, f"scsi0: {LEFT}\n")
+    assert lost_volumes(failed_over) == []
+
+
+@pytest.mark.parametrize("cause", ["disabled job", "restore"])
+def test_disk_that_no_run_will_replace_is_reported_and_can_be_rescued(failed_over, cause):
+    host = failed_over.host
+    with pytest.raises(ApiError, match="about to replace"):
+        failed_over.api("POST", "/nodes/n1/lost-writes", volume=LEFT, vmid=101)
+    if cause == "restore":
+        failed_over.set_guest(100, "scsi0: local:100/vm-100-disk-1.raw\n", node="n2")
+    else:
+        failed_over.put("replication.cfg", "local: 100-0\n\ttarget n1\n\tsource n2\n\tdisable\n")
+    troubles = check_lost_writes(host) + check_orphans(host)
+    assert [trouble.kind for trouble in troubles] == [Kind.REPLICA_LOST_WRITES]
+    assert failed_over.api("POST", "/nodes/n1/lost-writes", volume=LEFT, vmid=101) == "unused0"
+    assert host.settings.at("/var/lib/vz/images/101/vm-101-disk-0.raw").read_bytes().startswith(b"unrepl")
+    assert lost_volumes(failed_over) == []
 
 
 def test_lost_writes_are_listed_for_those_who_may_see_their_guest(cluster):

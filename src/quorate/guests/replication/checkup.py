@@ -84,6 +84,9 @@ def _check_job(host: Host, status: JobStatus) -> Iterator[Trouble]:
         yield Trouble(
             Kind.REPLICATION_FAILING, evidence, (f"pvesr log {job.id}", f"pvesr schedule-now {job.id}")
         )
+    elif not job.remove_job and plan.has_ended(job, now):
+        evidence = f"the schedule '{job.schedule}' of job {job.id} has no further event, and {copy}"
+        yield Trouble(Kind.REPLICA_OUTDATED, evidence, (f"pvesr update {job.id} --schedule '*/15'",))
     elif state.last_try and state.pid is None and status.next_sync and due < now - OVERDUE:
         evidence = f"job {job.id} has been due for {plan.age_text(now - due)}, and {copy}"
         commands = ("systemctl status pvescheduler", f"pvesr run --id {job.id} --verbose")

@@ -11,6 +11,7 @@ from quorate.guests.config_store import ConfigStore
 from quorate.guests.replication.entries import entries, local_entries
 from quorate.guests.replication.errors import ReplicationError
 from quorate.guests.replication.jobs import find_job
+from quorate.guests.replication.left_disks import record_left_disks
 from quorate.guests.replication.left_snapshots import record_left
 from quorate.guests.replication.marks import Mark, read_marks, write_mark
 from quorate.guests.replication.recent_losses import record_loss
@@ -62,6 +63,7 @@ def fit_to_replica(host: Host, file: GuestFile, source: str, target: str) -> lis
     if replica is None:
         return []
     present = [name for name in file if not _is_lost(file[name].values)]
+    disks = [entry.volume for entry in local_entries(file.current.values, Storages(host).definitions())]
     notes = [_describe(host, file.vmid, replica), *_fit_sections(host, file, replica, source)]
     lost = [name for name in present if _is_lost(file[name].values)]
     if lost and not _has_snapshots(host, replica):
@@ -69,6 +71,7 @@ def fit_to_replica(host: Host, file: GuestFile, source: str, target: str) -> lis
         record_left(host.cfs, file.vmid, source, left)
     if len(notes) > 1 or read_risk(host.cfs, file.vmid, replica, host.clock.now()).loss:
         record_loss(host.cfs, file.vmid, host.clock.now(), [f"recovered from node '{source}'", *notes])
+        record_left_disks(host.cfs, file.vmid, source, disks, host.clock.now())
     write_mark(host.cfs, file.vmid, Mark.RECOVERED, replica.time)
     return notes
 

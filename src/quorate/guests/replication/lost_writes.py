@@ -1,15 +1,18 @@
 """Keeps a disk with writes that a failover left behind as a volume of its own: ``vm-ID-lost-TIME-disk-N``.
 
 Unlike a snapshot, such a volume outlives the replica, its job and a move of the disk. Only `lost_expiry`
-deletes one. Functions raise StorageError.
+deletes one. Functions raise StorageError, CfsError.
 """
 
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
+from quorate.config.guest import path_of
+from quorate.guests.replication.left_disks import read_left_disks
 from quorate.guests.replication.lost_expiry import schedule_expiry
 from quorate.node.host import Host
 from quorate.storage.driver import Driver
@@ -23,7 +26,7 @@ from quorate.storage.names import (
 )
 from quorate.storage.storages import Storages
 
-_DISK: Final = re.compile(r"(?:vm|base|subvol|basevol)-\d+-")
+_DISK: Final = re.compile(r"(?:vm|base|subvol|basevol)-(\d+)-")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -31,7 +34,7 @@ class LostDisk:
     volid: str
     guest: int
     time: int
-    """When it was set aside."""
+    """When it was set aside, or else when its guest was recovered."""
     size: int
 
 
@@ -88,12 +91,26 @@ def list_lost(host: Host) -> tuple[list[LostDisk], list[str]]:
             continue
         try:
             for entry in storages.volumes(name):
-                if match := LOST_COPY.search(volid := str(entry["volid"])):
-                    size = int(str(entry.get("size", 0)))
+                volid, size = str(entry["volid"]), int(str(entry.get("size", 0)))
+                if match := LOST_COPY.search(volid):
                     found.append(LostDisk(volid=volid, guest=int(match[1]), time=int(match[2]), size=size))
+                elif left := find_left(host, volid):
+                    found.append(LostDisk(volid=volid, guest=left[0], time=left[1], size=size))
         except StorageError as err:
             errors.append(f"storage '{name}': {err}")
     return sorted(found, key=lambda disk: (disk.time, disk.volid)), errors
+
+
+def find_left(host: Host, volid: str) -> tuple[int, int] | None:
+    """Return the guest and the time of its recovery, if a failover left this volume here and it is unused."""
+    owners = _DISK.findall(volid)  # a linked clone's ID begins with its base
+    if not owners or not (time := read_left_disks(host.cfs, int(owners[-1]), host.node).get(volid)):
+        return None
+    for kind in ("qemu", "lxc"):
+        with suppress(FileNotFoundError):
+            if volid.encode() in host.cfs.read(path_of(host.node, kind, int(owners[-1]))):
+                return None
+    return int(owners[-1]), time
 
 
 def owner_of_lost(volid: str) -> int:

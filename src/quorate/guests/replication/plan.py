@@ -84,6 +84,8 @@ def next_sync(
         due = parse_schedule(job.schedule).next_after(state.last_try) or NEVER
     except CalendarError:
         return NEVER
+    if not state.last_try and not 0 < due <= 366 * DAY:  # a schedule with a year has no event in 1970
+        return AT_ONCE
     return min(due or changed + 1, changed + 1) if is_behind else due
 
 
@@ -105,6 +107,11 @@ def schedule_problem(job: Job) -> str | None:
     except CalendarError as err:
         return str(err)
     return None
+
+
+def has_ended(job: Job, now: float) -> bool:
+    """Return whether a valid schedule has no event after ``now``."""
+    return schedule_problem(job) is None and parse_schedule(job.schedule).next_after(now) is None
 
 
 def is_fast(job: Job) -> bool:

@@ -14,6 +14,7 @@ from typing import Final
 from quorate.cfs.client import Cfs
 from quorate.config.replication import Job
 from quorate.guests.replication.jobs import jobs_of, read_jobs
+from quorate.guests.replication.left_disks import forget_left_disks
 
 VERSION: Final = 1
 
@@ -57,6 +58,7 @@ def record_replica(cfs: Cfs, vmid: int, replica: Replica) -> None:
     cfs.make_directory(path.rpartition("/")[0])
     values = {"version": VERSION, "job": replica.job, "time": replica.time, "volumes": replica.volumes}
     cfs.write(path, json.dumps(values).encode() + b"\n")
+    forget_left_disks(cfs, vmid, replica.node, replica.volumes)
 
 
 def forget_replica(cfs: Cfs, vmid: int, node: str) -> None:

@@ -5,7 +5,9 @@ from __future__ import annotations
 from quorate.guests.config_store import ConfigStore
 from quorate.guests.power import GuestError
 from quorate.guests.registry import load_guest
-from quorate.guests.replication.lost_writes import owner_of_lost
+from quorate.guests.replication.jobs import jobs_of
+from quorate.guests.replication.left_disks import forget_left_disks
+from quorate.guests.replication.lost_writes import find_left, owner_of_lost, set_aside
 from quorate.guests.snapshots import free_unused_key
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
@@ -17,7 +19,10 @@ def rescue(host: Host, volid: str, vmid: int) -> str:
 
     Raises GuestError, StorageError.
     """
-    owner, config, storages = owner_of_lost(volid), load_guest(host, vmid).config, Storages(host)
+    config, storages = load_guest(host, vmid).config, Storages(host)
+    if left := find_left(host, volid):
+        volid = _take_from_replication(host, volid, left[0])
+    owner = owner_of_lost(volid)
     with config.lock():
         file = config.read()
         config.check_lock(file)
@@ -39,3 +44,19 @@ def rescue(host: Host, volid: str, vmid: int) -> str:
             config.write(file)
             raise
     return key
+
+
+def _take_from_replication(host: Host, volid: str, owner: int) -> str:
+    """Set aside a disk that is still as a failover left it, unless a run may be writing to it."""
+    guest = host.cfs.guests_fresh().get(owner)
+    if guest is not None and volid in ConfigStore(host, owner, guest.kind).read(guest.node).to_text():
+        for job in jobs_of(host.cfs, owner):
+            if host.node in (job.source, job.target) and not job.disable:
+                raise GuestError(
+                    f"job {job.id} is about to replace '{volid}', and keeps a copy first: rescue that copy"
+                    f" after its next run, or run 'pvesr disable {job.id}'"
+                )
+    if (kept := set_aside(host, volid, int(host.clock.now()))) == volid:
+        raise StorageError(f"unable to rename '{volid}': check that nothing has it open")
+    forget_left_disks(host.cfs, owner, host.node, [volid])
+    return kept

@@ -1,4 +1,4 @@
-"""``/nodes/{node}/lost-writes``: the disks that replication has set aside after a failover."""
+"""``/nodes/{node}/lost-writes``: the disks with writes that a failover has left behind."""
 
 from __future__ import annotations
 
@@ -26,10 +26,11 @@ def _list(ctx: Context, node: str) -> dict[str, object]:
 
 
 def _rescue(ctx: Context, node: str, volume: str, vmid: str | None = None) -> str:
-    from quorate.guests.replication.lost_writes import owner_of_lost
+    from quorate.guests.replication.lost_writes import find_left, owner_of_lost
     from quorate.guests.replication.rescue import rescue
 
-    caller, owner = Caller.of(ctx), owner_of_lost(volume)
+    left = find_left(host_of(ctx), volume)
+    caller, owner = Caller.of(ctx), left[0] if left else owner_of_lost(volume)
     for path, privilege in (
         (f"/vms/{owner}", "VM.Config.Disk"),
         (f"/vms/{vmid or owner}", "VM.Config.Disk"),
@@ -44,7 +45,7 @@ _VOLUME: Final = Object(
     properties={
         "volid": String(description="The volume."),
         "guest": Integer(description="The guest that wrote to it."),
-        "time": Integer(description="When it was set aside.", unit="epoch"),
+        "time": Integer(description="When it was set aside, or else left behind.", unit="epoch"),
         "expires": Integer(description="When it is deleted, if ever.", unit="epoch", optional=True),
         "size": Integer(description="Size of the disk.", unit="bytes"),
     }
