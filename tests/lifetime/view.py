@@ -118,12 +118,12 @@ class View:
             return state is None
         if state == "error":
             return seen.requested != "disabled" or seen.node == self.down
+        is_in_maintenance = self.manager.get("node_status", {}).get(seen.node) == "maintenance"
+        has_no_node = state == "recovery" and "reason" in seen.service
+        if has_no_node and is_in_maintenance:  # its only node is back, but takes no guests
+            return True
         if seen.node == self.down:
-            is_held = state == "freeze" or (state == "recovery" and "reason" in seen.service)
-            is_held |= (state, self.manager.get("node_status", {}).get(seen.node)) == (
-                "stopped",
-                "maintenance",
-            )
+            is_held = state == "freeze" or has_no_node or (state == "stopped" and is_in_maintenance)
             is_held |= state != "fence" and "confirm-off" in seen.service.get("reason", "")
             return is_held or seen.requested == "disabled"
         if seen.service.get("node") != seen.node or "cmd" in seen.service:
