@@ -6,6 +6,7 @@ import errno
 import os
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from typing import Final
 
 from quorate.backup.errors import BackupError
@@ -13,7 +14,7 @@ from quorate.cfs.client import Cfs
 from quorate.guests.power import GuestError
 from quorate.guests.replication.jobs import jobs_of
 from quorate.guests.replication.replicas import forget_replica
-from quorate.guests.replication.state import States, set_guest_state
+from quorate.guests.replication.state import update_state
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
 
@@ -43,11 +44,13 @@ def replacing_firewall(cfs: Cfs, vmid: int, rules: bytes | None) -> Iterator[Non
 
 
 def forget_replicas(host: Host, vmid: int) -> None:
-    """Keep HA from recovering the restored guest from a replica of its former volumes."""
+    """Keep HA from recovering the restored guest from a replica of its former volumes; make its jobs due.
+
+    The time of a job's last run stays: it identifies the replica of a volume whose name the restore reuses.
+    """
     for job in jobs_of(host.cfs, vmid):
         forget_replica(host.cfs, vmid, job.target)
-    if States(host.settings).guests.get(str(vmid)):
-        set_guest_state(host.settings, vmid, {})
+        update_state(host.settings, job, lambda state: replace(state, last_try=0))
 
 
 @contextmanager

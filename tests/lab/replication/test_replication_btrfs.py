@@ -116,6 +116,22 @@ def test_deleting_the_job_after_a_failover_keeps_the_lost_writes(nodes, vmid, st
 
 
 @pytest.mark.long
+def test_replication_resumes_after_a_restore_has_reused_a_volume_name(nodes):
+    n1, n2 = nodes
+    n1.systemctl("stop", "pvescheduler")  # no run between the restores
+    try:
+        sh(n1, "qm create 117 --scsi0 btrfs:0.01; pvesr create-local-job 117-0 n2 --schedule yearly")
+        sh(n1, "vzdump 117 --storage local; pvesr run --id 117-0")
+        for _ in range(2):
+            sh(n1, "qmrestore /var/lib/vz/dump/vzdump-qemu-117-*.vma 117 --force 1")
+        assert "vm-117-disk-0" in sh(n1, "qm config 117")
+        assert "replacing it" in sh(n1, "pvesr run --id 117-0 --verbose")
+    finally:
+        n1.systemctl("start", "pvescheduler")
+    wait_for_replica(n1, 117, n2)
+
+
+@pytest.mark.long
 def test_restore_or_move_to_a_storage_that_the_target_lacks_warns(nodes):
     n1, _ = nodes
     sh(n1, "pvesm add dir single --path /srv/single --content images --nodes n1")

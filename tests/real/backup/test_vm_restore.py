@@ -143,12 +143,13 @@ def test_restore_withdraws_the_replicas_of_the_former_disks_unless_it_fails(node
     node.create_old_vm()
     (node.root / "replication.cfg").write_text("local: 100-0\n\ttarget n2\n")
     record_replica(node.host.cfs, 100, Replica(node="n2", job="100-0", time=1, volumes=()))
-    set_guest_state(node.host.settings, 100, {"local/n2": {"last_sync": 1}})
+    set_guest_state(node.host.settings, 100, {"local/n2": {"last_sync": 1, "last_try": 1}})
     with pytest.raises(ApiError, match="truncated"):
         node.restore(archive_of()[:-1], force="1")
     assert len(replicas_of(node.host.cfs, 100)) == 1
     node.restore(archive_of(), force="1")
-    assert (replicas_of(node.host.cfs, 100), States(node.host.settings).guests) == ([], {})
+    state = States(node.host.settings).guests["100"]["local/n2"]
+    assert (replicas_of(node.host.cfs, 100), state["last_sync"], state["last_try"]) == ([], 1, 0)
 
 
 def test_template_is_restored_as_a_template(node):
