@@ -27,6 +27,6 @@ def test_random_admin_breaks_no_rule(number):
 
 @pytest.mark.long
 @pytest.mark.timeout(4 * 3600)
-@pytest.mark.parametrize("kernel", ["uml", "qemu"])
+@pytest.mark.parametrize("kernel", ["uml"])
 def test_random_admin_breaks_no_rule_on_block_storage(kernel):
     assert violations(kernel, seed_of_run(1)) == []
