@@ -18,10 +18,10 @@ from tests.lifetime.operations import ROM, TEMPLATE
 
 STORAGES = {
     "shared": ("dir", "btrfs", "shared"),
-    "uml": ("dir", "btrfs", "thin", "shared"),
+    "uml": ("dir", "btrfs", "thin"),
     "qemu": ("dir", "btrfs", "thin", "zfs", "shared"),
 }
-"""By the nodes' kernel."""
+"""For guests' disks, by the nodes' kernel. A directory that User-Mode Linux shares has no O_DIRECT."""
 COMMAND_SECONDS = 600
 AGENT = ("python3", "-IS", "/root/lifetime_agent.py")
 _FILE_SYSTEMS = {"dir": "mkfs.ext4 -q -m 0", "btrfs": "mkfs.btrfs -q"}
@@ -95,7 +95,8 @@ def prepared_lab(kernel, **options):
                 _create_storages(node, kernel)
             else:
                 _lend_file_systems(node, directory, mounts)
-        sh(lab.nodes[0], "; ".join(f"pvesm add {_DEFINITIONS[storage]}" for storage in STORAGES[kernel]))
+        storages = dict.fromkeys([*STORAGES[kernel], "shared"])  # that one also holds the backups
+        sh(lab.nodes[0], "; ".join(f"pvesm add {_DEFINITIONS[storage]}" for storage in storages))
         add_fence_devices(lab.record, lab.nodes[0])
         yield lab
 
