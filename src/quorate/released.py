@@ -207,6 +207,9 @@ MODULES: Final = {
 """Modules that are gone, and the module that has their names."""
 
 NAMES: Final = {
+    **_moved(
+        "quorate.storage.drivers.zfs_streams", "quorate.storage.drivers.zfs_increments", "receive_increment"
+    ),
     **_moved("quorate.node.network", "quorate.node.netchange.trial", "apply"),
     "quorate.cli.qm_terminal:guest_command": "quorate.cli.qm_guest:guest_command",
     **_moved("quorate.guests.qemu.changes", "quorate.guests.qemu.validation", "check_values"),

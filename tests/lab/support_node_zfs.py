@@ -8,8 +8,11 @@ import time
 from contextlib import contextmanager
 from pathlib import Path
 
+from quorate.doctor.zfs import diagnose
+from quorate.node.host import Host
 from quorate.storage.driver import Transfer
 from quorate.storage.names import VolumeExistsError, VolumeInUseError
+from quorate.storage.own_snapshots import ForeignSnapshotError
 from tests.lab.support_node_contract import GUEST, MIB, OTHER, SIZE, Subject, case, main, pattern, refused
 
 CONFIG = """\
@@ -249,6 +252,125 @@ def increments_apply_only_when_complete(s):
         assert int(get("refreservation", f"tank/thick/{DISK}")) >= SIZE
 
 
+def increment(s, thick, volid, copy, base, snapshot):
+    s.storages.snapshot(volid, "create", snapshot)
+    options = {"snapshot": snapshot, "base": base, "with_snapshots": True}
+    thick.receive(copy, "zfs", s.export(volid, "zfs", **options), **options)
+
+
+def full_copy(s, thick, volid, snapshot):
+    options = {"snapshot": snapshot, "with_snapshots": True}
+    return thick.receive(volid.replace("tank", "thick"), "zfs", s.export(volid, "zfs", **options), **options)
+
+
+@zfs_case
+def other_tools_snapshots_survive_increments(s):
+    volid, there = with_history(s), f"tank/thick/{DISK}"
+    with second(s, "thick") as thick:
+        copy = full_copy(s, thick, volid, "newer")
+        sh(f"zfs snapshot {there}@monthly; zfs snapshot {there}@auto; zfs snapshot tank/data/{DISK}@auto")
+        sh(f"zfs bookmark {there}@monthly {there}#monthly; zfs hold tool {there}@older")
+        renamed = f"auto-{get('guid', f'{there}@auto')[:6]}"
+        s.storages.snapshot(volid, "delete", "older")
+        thick.driver.revert(thick.parse(copy), "newer")
+        increment(s, thick, volid, copy, "newer", "third")
+        assert s.storages.snapshots(copy) == ["older", "newer", "monthly", renamed, "auto", "third"]
+        thick.check(copy, pattern(3))
+        with refused(VolumeInUseError, text="zfs holds"):
+            s.storages.free(copy)
+        sh(f"zfs release tool {there}@older; zfs destroy tank/data/{DISK}@auto")
+        increment(s, thick, volid, copy, "third", "fourth")
+        assert s.storages.snapshots(copy) == ["newer", "monthly", renamed, "third", "fourth"]
+        assert f"{there}#monthly" in everything(there)
+
+
+@zfs_case
+def changes_in_another_tools_snapshot_are_reverted_only_once_copied(s):
+    volid, dataset = with_history(s), f"tank/data/{DISK}"
+    s.storages.snapshot(volid, "create", "__replicate_1-0_1__")
+    s.write(volid, pattern(4))
+    sh(f"zfs snapshot {dataset}@hourly")
+    s.write(volid, pattern(5))
+    with refused(ForeignSnapshotError, text="another tool (hourly)"):
+        s.driver.revert(s.parse(volid), "__replicate_1-0_1__")
+    s.check(volid, pattern(5))
+    kept = f"tank:vm-{GUEST}-lost-1-disk-0"
+    s.driver.duplicate(s.parse(volid), s.parse(kept))
+    s.storages.snapshot(volid, "create", "__kept_1-0_2__")
+    s.driver.revert(s.parse(volid), "__replicate_1-0_1__")
+    s.check(volid, pattern(3))
+    s.check(kept, pattern(5))
+    assert s.storages.snapshots(kept) == ["older", "newer", "hourly"]
+    s.storages.snapshot(kept, "roll back to", "hourly")
+    s.check(kept, pattern(4))
+
+
+@zfs_case
+def snapshot_during_a_transfer_is_named_and_kept(s):
+    volid, there = with_history(s), f"tank/thick/{DISK}"
+    with second(s, "thick") as thick:
+        copy = full_copy(s, thick, volid, "newer")
+        s.write(volid, random.Random(1).randbytes(SIZE))
+        s.storages.snapshot(volid, "create", "third")
+        options = {"snapshot": "third", "base": "newer", "with_snapshots": True}
+        with tempfile.NamedTemporaryFile() as file:
+            file.write(s.export(volid, "zfs", **options))
+            file.flush()
+            cut = file.tell() - 2000  # more than the pipes hold, so the receive has begun
+            feed = f"head -c {cut} $0; zfs snapshot {there}@frequent; tail -c +{cut + 1} $0"
+            with (
+                subprocess.Popen(["sh", "-c", feed, file.name], stdout=subprocess.PIPE) as feeder,
+                refused(text="another tool took the snapshot frequent"),
+            ):
+                s.storages.receive(copy, "zfs", feeder.stdout.fileno(), **options)
+            thick.receive(copy, "zfs", Path(file.name).read_bytes(), **options)
+        assert s.storages.snapshots(copy) == ["older", "newer", "frequent", "third"]
+
+
+@zfs_case
+def quota_and_reservation_follow_the_sender(s):
+    with second(s, "thick") as thick:
+        for volid in (s.disk(form="subvol"), s.disk()):
+            s.storages.snapshot(volid, "create", "first")
+            copy = full_copy(s, thick, volid, "first")
+            if "subvol" in copy:
+                s.storages.resize(copy, 2 * SIZE)  # a local value, as after a migration there and back
+            s.storages.resize(volid, 4 * SIZE)
+            increment(s, thick, volid, copy, "first", "second")
+            assert s.storages.info(copy).size == 4 * SIZE
+        assert int(get("refreservation", copy.replace("thick:", "tank/thick/"))) >= 4 * SIZE
+
+
+@zfs_case
+def bookmarks_and_holds_are_found_before_anything_changes(s):
+    volid, dataset = with_history(s), f"tank/data/{DISK}"
+    sh(f"zfs snapshot {dataset}@tool; zfs bookmark {dataset}@tool {dataset}#tool; zfs destroy {dataset}@tool")
+    with refused(text=f"later bookmarks: run 'zfs destroy' on {dataset}#tool"):
+        s.storages.check_rollback(volid, "newer")
+    sh(f"zfs destroy {dataset}#tool; zfs bookmark {dataset}@newer {dataset}#same")
+    s.storages.snapshot(volid, "create", held := "__replicate_1-0_1__")
+    sh(f"zfs hold tool {dataset}@{held} {dataset}@older")
+    with refused(text=f"'{held}' has a hold"):
+        s.storages.check_rollback(volid, "newer")
+    with refused(text="'older' has a hold"):
+        s.storages.check_snapshot_removal(volid, "older")
+    s.storages.snapshot(volid, "delete", held)  # deferred
+    sh(f"zfs release tool {dataset}@{held} {dataset}@older")
+    s.storages.snapshot(volid, "roll back to", "newer")
+    s.check(volid, pattern(2))
+
+
+@zfs_case
+def doctor_reports_lost_data_in_a_pool_that_is_online(s):
+    with other_pool("scratched") as loop:
+        sh("head -c 32M /dev/urandom > /other/file; zpool sync other")
+        assert not [each for each in diagnose(Host()) if "'other'" in each.evidence]
+        sh(f"dd if=/dev/urandom of={loop} bs=1M seek=20 count=8 oflag=direct; zpool scrub -w other")
+        assert sh("zpool list -Ho health other") == "ONLINE"
+        found = {each.kind.name for each in diagnose(Host()) if "'other'" in each.evidence}
+        assert found == {"ZFS_DATA_ERRORS", "ZFS_DEVICE_ERRORS"}, found
+
+
 @zfs_case
 def streams_of_native_tools_are_exchanged(s):
     volid = with_history(s)
@@ -292,6 +414,8 @@ def encryption_follows_the_target(s):
         stream = s.export(volid, "zfs", with_snapshots=True)
         copy = secret.receive(f"secret:{DISK}", "zfs", stream, with_snapshots=True)
         assert get("encryptionroot", f"tank/secret/{DISK}") == "tank/secret"
+        assert "encrypted" in s.storages.snapshot_stream_obstacle(copy)
+        assert s.storages.snapshot_stream_obstacle(volid) is None
         with refused(text="is encrypted"):
             secret.export(copy, "zfs", with_snapshots=True)
         s.check(s.receive(volid, "zfs", secret.export(copy, "zfs"), allow_rename=True), pattern(3))

@@ -42,7 +42,7 @@ guests.replication.run
 guests.migration
 guests.recovery guests.virtual_machine guests.container
 guests.registry
-guests.actions
+guests.actions guests.storage_outages
 guests.node_actions
 guests.replication.purge guests.replication.rescue guests.replication.service
 backup

@@ -9,6 +9,7 @@ import contextlib
 import errno
 import ipaddress
 import json
+import math
 import queue
 import re
 import socket
@@ -34,6 +35,8 @@ TIMEOUT: Final = 45.0
 """Seconds for a metadata command. Ceph pauses I/O for about 25 s when an OSD dies."""
 ONLINE_TIMEOUT: Final = 5.0
 """Seconds for any monitor to accept a connection; allows for two lost packets."""
+OSD_TIMEOUT: Final = 8
+"""Seconds for the read that shows a storage to be active."""
 OWN_CONF: Final = "ceph.conf"
 ADMIN_KEYRING: Final = "priv/ceph.client.admin.keyring"
 KEY_DIRECTORY: Final = "priv/ceph"
@@ -42,6 +45,7 @@ DEFAULT_POOL: Final = "rbd"
 V1_PORT: Final = 6789
 V2_PORT: Final = 3300
 
+_POOL_KEYS: Final = (("pool", DEFAULT_POOL), ("namespace", ""))
 _HOST_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*")
 _ADDRESS: Final = re.compile(
     r"(?:v[12]:|any:)?(?:\[(?P<v6>[^]]+)\]|(?P<host>[^:/]+))(?::(?P<port>[0-9]{1,5}))?(?:/0)?"
@@ -113,6 +117,16 @@ class CephClient:
         elif is_unreachable(stderr):
             where = ", ".join(map(str, self.monitors)) or f"see '{self.conf}'"
             text = f"no Ceph monitor responded ({where}): check that a majority of them runs ({text})"
+        elif "Disk quota exceeded" in stderr:
+            text = (
+                "the pool has reached its quota, and Ceph needs room even to delete: raise it with"
+                f" 'ceph osd pool set-quota', then try again ({text})"
+            )
+        elif "No space left on device" in stderr:
+            text = (
+                "an OSD is full, and Ceph needs room even to delete: add one, or raise the limit with"
+                f" 'ceph osd set-full-ratio', then try again ({text})"
+            )
         elif status in (errno.EPERM, errno.EACCES) and re.search("not permitted|ermission denied", stderr):
             text += f": check the capabilities of 'client.{self.user}' with 'ceph auth get'"
         return ToolError(f"{what}: {text}", status, stderr)
@@ -218,8 +232,23 @@ def usage_pool(storage: Storage) -> str:
 
 def usage_question(client: CephClient) -> Question:
     """Query the usage of all pools. Storages with the same client share the question."""
-    argv = client.argv("ceph", "df", "--format", "json")
+    argv = client.argv("ceph", "df", "detail", "--format", "json")
     return Question(" ".join(argv), argv)
+
+
+def service_question(client: CephClient, storage: Storage) -> Question:
+    """Read from an OSD: the monitors report a pool's usage even while none of them runs."""
+    space = "/".join(filter(None, (str(storage.options.get(key, default)) for key, default in _POOL_KEYS)))
+    argv = client.argv("rbd", "ls", f"--rados_osd_op_timeout={OSD_TIMEOUT}", space)
+    return Question(" ".join(argv), argv)
+
+
+def check_service(answer: Answer) -> None:
+    """Raise SpaceError unless `service_question` has succeeded."""
+    if answer.failure is not None:
+        if "timed out" in answer.failure:
+            raise SpaceError(f"its OSDs did not respond within {OSD_TIMEOUT} s: see 'ceph status'")
+        raise SpaceError(answer.failure, late=answer.late)
 
 
 def pool_space(answer: Answer, pool: str) -> Space:
@@ -236,7 +265,10 @@ def pool_space(answer: Answer, pool: str) -> Space:
         for entry in json.loads(answer.text)["pools"]:
             if entry["name"] == pool:
                 used = int(entry["stats"]["stored"])
-                return Space(used + int(entry["stats"]["max_avail"]), used)
+                stats = entry["stats"]
+                total = min(used + int(stats["max_avail"]), int(stats.get("quota_bytes", 0)) or math.inf)
+                is_full = 0 < int(stats.get("quota_objects", 0)) <= int(stats.get("objects", 0))
+                return Space(used if is_full else max(used, int(total)), used)
     except (ValueError, KeyError, TypeError, RecursionError):
         raise SpaceError(f"'ceph df' returned invalid output: {answer.text[:60]!r}") from None
     raise SpaceError(f"Ceph reports no usage for pool '{pool}': check that it exists and a manager runs")

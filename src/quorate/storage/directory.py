@@ -100,13 +100,17 @@ class DirectoryStorage:
     def activate(self) -> None:
         """Make sure that it can be used: mounted, there, and with its directories."""
         self._check_mounted()
+        is_cephfs = self.storage.kind == "cephfs"
         with contextlib.closing(Prober(wait_seconds=ACTIVATE_SECONDS)) as prober:
-            question = space.directory(self.root)
+            question = (space.ceph_directory if is_cephfs else space.directory)(self.root)
             there = prober.ask([question])[question.name]
         usual = self.storage.options.get("mkdir", True)
         if there.failure is not None:
             if there.late:
-                raise self._inactive(f"directory '{self.root}' did not respond within {ACTIVATE_SECONDS:g} s")
+                text = f"directory '{self.root}' did not respond within {ACTIVATE_SECONDS:g} s"
+                raise self._inactive(text + ": see whether a metadata server is active" * is_cephfs)
+            if is_cephfs:
+                raise self._inactive(f"'{self.root}': {there.failure.rpartition(': ')[2]}")
             if not self.storage.options.get("create-base-path", usual):
                 raise self._inactive(f"directory '{self.root}' does not exist or is unreachable")
             self._make(self.root)
@@ -115,6 +119,22 @@ class DirectoryStorage:
                 place = {"rootdir": "images"}.get(content, content)
                 if place in PLACES:
                     self._make(self.place(place))
+
+    def check_not_bare(self) -> None:
+        """Refuse a directory that should hold volumes, but seems to be waiting for a mount."""
+        if self._mountpoint() is not None:
+            return  # `activate` insists on the mount
+        with contextlib.closing(Prober(wait_seconds=ACTIVATE_SECONDS)) as prober:
+            question = space.directory(self.root)
+            if prober.ask([question])[question.name].late:
+                raise self._inactive(f"directory '{self.root}' did not respond within {ACTIVATE_SECONDS:g} s")
+        with self._failing(f"unable to activate storage '{self.name}'"):
+            if self.place("images").exists() and any(self.place("images").iterdir()):
+                return
+            self._check_mounts_above(self.root)
+            existing = mount_points.nearest_existing(self.root)
+            if mount_points.resembles_mount_point(self.host.settings, existing):
+                raise self._inactive(f"'{existing}' is empty: mount its file system")
 
     def may_activate_unattended(self) -> bool:
         """Raise if a mount seems missing; return False if the directory should stay empty until used."""

@@ -136,6 +136,13 @@ class Driver(ABC):
         """Activate for the status daemon: no user asked for it, and slow checks are affordable."""
         self.activate()
 
+    def check_serving(self) -> None:
+        """Activate the storage, and raise unless it serves I/O from the right file system."""
+        self.activate()
+
+    def check_reachable(self, volume: VolumeName) -> None:  # noqa: B027 - optional
+        """Raise StalledError if the part of the storage that has this volume does not respond."""
+
     @abstractmethod
     def list_volumes(self, vmid: int | None = None) -> list[Volume]:
         """List the volumes with a constant number of tool calls. ``vmid``: others may be left out."""
@@ -290,6 +297,9 @@ class Driver(ABC):
     def delete_snapshot(self, volume: VolumeName, name: str) -> None:
         raise self.unsupported(volume, "snapshotted")
 
+    def check_snapshot_removal(self, volume: VolumeName, name: str) -> None:  # noqa: B027 - optional
+        """Raise if `delete_snapshot` would be refused. The snapshot may be missing."""
+
     def check_rollback(self, volume: VolumeName, name: str) -> None:
         """Raise if `rollback` would be refused, so that no disk of a guest is rolled back alone."""
         if name not in self.list_snapshots(volume):
@@ -305,6 +315,10 @@ class Driver(ABC):
         """Return the stream format for the changes between two snapshots, if there is one. No I/O."""
         return None
 
+    def snapshot_stream_obstacle(self, volume: VolumeName) -> str | None:
+        """Return why this volume cannot be sent with snapshots, although `export_formats` offers that."""
+        return None
+
     def place(self, volume: VolumeName) -> str:
         """Return the volume's dataset or path, whichever storage names it and whether or not it exists."""
         raise self.unsupported(volume, "replicated")
@@ -318,7 +332,7 @@ class Driver(ABC):
         raise self.unsupported(volume, "replicated")
 
     def revert(self, volume: VolumeName, name: str) -> None:
-        """Like `rollback`, but delete the later snapshots that would prevent it."""
+        """Like `rollback`, but delete our own later snapshots. Raises ForeignSnapshotError."""
         self.rollback(volume, name)
 
     # Templates

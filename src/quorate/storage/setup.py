@@ -12,6 +12,7 @@ from quorate.config.storage import Storage
 from quorate.node.host import Host
 from quorate.storage.drivers.table import DRIVERS, load_driver
 from quorate.storage.names import StorageError
+from quorate.storage.places import overlapping
 from quorate.storage.status import missing_tools
 from quorate.tasks.caller_warnings import warn_caller
 
@@ -58,6 +59,16 @@ def warn_of_missing_tools(host: Host, name: str, storage: Storage) -> None:
     """Name the packages that this node lacks. Other nodes report theirs in the storage's status."""
     if storage.is_for(host.node) and (tools := missing_tools(storage)):
         warn_caller(f"storage '{name}' needs {install_advice(tools, host.node)}", host.out.warning)
+
+
+def warn_of_overlaps(host: Host, name: str, storages: Mapping[str, Storage]) -> None:
+    """An overlap is allowed: it is how one pool is used both with and without ``krbd``."""
+    if others := overlapping(host, name, storages):
+        text = (
+            f"storage '{name}' is in the same place as {', '.join(map(repr, others))}: each lists the other's"
+            " volumes and backups, and deleting one there deletes it for both"
+        )
+        warn_caller(text, host.out.warning)
 
 
 def check_change(host: Host, name: str, before: Storage | None, after: Storage) -> None:

@@ -6,6 +6,7 @@ other's locks: `prober` asks them.
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 from typing import Final
 
@@ -14,6 +15,20 @@ from quorate.node.usage import Space
 from quorate.storage.lvm_report import SKIP_SUSPENDED, parse_report, report_options
 
 _STAT: Final = ("/usr/bin/stat", "--file-system", "--format=%b %f %S %a", "--")
+_ASK_METADATA_SERVER: Final = """
+import errno, os, sys
+try:
+    try:
+        os.getxattr(sys.argv[1], "ceph.dir.rentries")
+    except OSError as err:
+        if err.errno not in (errno.ENODATA, errno.ENOTSUP):
+            raise
+    usage = os.statvfs(sys.argv[1])
+except OSError as err:
+    sys.exit(err.strerror)
+print(usage.f_blocks, usage.f_bfree, usage.f_frsize, usage.f_bavail)
+"""
+"""No client caches that attribute. Another file system, which an admin may have mounted there, lacks it."""
 LVM_REPORT: Final = report_options(SKIP_SUSPENDED)
 _POOL_COLUMNS: Final = "vg_name,lv_name,lv_size,data_percent,metadata_percent,lv_health_status"
 VOLUME_GROUPS: Final = Question(
@@ -40,6 +55,11 @@ class SpaceError(Exception):
 def directory(path: Path) -> Question:
     """For the file system that holds ``path``."""
     return Question(str(path), (*_STAT, str(path)))
+
+
+def ceph_directory(path: Path) -> Question:
+    """Like `directory`, after a request that needs a metadata server: monitors answer the other one."""
+    return Question(str(path), (sys.executable, "-IS", "-c", _ASK_METADATA_SERVER, str(path)))
 
 
 def dataset(name: str) -> Question:

@@ -37,6 +37,7 @@ from quorate.storage.names import (
     stem_of,
 )
 from quorate.storage.ova import find_member, member_format
+from quorate.storage.own_snapshots import OwnSnapshots
 from quorate.storage.raw_streams import Pieces
 from quorate.storage.replicas.guard import ReplicaGuard
 from quorate.storage.streams import check_import, enlarge_pipe, naming_errors
@@ -255,6 +256,8 @@ class Storages:
         """Delete a volume with its snapshots; return whether it existed."""
         driver, volume = self._ready(volid)
         existed = driver.free(volume)
+        if driver.replication_format(volume) is not None:
+            OwnSnapshots(self._host.settings, driver.place(volume)).forget()
         self._replicas.forget(volid)
         return existed
 
@@ -426,8 +429,25 @@ class Storages:
             "delete": driver.delete_snapshot,
         }
         is_write = action == "roll back to"
+        is_replicable = not is_write and driver.replication_format(volume) is not None
+        own = OwnSnapshots(self._host.settings, driver.place(volume)) if is_replicable else None
         with self._replicas.using(volid, writes=True) if is_write else self._replicas.preserving(volid):
             actions[action](volume, name)
+        if own is not None:
+            try:
+                own.note_created(name, exists=action == "create")
+            except StorageError as err:  # deleting a snapshot may be the cure for a full disk
+                self._host.out.error(f"snapshot '{name}' of '{volid}' is not recorded: {err}")
+
+    def check_snapshot_removal(self, volid: str, name: str) -> None:
+        """Raise if deleting a snapshot would be refused. Check all disks before changing the first."""
+        driver, volume = self._ready(volid)
+        driver.check_snapshot_removal(volume, name)
+
+    def snapshot_stream_obstacle(self, volid: str) -> str | None:
+        """Return why a volume cannot be sent with snapshots, although `export_formats` offers that."""
+        driver, volume = self._ready(volid)
+        return driver.snapshot_stream_obstacle(volume)
 
     def check_rollback(self, volid: str, name: str) -> None:
         """Raise if a rollback would be refused. Check all disks of a guest before changing the first."""

@@ -43,6 +43,7 @@ class Directory:
     path: str
     mountpoint: str | None = None
     """Must be mounted, or its usage would be that of the file system below it."""
+    is_cephfs: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -137,7 +138,14 @@ def spaces(
 def statuses(found: Sequence[LocalStorage], mounted: Set[str], root: Path, ask: Ask) -> list[Status]:
     """Query all storages at once. Paths are below ``root``."""
     plans = {storage.name: _plan(storage, mounted, root) for storage in found}
-    answers = ask(plan for plan in plans.values() if isinstance(plan, Question))
+    reads = {
+        each.name: ceph_client.service_question(
+            ceph_client.storage_client(each.name, each.place.storage, Settings(root)), each.place.storage
+        )
+        for each in found
+        if isinstance(each.place, CephPool) and isinstance(plans[each.name], Question)
+    }
+    answers = ask([*(plan for plan in plans.values() if isinstance(plan, Question)), *reads.values()])
     # One disk that hangs blocks LVM's report for all groups, so each disk is then queried separately
     blocked = [query for query in _LVM_QUERIES if query.name in answers and _hangs(answers[query.name])]
     devices = _physical_volumes(root) if blocked else []
@@ -157,7 +165,10 @@ def statuses(found: Sequence[LocalStorage], mounted: Set[str], root: Path, ask: 
                 (part for part in parts if space.has_group(part, plan.name[:2], place.group)), answer
             )
         try:
-            result.append(Status(storage, _space(place, answer), _gauges(place, answer)))
+            status = Status(storage, _space(place, answer), _gauges(place, answer))
+            if storage.name in reads:
+                ceph_client.check_service(answers[reads[storage.name].name])
+            result.append(status)
         except SpaceError as error:
             result.append(Status(storage, error))
     return result
@@ -171,10 +182,10 @@ def storage_value(found: Space, now: int) -> bytes:
 def _plan(storage: LocalStorage, mounted: Set[str], root: Path) -> Question | Space | SpaceError:
     """Return the query for a storage, or the result if it needs none."""
     match storage.place:
-        case Directory(path=path, mountpoint=mountpoint):
+        case Directory(path=path, mountpoint=mountpoint, is_cephfs=is_cephfs):
             if mountpoint is not None and mountpoint not in mounted:
                 return SpaceError("it is not mounted", absent=True)
-            return space.directory(root / path.lstrip("/"))
+            return (space.ceph_directory if is_cephfs else space.directory)(root / path.lstrip("/"))
         case VolumeGroup():
             return space.VOLUME_GROUPS
         case ThinPool():
@@ -249,7 +260,7 @@ def _place(storage: Storage) -> Place | None:
         if not path.startswith("/"):
             return None
         mountpoint = _mountpoint(kind, path, values.get("is_mountpoint", "no"))
-        return Directory(path=path, mountpoint=mountpoint)
+        return Directory(path=path, mountpoint=mountpoint, is_cephfs=kind == "cephfs")
     if kind == "lvm" and "vgname" in values:
         return VolumeGroup(group=values["vgname"])
     if kind == "lvmthin" and "vgname" in values and "thinpool" in values:

@@ -65,6 +65,7 @@ def _add(
             cfs.write(FILE, encode(text))
     record(ctx.settings, f"added storage '{storage}'", user=ctx.user)
     _warn_of_unknown_nodes(ctx, storage, options.get("nodes"))
+    setup.warn_of_overlaps(host, storage, parse_storages(text))
     return {"storage": storage, "type": type}
 
 

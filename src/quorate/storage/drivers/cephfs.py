@@ -17,7 +17,6 @@ from quorate.storage.ceph_client import CONNECT_TIMEOUT, V2_PORT, CephClient, pa
 from quorate.storage.ceph_keys import CephKeys
 from quorate.storage.drivers.directory import DirectoryDriver
 from quorate.storage.names import StorageError
-from quorate.storage.stall import StalledError
 from quorate.storage.tools import ToolError, require_tool, run_tool
 from quorate.storage.usage import mounted_types
 
@@ -27,6 +26,8 @@ STOP_TIMEOUT: Final = 15.0
 """Seconds that the removal of a storage waits for the unmount, which then continues in the background."""
 UNITS: Final = "/run/systemd/system"
 
+_DEAD: Final = ("not connected", "transport endpoint shutdown")
+"""The errors of a mount whose ``ceph-fuse`` has exited, or that Ceph has evicted."""
 _UNIT: Final = """[Unit]
 {description}
 DefaultDependencies=no
@@ -112,14 +113,22 @@ class CephfsDriver(DirectoryDriver):
                     self._mount()
         try:
             super().activate()
-        except StorageError:
-            with self._locked():
-                if not self._has_lost_its_process():
+        except StorageError as err:
+            if not self._is_dead(err):
+                raise
+            self._mount_again()
+            super().activate()
+
+    def _mount_again(self) -> None:
+        with self._locked():
+            try:
+                super().activate()  # another process may have done it
+            except StorageError as err:
+                if not self._is_dead(err):
                     raise
                 run_tool(["umount", "--lazy", "--no-canonicalize", str(self.files.root)], self._what)
                 self._unmount()
                 self._mount()
-            super().activate()
 
     @property
     def _keys(self) -> CephKeys:
@@ -150,14 +159,9 @@ class CephfsDriver(DirectoryDriver):
         except FileNotFoundError:
             return False
 
-    def _has_lost_its_process(self) -> bool:
-        if not (self.storage.options.get("fuse") and self._unit.exists()):
-            return False
-        try:
-            argv = ["stat", "--file-system", "--", str(self.files.root)]
-            return "not connected" in run_tool(argv, self._what, timeout=2.0, accept=(0, 1)).stderr
-        except StalledError:
-            return False
+    def _is_dead(self, error: StorageError) -> bool:
+        """Return whether our own mount fails in a way that only a new one cures."""
+        return self._unit.exists() and any(text in str(error) for text in _DEAD)
 
     def _mount(self) -> None:
         self._keys.check_online()

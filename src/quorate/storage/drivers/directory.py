@@ -53,6 +53,10 @@ class DirectoryDriver(Driver):
         if self.files.may_activate_unattended():
             self.activate()
 
+    def check_serving(self) -> None:
+        self.files.check_not_bare()
+        self.activate()
+
     def list_volumes(self, vmid: int | None = None) -> list[Volume]:
         return self.files.volumes()
 

@@ -66,6 +66,13 @@ class RbdDriver(BlockDriver):
         if self.host.cfs.quorate():
             self._keys.publish_keyring()
 
+    def check_serving(self) -> None:
+        self.activate()
+        self._pool.names()
+
+    def check_reachable(self, volume: VolumeName) -> None:
+        self.size_at(volume, None)
+
     def list_volumes(self, vmid: int | None = None) -> list[Volume]:
         volumes: list[Volume] = []
         for image in self._pool.images():
@@ -208,13 +215,14 @@ class RbdDriver(BlockDriver):
 
     def delete_snapshot(self, volume: VolumeName, name: str) -> None:
         snapshot = self._snapshot(volume, name)
-        if clones := self._pool.children(volume.file, name):
-            raise VolumeInUseError(
-                f"snapshot '{name}' of volume '{self.volid(volume)}' is still in use by linked clones:"
-                f" {', '.join(clones)}"
-            )
+        self._check_no_clones(volume, name)
         self._kernel(volume, name).unmap()
         self._remove_snapshot(volume, snapshot)
+
+    def check_snapshot_removal(self, volume: VolumeName, name: str) -> None:
+        with contextlib.suppress(VolumeMissingError):
+            if name in self.list_snapshots(volume):
+                self._check_no_clones(volume, name)
 
     def rollback(self, volume: VolumeName, name: str) -> None:
         self._snapshot(volume, name)
@@ -331,6 +339,13 @@ class RbdDriver(BlockDriver):
             if snapshot.name == name:
                 return snapshot
         raise StorageError(f"volume '{self.volid(volume)}' has no snapshot '{name}'")
+
+    def _check_no_clones(self, volume: VolumeName, snapshot: str) -> None:
+        if clones := self._pool.children(volume.file, snapshot):
+            raise VolumeInUseError(
+                f"snapshot '{snapshot}' of volume '{self.volid(volume)}' is still in use by linked clones:"
+                f" {', '.join(clones)}"
+            )
 
     def _remove_snapshot(self, volume: VolumeName, snapshot: Snapshot) -> None:
         pool, action = self._pool, f"delete snapshot '{snapshot.name}' of"

@@ -18,6 +18,7 @@ BASE_SNAPSHOT: Final = "__base__"
 LIST_SECONDS_PER_IMAGE: Final = 0.2
 """Added to the time limit of a listing, which opens every image."""
 LIST_TIMEOUT: Final = 60.0
+_FULL: Final = "Disk quota exceeded|No space left"
 
 
 class Image(NamedTuple):
@@ -161,8 +162,10 @@ class Pool:
         try:
             yield
         except ToolError as err:
-            if err.status == errno.ENOENT and (
-                f"error opening image {image}:" in err.stderr or image not in self.names()
+            if (
+                err.status == errno.ENOENT
+                and not re.search(_FULL, err.stderr)
+                and (f"error opening image {image}:" in err.stderr or image not in self.names())
             ):
                 raise VolumeMissingError(f"volume '{self.storage}:{image}' does not exist") from err
             raise

@@ -73,6 +73,26 @@ def list_snapshots(dataset: str, what: str) -> dict[str, list[str]]:
     return {name.partition("@")[2]: [] if clones in ("", "-") else clones.split(",") for name, clones in rows}
 
 
+def list_pins(dataset: str, what: str) -> dict[str, tuple[int, list[str]]]:
+    """Return the number of holds and the clones of each snapshot, by its name."""
+    options = ["-d", "1", "-t", "snapshot", "-s", "createtxg", "-o", "name,userrefs,clones"]
+    rows = (line.split("\t") for line in _run(["list", "-Hp", *options, dataset], what, TIMEOUT).splitlines())
+    return {
+        name.partition("@")[2]: (int(holds), [] if clones in ("", "-") else clones.split(","))
+        for name, holds, clones in rows
+    }
+
+
+def bookmarks_after(dataset: str, snapshot: str, what: str) -> list[str]:
+    """List the bookmarks of later states, which prevent a rollback as later snapshots do."""
+    options = ["-d", "1", "-t", "snapshot,bookmark", "-o", "name,createtxg"]
+    rows = (line.split("\t") for line in _run(["list", "-Hp", *options, dataset], what, TIMEOUT).splitlines())
+    created = {name: int(group) for name, group in rows}
+    return sorted(
+        name for name in created if "#" in name and created[name] > created[f"{dataset}@{snapshot}"]
+    )
+
+
 def identify_snapshots(dataset: str, what: str) -> list[SnapshotIdentity]:
     """List the snapshots with their GUIDs, oldest first."""
     options = ["-d", "1", "-t", "snapshot", "-s", "createtxg", "-o", "name,guid,creation"]

@@ -15,18 +15,17 @@ from quorate.storage.driver import Transfer
 from quorate.storage.drivers import zfs_datasets as zfs
 from quorate.storage.names import StorageError, VolumeMissingError
 from quorate.storage.stall import kill_process
-from quorate.storage.tools import ToolError, run_tool
+from quorate.storage.tools import run_tool
 
 FORMAT: Final = "zfs"
 MAX_HEADER: Final = 256 << 20
 """Bytes; libzfs has the same limit for the list of snapshots and properties."""
 
-_RECORD_SIZE: Final = 312
+RECORD_SIZE: Final = 312
 _BEGIN: Final = struct.Struct("=IIQQ")
 """Record type (0), length of the payload, magic, kind of stream and features."""
 _MAGIC: Final = 0x2F5BACBAC
 _KIND_MASK, _COMPOUND = 3, 2
-_LAST_RECORD: Final = struct.pack("=I", 5).ljust(_RECORD_SIZE, b"\0")
 
 
 def send(host: Host, dataset: str, out: int, transfer: Transfer, what: str) -> None:
@@ -53,7 +52,7 @@ def send(host: Host, dataset: str, out: int, transfer: Transfer, what: str) -> N
         name = transfer.snapshot
         if name is None:
             name = stack.enter_context(zfs.temporary_name(host))
-            stack.callback(_discard, host, f"{dataset}@{name}")
+            stack.callback(discard, host, f"{dataset}@{name}")
             zfs.change(["snapshot", f"{dataset}@{name}"], what)
         run_tool(["zfs", "send", *options, zfs.snapshot_path(dataset, name)], what, timeout=None, stdout=out)
 
@@ -66,58 +65,17 @@ def received(host: Host, parent: str, source: int, excluded: Sequence[str], what
     """
     for child in zfs.list_datasets(parent, what, depth=1):
         if zfs.is_abandoned(host, child.name.removeprefix(f"{parent}/")):
-            _discard(host, child.name)
+            discard(host, child.name)
     with zfs.temporary_name(host) as name:
         dataset = f"{parent}/{name}"
         try:
-            run_tool(_receive_command(dataset, excluded), what, timeout=None, stdin=source)
+            run_tool(receive_command(dataset, excluded), what, timeout=None, stdin=source)
             for snapshot in filter(zfs.is_temporary, zfs.list_snapshots(dataset, what)):
                 zfs.change(["destroy", f"{dataset}@{snapshot}"], what)
             yield dataset
         except BaseException:
-            _discard(host, dataset)
+            discard(host, dataset)
             raise
-
-
-def receive_increment(
-    host: Host, dataset: str, source: int, transfer: Transfer, excluded: Sequence[str], what: str
-) -> None:
-    """Apply the changes since ``transfer.base``, then delete the snapshots that the sender no longer has.
-
-    ``zfs receive -F`` deletes those snapshots, and local changes, before it knows the stream is complete.
-    So the data is received without ``-F``, and only then is the stream's header received again with it.
-    """
-    assert transfer.base is not None
-    base = zfs.snapshot_path(dataset, transfer.base)
-    snapshots = remove_abandoned_snapshots(host, dataset, what)
-    if transfer.base not in snapshots:
-        raise StorageError(f"{what}: base snapshot '{base}' doesn't exist")
-    changed = StorageError(
-        f"{what}: it has changed since snapshot '{transfer.base}': to discard those changes and any later"
-        f" snapshots, run 'zfs rollback -r {base}'"
-    )
-    # ZFS itself refuses changed data. The property "written" cannot tell: a rollback may leave it above 0.
-    if snapshots[-1] != transfer.base:
-        raise changed
-    header, is_compound = read_header(source, what)
-    try:
-        with _prefixed(header, source) as stream:
-            run_tool(_receive_command(dataset, excluded), what, timeout=None, stdin=stream)
-        check_snapshot(dataset, transfer.snapshot, what)
-    except BaseException as failure:
-        try:
-            if list(zfs.list_snapshots(dataset, what))[-1:] != [transfer.base]:
-                zfs.change_when_idle(host, ["rollback", "-r", base], f"unable to roll back to '{base}'")
-        except StorageError as err:
-            host.out.error(str(err))
-        if isinstance(failure, ToolError) and "has been modified" in failure.stderr:
-            raise changed from failure
-        raise
-    if is_compound:
-        with TemporaryFile() as file:
-            file.write(header + _LAST_RECORD)
-            file.seek(0)
-            run_tool(_receive_command(dataset, excluded, "-F"), what, timeout=None, stdin=file.fileno())
 
 
 def check_snapshot(dataset: str, name: str | None, what: str) -> None:
@@ -131,7 +89,7 @@ def remove_abandoned_snapshots(host: Host, dataset: str, what: str) -> list[str]
     kept = []
     for name in zfs.list_snapshots(dataset, what):
         if zfs.is_abandoned(host, name):
-            _discard(host, f"{dataset}@{name}")
+            discard(host, f"{dataset}@{name}")
         else:
             kept.append(name)
     return kept
@@ -139,13 +97,13 @@ def remove_abandoned_snapshots(host: Host, dataset: str, what: str) -> list[str]
 
 def read_header(source: int, what: str) -> tuple[bytes, bool]:
     """Read a stream's first records; return them, and whether they list the sender's snapshots."""
-    header = _read(source, _RECORD_SIZE, what)
+    header = _read(source, RECORD_SIZE, what)
     kind, length, magic, version = _BEGIN.unpack_from(header)
     if (kind, magic) != (0, _MAGIC) or length > MAX_HEADER:
         raise StorageError(f"{what}: this is not a stream of 'zfs send'")
     if version & _KIND_MASK != _COMPOUND:
         return header, False
-    return header + _read(source, length + _RECORD_SIZE, what), True
+    return header + _read(source, length + RECORD_SIZE, what), True
 
 
 def _read(source: int, length: int, what: str) -> bytes:
@@ -162,7 +120,7 @@ def _read(source: int, length: int, what: str) -> bytes:
 
 
 @contextmanager
-def _prefixed(header: bytes, source: int) -> Iterator[int]:
+def prefixed(header: bytes, source: int) -> Iterator[int]:
     """Yield a descriptor that delivers ``header``, then the rest of ``source``."""
     with TemporaryFile() as file, ExitStack() as stack:
         file.write(header)
@@ -177,15 +135,15 @@ def _prefixed(header: bytes, source: int) -> Iterator[int]:
         yield reader
 
 
-def _receive_command(dataset: str, excluded: Sequence[str], *options: str) -> list[str]:
-    return ["zfs", "receive", "-u", *options, *(word for name in excluded for word in ("-x", name)), dataset]
+def receive_command(dataset: str, excluded: Sequence[str]) -> list[str]:
+    return ["zfs", "receive", "-u", *(word for name in excluded for word in ("-x", name)), dataset]
 
 
-def _discard(host: Host, dataset: str) -> None:
-    """Destroy a temporary dataset or snapshot without hiding an error; the next transfer tries again."""
+def discard(host: Host, dataset: str, *options: str) -> None:
+    """Destroy a dataset or snapshot of ours without hiding an error; the next transfer tries again."""
     try:
         with suppress(VolumeMissingError):
             zfs.properties(dataset, "type", f"unable to find '{dataset}'")
-            zfs.change_when_idle(host, ["destroy", "-r", dataset], f"unable to destroy '{dataset}'")
+            zfs.change_when_idle(host, ["destroy", "-r", *options, dataset], f"unable to destroy '{dataset}'")
     except StorageError as err:
         host.out.error(str(err))

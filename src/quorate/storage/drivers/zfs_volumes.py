@@ -13,6 +13,7 @@ from quorate.storage.driver import REPLICATION_PREFIX, Feature, Volume, VolumeIn
 from quorate.storage.drivers import zfs_datasets as zfs, zfs_devices, zfs_pool, zfs_streams
 from quorate.storage.drivers.block import BlockDriver
 from quorate.storage.drivers.zfs_datasets import BASE_SNAPSHOT, Dataset
+from quorate.storage.drivers.zfs_rewinding import refuse_pinned
 from quorate.storage.flushing import flush_tree
 from quorate.storage.location import BlockDevice, Directory, Location
 from quorate.storage.names import (
@@ -143,11 +144,17 @@ class ZfsVolumes(BlockDriver):
 
     def check_unused(self, volume: VolumeName) -> None:
         with suppress(VolumeMissingError):
-            snapshots = zfs.list_snapshots(self._dataset(volume), self._reading(volume))
-            if clones := sorted(clone for clones in snapshots.values() for clone in clones):
+            dataset = self._dataset(volume)
+            pins = zfs.list_pins(dataset, self._reading(volume))
+            if clones := sorted(clone for _, clones in pins.values() for clone in clones):
                 names = ", ".join(clone.removeprefix(f"{self.parent}/") for clone in clones)
                 raise VolumeInUseError(
                     f"base volume '{volume.file}' is still in use by linked clones: {names}"
+                )
+            if held := [name for name, (holds, _) in pins.items() if holds]:
+                raise VolumeInUseError(
+                    f"volume '{self.volid(volume)}' has a snapshot with a hold: see"
+                    f" 'zfs holds {dataset}@{held[0]}' and 'zfs release'"
                 )
 
     def info(self, volume: VolumeName) -> VolumeInfo:
@@ -222,7 +229,14 @@ class ZfsVolumes(BlockDriver):
 
     def delete_snapshot(self, volume: VolumeName, name: str) -> None:
         what = f"unable to delete snapshot '{name}' of volume '{self.volid(volume)}'"
-        zfs.change(["destroy", self._own_snapshot(volume, name)], what)
+        # Another tool's hold must not stop a job: ZFS then destroys the snapshot once it is released
+        deferred = ["-d"] if name.startswith(REPLICATION_PREFIX) else []
+        zfs.change(["destroy", *deferred, self._own_snapshot(volume, name)], what)
+
+    def check_snapshot_removal(self, volume: VolumeName, name: str) -> None:
+        with suppress(VolumeMissingError):
+            what = f"unable to delete snapshot '{name}' of volume '{self.volid(volume)}'"
+            refuse_pinned(self._dataset(volume), [name], what)
 
     def check_rollback(self, volume: VolumeName, name: str) -> None:
         names = zfs_streams.remove_abandoned_snapshots(
@@ -237,6 +251,10 @@ class ZfsVolumes(BlockDriver):
                 f"can't rollback, '{name}' is not most recent snapshot on '{self.volid(volume)}':"
                 f" delete {', '.join(later)} first"
             )
+        what = f"can't rollback '{self.volid(volume)}' to '{name}'"
+        refuse_pinned(self._dataset(volume), names[names.index(name) + 1 :], what)
+        if bookmarks := zfs.bookmarks_after(self._dataset(volume), name, what):
+            raise StorageError(f"{what}: it has later bookmarks: run 'zfs destroy' on {', '.join(bookmarks)}")
 
     def rollback(self, volume: VolumeName, name: str) -> None:
         what = f"unable to roll back to snapshot '{name}' of volume '{self.volid(volume)}'"

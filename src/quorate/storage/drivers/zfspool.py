@@ -7,13 +7,15 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 from quorate.storage.driver import SnapshotIdentity, Transfer
-from quorate.storage.drivers import zfs_datasets as zfs, zfs_streams
+from quorate.storage.drivers import zfs_datasets as zfs, zfs_increments, zfs_streams
+from quorate.storage.drivers.zfs_rewinding import rewind
 from quorate.storage.drivers.zfs_volumes import ZfsVolumes, as_base
 from quorate.storage.names import (
     StorageError,
     VolumeExistsError,
     VolumeName,
 )
+from quorate.storage.own_snapshots import RESERVED, OwnSnapshots
 from quorate.storage.room import require_room_for_copy
 
 
@@ -46,7 +48,11 @@ class ZfsPoolDriver(ZfsVolumes):
             excluded.append("refreservation")
         if transfer.base is not None:
             self._check_closed(volume, what)
-            zfs_streams.receive_increment(self.host, self._dataset(volume), source, transfer, excluded, what)
+            zfs_increments.receive_increment(
+                self.host, self._dataset(volume), source, transfer, excluded, what
+            )
+            if is_zvol and not self._is_sparse():
+                self._reserve(volume)
             return volume
         self._import_name(volume, allow_rename)  # fail before the transfer
         with zfs_streams.received(self.host, self.parent, source, excluded, what) as temporary:
@@ -60,6 +66,8 @@ class ZfsPoolDriver(ZfsVolumes):
                 zfs.change(["set", "refreservation=auto", temporary], what)
             with self.lock():
                 target = self._import_name(volume, allow_rename)
+                own = OwnSnapshots(self.host.settings, self._dataset(target))
+                own.note_received((), zfs.identify_snapshots(temporary, what))
                 zfs.change_when_idle(self.host, ["rename", temporary, self._dataset(target)], what)
         if target.file != volume.file:
             text = f"volume '{self.volid(volume)}' already exists - importing with a different name"
@@ -68,6 +76,11 @@ class ZfsPoolDriver(ZfsVolumes):
 
     def replication_format(self, volume: VolumeName) -> str | None:
         return zfs_streams.FORMAT if volume.base is None else None
+
+    def snapshot_stream_obstacle(self, volume: VolumeName) -> str | None:
+        if zfs.properties(self._dataset(volume), "encryption", self._reading(volume))["encryption"] == "off":
+            return None
+        return "it is encrypted, and ZFS sends its snapshots only with a key that the target does not have"
 
     def place(self, volume: VolumeName) -> str:
         return self._dataset(volume)
@@ -87,12 +100,17 @@ class ZfsPoolDriver(ZfsVolumes):
         self._check_closed(volume, what)
         if volume.format == "subvol" and self.is_active(volume):  # also fails if a container uses it
             zfs.change_when_idle(self.host, ["unmount", dataset], what)
-        zfs.change_when_idle(self.host, ["rollback", "-r", zfs.snapshot_path(dataset, name)], what)
+        rewind(self.host, dataset, name, what)
 
     def duplicate(self, volume: VolumeName, new: VolumeName) -> None:
-        """A full copy: a clone would keep the volume from being rolled back or deleted."""
+        """A full copy: a clone would keep the volume from being rolled back or deleted.
+
+        It has the snapshots too if another tool has taken one that a replication run could roll away.
+        """
         what = f"unable to copy volume '{self.volid(volume)}'"
-        size = int(zfs.properties(self._dataset(volume), "referenced", what)["referenced"])
+        transfer = Transfer(with_snapshots=self._has_new_foreign_snapshots(volume))
+        sizes = zfs.properties(self._dataset(volume), "referenced,usedbysnapshots", what)
+        size = int(sizes["referenced"]) + int(sizes["usedbysnapshots"]) * transfer.with_snapshots
         require_room_for_copy(
             self.name, size, int(zfs.properties(self.parent, "available", what)["available"])
         )
@@ -100,21 +118,41 @@ class ZfsPoolDriver(ZfsVolumes):
 
         def send() -> None:
             try:
-                zfs_streams.send(self.host, self._dataset(volume), writer, Transfer(), what)
+                zfs_streams.send(self.host, self._dataset(volume), writer, transfer, what)
             finally:
                 os.close(writer)
 
         with ThreadPoolExecutor(1) as pool:
             sending = pool.submit(send)
             try:
-                self.import_volume(new, zfs_streams.FORMAT, reader, Transfer())
+                self.import_volume(new, zfs_streams.FORMAT, reader, transfer)
             finally:
                 os.close(reader)
             sending.result()
+        for name in self.list_snapshots(new) if transfer.with_snapshots else ():
+            if name.startswith(RESERVED):  # with them it would look like a replica
+                self.delete_snapshot(new, name)
 
     def room_for_writes(self, volumes: Sequence[VolumeName]) -> int:
         found = (zfs.properties(self._dataset(each), "available", self._reading(each)) for each in volumes)
         return min(int(values["available"]) for values in found)
+
+    def _has_new_foreign_snapshots(self, volume: VolumeName) -> bool:
+        snapshots, own = self.identify_snapshots(volume), OwnSnapshots(self.host.settings, self.place(volume))
+        if self.replication_format(volume) is None or self.snapshot_stream_obstacle(volume) is not None:
+            return False
+        first = next((at for at, each in enumerate(snapshots) if each in own), 0)
+        return any(each not in own for each in snapshots[first:])
+
+    def _reserve(self, volume: VolumeName) -> None:
+        """A reservation that was once set on this node does not grow with the zvol."""
+        dataset, what = self._dataset(volume), f"unable to reserve space for volume '{self.volid(volume)}'"
+        try:
+            values = zfs.properties(dataset, "volsize,refreservation", what)
+            if int(values["refreservation"]) < int(values["volsize"]):
+                zfs.change(["set", "refreservation=auto", dataset], what)
+        except StorageError as err:  # the data is complete, and the next stream tries again
+            self.host.out.error(str(err))
 
     def _import_name(self, volume: VolumeName, allow_rename: bool) -> VolumeName:
         assert volume.owner is not None

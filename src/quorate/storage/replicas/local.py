@@ -31,12 +31,19 @@ THIN_TYPES: Final = ("lvmthin", "zfspool")
 
 
 def open_store(
-    host: Host, vmid: int, driver_of: Callable[[str], Driver], lock_timeout: float = LOCK_TIMEOUT
+    host: Host,
+    vmid: int,
+    driver_of: Callable[[str], Driver],
+    lock_timeout: float = LOCK_TIMEOUT,
+    check_unneeded: Callable[[str], None] = lambda _: None,
 ) -> Store:
-    """Return a VM's store on this node. ``driver_of``: `Storages.driver`."""
+    """Return a VM's store on this node.
+
+    ``driver_of``: `Storages.driver`. ``check_unneeded`` raises StorageError for a volume that must stay.
+    """
     lock = runtime_directory(host.settings, vmid) / "lock"
     directory = LocalDirectory(durable_directory(host.settings, vmid), lock, lock_timeout)
-    return Store(directory, LocalVolumes(vmid, driver_of))
+    return Store(directory, LocalVolumes(vmid, driver_of, check_unneeded))
 
 
 def extents(client: NbdClient, flag: int, *, is_set: bool) -> Iterator[Range]:
@@ -52,8 +59,13 @@ def extents(client: NbdClient, flag: int, *, is_set: bool) -> Iterator[Range]:
 class LocalVolumes:
     """See `store.Volumes`."""
 
-    def __init__(self, vmid: int, driver_of: Callable[[str], Driver]) -> None:
-        self._vmid, self._driver_of = vmid, driver_of
+    def __init__(
+        self,
+        vmid: int,
+        driver_of: Callable[[str], Driver],
+        check_unneeded: Callable[[str], None] = lambda _: None,
+    ) -> None:
+        self._vmid, self._driver_of, self._check_unneeded = vmid, driver_of, check_unneeded
         self._drivers: dict[str, Driver] = {}
 
     def size(self, volid: str) -> int:
@@ -115,6 +127,7 @@ class LocalVolumes:
 
     def free(self, volid: str) -> None:
         driver, volume = self._resolve(volid)
+        self._check_unneeded(volid)
         driver.free(volume)
 
     def can_snapshot(self, volid: str) -> bool:

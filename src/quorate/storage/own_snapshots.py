@@ -1,0 +1,104 @@
+"""Records which snapshots of a replicable volume were created or received by quorate on this node.
+
+Only those follow the sender: they are deleted when it no longer has them. Any other snapshot belongs to an
+admin or another tool.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from typing import Final
+
+from quorate.base.durable import sync_directory, write_file
+from quorate.base.settings import Settings
+from quorate.storage.driver import REPLICATION_PREFIX, SnapshotIdentity
+from quorate.storage.names import StorageError
+
+VERSION: Final = 1
+DIRECTORY: Final = "/var/lib/pve-manager/own-snapshots"
+KEPT_PREFIX: Final = "__kept_"
+"""Marks a state that has been copied to another volume, with the snapshots before it."""
+RESERVED: Final = (REPLICATION_PREFIX, KEPT_PREFIX, "__migration_", "__transfer_")
+"""Prefixes of the snapshots that transfers take. They need no record."""
+
+
+class ForeignSnapshotError(StorageError):
+    """Going back would destroy data that only another tool's snapshot has."""
+
+
+class OwnSnapshots:
+    """The record of the volume at one `Driver.place`. Methods raise StorageError.
+
+    Callers hold the guest's lock, or that of its replica. A damaged record has no snapshots.
+    """
+
+    def __init__(self, settings: Settings, place: str) -> None:
+        self._place = place
+        self._path = settings.at(DIRECTORY) / hashlib.sha256(place.encode()).hexdigest()[:32]
+        self._names, self._ids, self._has_adopted = set[str](), set[str](), True
+        try:
+            values = json.loads(self._path.read_bytes())
+            if values["version"] == VERSION:
+                self._names, self._ids = set(values["names"]), set(values["ids"])
+                self._has_adopted = bool(values["has_adopted"])
+        except FileNotFoundError:
+            self._has_adopted = False
+        except (ValueError, TypeError, KeyError):
+            pass
+        except OSError as err:
+            raise StorageError(f"unable to read '{self._path}': {err.strerror}") from err
+
+    def __contains__(self, snapshot: SnapshotIdentity) -> bool:
+        return snapshot.name.startswith(RESERVED) or snapshot.name in self._names or snapshot.id in self._ids
+
+    def note_created(self, name: str, *, exists: bool = True) -> None:
+        """Call after a snapshot is created or deleted."""
+        if not name.startswith(RESERVED) and (name in self._names) != exists:
+            self._names ^= {name}
+            self._save()
+
+    def adopt(self, present: Sequence[SnapshotIdentity], base: str) -> None:
+        """Take over, once, what Proxmox VE or version 0.3 has received: they left no other snapshot there.
+
+        ``present``: oldest first. ``base``: the last one that came from the sender.
+        """
+        if not self._has_adopted:
+            names = [snapshot.name for snapshot in present]
+            self._ids.update(snapshot.id for snapshot in present[: names.index(base) + 1])
+            self._has_adopted = True
+            self._save()
+
+    def note_received(
+        self, present: Sequence[SnapshotIdentity], arriving: Iterable[SnapshotIdentity]
+    ) -> None:
+        """Add the sender's snapshots, and drop those that are gone."""
+        ids = self._ids.intersection(each.id for each in present)
+        ids.update(each.id for each in arriving if not each.name.startswith(RESERVED))
+        names = self._names.intersection(each.name for each in present)
+        if (ids, names, True) != (self._ids, self._names, self._has_adopted):
+            self._ids, self._names, self._has_adopted = ids, names, True
+            self._save()
+
+    def forget(self) -> None:
+        """Call once the volume is gone."""
+        with suppress(OSError):
+            self._path.unlink()
+
+    def _save(self) -> None:
+        values = {
+            "version": VERSION,
+            "place": self._place,
+            "names": sorted(self._names),
+            "ids": sorted(self._ids),
+            "has_adopted": self._has_adopted,
+        }
+        try:
+            if not self._path.parent.is_dir():
+                self._path.parent.mkdir(parents=True, exist_ok=True)
+                sync_directory(self._path.parent.parent)
+            write_file(self._path, json.dumps(values).encode(), mode=0o644)
+        except OSError as err:
+            raise StorageError(f"unable to write '{self._path}': {err.strerror}") from err
