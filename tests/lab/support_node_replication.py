@@ -64,6 +64,9 @@ class Link:
     def withdraw(self, volumes):
         pass
 
+    def delete(self, volume, snapshots):
+        target.delete(self.peer, JOB, volume, snapshots)
+
     def snapshot(self, name):
         for volume in VOLUMES:
             Storages(self.source).snapshot(volume, "create", name)
@@ -122,22 +125,32 @@ def main():
     assert run(a, b) == ["__replicate_900-0_1001__"] * 2
     assert b.snapshots() == a.snapshots() == [["s", "__replicate_900-0_1002__"]] * 2
 
+    for volume in VOLUMES:
+        Storages(a).snapshot(volume, "delete", "s")
+    Link(a, b, None).snapshot("s")  # the name of one that the replica still has
+    subprocess.run(["zfs", "snapshot", "-r", "tank/b@auto"], check=True)
+    run(a, b)
+    assert b.snapshots() == [["auto", "s", "__replicate_900-0_1003__"]] * 2
+
     a.write("lost")
     refused("import failed", run, a, b, DISK)
     assert b.read() == ["lost", "second"]
+    subprocess.run(["zfs", "snapshot", "tank/b/subvol-900-disk-1@torn"], check=True)
     guest.node, guest.last_sync = "b", 0
     target.recover(b, 900, GuestFile(f"rootfs: {TREE}\nmp0: {DISK}\n", 900))
     assert b.read() == ["second", "second"]
+    (copy,) = (each["volid"] for each in Storages(b).volumes("zfs") if "lost" in each["volid"])
+    assert "torn" in Storages(b).snapshots(copy)
     refused("is on local node", run, a, b)
 
     b.write("third")
-    assert run(b, a) == ["__replicate_900-0_1002__"] * 2
+    assert run(b, a) == ["__replicate_900-0_1003__"] * 2
     assert a.read() == ["third", "third"]
 
     for volume in VOLUMES:
         Storages(b).snapshot(volume, "roll back to", "s")
     assert run(b, a) == ["s", "s"]
-    assert a.read() == ["first", "first"]
+    assert a.read() == ["second", "second"]
 
     target.prepare(a, JOB, [], ["zfs"], 1)
     kept = [volume["volid"] for volume in Storages(a).volumes("zfs")]

@@ -142,14 +142,17 @@ def _table(host: Host, operation: str, params: Params) -> list[Params] | None:
 
 
 def _create(settings: Settings, create: Callable[[Params], int], params: Params) -> int:
-    from quorate.guests.replication.volumes import replicated_volumes
+    from quorate.guests.replication.volumes import bitmap_reason, replicated_volumes
+    from quorate.storage.storages import Storages
 
     vmid, status = int(params["id"].partition("-")[0]), create(params)
     with suppress(GuestError, StorageError):  # the job exists, and its first run reports these
-        if replicated_volumes(Host(settings=settings), vmid).method == "bitmap":
+        host = Host(settings=settings)
+        if (selection := replicated_volumes(host, vmid)).method == "bitmap":
+            reason = bitmap_reason(Storages(host), selection, host.cfs.guests_fresh()[vmid].node)
             print(
-                f"Note: snapshots of VM {vmid} are not replicated, because its disks are not all on ZFS or"
-                " btrfs. After a failover it has only its last replicated state.",
+                f"Note: snapshots of VM {vmid} are not replicated, because {reason}. After a failover it has"
+                " only its last replicated state.",
                 file=sys.stderr,
             )
     return status

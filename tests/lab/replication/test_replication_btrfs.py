@@ -87,6 +87,22 @@ def test_job_deletes_its_replica_but_no_copy_or_other_name_of_it(nodes):
 
 
 @pytest.mark.long
+def test_runs_delete_the_guests_snapshots_on_the_replica_but_not_an_admins(nodes):
+    n1, n2 = nodes
+    disk, path = "btrfs:103/vm-103-disk-0.raw", "/mnt/btrfs/images/103/vm-103-disk-0"
+    sh(n1, "qm create 103 --scsi0 btrfs:0.01; qm snapshot 103 old")
+    sh(n1, "pvesr create-local-job 103-0 n2 --schedule yearly")
+    wait_for_replica(n1, 103, n2)
+    for node in nodes:
+        sh(node, f"btrfs subvolume snapshot -r {path} {path}@monthly")
+    sh(n1, "qm snapshot 103 new; qm delsnapshot 103 old; pvesr run --id 103-0; qm migrate 103 n2")
+    sh(n2, "qm delsnapshot 103 new; pvesr run --id 103-0")
+    for node in nodes:
+        assert [name for name in snapshots(node, disk) if not name.startswith("__")] == ["monthly"]
+    sh(n2, "qm destroy 103 --purge 1")
+
+
+@pytest.mark.long
 @pytest.mark.parametrize(("vmid", "storage"), [(110, "btrfs"), (111, "local")])
 def test_purging_a_guest_deletes_its_replica(nodes, vmid, storage):
     n1, n2 = nodes

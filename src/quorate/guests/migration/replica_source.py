@@ -32,6 +32,7 @@ from quorate.guests.replication.network import find_peer, replication_network
 from quorate.guests.replication.run import FAILURES, run_locked
 from quorate.guests.sizes import render_bytes
 from quorate.node.host import Host
+from quorate.storage.location import BlockDevice
 from quorate.storage.storages import Storages
 
 SMALL_RUN: Final = 8 << 20
@@ -82,7 +83,12 @@ class ReplicaTransfer:
             if is_live and selection.method == "snapshot":
                 self._base = new_state(job.id)
                 VmSource(self._host, self._vmid, [*self._live.values()]).begin(self._base)
-            run_locked(self._host, self._guest, job, method=self._method, log=self._migration.say)
+            # The source's disks become the replica, and nothing shows that a program has written to a device
+            locations = map(Storages(self._host).location, selection.volumes)
+            compare = not is_live and selection.method == "bitmap"
+            compare = compare and any(isinstance(each, BlockDevice) for each in locations)
+            say = self._migration.say
+            run_locked(self._host, self._guest, job, method=self._method, log=say, compare=compare)
         if is_live:
             self._limit_sizes(size_limits)
         if self._base is not None:

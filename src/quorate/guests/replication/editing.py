@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
@@ -17,9 +18,10 @@ from quorate.guests.replication.recent_losses import forget_loss
 from quorate.guests.replication.replicas import forget_replica
 from quorate.guests.replication.state import update_state
 from quorate.guests.replication.status import read_status
-from quorate.guests.replication.volumes import replicated_volumes
+from quorate.guests.replication.volumes import check_sendable, replicated_volumes
 from quorate.node.files import check_digest
 from quorate.node.host import Host
+from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 
 DELETABLE: Final = ("comment", "disable", "keep_lost", "max_loss", "rate", "schedule", "source", "remove_job")
@@ -37,9 +39,12 @@ def create_job(host: Host, job_id: str, target: str, values: Mapping[str, object
         _check_source(values.get("source"), vmid, guest.node)
         if target == guest.node:
             raise ReplicationError("Source and target must not be identical")
-        volumes = replicated_volumes(host, vmid).volumes
-        if not volumes:
+        selection = replicated_volumes(host, vmid)
+        if not (volumes := selection.volumes):
             raise ReplicationError("No replicatable volumes found")
+        if guest.node == host.node and selection.method == "snapshot":
+            with suppress(StorageError):  # the first run reports a storage that is down
+                check_sendable(host, volumes)
         if has_section(file, job_id):
             raise ReplicationError(f"replication job '{job_id}' already exists")
         others = plan.after_move((job for job in load_jobs(file.to_text()) if job.guest == vmid), guest.node)

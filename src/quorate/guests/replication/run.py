@@ -279,11 +279,12 @@ def run_locked(
     *,
     method: Method | None = None,
     log: Callable[[str], None] | None = None,
+    compare: bool = False,
 ) -> None:
     """Run a job once; see `Runner`."""
     runner = Runner(host, guest, method)
     try:
-        runner.run(job, log=log)
+        runner.run(job, log=log, compare=compare)
     finally:
         runner.close()
 

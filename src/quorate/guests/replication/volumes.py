@@ -1,8 +1,8 @@
-"""Chooses the volumes that a guest's jobs copy, and the method. Reads only /etc/pve."""
+"""Chooses the volumes that a guest's jobs copy, and the method."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
@@ -77,6 +77,27 @@ def select_volumes(storages: Storages, file: GuestFile, kind: str, node: str) ->
         in_use={key: volume for key, volume in volumes_in_use(file).items() if volume in volumes},
         excluded=tuple(excluded),
     )
+
+
+def check_sendable(host: Host, volumes: Iterable[str]) -> None:
+    """Refuse this node's volumes if snapshots cannot copy them. Raises ReplicationError, StorageError."""
+    for volume in volumes:
+        if (obstacle := Storages(host).snapshot_stream_obstacle(volume)) is not None:
+            raise ReplicationError(
+                f"unable to replicate '{volume}': {obstacle}. Move it to another storage, or {EXCLUDE}"
+            )
+
+
+def bitmap_reason(storages: Storages, selection: Selection, node: str) -> str:
+    """Say why a VM is replicated by dirty bitmaps. Raises StorageError."""
+    for volume in selection.volumes:
+        storage, name = parse_volume_id(volume)
+        driver = storages.driver(storage, node)
+        if driver.replication_format(parsed := driver.parse_name(name)) is None:
+            if driver.storage.kind not in ("zfspool", "btrfs"):
+                return f"'{volume}' is not on ZFS or btrfs"
+            return f"'{volume}' is " + ("a linked clone" if parsed.base else f"in format '{parsed.format}'")
+    return "its disks cannot all be sent as snapshots"
 
 
 def volumes_in_use(file: GuestFile) -> dict[str, str]:

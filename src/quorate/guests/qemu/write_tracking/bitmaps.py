@@ -28,7 +28,12 @@ _COPY: Final = name_of(Purpose.REPLICATION, "tracking", Role.BITMAP)
 
 
 def store_of(host: Host, vmid: int, lock_timeout: float = LOCK_TIMEOUT) -> Store:
-    return open_store(host, vmid, Storages(host).driver, lock_timeout)
+    def check_unneeded(volid: str) -> None:
+        from quorate.guests.deletion import other_references, refuse_references  # a start does not need it
+
+        refuse_references(volid, other_references(host, volid))
+
+    return open_store(host, vmid, Storages(host).driver, lock_timeout, check_unneeded)
 
 
 def runtime_of(host: Host, vmid: int) -> LocalDirectory:

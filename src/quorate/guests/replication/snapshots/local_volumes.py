@@ -5,12 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 
-from quorate.guests.replication.errors import ReplicationError
+from quorate.cfs.client import CfsError
+from quorate.guests.config_store import ConfigStore
+from quorate.guests.power import GuestError
+from quorate.guests.replication.errors import ReplicationError, SnapshotInTheWayError
 from quorate.guests.replication.snapshots.model import Snapshot, Snapshots
 from quorate.node.host import Host
 from quorate.storage.driver import Driver
 from quorate.storage.drivers.zfs_streams import FORMAT as ZFS_FORMAT
 from quorate.storage.names import StorageError, VolumeName, parse_volume_id
+from quorate.storage.own_snapshots import ForeignSnapshotError, OwnSnapshots
 from quorate.storage.storages import Storages
 
 _KINDS = ("btrfs", "zfspool")
@@ -21,7 +25,7 @@ class LocalVolumes:
 
     def __init__(self, host: Host, vmid: int) -> None:
         self._storages = Storages(host)
-        self._vmid = vmid
+        self._host, self._vmid = host, vmid
 
     def capable_storages(self) -> list[str]:
         """Return this node's storages that can replicate by snapshots."""
@@ -77,6 +81,27 @@ class LocalVolumes:
         with self._opened(volume) as (driver, parsed):
             driver.delete_snapshot(parsed, name)
 
+    def own_snapshots(self, volume: str) -> list[str]:
+        """List the guest's snapshots and those that were created or received here, but no other tool's."""
+        with self._opened(volume) as (driver, name):
+            own, named = OwnSnapshots(self._host.settings, driver.place(name)), self._guest_snapshots()
+            return [
+                each.name for each in driver.identify_snapshots(name) if each in own or each.name in named
+            ]
+
+    @contextmanager
+    def receiving(self, volume: str, *, is_new: bool) -> Iterator[None]:
+        """Record the snapshots that the block receives, and the guest's. ZFS's driver does that itself."""
+        if self.is_linear(volume):
+            yield
+            return
+        before = set() if is_new else set(self.snapshots(volume)) - self._guest_snapshots()
+        yield
+        with self._opened(volume) as (driver, name):
+            present = driver.identify_snapshots(name)
+            own = OwnSnapshots(self._host.settings, driver.place(name))
+            own.note_received(present, [each for each in present if each.name not in before])
+
     def is_linear(self, volume: str) -> bool:
         return self.stream_format(volume) == ZFS_FORMAT
 
@@ -89,10 +114,18 @@ class LocalVolumes:
             driver.revert(parsed, name)
 
     def free(self, volume: str) -> None:
+        from quorate.guests.deletion import delete_volume  # keeps it out of a start's imports
+
         with self._opened(volume) as (driver, name):
             if driver.is_open(name):
                 raise ReplicationError(f"unable to delete volume '{volume}': it is in use")
-            self._storages.free(volume)
+            delete_volume(self._host, volume)
+
+    def _guest_snapshots(self) -> set[str]:
+        with suppress(CfsError, GuestError):  # then only recorded snapshots are deleted
+            if (guest := self._host.cfs.guests_fresh().get(self._vmid)) is not None:
+                return set(ConfigStore(self._host, self._vmid, guest.kind).read(guest.node))
+        return set()
 
     @contextmanager
     def _opened(self, volume: str, *, activate: bool = True) -> Iterator[tuple[Driver, VolumeName]]:
@@ -107,5 +140,7 @@ class LocalVolumes:
             if activate:
                 driver.activate()
             yield driver, parsed
+        except ForeignSnapshotError as err:
+            raise SnapshotInTheWayError(str(err)) from err
         except StorageError as err:
             raise ReplicationError(str(err)) from err

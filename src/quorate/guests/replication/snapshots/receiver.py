@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Protocol
 
-from quorate.guests.replication.errors import ReplicationError
+from quorate.guests.replication.errors import ReplicationError, SnapshotInTheWayError
 from quorate.guests.replication.snapshots.model import (
     KEEP_ALL,
     KEPT_PREFIX,
@@ -167,7 +167,7 @@ class Receiver:
         for volume, names in snapshots.items():
             self._delete_snapshots(volume, stale_snapshots(job, names, last_sync), "stale")
 
-    def recover(self, in_use: Collection[str], existing: Collection[str]) -> None:
+    def recover(self, in_use: Collection[str], existing: Collection[str], now: int = 0) -> None:
         """Make the volumes one state again, before the guest first uses them on this node. Repeatable."""
         marker = self._markers.read()
         if marker is None:
@@ -180,8 +180,21 @@ class Receiver:
             self._log(f"replication job {marker.job} was interrupted: reverting the volumes to '{name}'")
             for volume, names in snapshots.items():
                 if name in names:
-                    self._volumes.revert(volume, name)
+                    self._revert_or_keep(marker.job, volume, name, now)
         self._markers.write(None)
+
+    def _revert_or_keep(self, job: str, volume: str, name: str, now: int) -> None:
+        """The guest is waiting to start, so another tool's snapshot must not hold it up."""
+        try:
+            self._volumes.revert(volume, name)
+        except SnapshotInTheWayError:
+            if self._keep is None:
+                raise
+            self._log(
+                f"'{volume}' has snapshots of another tool: keeping them in '{self._keep(volume, now)}'"
+            )
+            self._volumes.create_snapshot(volume, f"{KEPT_PREFIX}{job}_{now}__")
+            self._volumes.revert(volume, name)
 
     def _find_replicas(
         self, job: str, snapshots: Mapping[str, Snapshots], wanted: Sequence[str], before: Marker

@@ -23,7 +23,7 @@ from quorate.guests.replication.snapshots.ledger import LedgerFile
 from quorate.guests.replication.snapshots.local_volumes import LocalVolumes
 from quorate.guests.replication.snapshots.model import DELETE_ALL, KEEP_ALL, Snapshot, Snapshots, of_job
 from quorate.guests.replication.state import States, update_state
-from quorate.guests.replication.volumes import select_volumes
+from quorate.guests.replication.volumes import check_sendable, select_volumes
 from quorate.guests.volume_stream import Meter, StreamError, pipe
 from quorate.node.host import Host
 from quorate.storage.stall import StalledError
@@ -49,6 +49,7 @@ class SnapshotMethod:
     def replicate(self, run: Run) -> int | None:
         host, file = self._host, self._guest.config.read()
         selection = select_volumes(Storages(host), file, self._guest.kind, host.node)
+        check_sendable(host, run.volumes)
         excluded = list(filter(self._volumes.is_capable, selection.excluded))
         self._delete_snapshots(
             run.job, [each for each in self._volumes.existing(excluded) if each in excluded]

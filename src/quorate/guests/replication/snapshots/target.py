@@ -54,12 +54,16 @@ def importing(host: Host, volume: str, base: str | None) -> Iterator[None]:
         raise ReplicationError(f"volume '{volume}' belongs to no guest")
     with _receiving(host, vmid, is_import=True) as receiver:
         receiver.begin_import(volume, base)
-        yield
+        with LocalVolumes(host, vmid).receiving(volume, is_new=base is None):
+            yield
 
 
 def delete(host: Host, job: str, volume: str, snapshots: Sequence[str] | None) -> None:
-    """``pvesr prune-local-job``."""
+    """``pvesr prune-local-job``. The source names all snapshots that it lacks, but only ours are deleted."""
     with _receiving(host, _guest_of(job)) as receiver:
+        if snapshots is not None:
+            own = LocalVolumes(host, _guest_of(job)).own_snapshots(volume)
+            snapshots = [name for name in snapshots if name in own]
         receiver.delete(volume, snapshots)
 
 
@@ -93,7 +97,8 @@ def recover(host: Host, vmid: int, file: GuestFile) -> None:
                 [volume for volume in marker.volumes if volume in in_use] if marker else [],
                 volumes.capable_storages(),
             )
-            Receiver(volumes, markers, host.out.line).recover(in_use, existing)
+            receiver = Receiver(volumes, markers, host.out.line, keep=partial(_keep, host))
+            receiver.recover(in_use, existing, int(host.clock.now()))
     except ReplicationError as err:
         raise GuestError(f"unable to use the replica of guest {vmid}: {err}") from err
 
