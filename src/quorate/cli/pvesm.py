@@ -126,7 +126,8 @@ def _own_commands(settings: Settings) -> Iterator[Command]:
     yield command(0, "status", _status, "Show the storages of this node.", _STATUS.parameters, ())
     words = ("storage", "vmid", "filename", "size")
     yield command(1, "alloc", _allocate, _ALLOCATE.description, _ALLOCATE.parameters, words)
-    yield command(1, "free", _free, _REMOVE.description, {"delay": _REMOVE.parameters["delay"], **_VOLUME})
+    removal = {key: _REMOVE.parameters[key] for key in ("delay", "force")}
+    yield command(1, "free", _free, _REMOVE.description, {**removal, **_VOLUME})
     yield command(1, "list", _list, "Show the volumes of a storage.", _LIST.parameters, ("storage",))
     yield command(1, "path", _path, "Print the path of a volume.", _VOLUME)
     size = String(description="New size in KiB, or with M or G in MiB or GiB.", pattern=SIZE_PATTERN)
@@ -288,12 +289,15 @@ def _export(settings: Settings, params: dict[str, Any]) -> int:
 
 
 def _import(settings: Settings, params: dict[str, Any]) -> int:
+    from quorate.guests.migration.created import announce_import
     from quorate.guests.qemu.drives import Drive
 
     storages = _storages(settings)
     # Older nodes allow it for every volume, but only its name makes a volume a cloud-init drive.
     allow_rename = bool(params.get("allow-rename")) and not Drive(params["volume"]).is_cloud_init
     with _replica_guard(settings, params), _source(params["filename"]) as source:
+        if "base" not in params:
+            announce_import(Host(settings=settings), params["volume"], allow_rename=allow_rename)
         volid = storages.receive(
             params["volume"],
             params["format"],

@@ -20,6 +20,8 @@ START_SECONDS: Final = 600.0
 """A start that takes longer is not waited for: whoever it hangs on would hold up all others."""
 STORAGE_SECONDS: Final = 900.0
 """How long after a start storages that are missing are waited for."""
+BOOT_STORAGE_SECONDS: Final = 86400.0
+"""The same for the guests with ``onboot``: a file server may check its disks for hours."""
 STORAGE_POLL_SECONDS: Final = 10.0
 STOP_SECONDS: Final = 60.0
 """Beyond the limit of a guest, for ending it by force."""
@@ -85,14 +87,16 @@ def start_when_storages_come(
     *,
     say: Say,
     clock: Clock,
+    suspects: Collection[str] = (),
+    seconds: float = STORAGE_SECONDS,
 ) -> Sequence[LocalGuest]:
     """Start guests that failed again each time that a storage of theirs has come; return what is left.
 
-    After a power failure file servers often take longer than nodes. ``missing``: names of storages that these
-    guests lack.
+    After a power failure, storages often take longer than nodes. ``missing``: names of storages that these
+    guests lack. ``suspects``: those that they lacked before their first start, and that may have come since.
     """
-    end = clock.monotonic() + STORAGE_SECONDS
-    absent = set(missing(failed))
+    end = clock.monotonic() + seconds
+    absent = {*missing(failed), *suspects}
     if absent:
         say(f"waiting for storage: {', '.join(sorted(absent))}")
     while absent and clock.monotonic() < end:
@@ -100,7 +104,8 @@ def start_when_storages_come(
         if come := absent - set(missing(failed)):
             say(f"got storage: {', '.join(sorted(come))}")
             failed = start(failed)
-            absent = set(missing(failed))
+            # One that has come during these starts counts as absent for one more round
+            absent = {*missing(failed), *(absent - come if failed else ())}
     return failed
 
 

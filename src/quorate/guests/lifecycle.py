@@ -23,6 +23,7 @@ INTERRUPTED: Final = ("create", "clone", "destroyed")
 """Locks of guests that are incomplete, and can only be destroyed."""
 
 _UNUSED: Final = tuple(f"unused{number}" for number in range(256))
+_FORCE: Final = "pass '--force 1' to leave such volumes behind"
 
 
 def reserve_vmid(config: ConfigStore, lock: str = "create") -> None:
@@ -63,25 +64,53 @@ def remove_guest(
     remove_config(config)
 
 
-def check_unneeded(config: ConfigStore, file: GuestFile, owned: Iterable[str]) -> None:
-    """Refuse a protected guest, and one whose volumes a linked clone or a running guest needs."""
-    refusal = f"can't remove {config.label} {config.vmid}"
+def check_unneeded(
+    config: ConfigStore, file: GuestFile, owned: Iterable[str], *, is_strict: bool = False
+) -> None:
+    """Refuse a protected guest, and one whose volumes a linked clone or a running guest needs.
+
+    ``is_strict``: also if a volume would remain, as another guest has it or its storage does not respond.
+    """
+    host, refusal = config.host, f"can't remove {config.label} {config.vmid}"
     if is_true(file.current.values.get("protection")):
         raise GuestError(f"{refusal} - protection mode enabled")
     for volume in owned:
+        from quorate.guests import deletion  # creating a guest does not need it
+
+        if not deletion.is_configured(host, volume):
+            continue  # which is reported when the volume is freed
         try:
-            Storages(config.host).check_unused(volume)
-            is_open = may_be_in_use(config.host, volume)
+            Storages(host).check_unused(volume)
+            if may_be_in_use(host, volume):
+                raise GuestError(f"{refusal} - another VM or program uses its volume '{volume}'")
+            references = deletion.other_references(host, volume) if is_strict else []
         except VolumeInUseError as err:
             raise GuestError(f"{refusal} - {err}") from err
-        except StorageError:
-            continue  # its storage may be gone for good, which is reported when the volume is freed
-        if is_open:
-            raise GuestError(f"{refusal} - another VM or program uses its volume '{volume}'")
+        except StorageError as err:
+            if is_strict:
+                raise GuestError(f"{refusal} - {err}. Try again later, or {_FORCE}") from err
+            continue
+        for other in (each for each in references if each.vmid != config.vmid):
+            text = f"its volume '{volume}' {other.describe(volume)}"
+            raise GuestError(f"{refusal} - {text}. Remove that entry first, or {_FORCE}")
+
+
+def require_freed(config: ConfigStore, remaining: Iterable[str]) -> None:
+    """Keep the VMID while volumes of the guest remain: they would be taken for the next guest's."""
+    from quorate.guests.deletion import is_configured
+
+    if volids := [volid for volid in remaining if is_configured(config.host, volid)]:
+        write_placeholder(config, "destroyed", volids)
+        raise GuestError(
+            f"{config.label} {config.vmid} is not removed completely, since {', '.join(volids)} could not be"
+            f" deleted. Remove the cause and repeat the command, or {_FORCE}"
+        )
 
 
 def with_unreferenced(config: ConfigStore, content: str, owned: list[str]) -> list[str]:
-    """Add the other volumes with the guest's VMID, from all storages that have this content type."""
+    """Add the other volumes with the guest's VMID that nothing else needs, from storages of this content."""
+    from quorate.guests.deletion import check_droppable
+
     storages, volids = Storages(config.host), list(owned)
     for name in storages.names():
         try:
@@ -89,5 +118,11 @@ def with_unreferenced(config: ConfigStore, content: str, owned: list[str]) -> li
         except StorageError as err:
             config.host.out.warning(str(err))
             continue
-        volids += [volid for entry in entries if (volid := str(entry["volid"])) not in volids]
+        for volid in (volid for entry in entries if (volid := str(entry["volid"])) not in volids):
+            try:
+                check_droppable(config.host, config.vmid, [volid])
+            except GuestError as err:
+                config.host.out.warning(str(err))
+            else:
+                volids.append(volid)
     return volids

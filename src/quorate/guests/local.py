@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 from typing import Final
 
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, CfsError, Guest
-from quorate.config.guest import DIRECTORIES, PENDING, GuestFile, path_of
+from quorate.config.guest import DIRECTORIES, GuestFile, path_of
 from quorate.config.ha import RESOURCES_FILE
 from quorate.config.lines import decode, encode
 from quorate.guests.config import current_section
@@ -16,16 +15,13 @@ from quorate.guests.config_store import lock_path
 from quorate.guests.startup import LocalGuest, Startup, StartupError, is_true, parse_managed, parse_startup
 from quorate.node.host import ClusterError, Host
 from quorate.node.locks import local_lock
-from quorate.schema.properties import properties, property_parts
+from quorate.schema.properties import property_parts
 
 HA_RESOURCES: Final = RESOURCES_FILE
 """Its released name."""
 BACKUP_LOCK: Final = "/var/run/vzdump.lock"
 """Held by a backup of guests as long as it runs."""
 LOCK_SECONDS: Final = 10.0
-
-_DISK: Final = re.compile(r"(?:ide|scsi|virtio|sata|efidisk|tpmstate|mp)\d+|rootfs")
-"""Of VMs and containers."""
 
 Warn = Callable[[str], None]
 
@@ -71,30 +67,21 @@ def guests_on_storage(cfs: Cfs, storage: str) -> list[int]:
 def user_of_disk(
     cfs: Cfs, volid: str, node: str | None, *, ignore: int | None = None
 ) -> tuple[int, Guest, str] | None:
-    """The guest that has a volume as a disk now, or from its next start on, and the disk's key. CDs do not
-    count: they can be had again. ``node``: only its guests, except ``ignore``. Raises CfsError."""
-    wanted = _image(volid)
-    for vmid, guest in sorted(cfs.guests().items()):
-        if vmid == ignore or guest.kind not in DIRECTORIES or (node is not None and guest.node != node):
-            continue
-        file = GuestFile(_text(cfs, guest.node, guest.kind, vmid), vmid)
-        waiting = PENDING[guest.kind]
-        for section in (file.current, *([file[waiting]] if waiting in file else [])):
-            for key, value in section.values.items():
-                if _DISK.fullmatch(key) is None:
-                    continue
-                drive = properties(value, "file")
-                named = drive.get("volume") or drive.get("file", "")
-                if _image(named) == wanted and drive.get("media") != "cdrom":
-                    return vmid, guest, key
+    """Return the guest that has a volume attached, under any of its names, and the disk's key.
+
+    CDs do not count. ``node``: only its guests; ``ignore`` is left out. Raises CfsError.
+    """
+    from quorate.guests.volume_references import references_to  # needs the storage drivers
+    from quorate.storage.names import StorageError
+
+    try:
+        references = references_to(Host(settings=cfs.settings), volid, anywhere=True)
+    except StorageError as err:  # storage.cfg is unreadable
+        raise CfsError(str(err)) from err
+    for each in references:
+        if each.is_attached and each.vmid != ignore and node in (None, each.guest.node):
+            return each.vmid, each.guest, each.key
     return None
-
-
-def _image(volid: str) -> tuple[str, list[str]]:
-    """Storage, guest and name. Linked clones may be written with their base before them, or without it."""
-    storage, _, name = volid.partition(":")
-    parts = name.split("/")
-    return storage, parts[-1:] if name.startswith("base") else parts[-2:]
 
 
 def _names_storage(file: GuestFile, storage: str) -> bool:

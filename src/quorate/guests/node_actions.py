@@ -6,26 +6,39 @@ import sys
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError, is_disconnect
 from quorate.guests import actions
-from quorate.guests.bulk import POLL_SECONDS, cold_start, start_when_storages_come, stop_all
+from quorate.guests.bulk import (
+    BOOT_STORAGE_SECONDS,
+    POLL_SECONDS,
+    STORAGE_SECONDS,
+    cold_start,
+    start_when_storages_come,
+    stop_all,
+)
 from quorate.guests.guest import MigrationOptions
-from quorate.guests.local import guests_on_storage, local_guests, managed_guests, remove_backup_locks
+from quorate.guests.local import local_guests, managed_guests, remove_backup_locks
 from quorate.guests.lxc import runtime
 from quorate.guests.migration.recovery import settle_interrupted
 from quorate.guests.power import GuestError, GuestPower, Job, NoGuests
 from quorate.guests.registry import load_guest
 from quorate.guests.startup import Group, LocalGuest, to_start, to_stop
+from quorate.guests.storage_outages import needed_volumes, outages_of
 from quorate.node.host import Host
 from quorate.schema.permissions import ROOT
 from quorate.storage.names import StorageError
+from quorate.storage.space import SpaceError
+from quorate.storage.status import query
 from quorate.storage.storages import Storages
 from quorate.tasks import Steps, TaskError, TaskStore, Upid, task_status, warn
 
 T = TypeVar("T")
+
+GLANCE_SECONDS: Final = 2.0
+"""For the storages' status before the first start. A slow one holds up no guest on another."""
 
 
 class StartSteps(Steps):
@@ -40,13 +53,15 @@ def start_guests(
 
     ``force``: also those without ``onboot``. Guests that HA manages are left out unless they are in ``only``.
     """
-    cfs = host.cfs
+    cfs, inactive = host.cfs, set[str]()
 
     def plan(chosen: set[int] | None) -> list[Group] | None:
         StartSteps.START.begin()
         try:
             for problem in Storages(host).mount_all().values():
                 _log(problem)
+            statuses = query(host.settings, host.node, Storages(host).definitions(), GLANCE_SECONDS)
+            inactive.update(each.storage.name for each in statuses if isinstance(each.space, SpaceError))
             remove_backup_locks(host.settings, cfs, host.node, warn)
             settle_interrupted(host, warn)
             guests, managed = local_guests(cfs, host.node, warn), managed_guests(cfs)
@@ -64,16 +79,26 @@ def start_guests(
         )
 
     def missing_storages(guests: Sequence[LocalGuest]) -> set[str]:
-        vmids = {guest.vmid for guest in guests}
-        absent = Storages(host).mount_all() if guests else {}
-        return {name for name in absent if vmids.intersection(guests_on_storage(cfs, name))}
+        outages = outages_of(host, (guest.vmid for guest in guests))
+        for outage in outages:
+            if reasons.get(outage.storage) != outage.reason:
+                reasons[outage.storage] = outage.reason
+                _log(outage.reason)
+        return {outage.storage for outage in outages}
 
+    def used_storages(guests: Sequence[LocalGuest]) -> set[str]:
+        return {volid.partition(":")[0] for guest in guests for volid in needed_volumes(host, guest.vmid)}
+
+    reasons: dict[str, str] = {}
+    failed = _outlasting_pmxcfs(host, partial(start, only))
     return start_when_storages_come(
-        _outlasting_pmxcfs(host, partial(start, only)),
+        failed,
         lambda guests: _outlasting_pmxcfs(host, partial(missing_storages, guests)),
         lambda guests: _outlasting_pmxcfs(host, partial(start, {guest.vmid for guest in guests})),
         say=_log,
         clock=host.clock,
+        suspects=inactive & _outlasting_pmxcfs(host, partial(used_storages, failed)),
+        seconds=STORAGE_SECONDS if force or only is not None else BOOT_STORAGE_SECONDS,
     )
 
 

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import os
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
-from pathlib import Path
 from typing import Final
 
 from quorate.cfs.client import Guest
@@ -18,6 +16,7 @@ from quorate.guests.replication.lost_writes import find_left
 from quorate.guests.replication.replicas import read_replica
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
+from quorate.storage.places import Places
 from quorate.storage.storages import Storages
 
 _ALLOCATED: Final = re.compile(r"(?:vm|subvol)-([0-9]+)-(?:disk|state)-[^/]*$")
@@ -33,6 +32,7 @@ def check_orphans(host: Host) -> list[Trouble]:
     if not volumes:
         return []
     guests = host.cfs.guests()
+    shared = {name for name, storage in storages.definitions().items() if storage.shared}
     here: set[str] = set()
     anywhere: set[str] = set()
     busy = set()
@@ -48,6 +48,7 @@ def check_orphans(host: Host) -> list[Trouble]:
     jobs = {job.guest: job for job in read_jobs(host.cfs) if job.target == host.node and job.guest in guests}
     here.update(volid for volid, owner, _ in volumes if owner in jobs and volid in anywhere)
     here.update(*(replica.volumes for job in jobs.values() if (replica := read_replica(host.cfs, job))))
+    here.update(volid for volid in anywhere if volid.partition(":")[0] in shared)  # by a local storage too
     anywhere |= here
     unnamed = [
         (volid, owner, is_shared)
@@ -58,13 +59,12 @@ def check_orphans(host: Host) -> list[Trouble]:
     ]
     if not unnamed:
         return []
-    paths = {True: _paths(storages, anywhere), False: _paths(storages, here)}
-    troubles = []
-    for volid, owner, is_shared in unnamed:
-        # Two storages may share a directory
-        if paths[is_shared].isdisjoint({*_paths(storages, [volid]), volid.partition(":")[2]}):
-            troubles.append(_trouble(host, volid, owner, guests.get(owner), is_shared, volid in anywhere))
-    return troubles
+    here_or_anywhere = {False: Places(host, here), True: Places(host, anywhere)}
+    return [
+        _trouble(host, volid, owner, guests.get(owner), is_shared, volid in anywhere)
+        for volid, owner, is_shared in unnamed
+        if not here_or_anywhere[is_shared].matching(volid)
+    ]
 
 
 def _trouble(
@@ -98,18 +98,3 @@ def _volumes(storages: Storages) -> Iterator[tuple[str, int, bool]]:
             ):
                 if match := _ALLOCATED.search(volid):
                     yield volid, int(match[1]), storage.shared
-
-
-def _paths(storages: Storages, volumes: Iterable[str]) -> set[str]:
-    """A volume of a disabled or unknown storage could be anywhere, and is represented by its name."""
-    paths: set[str] = set()
-    for volume in volumes:
-        try:
-            if volume.startswith("/"):  # a bind mount may be of a directory inside a volume
-                path = Path(os.path.realpath(volume))
-                paths.update(map(str, (path, *path.parents)))
-            elif _ALLOCATED.search(volume):
-                paths.add(os.path.realpath(storages.path(volume)))
-        except StorageError:
-            paths.add(volume.partition(":")[2])
-    return paths

@@ -135,12 +135,16 @@ class History:
         After a failure the guest stays locked, since its disks may not fit together.
         """
         host = self.config.host
-        with between_runs(self.config), self.locked("rollback", after_error=True), _failing():
-            before_rollback(self.config)
+        with between_runs(self.config), _failing():
             for key, volume in disks.items():
-                host.out.line(f"{key}: rolling back '{volume}'")
-                Storages(host).snapshot(volume, "roll back to", name)
-            self._restore(name, changes, refusals)
+                if Storages(host).is_open(volume):
+                    raise GuestError(f"'{key}' ('{volume}') is in use: nothing was changed")
+            with self.locked("rollback", after_error=True):
+                before_rollback(self.config)
+                for key, volume in disks.items():
+                    host.out.line(f"{key}: rolling back '{volume}'")
+                    Storages(host).snapshot(volume, "roll back to", name)
+                self._restore(name, changes, refusals)
 
     @contextmanager
     def removing(
@@ -153,6 +157,9 @@ class History:
         file, section = self.file, self.existing(name)
         if not force:
             check_not_needed(self.config, disks.values(), name)
+            with _failing():
+                for volume in disks.values():
+                    Storages(self.config.host).check_snapshot_removal(volume, name)
         section.values["snapstate"] = "delete"
         with between_runs(self.config), self.locked("snapshot-delete"):
             for key, volume in disks.items():

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from quorate.cfs.client import CfsError
-from quorate.guests.local import user_of_disk
 from quorate.guests.power import GuestError
 from quorate.node.host import Host
 from quorate.storage.storages import Storages
@@ -19,8 +18,9 @@ def may_be_in_use(host: Host, volid: str) -> bool:
         return True
     if storages.has_shared_locks(volid):
         return False
+    from quorate.guests.volume_references import references_to  # few storages need it
+
     try:
-        others = {guest.node for guest in host.cfs.guests().values()} - {host.node}
-        return any(user_of_disk(host.cfs, volid, node) is not None for node in others)
+        return any(each.is_attached and each.guest.node != host.node for each in references_to(host, volid))
     except CfsError as err:
         raise GuestError(f"unable to check whether other nodes use volume '{volid}': {err}") from err

@@ -267,3 +267,11 @@ def test_ending_is_bounded_and_says_what_failed() -> None:
     assert world.most_at_once == 2
     assert (0, "Stopping CT 104 failed: no") in lines
     assert all(asked[1:] == (1, False) for asked in world.asked)
+
+
+def test_storage_that_came_during_the_first_starts_gets_its_guests_started() -> None:
+    world = World()
+    left = start_when_storages_come(
+        [_guest(100)], lambda _: [], lambda _: [], say=world.say, clock=world.clock, suspects=["vms"]
+    )
+    assert left == []

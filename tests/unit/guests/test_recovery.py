@@ -9,6 +9,7 @@ from quorate.guests import recovery_notes
 from quorate.guests.migration import leftovers, server, source
 from quorate.guests.migration.agent import Agent
 from quorate.guests.migration.blockers import node_blockers
+from quorate.guests.migration.created import announce_volume
 from quorate.guests.migration.incoming import Incoming, Stage
 from quorate.guests.migration.protocol import Answer, Place
 from quorate.guests.migration.records import Arriving, Outgoing
@@ -47,7 +48,7 @@ def put(host, node, text):
 
 def local_disk(host):
     path = host.settings.at("/disks/images/100/vm-100-disk-0.raw")
-    path.parent.mkdir(parents=True)
+    path.parent.mkdir(parents=True, exist_ok=True)
     path.write_bytes(bytes(4096))
     return path
 
@@ -249,6 +250,7 @@ def test_agent_of_a_dead_source_cleans_up_only_its_own_migration(host, monkeypat
         first.receive("n2", running=False, was_paused=False)
         if repeated:
             new_agent().receive("n2", running=False, was_paused=False)
+        announce_volume(host, 100, "disks")
         disks.append(local_disk(host))
 
     with monkeypatch.context() as patch:

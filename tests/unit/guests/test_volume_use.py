@@ -5,6 +5,7 @@ import json
 import pytest
 
 from quorate.base.settings import Settings
+from quorate.cfs.client import Cfs
 from quorate.guests.volume_use import may_be_in_use
 from quorate.node.host import Host
 
@@ -22,7 +23,10 @@ NFS = "nfs: share\n\tpath /share\n\tserver nas\n\texport /vms\n"
         (NFS, "n2", False),
     ],
 )
-def test_unlocked_disk_counts_as_used_only_if_its_lock_could_be_invisible(tmp_path, storage, node, expected):
+def test_unlocked_disk_counts_as_used_only_if_its_lock_could_be_invisible(
+    tmp_path, monkeypatch, storage, node, expected
+):
+    monkeypatch.setattr(Cfs, "guests_fresh", Cfs.guests)
     settings = Settings(root=tmp_path)
     guests = {"200": {"node": node, "type": "qemu", "version": 1}}
     for path, text in {

@@ -18,24 +18,31 @@ from quorate.storage.names import guest_of
 
 
 def destroy(
-    host: Host, vmid: int, *, unreferenced: bool = False, forget: Callable[[], None] = lambda: None
+    host: Host,
+    vmid: int,
+    *,
+    unreferenced: bool = False,
+    force: bool = False,
+    forget: Callable[[], None] = lambda: None,
 ) -> None:
     """Remove a stopped container. An interrupted run can be repeated.
 
-    ``unreferenced``: also volumes with its VMID that the config does not name. ``forget`` removes it from
-    other config files.
+    ``unreferenced``: also volumes with its VMID that the config does not name. ``force``: even if some
+    volumes cannot be deleted. ``forget`` removes it from other config files.
     """
     config = ConfigStore(host, vmid, "lxc")
     with config.opened(skiplock=True) as file:
         check_removable(config, file)
         unmount_all(host, vmid, strict=True)  # what a crash or a killed task left
         owned = owned_volumes(vmid, file)
-        lifecycle.check_unneeded(config, file, owned)
+        lifecycle.check_unneeded(config, file, owned, is_strict=not force)
         if unreferenced:
             owned = lifecycle.with_unreferenced(config, volumes.CONTENT, owned)
 
         def free() -> None:
-            volumes.free_volumes(host, owned)
+            remaining = volumes.free_volumes(host, owned)
+            if not force:
+                lifecycle.require_freed(config, remaining)
             _remove_runtime_files(host, vmid)
             with volumes.failing():
                 output_log.discard(host.settings, vmid)

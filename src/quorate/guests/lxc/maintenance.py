@@ -28,10 +28,9 @@ from quorate.guests.lxc.volumes import (
 )
 from quorate.guests.power import GuestError
 from quorate.guests.replication.starting import before_offline_writes
+from quorate.guests.rescanning import unreferenced_volumes
 from quorate.guests.sizes import render_bytes
 from quorate.node.host import Host
-from quorate.storage.names import LOST_COPY, StorageError, parse_volume_id
-from quorate.storage.storages import Storages
 
 MOUNTED: Final = "mounted"
 
@@ -162,21 +161,11 @@ def _correct_sizes(host: Host, file: GuestFile) -> Iterator[str]:
 
 
 def _add_volumes(host: Host, vmid: int, file: GuestFile) -> Iterator[str]:
-    storages, sections = Storages(host), (file.current, *(file[name] for name in file))
-    named = {_image(volume.volid) for section in sections for volume in guest_volumes(section.values)}
-    for name in (name for name in storages.names() if CONTENT in storages.storage(name).contents):
-        try:
-            entries = storages.volumes(name, vmid=vmid)
-        except StorageError as err:
-            host.out.warning(str(err))
-            continue
-        for volid in sorted(str(entry["volid"]) for entry in entries if entry["format"] in ("raw", "subvol")):
-            if _image(volid) not in named and not LOST_COPY.search(volid):
-                key = free_unused(file.current.values)
-                file.current.values[key] = volid
-                yield f"add unreferenced volume '{volid}' as '{key}' to config"
-
-
-def _image(volid: str) -> tuple[str, str]:
-    """A linked clone may be written with or without its base."""
-    return parse_volume_id(volid).storage, volume_name(volid).file
+    sections = (file.current, *(file[name] for name in file))
+    named = {volume.volid for section in sections for volume in guest_volumes(section.values)}
+    for volid in unreferenced_volumes(
+        host, vmid, CONTENT, named, lambda each: each["format"] in ("raw", "subvol")
+    ):
+        key = free_unused(file.current.values)
+        file.current.values[key] = volid
+        yield f"add unreferenced volume '{volid}' as '{key}' to config"

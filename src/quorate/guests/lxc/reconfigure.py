@@ -55,6 +55,10 @@ def change(
             changes.put_pending(file, vmid, {**{key: current.get(key) for key in wanted.revert}, **values})
             waiting, running = changes.pending_changes(file), is_running(host.settings, vmid)
             to_free = changes.commit(file, vmid, changes.IMMEDIATE if running else waiting)
+            if to_free:
+                from quorate.guests.deletion import check_droppable  # most changes do not need it
+
+                check_droppable(host, vmid, to_free)
             undo.pop_all()  # a write that reports an error may still have happened
         config.write(file)
         volumes.free_volumes(host, to_free)

@@ -105,22 +105,29 @@ def check_storage(host: Host, storage: str, node: str | None = None) -> None:
 
 
 def free_volume(host: Host, volid: str) -> None:
-    """Delete a volume with its snapshots, unless it is mounted."""
+    """Delete a volume with its snapshots, unless it is mounted or another config entry leads to it."""
+    from quorate.guests.deletion import delete_volume  # keeps it out of a start's imports
+
     storages = Storages(host)
     with failing():
         if activation.mounted_device(host, volid) is not None or storages.is_open(volid):
             raise VolumeInUseError(f"volume '{volid}' is in use")
         release_volume_name(host, volid)
-        storages.free(volid)
+        delete_volume(host, volid)
 
 
-def free_volumes(host: Host, volids: Iterable[str]) -> None:
-    """Delete volumes that no config names any more. A failure is a warning."""
+def free_volumes(host: Host, volids: Iterable[str]) -> list[str]:
+    """Delete volumes that no config names any more; warn of those that remain, and return them."""
+    remaining = []
     for volid in volids:
         try:
             free_volume(host, volid)
         except GuestError as err:
-            host.out.warning(f"could not remove volume '{volid}', delete it with 'pvesm free': {err}")
+            is_needed = isinstance(err.__cause__, VolumeInUseError)
+            advice = "its data is kept" if is_needed else "delete it with 'pvesm free'"
+            host.out.warning(f"could not remove volume '{volid}', {advice}: {err}")
+            remaining.append(volid)
+    return remaining
 
 
 def guest_volumes(conf: Mapping[str, str]) -> list[GuestVolume]:

@@ -9,6 +9,8 @@ from typing import ClassVar
 from quorate.cfs.client import CfsError
 from quorate.config.guest import path_of
 from quorate.guests.config_store import ConfigStore
+from quorate.guests.deletion import delete_volume
+from quorate.guests.migration.created import forget_created, key_of, read_created
 from quorate.guests.migration.disks import local_storages
 from quorate.guests.migration.edges import failing
 from quorate.guests.migration.incoming import Node, Stage
@@ -64,12 +66,14 @@ class TargetNode(Node, ABC):
         record = self._known
         if stage is Stage.RECEIVING:
             record.before = self._disks()
+            forget_created(self._host.settings, self._vmid)
         record.stage = stage
         record.update(self._host.settings, durable=durable)
 
     def forget(self) -> None:
         if self._record is not None:
             self._record.remove(self._host.settings)
+            forget_created(self._host.settings, self._vmid)
         self._record = None
 
     def place(self) -> Place | None:
@@ -105,6 +109,7 @@ class TargetNode(Node, ABC):
 
     def free_disks(self) -> None:
         storages, before = Storages(self._host), self._known.before
+        created, others = read_created(self._host.settings, self._vmid), list[str]()
         with failing():
             for volume in self._disks():
                 storage, _, name = volume.partition(":")
@@ -112,10 +117,18 @@ class TargetNode(Node, ABC):
                     continue  # of a storage that was not there, nobody knows what it had
                 if LOST_COPY.search(volume):
                     continue  # the migration's replication run has overwritten the original
-                if name:
+                if not name:
+                    storages.activate(storage)  # says why it cannot be used any more
+                elif key_of(volume) in created:
                     self._free(volume)
                 else:
-                    storages.activate(storage)  # says why it cannot be used any more
+                    others.append(volume)
+            # Those that are gone now were ours under the name of another storage
+            for volume in sorted(set(others).intersection(self._disks()) if others else ()):
+                self._host.out.line(
+                    f"keeping '{volume}', which this migration did not record: if nothing needs it, run"
+                    f" 'pvesm free {volume}' on node '{self._host.node}'"
+                )
 
     @property
     def _known(self) -> Arriving:
@@ -137,7 +150,7 @@ class TargetNode(Node, ABC):
         return found
 
     def _free(self, volume: str) -> None:
-        Storages(self._host).free(volume)
+        delete_volume(self._host, volume)
 
     def _require_volumes(self, volumes: Iterable[str]) -> None:
         """Implement `check_disks` for the guest's local ``volumes``."""

@@ -9,6 +9,7 @@ from contextlib import ExitStack
 from typing import Final
 
 from quorate.guests.migration.allocation import reporting_growth
+from quorate.guests.migration.created import announce_volume
 from quorate.guests.migration.edges import KeptMonitor, nbd_socket
 from quorate.guests.migration.memory import TLS_OBJECT
 from quorate.guests.migration.protocol import MigrationError
@@ -38,6 +39,7 @@ class Exports:
         """Allocate the volume for a drive, in its format if the storage has that; return the new drive."""
         storages, storage, size = Storages(self._host), wanted["storage"], int(wanted["size"])
         form = storages.disk_format(storage, wanted["format"])
+        announce_volume(self._host, self._vmid, storage)
         with reporting_growth(self._host, storage, self._vmid, f"{key}: allocating"):
             volume = self.volumes[key] = storages.allocate(storage, self._vmid, size, format=form, thin=True)
         if (actual := storages.info(volume).size) != size:

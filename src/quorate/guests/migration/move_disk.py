@@ -16,6 +16,7 @@ from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile
 from quorate.guests.bandwidth import Limit, copy_speed
 from quorate.guests.config import MIB
+from quorate.guests.deletion import delete_volume
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.routes import stored_snapshots, warn_of_lost_snapshots
 from quorate.guests.migration.trim import trim_here
@@ -176,7 +177,7 @@ def _delete_old(host: Host, vmid: int, old: str) -> None:
         if used := [key for key in keys if key not in UNUSED]:
             raise StorageError(f"'{used[0]}' uses it too")
         release_volume_name(host, old)
-        Storages(host).free(old)
+        delete_volume(host, old)
     except StorageError as err:
         host.out.warning(f"the disk was moved, but '{old}' is not removed: {err}")
         return

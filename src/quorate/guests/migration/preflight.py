@@ -43,18 +43,22 @@ def plan_volumes(
         try:
             storages.check_unused(disk.file)
             snapshots = stored_snapshots(storages, disk.file)
+            obstacle = storages.snapshot_stream_obstacle(disk.file) if snapshots else None
+            if obstacle is not None and disk.has_snapshots:
+                raise MigrationError(f"{obstacle} - delete the VM's snapshots")
             route = find_route(
                 storages,
                 disk.file,
                 storage,
                 target,
                 needs_snapshots=disk.has_snapshots,
-                has_snapshots=bool(snapshots),
+                has_snapshots=bool(snapshots) and obstacle is None,
             )
             if _needs_drivers(storages, disk, route.volume, target):
                 volumes.needs_drivers.append(disk.file)
-        except VolumeInUseError:
-            refused.append(f"can't migrate local disk '{disk.file}': referenced by linked clone(s)")
+        except VolumeInUseError as err:
+            reason = "referenced by linked clone(s)" if "linked clones" in str(err) else err
+            refused.append(f"can't migrate local disk '{disk.file}': {reason}")
             continue
         except (MigrationError, StorageError) as err:
             refused.append(f"can't migrate local disk '{disk.file}': {err}")

@@ -6,6 +6,7 @@ from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from typing import Any
 
+from quorate.guests.deletion import delete_volume
 from quorate.guests.migration.connections import is_filtered, send_connections
 from quorate.guests.migration.copy import copy_disk
 from quorate.guests.migration.disks import Plan, entries_of, rename_volumes, restore_entries, target_of
@@ -236,7 +237,7 @@ class Here(SourceNode):
         settle_replication(self._host, self._journey.record, has_moved=True, has_crashed=has_crashed)
         for volume in self._journey.record.local:
             try:
-                Storages(self._host).free(volume)
+                delete_volume(self._host, volume)
             except StorageError as err:
                 self._host.out.warning(f"removing local copy of '{volume}' failed - {err}")
 

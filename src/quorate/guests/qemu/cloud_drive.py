@@ -6,6 +6,7 @@ import tempfile
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -21,7 +22,7 @@ from quorate.node.names import parse_resolv_conf
 from quorate.schema.properties import properties
 from quorate.storage import qemu_img
 from quorate.storage.location import filename
-from quorate.storage.names import StorageError, VolumeMissingError
+from quorate.storage.names import StorageError, VolumeExistsError, VolumeMissingError
 from quorate.storage.storages import Storages
 
 NEW: Final = "cloudinit"
@@ -36,10 +37,22 @@ def is_new(drive: Drive) -> bool:
 
 
 def make(host: Host, vmid: int, drive: Drive) -> Drive:
-    """Allocate an empty cloud-init volume. Raises StorageError."""
+    """Allocate an empty cloud-init volume, in place of one that no guest has. Raises StorageError."""
     storages, storage = Storages(host), drive.file.partition(":")[0]
     form = drive.options.get("format") or storages.disk_format(storage, "qcow2")
-    volid = storages.allocate(storage, vmid, SIZE, format=form, stem=f"vm-{vmid}-{NEW}")
+    allocate = partial(storages.allocate, storage, vmid, SIZE, format=form, stem=f"vm-{vmid}-{NEW}")
+    try:
+        volid = allocate()
+    except VolumeExistsError:
+        from quorate.guests.deletion import all_references, delete_volume
+
+        # No other name makes a volume a cloud-init drive, and its VM would write it again at each start
+        left = storages.volume_id(storage, vmid, f"vm-{vmid}-{NEW}", form)
+        if all_references(host, left) or storages.is_open(left):
+            raise
+        host.out.line(f"replacing '{left}', which no guest has")
+        delete_volume(host, left)
+        volid = allocate()
     return drive.with_options(volid, format=None, media="cdrom")
 
 

@@ -188,35 +188,43 @@ def destroy(
     *,
     skiplock: bool = False,
     unreferenced: bool = False,
+    force: bool = False,
     forget: Callable[[], None] = lambda: None,
 ) -> None:
-    """Remove a VM with its disks. ``unreferenced``: also disks of its number that it does not name.
-    ``forget`` removes what other files say of it. If it is interrupted, it can be done again."""
+    """Remove a VM with its disks. An interrupted run can be repeated.
+
+    ``unreferenced``: also disks with its VMID that the config does not name. ``force``: even if some disks
+    cannot be deleted. ``forget`` removes it from other config files.
+    """
     with config_lock(host, vmid):
         host.cfs.require_quorate()
         file = read_config(host, vmid)
         # Whoever creates or destroys a VM holds the lock that we have: it was interrupted
         if not (skiplock or file.current.values.get("lock") in INTERRUPTED):
             check_lock(file)
-        check_removable(host, vmid, file)
+        check_removable(host, vmid, file, is_strict=not force)
         config, owned = ConfigStore(host, vmid, "qemu"), _owned_volumes(vmid, file)
         if unreferenced:
             owned = lifecycle.with_unreferenced(config, "images", owned)
 
         def free() -> None:
             deactivate_volumes(host, vmid, {})  # after a crash, also those that stay
-            free_volumes(host, owned)
+            remaining = free_volumes(host, owned)
+            if not force:
+                lifecycle.require_freed(config, remaining)
             RuntimeFiles(host.settings, vmid).remove()
 
         lifecycle.remove_guest(config, owned, free=free, forget=forget)
 
 
-def check_removable(host: Host, vmid: int, file: GuestFile) -> None:
+def check_removable(host: Host, vmid: int, file: GuestFile, *, is_strict: bool = False) -> None:
     """Raises GuestError for a VM that runs or is protected, and for one whose disks others need: a template,
     or a VM of which another one has a disk at the moment."""
     if running_pid(host.settings, vmid) is not None:
         raise GuestError(f"VM {vmid} is running - destroy failed")
-    lifecycle.check_unneeded(ConfigStore(host, vmid, "qemu"), file, _owned_volumes(vmid, file))
+    lifecycle.check_unneeded(
+        ConfigStore(host, vmid, "qemu"), file, _owned_volumes(vmid, file), is_strict=is_strict
+    )
 
 
 def take_number(host: Host, vmid: int, lock: str = "create") -> None:

@@ -14,14 +14,15 @@ from quorate.guests.power import GuestError
 from quorate.guests.qemu.changes import coming
 from quorate.guests.qemu.configuration import write_config
 from quorate.guests.qemu.creation import copy_format
-from quorate.guests.qemu.drives import DISKS, IMPORT_FROM, Drive, drives, free_unused, image_id, volumes
+from quorate.guests.qemu.drives import DISKS, IMPORT_FROM, Drive, drives, free_unused, volumes
 from quorate.guests.qemu.importing.attach import require_same_vm
 from quorate.guests.qemu.importing.disks import Copy, copied, imported
 from quorate.guests.qemu.reconfigure import Change, change, opened
 from quorate.guests.qemu.snapshots import failing
+from quorate.guests.rescanning import unreferenced_volumes
 from quorate.guests.sizes import size_text
 from quorate.node.host import Host
-from quorate.storage.names import LOST_COPY, StorageError
+from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 
 
@@ -96,23 +97,12 @@ def _correct_sizes(host: Host, file: GuestFile) -> Iterator[str]:
 
 
 def _add_volumes(host: Host, vmid: int, file: GuestFile) -> Iterator[str]:
-    storages = Storages(host)
-    named = {
-        image_id(volume)
-        for section in (file.current, *map(file.__getitem__, file))
-        for _, volume in volumes(section.values)
-    }
-    for name in storages.names():
-        try:
-            entries = storages.volumes(name, content="images", vmid=vmid)
-        except StorageError as err:
-            host.out.warning(str(err))
-            continue
-        for volume in sorted(str(entry["volid"]) for entry in entries):
-            if image_id(volume) not in named and not LOST_COPY.search(volume):
-                key = free_unused(file.current.values)
-                file.current.values[key] = volume
-                yield f"add unreferenced volume '{volume}' as '{key}' to config"
+    sections = (file.current, *(file[name] for name in file))
+    named = {volume for section in sections for _, volume in volumes(section.values)}
+    for volume in unreferenced_volumes(host, vmid, "images", named, lambda each: each["content"] == "images"):
+        key = free_unused(file.current.values)
+        file.current.values[key] = volume
+        yield f"add unreferenced volume '{volume}' as '{key}' to config"
 
 
 def _free_key(file: GuestFile, target: str | None) -> str:

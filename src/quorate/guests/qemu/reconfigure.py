@@ -6,7 +6,7 @@ Everything raises GuestError; then nothing was changed, except that a failed hot
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -40,7 +40,6 @@ from quorate.guests.qemu.runtime import running_pid
 from quorate.guests.replication.volume_changes import check_new_volumes
 from quorate.guests.sizes import parse_size, size_text
 from quorate.guests.startup import is_true
-from quorate.guests.volume_use import may_be_in_use
 from quorate.node.files import digest_of
 from quorate.node.host import Host
 from quorate.storage.driver import Feature
@@ -105,7 +104,7 @@ def change(
                 file, vmid, running=running or suspended, done=CLOUD_INIT if running else ()
             )
             doomed += release_waiting(file, vmid, before, wanted.delete)
-            _check_closed(host, doomed)
+            _check_droppable(host, vmid, doomed)
             write_config(host, vmid, file)
         except ValueError as err:
             free_volumes(host, made)
@@ -119,12 +118,11 @@ def change(
             _apply_live(host, vmid, file, wanted.keys)
 
 
-def _check_closed(host: Host, doomed: Sequence[str]) -> None:
-    """Raises GuestError for a disk that another VM has at the moment."""
-    for volume in doomed:
-        with suppress(StorageError):  # its storage may be gone for good
-            if not Drive(volume).is_cloud_init and may_be_in_use(host, volume):
-                raise GuestError(f"can't remove '{volume}': another VM or program uses it")
+def _check_droppable(host: Host, vmid: int, doomed: Sequence[str]) -> None:
+    if disks := [volume for volume in doomed if not Drive(volume).is_cloud_init]:
+        from quorate.guests.deletion import check_droppable  # most changes do not need it
+
+        check_droppable(host, vmid, disks)
 
 
 def _apply_live(host: Host, vmid: int, file: GuestFile, keys: Collection[str]) -> None:

@@ -10,13 +10,11 @@ import contextlib
 import shlex
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from functools import partial
 from typing import Any, Final
 
 from quorate.guests.config import MIB
 from quorate.guests.power import GuestError
 from quorate.guests.qemu.command import CommandLineError, memory_of
-from quorate.guests.qemu.configuration import read_config
 from quorate.guests.qemu.drives import Drive, volumes
 from quorate.guests.qemu.hardware.nics import RUNNING_MTUS
 from quorate.guests.qemu.launch import launch
@@ -57,6 +55,8 @@ LONGEST_PAUSE: Final = 2_000_000
 """Milliseconds."""
 _ENDED: Final = ("completed", "failed", "cancelled")
 _LOADING: Final = "inmigrate"
+MAX_NAMES: Final = 20
+"""Tried for a new volume."""
 _FINISHING: Final = "finish-migrate"
 
 KEYS: Final = ("vmstate", "runningmachine", "runningcpu", RUNNING_MTUS)
@@ -288,27 +288,20 @@ def _volume_id(host: Host, vmid: int, storage: str, name: str) -> str:
 
 
 def _allocate(host: Host, vmid: int, storage: str, name: str, size: int = MIB) -> str:
-    storages = Storages(host)
-    allocate = partial(storages.allocate, storage, vmid, size, format="raw", stem=f"vm-{vmid}-state-{name}")
-    try:
+    """A volume of that name may be left from an interrupted task, or hold another cluster's hibernated VM."""
+    for suffix in ("", *(f"-{number}" for number in range(2, MAX_NAMES + 1))):
         try:
-            return allocate()
+            return Storages(host).allocate(
+                storage, vmid, size, format="raw", stem=f"vm-{vmid}-state-{name}{suffix}"
+            )
         except VolumeExistsError:
-            left = _volume_id(host, vmid, storage, name)
-            if _is_named(host, vmid, left):
-                raise
-            host.out.line(f"replacing '{left}', which an interrupted operation left")
-            storages.free(left)
-            return allocate()
-    except StorageError as err:
-        raise GuestError(f"unable to save the memory of VM {vmid}: {err}") from err
-
-
-def _is_named(host: Host, vmid: int, volume: str) -> bool:
-    """Whether the VM's file refers to the volume, in whichever section."""
-    file = read_config(host, vmid)
-    sections = (file.current, *(file[name] for name in file))
-    return any(volume == each for section in sections for _, each in volumes(section.values))
+            host.out.line(f"'{_volume_id(host, vmid, storage, name + suffix)}' exists: using another name")
+        except StorageError as err:
+            raise GuestError(f"unable to save the memory of VM {vmid}: {err}") from err
+    raise GuestError(
+        f"unable to save the memory of VM {vmid}: storage '{storage}' has {MAX_NAMES} volumes for '{name}'"
+        " already. 'pvecm doctor' lists those that are unused"
+    )
 
 
 def _free(host: Host, volume: str) -> None:

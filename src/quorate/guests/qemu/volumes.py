@@ -123,14 +123,22 @@ def activated_template(host: Host, vmid: int, volids: Iterable[str]) -> Iterator
                     deactivate_volume(host, vmid, volid)
 
 
-def free_volumes(host: Host, volumes: list[str]) -> None:
-    """Delete volumes that no config names any more. A failure is a warning."""
+def free_volumes(host: Host, volumes: list[str]) -> list[str]:
+    """Delete volumes that no config names any more; warn of those that remain, and return them."""
+    remaining = []
     for volume in volumes:
+        from quorate.guests.deletion import delete_volume  # keeps it out of a start's imports
+
         release_volume_name(host, volume)
         try:
-            Storages(host).free(volume)
+            delete_volume(host, volume)
+        except VolumeInUseError as err:
+            host.out.warning(f"could not remove disk '{volume}', its data is kept: {err}")
+            remaining.append(volume)
         except StorageError as err:
             host.out.warning(f"could not remove disk '{volume}', check manually: {err}")
+            remaining.append(volume)
+    return remaining
 
 
 def recorded_volumes(settings: Settings, vmid: int) -> list[str]:

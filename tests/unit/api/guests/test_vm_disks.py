@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 from quorate.cfs.client import Cfs, CfsError
-from quorate.guests.power import GuestError
 from quorate.guests.qemu import saved_state
 from quorate.guests.qemu.disk_import import import_disk, rescan
 from quorate.node.host import Host
@@ -159,16 +158,12 @@ def test_volumes_are_found_again(vm: tuple[Api, Host], capsys: pytest.CaptureFix
     assert capsys.readouterr().out == ""
 
 
-def test_memory_is_saved_in_the_place_of_what_an_interrupted_saving_left(vm: tuple[Api, Host]) -> None:
-    """A VM is suspended once a day under the same name. What the VM's file names is not touched."""
-    api, host = vm
-    first = saved_state._allocate(host, 100, "disks", "suspend-2026-12-24")
-    assert saved_state._allocate(host, 100, "disks", "suspend-2026-12-24") == first
-    with (api.settings.mountpoint / "nodes/n1/qemu-server/100.conf").open("a") as file:
-        file.write(f"\n[s1]\nvmstate: {first}\n")
-    with pytest.raises(GuestError, match="already exists"):
-        saved_state._allocate(host, 100, "disks", "suspend-2026-12-24")
-    assert Storages(host).info(first).size == 1 << 20
+def test_memory_is_saved_beside_a_volume_of_its_name(vm: tuple[Api, Host]) -> None:
+    """On a share, that volume may be another cluster's hibernated VM."""
+    _, host = vm
+    first = saved_state._allocate(host, 100, "disks", "suspend-2026-12-24", 2 << 20)
+    assert saved_state._allocate(host, 100, "disks", "suspend-2026-12-24") == first.replace(".raw", "-2.raw")
+    assert Storages(host).info(first).size == 2 << 20
 
 
 def test_tpm_state_and_unused_disk_move(vm: tuple[Api, Host]) -> None:

@@ -189,8 +189,9 @@ def test_disk_attached_on_another_node_is_kept_where_locks_are_local(
     api("PUT", f"{ONE}/config", delete="scsi0")
     other = api.settings.mountpoint / "nodes/n2/qemu-server/101.conf"
     other.write_text("scsi0: disks:100/vm-100-disk-0.raw\n")
+    with (api.settings.mountpoint / "storage.cfg").open("a") as storages:
+        storages.write("\tshared 1\n")
     monkeypatch.setattr(Storages, "has_shared_locks", lambda *_: False)
-    monkeypatch.setattr(Cfs, "guests", Cfs.guests_fresh)
     assert "another VM or program uses" in refusal(api, "DELETE", ONE)
     assert "another VM or program uses" in refusal(api, "PUT", f"{ONE}/config", delete="unused0")
     assert (tmp_path / "root/disks/images/100/vm-100-disk-0.raw").exists()

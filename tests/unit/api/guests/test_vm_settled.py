@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from quorate.guests.migration.created import announce_import, announce_volume
 from quorate.guests.migration.incoming import Incoming, Stage
 from quorate.guests.migration.protocol import Answer, MigrationError, Place
 from quorate.guests.migration.records import Arriving, Outgoing
@@ -73,11 +74,26 @@ def test_a_storage_that_is_not_mounted_hinders_no_migration(api: Api) -> None:
 
     target.free_disks()
     mounts.write_text("/dev/sdb1 /usb ext4 rw 0 0\n")
+    announce_volume(host, 100, "disks")
     old, new = (Storages(host).allocate(storage, 100, 1 << 20) for storage in ("usb", "disks"))
     target.free_disks()
     left = [each["volid"] for name in ("disks", "usb") for each in Storages(host).volumes(name)]
     assert left == [DISK, old]
     assert new not in left
+
+
+def test_failed_migration_frees_only_the_volumes_that_it_has_created(api: Api, capsys) -> None:
+    create(api)
+    host = Host(settings=api.settings, node="n1")
+    target = Destination(host, 100)
+    target.expect("n2", running=False, was_paused=False)
+    Incoming(target, running=False).receive()
+    announce_import(host, DISK, allow_rename=True)
+    Storages(host).allocate("disks", 100, 1 << 20)
+    copy = Storages(host).allocate("disks", 100, 1 << 20)  # an admin's, before the target has cleaned up
+    target.free_disks()
+    assert [each["volid"] for each in Storages(host).volumes("disks")] == [DISK, copy]
+    assert f"'pvesm free {copy}'" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize("stage", [Stage.RECEIVING, Stage.HELD])

@@ -8,7 +8,7 @@ from quorate.access.store import change_users
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.nodes.qemu.common import require_pool, require_privilege
 from quorate.cfs.client import Cfs
-from quorate.config.backup_status import status_path
+from quorate.config.backup_status import origin_path, status_path
 from quorate.schema import Context
 from quorate.schema.permissions import Rights, Values
 
@@ -33,8 +33,9 @@ def require_extras(ctx: Context, vmid: str, *, pool: str | None, start: bool, ha
 
 def forget_guest(ctx: Context, vmid: str) -> None:
     """Remove what the next guest with this VMID must not inherit: ACLs, pool membership, backup status."""
-    if (cfs := Cfs(ctx.settings)).exists(status_path(int(vmid))):
-        cfs.remove(status_path(int(vmid)))
+    cfs = Cfs(ctx.settings)
+    for path in filter(cfs.exists, (status_path(int(vmid)), origin_path(int(vmid)))):
+        cfs.remove(path)
     config = directory_of(ctx.settings).users
     if f"/vms/{vmid}" in config.acl or any(vmid in pool.vms for pool in config.pools.values()):
         with change_users(ctx.settings) as (config, _):

@@ -12,7 +12,6 @@ from quorate.api.operations.nodes.nodes import NODE
 from quorate.api.operations.nodes.storage_access import VolumeRule
 from quorate.api.operations.storage_changes import STORAGE
 from quorate.cfs.client import Cfs
-from quorate.guests.local import user_of_disk
 from quorate.node.host import Host
 from quorate.schema import (
     VERIFICATION_FAILED,
@@ -111,11 +110,13 @@ def _retract_backup(ctx: Context, volid: str) -> None:
         status.retract(cfs, BackupDirectory(path.parent, storage), path.name, node)
 
 
-def _remove(ctx: Context, node: str, storage: str, volume: str, delay: int | None = None) -> str | None:
+def _remove(
+    ctx: Context, node: str, storage: str, volume: str, delay: int | None = None, force: bool = False
+) -> str | None:
     storages, volid = _storages(ctx), volume_id(storage, volume)
     if storages.is_open(volid):
         raise ApiError(500, f"volume '{volid}' is in use: stop the guest first")
-    _check_detached(ctx, volid, shared=storages.storage(storage).shared)
+    _check_unneeded(ctx, volid, force=force)
 
     def work(_upid: object) -> None:
         from quorate.guests.replication.volume_changes import release_volume_name
@@ -140,14 +141,18 @@ def _remove(ctx: Context, node: str, storage: str, volume: str, delay: int | Non
     return str(upid)
 
 
-def _check_detached(ctx: Context, volid: str, *, shared: bool) -> None:
-    """Guests that are off need their disks, too. On other nodes, local storages have other volumes."""
-    found = user_of_disk(Cfs(ctx.settings), volid, None if shared else ctx.node)
-    if found is None:
-        return
-    vmid, guest, key = found
-    text = f"volume '{volid}' is disk '{key}' of guest {vmid} on node '{guest.node}': detach it there first"
-    raise ApiError(500, f"{text} ('qm set {vmid} --delete {key}')" if guest.kind == "qemu" else text)
+def _check_unneeded(ctx: Context, volid: str, *, force: bool) -> None:
+    """Guests that are off need their disks too, and so do snapshots. A CD can be had again."""
+    from quorate.guests.deletion import all_references
+
+    for each in all_references(Host(settings=ctx.settings, node=ctx.node), volid):
+        text = f"volume '{volid}' {each.describe(volid)}"
+        if each.is_attached and not each.doubt:
+            command = f" ('qm set {each.vmid} --delete {each.key}')" if each.guest.kind == "qemu" else ""
+            raise ApiError(500, f"{text}: detach it there first{command}")
+        is_listed_as_unused = each.key.startswith("unused") and each.target == volid
+        if not (force or each.is_cdrom or is_listed_as_unused):
+            raise ApiError(500, f"{text}: remove that first, or pass '--force 1'")
 
 
 def volume_id(storage: str, volume: str) -> str:
@@ -257,6 +262,11 @@ OPERATIONS: Final = [
                 minimum=1,
                 maximum=MAX_DELAY,
                 unit="seconds",
+                optional=True,
+            ),
+            "force": Boolean(
+                description="Also if a snapshot or hibernated VM needs it, or it may be a guest's disk.",
+                default=False,
                 optional=True,
             ),
         },

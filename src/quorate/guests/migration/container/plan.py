@@ -5,7 +5,7 @@ Judged from its config and storage.cfg, without I/O on the storages.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Final
@@ -84,8 +84,12 @@ def plan_migration(
     running: bool,
     mapping: Mapping[str, str] | None = None,
     replicated: Collection[str] = (),
+    obstacle_of: Callable[[str], str | None] = lambda _: None,
 ) -> Plan:
-    """Plan the move of every local volume except the ``replicated`` ones, and list all blockers at once."""
+    """Plan the move of every local volume except the ``replicated`` ones, and list all blockers at once.
+
+    ``obstacle_of``: `Storages.snapshot_stream_obstacle`, for a caller that may wait for the storages.
+    """
     plan, storages = Plan(), Storages(host)
     try:
         plan.blockers += _local_paths(file)
@@ -103,7 +107,12 @@ def plan_migration(
                 plan.shared.append(volume.volid)
             else:
                 _check_local(volume, file.vmid)
-                plan.moves.append(_choose(storages, volume, storage, target, is_live=running))
+                if (obstacle := obstacle_of(volume.volid)) is None:
+                    plan.moves.append(_choose(storages, volume, storage, target, is_live=running))
+                elif volume.has_snapshots:
+                    raise MigrationError(f"{obstacle} - delete the container's snapshots")
+                else:
+                    plan.moves.append(Move(volume=volume, storage=storage, method=Method.FILES))
         except (GuestError, MigrationError, StorageError) as err:
             plan.blockers.append(f"can't migrate volume '{volume.volid}': {err}")
     return plan

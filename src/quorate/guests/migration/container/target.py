@@ -18,6 +18,7 @@ from quorate.guests.lxc.sandbox import sandbox
 from quorate.guests.managed import find_managed
 from quorate.guests.migration.arrival import TargetNode
 from quorate.guests.migration.container.transfers import delete_temporary_snapshots
+from quorate.guests.migration.created import announce_volume
 from quorate.guests.migration.edges import failing
 from quorate.guests.migration.incoming import Stage
 from quorate.guests.migration.protocol import MigrationError, QuorumLostError
@@ -71,6 +72,7 @@ class ContainerDestination(TargetNode):
         """Create a volume for the source's files, and keep it mounted for this process's lifetime at most."""
         self._require_receiving()
         with failing(), volumes.failing(), ExitStack() as undo:
+            announce_volume(self._host, self._vmid, storage)
             volid = volumes.allocate(self._host, storage, self._vmid, size, owner=(0, 0))
             undo.callback(volumes.free_volumes, self._host, [volid])
             opened = tree_copy.opened_volume(self._host, self._vmid, MountPoint("copy", volid), writable=True)

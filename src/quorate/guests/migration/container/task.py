@@ -63,7 +63,15 @@ def _prepare(host: Host, guest: Guest, options: MigrationOptions, say: Say) -> t
     replicated = _replicated(host, vmid, target)
     if replicated and options.mapping:
         raise MigrationError(f"CT {vmid} is replicated to node '{target}': it cannot change its storage")
-    plan = plan_migration(host, file, target, running=running, mapping=options.mapping, replicated=replicated)
+    plan = plan_migration(
+        host,
+        file,
+        target,
+        running=running,
+        mapping=options.mapping,
+        replicated=replicated,
+        obstacle_of=Storages(host).snapshot_stream_obstacle,
+    )
     if problems := plan.blockers or _storage_blockers(host, plan):
         raise MigrationError("\n".join([*problems, "can't migrate CT - check log"]))
     network = options.network or Usual.of(host).network

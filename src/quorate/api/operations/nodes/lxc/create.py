@@ -160,7 +160,7 @@ def _destroy(
             if purge:  # or HA would start it again
                 references.unmanage(host, number)
             load_guest(host, number).stop(timeout=None, skiplock=False, owner=None)
-        destroy.destroy(host, number, unreferenced=destroy_unreferenced_disks, forget=forget)
+        destroy.destroy(host, number, unreferenced=destroy_unreferenced_disks, force=force, forget=forget)
 
     return run_task(ctx, "vzdestroy", vmid, work)
 
@@ -237,7 +237,10 @@ OPERATIONS: Final = [
         parameters={
             **ONE,
             "force": Boolean(
-                description="Stop the container if it is running.", default=False, optional=True
+                description="Stop the container if it is running, and remove it even if some volumes cannot"
+                " be deleted. They stay on their storage.",
+                default=False,
+                optional=True,
             ),
             "purge": Boolean(
                 description="Also remove the container from all jobs and from HA, and delete its replicas.",

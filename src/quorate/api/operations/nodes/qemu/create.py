@@ -122,6 +122,7 @@ def _destroy(
     purge: bool = False,
     destroy_unreferenced_disks: bool = False,
     skiplock: bool = False,
+    force: bool = False,
 ) -> str:
     host = host_of(ctx)
     try:
@@ -142,7 +143,12 @@ def _destroy(
             forget_guest(ctx, vmid)
 
         creation.destroy(
-            host, number, skiplock=skiplock, unreferenced=destroy_unreferenced_disks, forget=forget
+            host,
+            number,
+            skiplock=skiplock,
+            unreferenced=destroy_unreferenced_disks,
+            force=force,
+            forget=forget,
         )
 
     return run_task(ctx, "qmdestroy", vmid, work)
@@ -219,6 +225,11 @@ OPERATIONS: Final = [
             ),
             "destroy-unreferenced-disks": Boolean(
                 description="Also remove disks with the VM's ID that its configuration does not name.",
+                default=False,
+                optional=True,
+            ),
+            "force": Boolean(
+                description="Remove the VM even if some disks cannot be deleted. They stay on their storage.",
                 default=False,
                 optional=True,
             ),

@@ -1,0 +1,142 @@
+"""A volume is deleted only if no config entry leads to it, under whatever name. No QEMU runs here."""
+
+import pytest
+
+from quorate.api.operations.nodes import storage_volumes
+from quorate.cfs.client import Cfs
+from quorate.guests.power import GuestError
+from quorate.guests.qemu.creation import destroy
+from quorate.guests.qemu.disk_import import rescan
+from quorate.node.host import Host
+from quorate.schema import ApiError
+from quorate.storage.drivers.directory import DirectoryDriver
+from quorate.storage.names import StorageError
+from quorate.storage.storages import Storages
+from tests.support.guests.vm_api import ONE, api as api, create, refusal, text_of
+
+NAME = "100/vm-100-disk-0.raw"
+DISK, ALIAS = f"disks:{NAME}", f"alias:{NAME}"
+
+
+@pytest.fixture
+def host(api, monkeypatch):
+    """VM 100 has `DISK` attached. The storage "alias" leads to the same directory through a link."""
+    monkeypatch.setattr(
+        storage_volumes, "start_worker", lambda _k, _i, _u, work, _s: work("UPID") or "UPID:done"
+    )
+    monkeypatch.setattr(Cfs, "guests", Cfs.guests_fresh)
+    create(api)
+    api.settings.at("/link").symlink_to("disks")
+    with (api.settings.mountpoint / "storage.cfg").open("a") as file:
+        file.write(
+            "\ndir: alias\n\tpath /link\n\tcontent images\n\ndir: other\n\tpath /other\n\tcontent images\n"
+        )
+    return Host(settings=api.settings, node="n1")
+
+
+def put(api, vmid, text, node="n1"):
+    with (api.settings.mountpoint / f"nodes/{node}/qemu-server/{vmid}.conf").open("a") as file:
+        file.write(text)
+
+
+def exists(api, path=f"/disks/images/{NAME}"):
+    return api.settings.at(path).exists()
+
+
+def free(api, volid, **options):
+    api("DELETE", f"/nodes/n1/storage/{volid.partition(':')[0]}/content/x", volume=volid, **options)
+
+
+def refused_free(api, volid, **options):
+    with pytest.raises(ApiError) as error:
+        free(api, volid, **options)
+    return error.value.message
+
+
+def test_rescan_adds_no_second_name_and_a_new_volume_once(api, host):
+    Storages(host).allocate("disks", 100, 4096)
+    Storages(host).allocate("other", 100, 4096)
+    rescan(host, 100)
+    unused = [line.partition(" ")[2] for line in text_of(api).splitlines() if line.startswith("unused")]
+    assert [volid.partition(":")[2] for volid in unused] == ["100/vm-100-disk-1.raw", NAME]
+    assert unused[1] == f"other:{NAME}"
+
+
+def test_rescan_skips_what_may_be_the_disk_of_a_renamed_storage(api, host, capsys):
+    config = api.settings.mountpoint / "nodes/n1/qemu-server/100.conf"
+    config.write_text(f"[s1]\nscsi0: former:{NAME}\n")
+    rescan(host, 100)
+    assert "unused" not in text_of(api)
+    assert "since storage 'former' is not defined" in capsys.readouterr().out
+
+
+def test_unused_entry_for_the_boot_disk_goes_without_the_data(api, host, capsys):
+    put(api, 100, f"unused0: {ALIAS}\n")
+    api("PUT", f"{ONE}/config", delete="unused0")
+    assert ("unused0" in text_of(api), exists(api)) == (False, True)
+    assert f"its data is kept: volume '{ALIAS}' is disk 'scsi0' ('{DISK}')" in "".join(capsys.readouterr())
+
+
+@pytest.mark.parametrize("force", [0, 1])
+def test_attached_disk_is_not_freed_under_another_name(api, host, force):
+    assert f"is disk 'scsi0' ('{DISK}') of guest 100" in refused_free(api, ALIAS, force=force)
+    assert exists(api)
+
+
+@pytest.mark.parametrize("entry", [f"scsi1: {DISK}", f"vmstate: {DISK}"])
+def test_volume_that_only_a_snapshot_has_is_freed_only_by_force(api, host, entry):
+    (api.settings.mountpoint / "nodes/n1/qemu-server/100.conf").write_text(f"[s1]\n{entry}\n")
+    assert "in snapshot 's1' of guest 100 on node 'n1': remove that first" in refused_free(api, DISK)
+    free(api, DISK, force=1)
+    assert not exists(api)
+
+
+@pytest.mark.parametrize("target", [DISK, ALIAS, "/link/images/" + NAME])
+def test_disk_that_a_stopped_guest_shares_outlives_its_owner(api, host, target):
+    put(api, 101, f"scsi3: {api.settings.at(target) if target.startswith('/') else target},shared=1\n")
+    api("PUT", f"{ONE}/config", delete="scsi0")
+    with pytest.raises(GuestError, match=r"is disk 'scsi3'.* of guest 101.*--force 1"):
+        destroy(host, 100)
+    assert "of guest 101" in refusal(api, "PUT", f"{ONE}/config", delete="unused0")
+    api("DELETE", ONE, force=1, **{"destroy-unreferenced-disks": 1})
+    assert (100 in host.cfs.guests(), exists(api)) == (False, True)
+
+
+def test_local_volume_of_another_node_is_another_volume(api, host):
+    put(api, 101, f"scsi0: {DISK}\n", node="n2")
+    put(api, 100, f"unused0: {ALIAS}\n")
+    api("DELETE", ONE)
+    assert not exists(api)
+
+
+def test_guest_stays_while_its_storage_does_not_respond(api, host, monkeypatch):
+    before = text_of(api)
+    monkeypatch.setattr(DirectoryDriver, "activate", fail)
+    with pytest.raises(GuestError, match=r"no monitor responded\. Try again later, or pass '--force 1'"):
+        destroy(host, 100)
+    assert text_of(api) == before
+    api("PUT", f"{ONE}/config", delete="scsi0")
+    assert "'pvesm set disks --disable 1'" in refusal(api, "PUT", f"{ONE}/config", delete="unused0")
+    api("DELETE", ONE, force=1)
+    assert (100 in host.cfs.guests(), exists(api)) == (False, True)
+
+
+def test_id_stays_taken_until_the_last_disk_is_deleted(api, host, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(DirectoryDriver, "free", fail)
+        with pytest.raises(GuestError, match="not removed completely"):
+            destroy(host, 100)
+    assert text_of(api) == f"lock: destroyed\nunused0: {DISK}\n"
+    destroy(host, 100)
+    assert (100 in host.cfs.guests(), exists(api)) == (False, False)
+
+
+def test_cloud_init_volume_is_replaced_only_if_no_guest_has_it(api, host):
+    left = Storages(host).allocate("disks", 100, 4096, format="qcow2", stem="vm-100-cloudinit")
+    api("PUT", f"{ONE}/config", ide2="disks:cloudinit")
+    assert Storages(host).info(left).size == 4 << 20
+    assert "already exists" in refusal(api, "PUT", f"{ONE}/config", ide3="alias:cloudinit")
+
+
+def fail(*_):
+    raise StorageError("no monitor responded")
