@@ -19,6 +19,7 @@ from quorate.backup import sources
 from quorate.backup.directory import PARTIAL, BackupDirectory, checksum_line
 from quorate.backup.guest_backup import Outcome, RunContext
 from quorate.backup.log import format_size
+from quorate.backup.origin import Stamp, cluster_id, read_stamps
 from quorate.backup.source import BackupError
 from quorate.backup.writing import open_sink
 from quorate.configdb import backups
@@ -73,7 +74,7 @@ def _save(context: RunContext, directory: BackupDirectory, now: int) -> tuple[st
         started = re.match(rf"{re.escape(backups.PREFIX)}([0-9]+)\.", name)
         if started and name.endswith(PARTIAL) and int(started[1]) < now - ABANDONED_AFTER:
             directory.remove_leftovers(started[0])
-    taken = _times(directory)
+    taken, stamp = _times(directory), Stamp(cluster_id(context.host.cfs))
     while f"{backups.PREFIX}{now}{backups.SUFFIX}" in taken:
         now += 1
     # Dumped and verified locally, so that a slow target cannot keep the database open
@@ -89,12 +90,15 @@ def _save(context: RunContext, directory: BackupDirectory, now: int) -> tuple[st
             directory.has_stalled = True  # if so, do not wait as long again
             directory.discard(unfinished)
             raise
-    directory.publish(unfinished, dump.name, {CHECKSUM: checksum_line(dump.name, written.sha256)})
+    checksum = checksum_line(dump.name, written.sha256) + stamp.to_bytes()
+    directory.publish(unfinished, dump.name, {CHECKSUM: checksum})
     return dump.name, written.size
 
 
 def _prune(context: RunContext, directory: BackupDirectory, newest: str) -> None:
-    times = _times(directory)
+    """Another cluster may have a node of this name. Dumps of version 0.3 have an empty stamp."""
+    times, own = _times(directory), (Stamp(), Stamp(cluster_id(context.host.cfs)))
+    times = {name: times[name] for name, stamp in read_stamps(directory, times).items() if stamp in own}
     for name in sorted(times.keys() - context.retention.kept(times) - {newest}):
         context.log.info(f"removing backup '{directory.path / name}'")
         for file in (name, name + CHECKSUM):

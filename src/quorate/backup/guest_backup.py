@@ -16,6 +16,7 @@ from quorate.backup.directory import WORK_DIR, BackupDirectory, checksum_line, p
 from quorate.backup.hooks import run_hook
 from quorate.backup.log import DIRECTORY as LOG_DIRECTORY, TIME_FORMAT, RunLog, format_duration, format_size
 from quorate.backup.options import Options
+from quorate.backup.origin import Origin, origin_of, own_archives
 from quorate.backup.retention import Retention
 from quorate.backup.scratch import keeps_metadata
 from quorate.backup.source import BackupError, Sink, Source
@@ -90,6 +91,7 @@ class GuestBackup:
         self._prefix = f"vzdump-{kind}-{vmid}-"
         self._started = time.time()
         self._base = self._name = ""
+        self._stamp = b""
         self._has_journal_entry = self._is_published = self._is_complete = False
         self._scratch = self._directory
         if context.options["tmpdir"] is not None or self._directory is None:
@@ -110,6 +112,10 @@ class GuestBackup:
                 raise
             finally:
                 self._conclude()
+
+    @cached_property
+    def _origin(self) -> Origin:
+        return origin_of(self._host.cfs, self._vmid)
 
     @cached_property
     def work_dir(self) -> Path:
@@ -190,6 +196,7 @@ class GuestBackup:
         self._write_journal()
         with self._config.locked_as("backup"):
             source.recover(self.log)
+            self._stamp = self._origin.stamp.to_bytes() if self._directory else b""  # while there is quorum
             self._save(source)
         if _excludes_all_disks(self._kind, values):
             self.log.warning("all disks are excluded: the archive has no guest data, and nothing is pruned")
@@ -255,7 +262,7 @@ class GuestBackup:
 
     def _companions(self, sha256: str) -> dict[str, bytes]:
         options = self._context.options
-        files = {archive_names.CHECKSUM: checksum_line(self._name, sha256)}
+        files = {archive_names.CHECKSUM: checksum_line(self._name, sha256) + self._stamp}
         if options["storage"] is not None and options["notes-template"]:
             self.log.info("adding notes to backup")
             variables = {
@@ -277,6 +284,7 @@ class GuestBackup:
             return
         self.log.info(f"prune older backups with retention: {retention.to_text(', ')}")
         listing = directory.listing(self._kind, self._vmid)
+        listing = own_archives(self._origin, directory, listing, self.log.info)
         # Archives from the future, after a clock was wrong, must not displace the new one
         count = directory.prune(listing, retention, self.log.info, spare=self._name)
         self.log.info(f"pruned {count} backup(s){' not covered by keep-retention policy' if count else ''}")

@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import Final
 
 from quorate.backup.directory import BackupDirectory
+from quorate.backup.origin import own_archives, read_origin
 from quorate.cfs.client import Cfs
 from quorate.config.backup_status import DIRECTORY, BackupStatus, parse_status, status_path
 from quorate.storage.archive_names import parse_archive_name
@@ -43,9 +44,12 @@ def retract(cfs: Cfs, directory: BackupDirectory, name: str, node: str | None) -
     # A recorded name that no member has is this node's before it was renamed
     if node not in (None, status.node) and status.node in cfs.members().nodes:
         return
+    listing = directory.listing(archive.kind, archive.vmid)
+    if (origin := read_origin(cfs, archive.vmid)) is not None:
+        listing = own_archives(origin, directory, listing)
     earlier = [
         (other.time, directory.label(other.name))
-        for other in directory.listing(archive.kind, archive.vmid).archives
+        for other in listing.archives
         if other.started is not None and other.started < archive.started
     ]
     time, label = max(earlier) if earlier else (None, None)

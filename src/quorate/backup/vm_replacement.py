@@ -14,6 +14,7 @@ from typing import Final
 from quorate.backup.restoring import replacing_firewall
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile, path_of
+from quorate.guests.deletion import delete_volume
 from quorate.guests.power import GuestError
 from quorate.guests.qemu import creation
 from quorate.guests.qemu.configuration import check_lock, owner_of, read_config, taken, write_config
@@ -25,7 +26,6 @@ from quorate.guests.startup import is_true
 from quorate.guests.watcher import watched
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
-from quorate.storage.storages import Storages
 
 LOCK: Final = "create"
 """Only of a new VM. It marks a VM as incomplete and fit to be destroyed, which an existing one never is."""
@@ -111,7 +111,7 @@ class Replacement:
 
     def _free(self, volid: str) -> bool:
         try:
-            Storages(self._host).free(volid)
+            delete_volume(self._host, volid)
         except StorageError as err:
             self._host.out.warning(f"unable to remove '{volid}', so it stays as an unused disk: {err}")
             return False

@@ -1,5 +1,6 @@
 """A node for tests of backup runs: real files and processes, with a stand-in for /etc/pve and the guests."""
 
+import hashlib
 from pathlib import Path
 
 import pytest
@@ -7,6 +8,8 @@ import pytest
 from quorate.api.operations.nodes import storage_prune, storage_volumes, vzdump
 from quorate.backup import report, run, sources
 from quorate.backup.container_archive import write_head
+from quorate.backup.directory import checksum_line
+from quorate.backup.origin import origin_of
 from quorate.cfs.client import Cfs, Members
 from quorate.cfs.state import ClusterState, State
 from tests.support.guests.vm_api import api as api
@@ -51,9 +54,14 @@ class World:
         given = {key.replace("_", "-"): value for key, value in {"storage": "nas", **options}.items()}
         return self.api("POST", "/nodes/n1/vzdump", **given)
 
-    def old_backup(self, day, vmid=100):
+    def old_backup(self, day, vmid=100, stamp=None):
+        """``stamp``: the end of its checksum file; the default is the guest's own."""
         path = self.dump / f"vzdump-qemu-{vmid}-2020_01_{day:02}-00_00_00.vma"
         path.touch()
+        if stamp is None:
+            stamp = origin_of(Cfs(self.api.settings), vmid).stamp.to_bytes()
+        checksum = checksum_line(path.name, hashlib.sha256().hexdigest())
+        path.with_name(f"{path.name}.sha256").write_bytes(checksum + stamp)
         return path
 
     def archives(self):

@@ -57,6 +57,7 @@ def test_backup_writes_archive_checksum_notes_and_log_then_prunes(world, capsys)
     (new,) = world.dump.glob("*.tar.zst")
     base = new.name.removesuffix(".tar.zst")
     names = {kept.name, other.name, new.name, f"{new.name}.notes", f"{new.name}.sha256", f"{base}.log"}
+    names |= {f"{kept.name}.sha256", f"{other.name}.sha256"}
     assert {path.name for path in world.dump.iterdir()} == names
     assert (world.dump / f"{new.name}.notes").read_text() == "web\nlab"
     assert new.stat().st_mode & 0o007 == 0
@@ -80,7 +81,10 @@ def test_failed_guest_prunes_nothing_leaves_only_its_log_and_the_job_goes_on(wor
     world.during = fail_for(100)
     with pytest.raises(ApiError, match="job errors"):
         world.back_up(vmid="100,101,999", prune_backups="keep-last=1")
-    assert sorted(path.suffix for path in world.dump.glob("*-100-*") if path not in old) == [".log"]
+    left = (
+        path for path in world.dump.glob("*-100-*") if path not in old and path.with_suffix("") not in old
+    )
+    assert [path.suffix for path in left] == [".log"]
     assert all(path.exists() for path in old)
     assert "lock" not in world.config().read_text()
     assert world.protection()["backup-error"] == "disk is gone"

@@ -1,14 +1,18 @@
 """A target that another host also writes to, with the same VMIDs and node name."""
 
+import shutil
 import time
 
 import pytest
 
-from quorate.backup import cluster_config, journal
+from quorate.backup import cluster_config, journal, status
 from quorate.backup.directory import BackupDirectory
+from quorate.backup.origin import Stamp, cluster_id
 from quorate.backup.source import BackupError
+from quorate.cfs.client import Cfs
 from quorate.configdb import backups
 from quorate.schema import ApiError
+from quorate.storage.archive_names import parse_archive_name
 from tests.unit.backup.backup_world import api as api, world as world
 
 BASE = "vzdump-qemu-100-2020_01_01-00_00_00"
@@ -88,3 +92,39 @@ def test_tmpdir_may_be_the_target(world):
     world.at("/link").symlink_to(world.dump)
     world.back_up(vmid=100, tmpdir=str(world.at("/link")))
     assert len(world.archives()) == 1
+
+
+def test_retention_prunes_only_the_guests_own_archives(world, capsys):
+    own, bare, copy = (world.old_backup(day) for day in (1, 2, 3))
+    theirs = world.old_backup(4, stamp=Stamp("a" * 32, "b" * 32).to_bytes())
+    former = world.old_backup(5, stamp=Stamp(cluster_id(Cfs(world.api.settings)), "b" * 32).to_bytes())
+    bare.with_name(f"{bare.name}.sha256").unlink()
+    shutil.copy(f"{own}.sha256", f"{copy}.sha256")
+    world.back_up(vmid=100, prune_backups="keep-last=1")
+    assert sorted(world.dump.glob("*.vma")) == [bare, copy, theirs, former]
+    log = capsys.readouterr().out
+    assert "not pruning 2 backup(s) of unknown origin" in log
+    assert f"of another cluster. To delete the oldest, run 'pvesm free nas:backup/{theirs.name}'" in log
+    assert "1 backup(s) of a former guest" in log
+
+    world.api("DELETE", "/nodes/n1/storage/nas/prunebackups", **{"prune-backups": "keep-last=1"})
+    assert sorted(world.dump.glob("*.vma")) == [theirs, former]
+    assert len(list(world.dump.glob("*.tar"))) == 1
+
+
+@pytest.mark.parametrize("was_backed_up", [False, True])
+def test_archives_of_the_previous_version_are_adopted_up_to_its_last_backup(world, was_backed_up):
+    earlier, last, later = (world.old_backup(day, stamp=b"") for day in (1, 2, 3))
+    if was_backed_up:
+        status.record_success(
+            Cfs(world.api.settings), 100, parse_archive_name(last.name).time, last.name, "n1"
+        )
+    world.back_up(vmid=100, prune_backups="keep-last=1")
+    assert sorted(world.dump.glob("*.vma")) == [earlier, last] * (not was_backed_up) + [later]
+
+
+def test_another_clusters_archive_does_not_become_the_last_good_backup(world):
+    world.old_backup(1, stamp=Stamp("a" * 32, "b" * 32).to_bytes())
+    world.back_up(vmid=100)
+    world.api("DELETE", "/nodes/n1/storage/nas/content/x", volume=world.protection()["last-backup-volid"])
+    assert "last-backup" not in world.protection()

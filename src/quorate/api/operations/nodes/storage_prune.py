@@ -9,9 +9,11 @@ from quorate.api.operations.nodes.backup_access import require
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.api.operations.storage_changes import STORAGE
 from quorate.backup.directory import BackupDirectory
-from quorate.backup.retention import Retention
+from quorate.backup.origin import histories
+from quorate.backup.retention import Mark, Retention
 from quorate.backup.source import BackupError
 from quorate.backup.target import open_storage
+from quorate.cfs.client import Cfs
 from quorate.config.backup_options import RETENTION
 from quorate.node.host import Host
 from quorate.schema import All, Array, Check, Context, Integer, Object, Operation, Parameters, String
@@ -39,13 +41,15 @@ def _preview(
 ) -> list[dict[str, object]]:
     directory, retention = _open(ctx, storage, prune_backups)
     listing = directory.listing(type, int(vmid) if vmid else None)
-    marks = listing.marks(retention)
+    marks: dict[str, Mark] = dict.fromkeys(listing.protected, "protected")
+    for history in histories(Cfs(ctx.settings), directory, listing):
+        marks |= history.marks(retention)
     return [
         {
             "volid": directory.label(archive.name),
             "ctime": directory.creation_time(archive),
             "type": archive.kind,
-            "mark": marks[archive.name],
+            "mark": marks.get(archive.name, "keep"),
             **({} if archive.vmid is None else {"vmid": archive.vmid}),
         }
         for archive in listing.archives
@@ -66,7 +70,9 @@ def _prune(
     directory, retention = _open(ctx, storage, prune_backups)
 
     def work(_upid: object) -> None:
-        count = directory.prune(directory.listing(type, int(vmid) if vmid else None), retention, print)
+        listing = directory.listing(type, int(vmid) if vmid else None)
+        groups = histories(Cfs(ctx.settings), directory, listing)
+        count = sum(directory.prune(history, retention, print) for history in groups)
         print(f"pruned {count} backup(s) with retention {retention.to_text()}")
 
     task_id = storage if vmid is None else f"{vmid}@{storage}"
