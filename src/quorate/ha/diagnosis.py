@@ -141,6 +141,8 @@ def _is_stuck(facts: HaFacts, service: Service) -> bool:
     if facts.manager.disarm is not None or service.state == "error":
         return False
     agent = facts.view.agents.get(service.node)
+    if agent is not None and agent.waiting.get(service.uid, "").startswith("waiting for storage"):
+        return True
     silence = facts.view.wall_time - ((agent and agent.timestamp) or 0)
     if service.state == "freeze":
         return silence > FROZEN_SECONDS

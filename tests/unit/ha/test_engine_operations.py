@@ -5,6 +5,7 @@ from itertools import pairwise
 
 import pytest
 
+from quorate.config.ha_state import ExitCode
 from quorate.ha.engine import effects
 from quorate.ha.engine.effects import StartupOrder
 from tests.support.ha_engine import Harness, failing
@@ -362,3 +363,25 @@ def test_extra_rounds_do_not_count_towards_idleness_or_group_conversion():
     assert (cluster.nodes["node1"].crm.state, cluster.nodes["node1"].lrm.state) == ("master", "active")
     cluster.advance(870)
     assert (cluster.locks, cluster.nodes["node1"].watchdogs) == ({}, {})
+
+
+def test_waiting_for_storage_is_shown_and_uses_up_no_attempt(monkeypatch):
+    cluster = Harness({"vm:101": "node1"})
+    cluster.do("service vm:101 stopped", then=30)
+    run, waits = cluster.guests.run, []
+
+    def run_without_storage(job, node, record):
+        if job.state == "started" and cluster.now < 900:
+            waits.append(job.waited)
+            return effects.FinishedJob(job, ExitCode.TRY_AGAIN, "waiting for storage 'vms': no monitor")
+        return run(job, node, record)
+
+    monkeypatch.setattr(type(cluster.guests), "run", lambda _, *arguments: run_without_storage(*arguments))
+    cluster.do("service vm:101 started", then=600)
+    service = cluster.manager.service_status["vm:101"]
+    assert (service.state, service.node) == ("started", "node1")
+    assert "waiting for storage 'vms'" in service.reason
+    assert all(10 <= round(later - earlier) <= 11 for earlier, later in pairwise(waits[1:]))
+    cluster.advance(320)
+    assert cluster.runs_on("vm:101") == "node1"
+    assert cluster.manager.service_status["vm:101"].reason is None

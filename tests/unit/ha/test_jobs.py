@@ -5,11 +5,13 @@ from __future__ import annotations
 import os
 import signal
 import time
+from types import SimpleNamespace
 
 import pytest
 
 from lab import wait_for
 from quorate.base.settings import Settings
+from quorate.config.guest import GuestFile
 from quorate.config.ha_state import ExitCode
 from quorate.guests.power import GuestError
 from quorate.ha.daemons import jobs
@@ -26,6 +28,7 @@ class FileGuest:
         self.process, self.owner = root / "process", root / "owner"
         self.owner.write_text("n1")
         self.work = None
+        self.config = SimpleNamespace(read=lambda: GuestFile(""))
 
     def is_running(self):
         return self.process.exists()
@@ -42,6 +45,7 @@ def guest(tmp_path, monkeypatch):
     guest = FileGuest(tmp_path)
     monkeypatch.setattr(jobs, "load_guest", lambda host, vmid: guest)
     monkeypatch.setattr(jobs, "_owner", lambda host, job: guest.owner.read_text() or None)
+    monkeypatch.setattr(jobs, "reason_to_wait", lambda *_: None)
     monkeypatch.setattr(jobs, "POLL_SECONDS", 0.01)
     for name in ("start_task", "stop_task", "shutdown_task", "migrate_task"):
         monkeypatch.setattr(jobs.actions, name, guest.task)
@@ -119,3 +123,11 @@ def test_killed_worker_is_reported_as_crashed(guest, workers, monkeypatch):
     code, message = run(workers, "started")
     assert code == ExitCode.CRASHED
     assert "killed by signal 9" in message
+
+
+def test_start_waits_for_storage_unless_a_hook_script_may_bring_it(guest, workers, monkeypatch):
+    monkeypatch.setattr(jobs, "reason_to_wait", lambda *_: "waiting for storage 'vms'")
+    guest.work = guest.process.touch
+    assert run(workers, "started") == (ExitCode.TRY_AGAIN, "waiting for storage 'vms'")
+    guest.config.read = lambda: GuestFile("hookscript: local:snippets/unlock\n")
+    assert run(workers, "started") == (ExitCode.SUCCESS, None)

@@ -16,8 +16,10 @@ from quorate.guests.power import GuestError
 from quorate.guests.registry import load_guest
 from quorate.guests.replication.marks import Mark, mark_change, needs_last_run
 from quorate.guests.replication.replicas import replicas_of
+from quorate.ha.daemons.storage_wait import reason_to_wait
 from quorate.ha.engine.effects import FinishedJob, Job
 from quorate.node.host import Host
+from quorate.storage.names import StorageError
 from quorate.tasks import TaskError, TaskStore, Upid, stop_task, task_status
 
 _log = logging.getLogger(__name__)
@@ -32,7 +34,7 @@ LAST_RUN_SECONDS: Final = 300.0
 POLL_SECONDS: Final = 0.1
 
 _STOPS: Final = ("request_stop", "stopped")
-_ERRORS: Final = (CfsError, GuestError, TaskError, OSError)
+_ERRORS: Final = (CfsError, GuestError, StorageError, TaskError, OSError)
 
 
 def immediate_result(host: Host, job: Job) -> FinishedJob | None:
@@ -66,9 +68,16 @@ def run_job(host: Host, job: Job) -> FinishedJob:
 def _start(host: Host, job: Job) -> FinishedJob:
     status = "OK"
     if not _is_running(host, job):
+        # A hook script may be what mounts or unlocks the storage
+        has_hook = "hookscript" in load_guest(host, _vmid(job)).config.read().current.values
+        if not has_hook and (reason := reason_to_wait(host, _vmid(job), job.waited)):
+            return FinishedJob(job, ExitCode.TRY_AGAIN, reason)
         _log.info("starting service %s", job.sid)
         status = _wait(host, actions.start_task(host, _vmid(job), from_ha=True), START_STALL_SECONDS)
-    return _verdict(job, _is_running(host, job), status, "the guest stopped right after its start")
+    is_running = _is_running(host, job)
+    if not is_running and (reason := reason_to_wait(host, _vmid(job), job.waited)):
+        return FinishedJob(job, ExitCode.TRY_AGAIN, reason)
+    return _verdict(job, is_running, status, "the guest stopped right after its start")
 
 
 def _stop(host: Host, job: Job) -> FinishedJob:

@@ -214,6 +214,8 @@ class Job:
     state: Literal["started", "request_stop", "stopped", "migrate", "relocate", "request_start_balance"]
     target: str | None = None
     timeout: int | None = None
+    waited: float = 0.0
+    """Seconds for which this start has been put off with `ExitCode.TRY_AGAIN`."""
 
 
 @dataclass(frozen=True)

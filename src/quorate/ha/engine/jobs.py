@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
+from dataclasses import replace
 from typing import Final
 
 from quorate.config.ha_model import HaConfig, Resource
@@ -28,6 +29,8 @@ from quorate.ha.engine.view import ClusterView
 
 RETRY_PAUSES: Final = (10.0, 30.0, 60.0, 120.0, 300.0)
 """Seconds before the first, second, … retry of a start, so that a short outage does not use them all up."""
+STORAGE_PAUSE: Final = 10.0
+"""Seconds between the starts of a guest that waits for its storage."""
 ACCEPT_TIMEOUT: Final = 60.0
 """Seconds that a move waits for the LRM of its target."""
 MAX_MESSAGE: Final = 300
@@ -51,6 +54,8 @@ class Jobs:
         self._pauses: dict[str, tuple[float, str]] = {}
         self._queued_at: dict[str, float] = {}
         self._ordered_at: dict[str, float] = {}
+        self._put_off: dict[str, tuple[float, float]] = {}
+        """By UID: since when, and until when, a start waits for its storage."""
 
     @property
     def busy(self) -> bool:
@@ -63,6 +68,7 @@ class Jobs:
         self.results = {uid: result for uid, result in self.results.items() if uid in uids}
         self.waiting = {uid: why for uid, why in self.waiting.items() if uid in uids}
         self._ordered_at = {uid: time for uid, time in self._ordered_at.items() if uid in uids}
+        self._put_off = {uid: times for uid, times in self._put_off.items() if uid in uids}
         if self._policy.retry_backoff:
             local = assignments.local
             for sid in [sid for sid in self._pauses if sid not in local or local[sid].state != "started"]:
@@ -77,8 +83,11 @@ class Jobs:
             if job.uid in self.results and not (job.state == "stopped" and regular):
                 continue
             if job.sid not in self.running and self._may_begin(job, job.uid, view, now):
-                self.waiting.pop(job.uid, None)
-                ready.append(job)
+                if job.uid in self._put_off:  # its reason stays in view while the storage is probed
+                    ready.append(replace(job, waited=now - self._put_off[job.uid][0]))
+                else:
+                    self.waiting.pop(job.uid, None)
+                    ready.append(job)
         return ready
 
     def fail(self, job: Job, message: str, exit_code: ExitCode = ExitCode.FAILED) -> None:
@@ -117,8 +126,19 @@ class Jobs:
                 self.last_move = now
             if job.uid is None:
                 self.shutdown_results.append(finished)
-            elif job.state != "started" or not (yield from self._retry(finished, config, now)):
-                self._publish(finished)
+            elif finished.exit_code == ExitCode.TRY_AGAIN:
+                yield from self._postpone(job.sid, job.uid, finished.message or "waiting", now)
+            else:
+                self._put_off.pop(job.uid, None)
+                if job.state != "started" or not (yield from self._retry(finished, config, now)):
+                    self._publish(finished)
+
+    def _postpone(self, sid: str, uid: str, reason: str, now: float) -> Steps[None]:
+        """Waiting is no failed attempt: it uses up no restart, and the master gets no result."""
+        if uid not in self._put_off:
+            yield from Report(f"service '{sid}': {reason[:MAX_MESSAGE]}", ("wait", sid), "warning")
+        self._put_off[uid] = (self._put_off.get(uid, (now, now))[0], now + STORAGE_PAUSE)
+        self.waiting[uid] = reason[:MAX_MESSAGE]
 
     def _may_begin(self, job: Job, uid: str, view: ClusterView, now: float) -> bool:
         resource = view.config.resources.get(job.sid)
@@ -130,6 +150,8 @@ class Jobs:
             return False
         if resource is None:
             self.fail(job, "the resource is not in resources.cfg", ExitCode.UNKNOWN_RESOURCE)
+            return False
+        if uid in self._put_off and now < self._put_off[uid][1] - EARLY:
             return False
         if job.state == "started" and job.sid in self._pauses and now < self._pauses[job.sid][0] - EARLY:
             self.waiting[uid] = self._pauses[job.sid][1]
