@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from typing import Any, Final
 
 from quorate.ceph import managers
 from quorate.ceph.connection import Ceph, CephError
+from quorate.ceph.pool_users import ERASURE, describe_content
 from quorate.ceph.services import POLL_SECONDS, READY_TIMEOUT
 from quorate.config.lines import decode
 from quorate.config.storage import FILE as STORAGE_FILE, Storage, parse_storages
@@ -18,8 +18,6 @@ METADATA_PG_NUM: Final = 32
 """For the replicated pool beside an erasure-coded one, which holds little."""
 PROFILE_PREFIX: Final = "pve_ec_"
 
-_ERASURE: Final = 3
-"""A pool's type in Ceph's OSD map."""
 _SETTINGS: Final = (
     *("size", "min_size", "crush_rule", "pg_autoscale_mode", "pg_num", "pg_num_min"),
     *("target_size", "target_size_ratio"),
@@ -44,7 +42,7 @@ def list_pools(ceph: Ceph) -> list[dict[str, Any]]:
         keys = ("pool_name", "size", "min_size", "pg_num", "pg_autoscale_mode", "crush_rule")
         row = {key: pool[key] for key in (*keys, "application_metadata")}
         row["pool"] = pool["pool"]
-        row["type"] = "erasure" if pool["type"] == _ERASURE else "replicated"
+        row["type"] = "erasure" if pool["type"] == ERASURE else "replicated"
         row["crush_rule_name"] = rule_names.get(pool["crush_rule"], "")
         row |= {
             key: statistics.get(pool["pool_name"], {}).get(key, 0) for key in ("bytes_used", "percent_used")
@@ -126,21 +124,24 @@ def read_storages(ceph: Ceph) -> Mapping[str, Storage]:
 
 
 def check_unused(ceph: Ceph, name: str, *, remove_storages: bool) -> None:
-    """Refuse to destroy a pool that a remaining storage uses, or that holds images or their data."""
+    """Refuse to destroy a pool that a remaining storage uses, or that Ceph does not show to be empty."""
     existing, storages = _pools(ceph), storages_on(ceph, name)
     if storages and not remove_storages:
         raise CephError(
             f"ceph pool '{name}' still in use by storage '{min(storages)}': pass '--remove_storages 1'"
         )
-    headers = {name, re.sub("-data$", "-metadata", name)}
-    headers |= {str(storage.options.get("pool", DEFAULT_POOL)) for storage in storages.values()}
-    for pool in sorted(headers & set(existing)):
-        if existing[pool]["type"] != _ERASURE and (images := _images(ceph, pool)):
-            user = f" by storage '{min(storages)}'" if storages else ""
-            raise CephError(
-                f"ceph pool '{name}' still in use{user}: it holds {len(images)} images, such as"
-                f" '{images[0]}'. Remove them, or pass '--force 1' to destroy them with the pool"
-            )
+    if name not in existing:
+        return
+    advice = "pass '--force 1' to destroy it with all that it holds"
+    try:
+        content = describe_content(ceph, name, existing)
+    except CephError as err:
+        raise CephError(
+            f"unable to check whether pool '{name}' is empty: {err}. Try again, or {advice}"
+        ) from err
+    if content is not None:
+        user = f" by storage '{min(storages)}'" if storages else ""
+        raise CephError(f"ceph pool '{name}' still in use{user}: {content}. Empty it, or {advice}")
 
 
 def destroy(ceph: Ceph, name: str, *, remove_profile: bool) -> None:
@@ -208,11 +209,6 @@ def _options(pool: Mapping[str, Any]) -> dict[str, Any]:
 
 def _statistics(ceph: Ceph, name: str) -> dict[str, Any]:
     return next((pool["stats"] for pool in ceph.query("df")["pools"] if pool["name"] == name), {})
-
-
-def _images(ceph: Ceph, pool: str) -> list[str]:
-    spaces = [pool, *(f"{pool}/{row['name']}" for row in ceph.query("namespace", "ls", pool, tool="rbd"))]
-    return [image for space in spaces for image in ceph.query("ls", space, tool="rbd")]
 
 
 def _check_sizes(settings: Mapping[str, Any]) -> None:

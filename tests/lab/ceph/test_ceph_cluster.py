@@ -63,6 +63,34 @@ def test_writing_vm_migrates_live_and_fails_over_without_losing_a_flushed_write(
     run(owner, "qm stop 100")
 
 
+def test_guests_wait_for_a_ceph_that_is_late_after_a_power_failure(lab, allow_warnings):
+    allow_warnings("waiting for storage|end task UPID:n1:.*:qmstart:111")
+    n1, n2, n3 = lab.nodes
+    for vmid in (110, 111):
+        run(n1, f"qm create {vmid} --kvm 0 --memory 32 --scsi0 vms:0.01 --onboot {int(vmid == 111)}")
+    run(n1, "ha-manager add vm:110")
+    wait_until(n1, "HA to start the VM", lambda: "running" in run(n1, "qm status 110"))
+    for node in (n2, n3):
+        run(node, f"sh -ec 'systemctl mask ceph-mon@{node.name}; sync'")
+    for node in lab.nodes:
+        node.power_cut()
+    for node in lab.nodes:
+        node.power_on(wait=False)
+    wait_writable(n1)
+    wait_until(
+        n1, "HA to wait", lambda: "waiting for storage 'vms'" in run(n1, "ha-manager status --verbose")
+    )
+    wait_until(n1, "the start to wait", lambda: "waiting for storage: vms" in n1.journal("pve-guests", "-b"))
+    for node in (n2, n3):
+        run(node, f"sh -ec 'systemctl unmask ceph-mon@{node.name}; systemctl start ceph-mon@{node.name}'")
+    wait_until(n1, "both VMs to run", lambda: run(n1, "qm list").count("running") == 2)
+    assert "restart policy" not in n1.journal("pve-ha-lrm", "-b")
+    run(n1, "sh -ec 'ha-manager remove vm:110; for id in 110 111; do qm stop $id; qm destroy $id; done'")
+    for node in lab.nodes:
+        run(node, "pveceph start")
+    wait_clean(n1)
+
+
 def test_erasure_coded_pool_stores_a_volume(lab):
     n1 = lab.node("n1")
     assert "needs 4 of 'host'" in refused(n1, "pveceph pool create ec --erasure-coding k=2,m=2")

@@ -221,3 +221,83 @@ def test_hanging_monitor_does_not_hang_doctor_or_status(node):
         assert "unable to query Ceph's status" in refused(node, "pveceph status")
     finally:
         node.systemctl("kill", "--signal=CONT", "ceph-mon@n1")
+
+
+@long
+def test_pool_with_any_data_is_destroyed_only_by_force(node):
+    destroy = "pveceph pool destroy bulk"
+    run(node, "pveceph pool create bulk --pg_num 1")
+    run(node, "rbd create --size 4M --data-pool bulk vms/elsewhere")
+    assert "such as that of 'vms/elsewhere'" in refused(node, destroy)
+    run(node, "rbd trash mv vms/elsewhere")
+    assert "'vms/elsewhere' in RBD's trash" in refused(node, destroy)
+    run(node, "rbd trash purge vms")
+    run(node, "rbd create --size 4M bulk/old")
+    run(node, "rbd trash mv bulk/old")
+    assert "'bulk/old' in RBD's trash" in refused(node, destroy)
+    run(node, "rbd trash purge bulk")
+    run(node, "rados -p bulk -N bucket put object /etc/hostname")
+    assert "it holds 1 objects" in refused(node, destroy)
+    run(node, "rados -p bulk -N bucket rm object")
+    run(node, destroy)
+
+
+@long
+def test_second_storage_on_a_pool_offers_no_disk_as_unused(node):
+    run(node, "mkdir -p /etc/pve/nodes/n1/qemu-server")
+    node.write_file("/etc/pve/nodes/n1/qemu-server/200.conf", "scsi0: vms:vm-200-disk-0,size=4M\n")
+    run(node, "pvesm alloc vms 200 vm-200-disk-0 4M")
+    external = "--monhost 10.77.0.1 --keyring /etc/pve/priv/ceph.client.admin.keyring"
+    for name, options in (("kernel", "--krbd 1"), ("external", external)):
+        assert "in the same place as 'vms'" in run(node, f"pvesm add rbd {name} --pool vms {options}")
+        assert "is disk 'scsi0'" in refused(node, f"pvesm free {name}:vm-200-disk-0")
+    assert "unused" not in run(node, "qm rescan --vmid 200") + run(node, "qm config 200")
+    run(node, "qm destroy 200")
+    for name in ("kernel", "external"):
+        run(node, f"pvesm remove {name}")
+
+
+@long
+def test_pool_at_its_quota_is_full_and_keeps_its_guest(node, allow_warnings):
+    allow_warnings("end task UPID:n1:.*:(qmdestroy|imgdel)")
+    run(node, "pveceph pool create small --pg_num 1 --add_storages 1")
+    run(node, "mkdir -p /etc/pve/nodes/n1/qemu-server")
+    node.write_file("/etc/pve/nodes/n1/qemu-server/201.conf", "scsi0: small:vm-201-disk-0\n")
+    run(node, "sh -ec 'head -c 12M /dev/urandom | rbd import - small/vm-201-disk-0'")
+    run(node, "ceph osd pool set-quota small max_bytes 8M")
+    wait_until(node, "the pool to be full", lambda: "full" in run(node, "ceph osd pool ls detail"))
+    (status,) = query(node, "pvesh get /nodes/n1/storage --storage small")
+    assert (status["active"], status["avail"]) == (1, 0)
+    assert "'ceph osd pool set-quota'" in refused(node, "qm destroy 201")
+    assert "small:vm-201-disk-0" in run(node, "qm config 201")
+    run(node, "ceph osd pool set-quota small max_bytes 0")
+    wait_until(node, "the pool to have room", lambda: "full" not in run(node, "ceph osd pool ls detail"))
+    run(node, "qm destroy 201")
+    run(node, "pveceph pool destroy small --remove_storages 1")
+
+
+@long
+def test_storage_is_inactive_without_its_osds(node):
+    run(node, "pveceph stop --service osd")
+    try:
+        assert "its OSDs did not respond" in run(node, "pvesm status")
+    finally:
+        run(node, "pveceph start --service osd")
+        wait_clean(node)
+    assert query(node, "pvesh get /nodes/n1/storage --storage vms")[0]["active"] == 1
+
+
+@long
+def test_manager_and_crash_reports_work_as_the_user_ceph(node):
+    def manager():
+        return query(node, "ceph mgr dump")["active_gid"], run(node, "systemctl show -p MainPID ceph-mgr@n1")
+
+    gid, process = manager()
+    run(node, "ceph mgr module enable iostat")
+    wait_until(node, "the manager to execute itself again", lambda: manager()[0] not in (0, gid))
+    assert manager()[1] == process
+    environment = run(node, "systemctl show --value -p Environment ceph-crash")
+    run(
+        node,
+        f"setpriv --reuid ceph --regid ceph --clear-groups env {environment} ceph -n client.crash crash ls",
+    )

@@ -412,6 +412,27 @@ def test_cephfs_fuse_mount_fulfils_the_contract_and_recovers_from_a_crash(filesy
 
 
 @pytest.mark.long
+def test_cephfs_is_mounted_again_after_an_eviction_and_inactive_without_its_server(filesystem, node, ceph):
+    def status():
+        return node.run(["pvesm", "status", "--storage", "files"], timeout=120).stdout.split()
+
+    with storage(node, ceph, "cephfs", "files", "--fuse", "1", "--content", "iso"):
+        node.run(["sh", "-ec", "cd /mnt/pve/files/template/iso; rm -f *; echo x > b.iso; sync b.iso"])
+        for client in json.loads(ceph.run(["ceph", "tell", "mds.a", "client", "ls"]).stdout):
+            ceph.run(["ceph", "tell", "mds.a", "client", "evict", f"id={client['id']}"])
+        wait_for(lambda: "inactive" in status(), timeout=120, period=2, what="the eviction to show")
+        assert listed(node, "files") == {"files:iso/b.iso": 2}
+        assert "active" in status()
+
+        ceph.freeze("mds")
+        try:
+            assert "inactive" in status()
+            assert "metadata server" in node.run(["pvesm", "list", "files"], check=False, timeout=60).stderr
+        finally:
+            ceph.thaw("mds")
+
+
+@pytest.mark.long
 def test_guide(filesystem, lab, record_property):
     perform_and_count(lab, read_guide(PAGES / "ceph-storage.md"), record_property)
 

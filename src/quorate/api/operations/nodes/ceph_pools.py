@@ -202,7 +202,7 @@ OPERATIONS: Final = [
     node_operation(
         "DELETE pool/{name}",
         "destroypool",
-        "Destroy a pool with all its data. Refused while it holds RBD images or a storage uses it.",
+        "Destroy a pool with all its data. Refused while it holds any, or a storage uses it.",
         _destroy,
         {
             "name": _NAME,
