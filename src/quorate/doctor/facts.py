@@ -9,6 +9,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from quorate.doctor.troubles import Trouble
+
 ACCEPTED_VOLUMES: Final = "/etc/pve/accepted-volumes"
 """Findings that an administrator has reviewed: one `VmFinding.acceptance` per line."""
 
@@ -215,6 +217,7 @@ class Facts:
     storages: Sequence[StorageState] = ()
     zfs_pools: Mapping[str, str] = field(default_factory=dict)
     """The health of each imported pool."""
+    zfs_troubles: Sequence[Trouble] = ()
     failing_disks: Mapping[str, str] = field(default_factory=dict)
     """Model and serial number, by path."""
     unchecked: Sequence[str] = ()

@@ -31,6 +31,7 @@ def storage_troubles(facts: Facts) -> Iterator[Trouble]:
         if health != "ONLINE":
             status = f"zpool status -v {shlex.quote(pool)}"
             yield Trouble(Kind.ZFS_POOL_DEGRADED, f"ZFS pool '{pool}' is {health}", (status,))
+    yield from facts.zfs_troubles
     for path, label in facts.failing_disks.items():
         evidence = f"{path} ({label}) fails its SMART health check"
         yield Trouble(Kind.DISK_FAILING, evidence, (f"smartctl --xall {path}",))

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from quorate.config.lines import decode
 from quorate.config.storage import FILE, Storage, parse_storages, skipped_storages
+from quorate.doctor import zfs
 from quorate.doctor.facts import Facts, StorageState
 from quorate.doctor.look import Look
 from quorate.node.host import Host
@@ -36,14 +37,17 @@ class StorageChecks:
         self._deadline = time.monotonic() + TIMEOUT
         self._storages = Look(partial(read_storages, host))
         self._pools = Look(partial(read_pools, host))
+        self._pool_troubles = Look(partial(zfs.diagnose, host))
         self._disks = Look(partial(read_failing_disks, host))
 
     def added_to(self, facts: Facts) -> Facts:
         looks: dict[str, Look[Any]] = {"the ZFS pools": self._pools, "SMART": self._disks}
+        looks["ZFS's error counts"] = self._pool_troubles
         if facts.mounted:
             looks["the storages"] = self._storages
             facts = replace(facts, storages=self._storages.result(self._deadline) or ())
         pools, disks = self._pools.result(self._deadline), self._disks.result(self._deadline)
+        facts = replace(facts, zfs_troubles=self._pool_troubles.result(self._deadline) or ())
         unchecked = [f"{name}: {look.failure}" for name, look in looks.items() if look.failure]
         return replace(
             facts, zfs_pools=pools or {}, failing_disks=disks or {}, unchecked=[*facts.unchecked, *unchecked]

@@ -266,6 +266,21 @@ class Kind(Enum):
         "a ZFS pool is degraded or has failed",
         "A disk is missing or faulty. One more failure may lose all data in the pool.",
     )
+    ZFS_DATA_ERRORS = (
+        _ERROR,
+        "a ZFS pool has lost data",
+        "Reading the affected disks or files fails. Restore them from a backup, and find the faulty device.",
+    )
+    ZFS_DEVICE_ERRORS = (
+        _WARNING,
+        "a device of a ZFS pool has had errors",
+        "ZFS may have repaired the data, but the disk, its cable or the node's memory is unreliable.",
+    )
+    ZFS_CACHE_UNLIMITED = (
+        _WARNING,
+        "ZFS's cache competes with the guests for memory",
+        "It shrinks too slowly for a VM that starts, as after a failover, which may then fail or be killed.",
+    )
     DISK_FAILING = (
         _ERROR,
         "a disk predicts its own failure",

@@ -9,6 +9,7 @@ import os
 import threading
 import time
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
@@ -133,6 +134,11 @@ class Machine:
         """``GET /nodes/{node}/status`` without the version. Bytes everywhere."""
         share = self._load.share()
         memory = parse_meminfo(self.text("/proc/meminfo"))
+        with suppress(FileNotFoundError):
+            shrinkable = node_usage.parse_shrinkable_arc(self.text(node_usage.ARC_FILE))
+            memory["MemAvailable"] = min(
+                memory.get("MemTotal", 0), memory.get("MemAvailable", 0) + shrinkable
+            )
         info = parse_cpuinfo(self.text("/proc/cpuinfo"))
         kernel = os.uname()
         return {

@@ -13,6 +13,8 @@ from typing import Final, NamedTuple
 from quorate.node.interfaces import PHYSICAL
 from quorate.rrd.layout import NODE, TIME
 
+ARC_FILE: Final = "/proc/spl/kstat/zfs/arcstats"
+
 _CPU_LINE: Final = re.compile(r"^cpu\d+ ", re.MULTILINE)
 _PRESSURE: Final = re.compile(r"^(some|full) avg10=([0-9.]+) ", re.MULTILINE)
 
@@ -121,10 +123,10 @@ def parse_meminfo(text: str) -> dict[str, int]:
     return values
 
 
-def parse_memory(text: str) -> Memory:
-    """``/proc/meminfo``; used is what is not available."""
+def parse_memory(text: str, shrinkable: int = 0) -> Memory:
+    """``/proc/meminfo``; used is what is not available. ``shrinkable``: a cache that it counts as used."""
     values = parse_meminfo(text)
-    total, available = values["MemTotal"], values["MemAvailable"]
+    total, available = values["MemTotal"], min(values["MemTotal"], values["MemAvailable"] + shrinkable)
     swap = Space(values["SwapTotal"], values["SwapTotal"] - values["SwapFree"])
     return Memory(Space(total, max(0, total - available)), available, swap)
 
@@ -149,6 +151,22 @@ def parse_pressure(text: str) -> Pressure:
     """One of ``/proc/pressure/``."""
     found = {kind: float(value) for kind, value in _PRESSURE.findall(text)}
     return Pressure(some=found.get("some"), full=found.get("full"))
+
+
+def parse_shrinkable_arc(text: str) -> int:
+    """``/proc/spl/kstat/zfs/arcstats``: the part of ZFS's cache that it gives back under pressure."""
+    values = _arc_values(text)
+    return max(0, values.get("size", 0) - values.get("c_min", 0))
+
+
+def parse_arc_limit(text: str) -> int:
+    """``/proc/spl/kstat/zfs/arcstats``: the size to which ZFS's cache may grow."""
+    return _arc_values(text).get("c_max", 0)
+
+
+def _arc_values(text: str) -> dict[str, int]:
+    rows = (line.split() for line in text.splitlines())
+    return {words[0]: int(words[2]) for words in rows if len(words) == 3 and words[2].isdecimal()}
 
 
 def parse_arc(text: str) -> int:

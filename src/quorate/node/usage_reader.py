@@ -34,15 +34,16 @@ class HostReader:
             for kind in ("cpu", "io", "memory")
             if (found := self._parse(f"/proc/pressure/{kind}", node_usage.parse_pressure)) is not None
         }
+        shrinkable = self._parse(node_usage.ARC_FILE, node_usage.parse_shrinkable_arc, missing=0) or 0
         return NodeUsage(
             uptime=self._parse("/proc/uptime", node_usage.parse_uptime),
             load=self._parse("/proc/loadavg", node_usage.parse_load),
             processors=None if cpu is None else cpu[0],
             cpu=share,
-            memory=self._parse("/proc/meminfo", node_usage.parse_memory),
+            memory=self._parse("/proc/meminfo", lambda text: node_usage.parse_memory(text, shrinkable)),
             root=self._root(),
             traffic=self._parse("/proc/net/dev", node_usage.parse_traffic),
-            arc=self._parse("/proc/spl/kstat/zfs/arcstats", node_usage.parse_arc, missing=0),
+            arc=self._parse(node_usage.ARC_FILE, node_usage.parse_arc, missing=0),
             pressure=pressures,
         )
 

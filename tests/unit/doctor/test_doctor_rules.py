@@ -502,6 +502,7 @@ def test_the_table_has_every_trouble() -> None:
     assert {kind for _, kind, _, _ in TABLE.values()} == {
         k
         for k in Kind
+        if not k.name.startswith(("ZFS_DATA_", "ZFS_DEVICE_", "ZFS_CACHE_"))
         if not k.name.startswith(
             ("HA_", "CT_", "CEPH_", "LVM_", "VM_CANNOT_START", "MAPPING_", "PASSTHROUGH_")
         )

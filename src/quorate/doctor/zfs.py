@@ -1,0 +1,72 @@
+"""Diagnoses what a ZFS pool's state does not show: lost data, device errors, and an unlimited cache."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Final
+
+from quorate.doctor.troubles import Kind, Trouble
+from quorate.node import usage
+from quorate.node.host import Host
+from quorate.storage.disks.zpool_status import parse_status
+from quorate.storage.drivers.zfs_pool import usable_pools
+from quorate.storage.tools import run_tool
+
+QUERY_TIMEOUT: Final = 8.0
+LIMIT_FILE: Final = "/sys/module/zfs/parameters/zfs_arc_max"
+GIB: Final = 1 << 30
+MIN_ADVICE, MAX_ADVICE = 2 * GIB, 16 * GIB
+"""The bounds of the advised limit, which is otherwise a tenth of the memory."""
+
+
+def diagnose(host: Host) -> list[Trouble]:
+    """Raises StorageError, OSError."""
+    troubles: list[Trouble] = []
+    pools = usable_pools(host.settings)
+    for pool in pools:
+        what = f"unable to read the status of ZFS pool '{pool}'"
+        troubles += pool_troubles(
+            pool, run_tool(["zpool", "status", "-Pp", pool], what, timeout=QUERY_TIMEOUT).stdout
+        )
+    with suppress(FileNotFoundError):
+        if pools and not int(host.settings.at(LIMIT_FILE).read_text()):
+            limit = usage.parse_arc_limit(host.settings.at(usage.ARC_FILE).read_text())
+            troubles += cache_troubles(
+                limit, usage.parse_meminfo(host.settings.at("/proc/meminfo").read_text())["MemTotal"]
+            )
+    return troubles
+
+
+def pool_troubles(pool: str, status: str) -> Iterator[Trouble]:
+    """Convert the output of ``zpool status -Pp``. No I/O."""
+    fields, roots = parse_status(status)
+    quoted = shlex.quote(pool)
+    errors = fields.get("errors", "its status has no line 'errors'")
+    if errors != "No known data errors":
+        evidence = f"ZFS pool '{pool}': {errors.partition(', use')[0]}"
+        yield Trouble(
+            Kind.ZFS_DATA_ERRORS, evidence, (f"zpool status -v {quoted}  # lists what is affected",)
+        )
+    faulty = [
+        f"{leaf.name}: " + ", ".join(f"{count} {kind}" for kind, count in leaf.errors.items() if count)
+        for root in roots
+        for leaf in root.leaves()
+        if any(leaf.errors.values())
+    ]
+    if faulty:
+        commands = (f"zpool status -v {quoted}", f"zpool clear {quoted}  # once the cause is removed")
+        yield Trouble(Kind.ZFS_DEVICE_ERRORS, "\n".join([f"ZFS pool '{pool}':", *faulty]), commands)
+
+
+def cache_troubles(limit: int, memory: int) -> Iterator[Trouble]:
+    """Advise a limit in place of ZFS's default one. No I/O."""
+    advice = min(MAX_ADVICE, max(MIN_ADVICE, round(memory / 10 / GIB) * GIB))
+    if limit > advice:
+        commands = (
+            f"echo {advice} > {LIMIT_FILE}",
+            f"echo 'options zfs zfs_arc_max={advice}' >> /etc/modprobe.d/zfs.conf  # for the next boot",
+        )
+        evidence = f"it may take {limit / GIB:.0f} of {memory / GIB:.0f} GiB, since zfs_arc_max is not set"
+        yield Trouble(Kind.ZFS_CACHE_UNLIMITED, evidence, commands)
