@@ -242,6 +242,8 @@ def _storage(kind: str) -> dict[str, Line]:
 
 
 STORAGE = {kind: _storage(kind) for kind in ("dir", "btrfs", "rbd", "lvmthin")}
+FREE = {count: Line(f"CPU, free among {count:,} guests", "ms", None) for count in (100, 1000)}
+FREE[1000] = Line(FREE[1000].name, "ms", Goal(10, Basis.LINE, line=FREE[100].name))
 RESTS = {rotations: _rest(rotations) for rotations in (1, 3, 30)}
 MIGRATIONS = {kind: _migration(kind) for kind in ("secure", "tls", "insecure")}
 THIN = {(format_, online): _thin(format_, online) for format_ in ("raw", "qcow2") for online in (True, False)}
@@ -296,6 +298,7 @@ ONCE = (
     *(line for group in THIN.values() for line in group),
     *MIRRORS.values(),
     *(line for group in STORAGE.values() for line in group.values()),
+    *FREE.values(),
     *(line for group in (HA_FAILOVER, HA_COMMANDS, HA_DORMANT, HA_ACTIVE) for line in group.values()),
     *(line for group in RESTS.values() for line in group),
 )

@@ -14,7 +14,7 @@ from typing import Any
 
 from bench import lines
 from bench.measure import Figures, Report
-from lab import Lab, LabError, Node
+from lab import Lab, LabError
 from lab.btrfs import mount_btrfs
 from lab.ceph import ADMIN_KEYRING, CONFIG, ExternalCeph
 from lab.checking_vm import PYTHON
@@ -43,6 +43,8 @@ _POPULATE = {
     'with rados.Rados(conffile="") as ceph, ceph.open_ioctx("rbd") as pool:\n'
     "    for name in sys.stdin: rbd.RBD().create(pool, name.strip(), 1 << 30, features=1)'",
 }
+_GUESTS = """mkdir -p /etc/pve/nodes/n1/qemu-server; for id in $(seq 1001 {last}); do
+printf 'scsi0: dir:%s/vm-%s-disk-0.raw\\n' $id $id > /etc/pve/local/qemu-server/$id.conf; done"""
 _THIN_VOLUME = """vm-200-disk-{number} {{
 id = "{number:032}" status = ["READ", "WRITE", "VISIBLE"] segment_count = 1
 segment1 {{
@@ -55,27 +57,29 @@ def storage(figures: Figures, rounds: int, report: Report, *, only: str = "") ->
     """Measure each type with ``only`` in its name. A type that fails is listed as missing."""
     for options, kinds in (({"ceph": True}, ("dir", "btrfs", "rbd")), ({"kernel": "uml"}, ("lvmthin",))):
         if chosen := [kind for kind in kinds if only in kind]:
-            with _node(options) as node:
+            with _lab(options) as lab:
                 for kind in chosen:
                     report(f"storage of type {kind}")
                     try:
-                        _measure(figures, node, kind, min(rounds, MAX_ROUNDS))
+                        _measure(figures, lab, kind, min(rounds, MAX_ROUNDS))
                     except LabError as error:  # the other types are worth having
                         report(f"{kind} could not be measured: {error}")
                         figures.missing[kind] = str(error).strip().splitlines()[-1]
 
 
 @contextmanager
-def _node(options: dict[str, Any]) -> Iterator[Node]:
+def _lab(options: dict[str, Any]) -> Iterator[Lab]:
     with Lab(nodes=1, daemons=False, **options) as lab:
         (node,) = lab.nodes
         node.systemctl("unmask", "pve-cluster")
         node.systemctl("start", "pve-cluster")
         wait_mounted(node)
-        yield node
+        yield lab
 
 
-def _measure(figures: Figures, node: Node, kind: str, rounds: int) -> None:
+def _measure(figures: Figures, lab: Lab, kind: str, rounds: int) -> None:
+    (node,) = lab.nodes
+
     def shell(script: str) -> None:
         node.run(["env", f"CEPH_CONF={CONFIG}", "sh", "-ec", script], timeout=SECONDS)
 
@@ -92,6 +96,8 @@ def _measure(figures: Figures, node: Node, kind: str, rounds: int) -> None:
         mount_btrfs(node, "/srv/btrfs", gib=4)
     shell(_ADD[kind].format(address=node.address(), disk=node.spare_disk if kind == "lvmthin" else ""))
     record(kind, kind, DATA_MIB[kind], rounds)
+    if kind == "dir":
+        _measure_free(figures, lab, rounds)
     if kind == "lvmthin":  # written as metadata, since 1,000 calls of lvcreate would take many minutes
         shell("vgcfgbackup -f /tmp/bench.vg bench")
         volumes = "".join(_THIN_VOLUME.format(number=number) for number in range(1, LISTED + 1))
@@ -101,3 +107,17 @@ def _measure(figures: Figures, node: Node, kind: str, rounds: int) -> None:
     else:
         shell(_POPULATE[kind])
     record(kind)
+
+
+def _measure_free(figures: Figures, lab: Lab, rounds: int) -> None:
+    """Count the CPU time of all of the node's processes: pmxcfs serves the configs that are searched."""
+    (node,) = lab.nodes
+    statistics = lab.record.cgroup / node.name / "cpu.stat"
+    for count, line in lines.FREE.items():
+        node.run(["sh", "-ec", _GUESTS.format(last=1000 + count)], timeout=SECONDS)
+        for _ in range(rounds):
+            node.run(["pvesm", "alloc", "dir", "1001", "vm-1001-disk-9.raw", "4M"])
+            before = int(statistics.read_text().split()[1])
+            node.run(["pvesm", "free", "dir:1001/vm-1001-disk-9.raw"])
+            figures.add_value(line, (int(statistics.read_text().split()[1]) - before) / 1000)
+    node.run(["sh", "-ec", "rm /etc/pve/local/qemu-server/*.conf"], timeout=SECONDS)
