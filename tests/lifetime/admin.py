@@ -1,12 +1,13 @@
 """Chooses the next steps: work on a guest, a fault, or a repair that the guides describe. No I/O."""
 
-from tests.lifetime.operations import OPERATIONS, places
+from tests.lifetime.operations import OPERATIONS, SHARED, places
 from tests.lifetime.steps import Step
 from tests.lifetime.world import NODES
 
 SERVICES = ("corosync", "pve-cluster", "pvestatd", "pvescheduler", "qmeventd", "pve-ha-crm", "pve-ha-lrm")
 MIN_VMS, MIN_CONTAINERS, MIN_PROTECTED = 3, 1, 2
 FAULT_RATE, HEALING_RATE, INTERRUPT_RATE = 0.08, 0.3, 0.25
+BYSTANDER_RATE = 0.1
 AIMED_FAULT_RATE = 0.3
 """How often a fault follows work on a protected guest, before replication can catch up."""
 
@@ -20,6 +21,8 @@ def next_step(rng, world, durations, last=None):
         return rng.choice(due)
     if (ends := list(healing(world))) and rng.random() < HEALING_RATE:
         return rng.choice(ends)
+    if (others := list(_bystander_steps(world))) and rng.random() < BYSTANDER_RATE:
+        return rng.choice(others)
     step = _creation(rng, world)
     if step is None and (rng.random() < FAULT_RATE or not reachable(world)):
         return _fault(rng, world)
@@ -68,8 +71,21 @@ def healing(world):
         yield Step("return", (world.down,))
     if world.full and world.down not in world.full:
         yield Step("free", world.full)
+    if world.marked and world.marked not in (world.down, *world.full):
+        yield Step("unmark", (world.marked,))
     if world.maintenance and world.maintenance != world.down:
         yield Step("maintenance", (world.maintenance, "disable"))
+
+
+def _bystander_steps(world):
+    """Yield what an admin or a backup tool may do with the replicas that snapshots keep."""
+    for seen in reachable(world):
+        for node, record in seen.replicas.items():
+            is_by_snapshots = all(each.startswith(("btrfs:", "zfs:")) for each in record["volumes"])
+            if is_by_snapshots and record["volumes"] and node not in (seen.node, world.down, *world.full):
+                yield Step("copy", (node, record["volumes"][0]))
+                if not world.marked:
+                    yield Step("mark", (node, record["volumes"][0]))
 
 
 def _creation(rng, world):
@@ -111,11 +127,16 @@ def _work(rng, world):
 
 def _aimed_fault(rng, world, seen):
     """Return a fault of the guest's node, or of the storage of its replica."""
-    steps = [Step(name, (seen.node,)) for name in ("power-cut", "power-cut", "shutdown", "isolate")]
+    steps = _node_faults(seen.node)
     if seen.job.get("target") in _fillable(world) and seen.disks:
         storage = rng.choice(sorted(seen.disks.values())).partition(":")[0]
-        steps += [Step("fill", (seen.job["target"], storage))] * (storage != "shared")
+        steps += [Step("fill", (seen.job["target"], storage))] * (storage not in SHARED)
     return rng.choice(steps)
+
+
+def _node_faults(node):
+    steps = [Step(name, (node,)) for name in ("power-cut", "shutdown", "isolate")]
+    return [*steps, Step("power-cut", (node, "late"))]
 
 
 def _fillable(world):
@@ -129,11 +150,11 @@ def _fault(rng, world):
         return Step("return", (world.down,))
     guests = reachable(world)
     node = rng.choice([*NODES, *[seen.node for seen in guests if seen.requested] * 3])
-    steps = [Step(name, (node,)) for name in ("power-cut", "power-cut", "shutdown", "isolate")]
+    steps = _node_faults(node)
     steps += [Step("restart", (node, rng.choice(SERVICES)))] * 2
     if not world.maintenance:
         steps.append(Step("maintenance", (node, "enable")))
     if spare := _fillable(world):
-        local = [storage for storage in world.storages if storage != "shared"]
+        local = [storage for storage in world.storages if storage not in SHARED]
         steps += [Step("fill", (rng.choice(spare), rng.choice(local)))] * 2
     return rng.choice(steps)

@@ -5,6 +5,7 @@ import re
 from lab import WaitTimeoutError, wait_for
 from tests.lifetime import admin, site
 from tests.lifetime.model import ViolationError
+from tests.lifetime.operations import SHARED
 from tests.lifetime.steps import Step
 
 REPAIR_ROUNDS = 6
@@ -28,6 +29,8 @@ def finish(player, play):
                     check(player, play, world.view.guests[vmid])
     for node in player.lab.nodes:
         _check_leftovers(player, node)
+    for each in player.bystanders.changed():
+        player.report("", ViolationError(5, f"{each.name} on {each.node} has changed"))
 
 
 def _runs(player, play, seen):
@@ -92,7 +95,7 @@ def _check_leftovers(player, node):
     guests = player.look().guests
     for volume in site.ask(node, "volumes", *player.world.storages):
         seen = guests.get(_owner(volume))
-        is_used = seen and volume in seen.volumes and (seen.node == node.name or volume.startswith("shared:"))
+        is_used = seen and volume in seen.volumes and (seen.node == node.name or volume.startswith(SHARED))
         is_replica = seen and seen.job and volume in seen.replicas.get(node.name, {}).get("volumes", ())
         if not (is_used or is_replica or volume in said):
             text = f"nothing uses {volume} on {node.name}, and 'pvecm doctor' does not name it"

@@ -115,6 +115,8 @@ def cleanups():
 
 def path_of(volume):
     storage, name = volume.split(":")
+    if storage == "ceph":
+        return Path("rbd:ceph", name)
     if storage == "thin":
         return Path("/dev/local", name)
     if storage == "zfs":
@@ -125,8 +127,8 @@ def path_of(volume):
 
 def read_image(path, length=-1):
     """Return the first bytes and the size."""
-    if path.suffix == ".qcow2":
-        output("qemu-img", "convert", "-U", "-f", "qcow2", "-O", "raw", path, SCRATCH)
+    if path.suffix == ".qcow2" or path.parts[0] == "rbd:ceph":
+        output("qemu-img", "convert", "-U", "-f", path.suffix[1:] or "raw", "-O", "raw", path, SCRATCH)
         path = SCRATCH
     with path.open("rb") as file:
         if path.is_block_device():
@@ -230,7 +232,9 @@ def volumes(*storages):
         if storage == "thin":
             names = re.findall(r"(?<!\S)vm-\S+", output("lvs", "-o", "lv_name", "local"))
         elif storage == "zfs":
-            names = re.findall(r"tank/(\S+)", output("zfs", "list", "-Ho", "name"))
+            names = re.findall(r"tank/((?:vm|subvol)-\S+)", output("zfs", "list", "-Ho", "name"))
+        elif storage == "ceph":
+            names = output("rbd", "ls", "ceph").split()
         else:
             paths = [
                 path for path in Path("/mnt", storage, "images").glob("[0-9]*/*") if "@" not in path.name

@@ -7,6 +7,9 @@ from tests.lifetime.model import Guest
 from tests.lifetime.node_agent import is_vm
 from tests.lifetime.view import sid_of
 
+SHARED = ("shared", "ceph")
+ALIASED = ("dir", "zfs", "ceph")
+"""The storages that have a second one, ``alias-NAME``, on the same place."""
 ROM = "/usr/share/qemu/halt.rom"
 TEMPLATE = "local:vztmpl/busybox.tar.zst"
 SCHEDULES = {"manual": "yearly", "often": "*:*:0/30"}
@@ -32,7 +35,13 @@ class Operation:
 
 def places(world, vmid):
     """Return the storages for a guest's disk, each with a format if that is not the default."""
-    return [*world.storages, *["dir/qcow2" if is_vm(vmid) else "btrfs/subvol"] * 2]
+    other = "dir/qcow2" if is_vm(vmid) else "btrfs/subvol"
+    return [*storages_for(world, vmid), *[other] * 2 * (other.partition("/")[0] in world.storages)]
+
+
+def storages_for(world, vmid):
+    """A container on Ceph needs a kernel with RBD."""
+    return [storage for storage in world.storages if is_vm(vmid) or storage != "ceph"]
 
 
 def _new_disk(vmid, place):
@@ -63,7 +72,7 @@ def _set_disk(seen, key, volume):
 
 
 def _can_replicate(seen, place):
-    return not place.startswith(("shared",) if seen.is_vm else ("shared", "dir", "thin"))
+    return not place.startswith(SHARED if seen.is_vm else (*SHARED, "dir", "thin"))
 
 
 def _suits_job(seen, place):
@@ -82,11 +91,11 @@ def _attachable(world, seen):
 
 def _fitting_places(world, seen):
     """A guest with both shared and replicated disks has no single state after a failover."""
-    is_shared = any(volume.startswith("shared:") for volume in seen.disks.values())
+    is_shared = any(volume.startswith(SHARED) for volume in seen.disks.values())
     return [
         place
         for place in places(world, seen.vmid)
-        if (place == "shared") == is_shared and _suits_job(seen, place)
+        if (place in SHARED) == is_shared and _suits_job(seen, place)
     ]
 
 
@@ -147,7 +156,7 @@ def _rolled_back(world, seen, sure, name):
 def _clones(world, seen):
     if len(world.guests) >= MAX_GUESTS or (seen.process and not seen.is_vm):
         return []
-    return [(world.free_id(vm=seen.is_vm), storage) for storage in world.storages]
+    return [(world.free_id(vm=seen.is_vm), storage) for storage in storages_for(world, seen.vmid)]
 
 
 def _cloned(world, seen, _sure, new, _storage):
@@ -274,11 +283,16 @@ OPERATIONS = {
         _script("$g set $id --delete {}"),
         may="unused",
     ),
+    "free-alias": Operation(
+        2,
+        lambda world, seen: [(key,) for key, volume in seen.disks.items() if volume.startswith(ALIASED)],
+        lambda seen, key: f"pvesm free alias-{seen.disks.get(key)}",
+    ),
     "clone": Operation(1, _clones, _script("$g clone $id {} --full 1 --storage {}"), _cloned, is_task=True),
     "destroy": Operation(
         0.8,
         _when(lambda seen: not seen.process),
-        _script("$g destroy $id --purge 1 --destroy-unreferenced-disks 1"),
+        _script("$g destroy $id --purge 1"),
         _destroyed,
         is_task=True,
     ),
@@ -297,7 +311,7 @@ OPERATIONS = {
         12,
         lambda world, seen: [
             (each,)
-            for each in world.storages
+            for each in storages_for(world, seen.vmid)
             if seen.vmid in world.backups and not seen.process and _suits_job(seen, each)
         ],
         _restore,

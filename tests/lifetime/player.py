@@ -9,8 +9,11 @@ from collections import Counter
 from contextlib import contextmanager, suppress
 
 from lab import LabError, WaitTimeoutError, wait_for
+from lab.cluster import wait_writable
 from quorate.guests.sizes import parse_size
+from tests.lab.support_ceph import wait_clean, wait_until
 from tests.lifetime import site
+from tests.lifetime.bystanders import Bystanders
 from tests.lifetime.model import ViolationError, Write
 from tests.lifetime.operations import OPERATIONS
 from tests.lifetime.steps import Played
@@ -18,16 +21,22 @@ from tests.lifetime.view import Seen, View, sid_of
 from tests.lifetime.world import World
 
 FAULTS = ("power-cut", "isolate", "shutdown", "return", "restart", "maintenance", "fill", "free")
+FAULTS += ("copy", "mark", "unmark")
+KEEPS_VOLUMES = ("write", "start", "stop", "snapshot", "backup", "replicate", "copy", "mark", "manage")
+"""Steps after which every replica is still the same volume."""
+LATE_SECONDS = 45
+"""Enough for HA to use up a guest's restart and relocation, if it does not wait for the storage."""
 FENCE_SECONDS = 20
 SETTLE_SECONDS = 300
 """Twice what fencing by watchdog takes."""
 
 
 class Player:
-    def __init__(self, lab, log):
+    def __init__(self, lab, log, setup=None):
         """``log``: a file for every command and its output."""
         self.lab, self.log = lab, log
-        self.world = World(site.STORAGES[lab.hardware.kernel])
+        self.world = World(site.STORAGES[setup or lab.hardware.kernel])
+        self.bystanders = Bystanders(lab, self.world.storages)
         self.played, self.findings, self.durations = [], [], {}
         self.succeeded, self.failed = Counter(), Counter()
         self._serials = itertools.count(1)
@@ -40,6 +49,8 @@ class Player:
         self.played.append(Played(step, nodes))
         print(f"{time.strftime('%T')} == {step}", file=self.log, flush=True)
         before, error, may = self.world.view, None, ""
+        if step.name not in KEEPS_VOLUMES or step.interrupt:
+            self.bystanders.release_unheld_marks()
         if step.name in FAULTS:
             getattr(self, f"_{step.name.replace('-', '_')}")(*step.args)
             self.settle()
@@ -59,6 +70,8 @@ class Player:
                 was_down = bool(last and last.node == before.down)
                 self.world.judge(vmid, last, may * (vmid in step.guests) + " stop" * was_down)
         self.read_disks()
+        for each in self.bystanders.missing(self.world.view.online):
+            self.report("", ViolationError(5, f"{each.name} on {each.node} is gone"))
         return error
 
     @contextmanager
@@ -93,6 +106,9 @@ class Player:
     def settle(self):
         """Wait until no task runs and HA has done what it can. Raises LabError if the cluster is stuck."""
         world, waiting = self.world, []
+        if "ceph" in world.storages and world.down:  # until the others take over, every write waits
+            node = next(each for each in self.lab.nodes if each.name != world.down)
+            wait_until(node, "Ceph to notice", lambda: _is_ceph_serving(node))
 
         def is_settled():
             world.view = self.look()
@@ -197,8 +213,11 @@ class Player:
         self.lab.node(node).boot_after_reset(False)
         self.world.fail(node, planned=planned)
 
-    def _power_cut(self, node):
+    def _power_cut(self, node, late=""):
+        if late:
+            site.sh(self.lab.node(node), f"touch {site.LATE_FLAG}; sync {site.LATE_FLAG} /root")
         self._fail(node)
+        self.world.is_late = bool(late)
         self.lab.node(node).power_cut()
 
     def _isolate(self, node):
@@ -218,7 +237,31 @@ class Player:
             time.sleep(FENCE_SECONDS)  # a fence that has begun would hit it after its return
         self.lab.heal()
         self.lab.node(node).power_on()
-        self.world.down = ""
+        if self.world.is_late:
+            self._bring_storages_late(self.lab.node(node))
+        if "ceph" in self.world.storages:
+            wait_clean(self.lab.node(node))  # or the next fault could take the only current copy
+        self.world.down, self.world.is_late = "", False
+
+    def _bring_storages_late(self, node):
+        wait_writable(node)
+        time.sleep(LATE_SECONDS * node.slowness)
+        for vmid, seen in self.look().guests.items():
+            was_fine = self.world.view.guests[vmid].service.get("state") != "error"
+            if was_fine and seen.node == node.name and seen.service.get("state") == "error":
+                self.report(vmid, ViolationError(4, "HA gave it up instead of waiting for its storage"))
+        site.sh(node, f"rm {site.LATE_FLAG}; sync /root; systemctl start lab-storage")
+
+    def _copy(self, node, volume):
+        self.bystanders.copy_volume(node, volume)
+
+    def _mark(self, node, volume):
+        self.world.marked = node
+        self.bystanders.add_tool_marks(node, volume)
+
+    def _unmark(self, _node):
+        self.world.marked = ""
+        self.bystanders.remove_tool_marks()
 
     def _restart(self, node, unit):
         site.sh(self.lab.node(node), f"systemctl restart {unit}")
@@ -237,3 +280,8 @@ class Player:
     def _free(self, node, storage):
         self.world.full = ()
         site.free(self.lab.node(node), storage)
+
+
+def _is_ceph_serving(node):
+    script = "ceph osd stat | grep -q ' 2 up' && timeout 20 rados -p ceph ls"
+    return not site.sh(node, script, check=False).returncode

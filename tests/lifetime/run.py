@@ -40,7 +40,11 @@ def run(steps_for, directory, kernel="shared", **lab_options):
     with ExitStack() as stack:
         with Progress("Preparing three nodes"):
             lab = stack.enter_context(site.prepared_lab(kernel, **lab_options))
-        player = Player(lab, stack.enter_context((directory / "commands.log").open("w")))
+        player = Player(
+            lab,
+            stack.enter_context((directory / "commands.log").open("w")),
+            site.setup_of(kernel, lab_options.get("ceph")),
+        )
         stack.callback(_keep_evidence, player, directory)
 
         def play(step):
@@ -112,6 +116,7 @@ def main(argv=None):
             directory,
             options.kernel,
             release=options.release,
+            ceph=options.ceph,
             clone=options.source.resolve(),
         )
     except LabError as error:

@@ -11,6 +11,7 @@ from lab.bmc import add_fence_devices
 from lab.cluster import form_cluster
 from lab.debian_container import ensure_busybox_template
 from lab.shared import share
+from tests.lab.support_ceph import wait_clean
 from tests.lab.support_lvm import speed_up
 from tests.lab.support_running_containers import upload_template
 from tests.lifetime import node_agent
@@ -19,25 +20,41 @@ from tests.lifetime.operations import ROM, TEMPLATE
 STORAGES = {
     "shared": ("dir", "btrfs", "shared"),
     "uml": ("dir", "btrfs", "thin"),
-    "qemu": ("dir", "btrfs", "thin", "zfs", "shared"),
+    "qemu": ("zfs",),
+    "ceph": ("ceph", "dir"),
 }
-"""For guests' disks, by the nodes' kernel. A directory that User-Mode Linux shares has no O_DIRECT."""
+"""For guests' disks, by `setup_of`. A directory that User-Mode Linux shares has no O_DIRECT."""
+_ALIASES = {
+    "dir": "dir alias-dir --path /mnt/dir --is_mountpoint 1 --content images",
+    "zfs": "zfspool alias-zfs --pool tank --content rootdir",
+    "ceph": "rbd alias-ceph --pool ceph --krbd 1",
+}
+"""A second storage on the same place."""
+LATE_FLAG = "/root/storage-is-late"
 COMMAND_SECONDS = 600
+CEPH_TOKEN = 10_000
+"""ms: Ceph's daemons compete with Corosync for the machine's cores."""
 AGENT = ("python3", "-IS", "/root/lifetime_agent.py")
 _FILE_SYSTEMS = {"dir": "mkfs.ext4 -q -m 0", "btrfs": "mkfs.btrfs -q"}
 _DEFINITIONS = {
-    "dir": "dir dir --path /mnt/dir --content images,rootdir",
-    "btrfs": "btrfs btrfs --path /mnt/btrfs --content images,rootdir",
+    "dir": "dir dir --path /mnt/dir --is_mountpoint 1 --content images,rootdir",
+    "btrfs": "btrfs btrfs --path /mnt/btrfs --is_mountpoint 1 --content images,rootdir",
     "thin": "lvmthin thin --vgname local --thinpool data --content images,rootdir",
     "zfs": "zfspool zfs --pool tank --sparse 1 --content images,rootdir",
     "shared": "dir shared --path /mnt/shared --shared 1 --content images,rootdir,backup",
 }
-_BOOT_UNIT = """[Unit]
+_ATTICS = {
+    "btrfs": "btrfs attic --path /mnt/btrfs/attic --is_mountpoint /mnt/btrfs --content images,rootdir",
+    "zfs": "zfspool attic --pool tank/attic --content images,rootdir",
+}
+"""Where the admin keeps copies. No guest uses it."""
+_BOOT_UNIT = f"""[Unit]
 Before=pve-cluster.service
+ConditionPathExists=!{LATE_FLAG}
 [Service]
 Type=oneshot
 TimeoutStartSec=600
-ExecStart=/bin/sh -ec '{}'
+ExecStart=/bin/sh -ec '{{}}'
 [Install]
 WantedBy=multi-user.target
 """
@@ -50,6 +67,10 @@ _FILL = {
     "zfs": "zfs set quota=$(($(zfs get -Hpo value used tank) + 131072)) tank",
 }
 _FREE = {"thin": "lvremove -y local/filler", "zfs": "zfs set quota=none tank"}
+
+
+def setup_of(kernel, ceph=False):
+    return "ceph" if ceph else kernel
 
 
 def sh(node, script, *, check=True):
@@ -70,20 +91,21 @@ def free(node, storage):
 
 
 @contextmanager
-def prepared_lab(kernel, **options):
+def prepared_lab(kernel, *, ceph=False, **options):
     """Yield a cluster of three nodes with the storages of `STORAGES`, which survive power cuts."""
     with ExitStack() as stack:
         directory = Path(
             stack.enter_context(tempfile.TemporaryDirectory(prefix="quorate-life-", dir="/var/tmp"))
         )
         mounts = stack.enter_context(ExitStack())
-        lab = stack.enter_context(Lab(nodes=3, kernel=kernel, zfs=kernel == "qemu", **options))
+        lab = stack.enter_context(Lab(nodes=3, kernel=kernel, zfs=kernel == "qemu", ceph=ceph, **options))
         for node in lab.nodes if kernel == "uml" else ():
             speed_up(node)
             sh(node, "mkdir -p /etc/systemd/system/corosync.service.d")
             node.write_file("/etc/systemd/system/corosync.service.d/lab.conf", _NO_REAL_TIME)
             node.systemctl("daemon-reload")
-        form_cluster(lab, token=None)
+        form_cluster(lab, token=CEPH_TOKEN if ceph else None)
+        storages = STORAGES[setup_of(kernel, ceph)]
         (directory / "shared").mkdir()
         share(directory / "shared", lab.nodes, "/mnt/shared", lasting=True)
         for node in lab.nodes:
@@ -92,26 +114,46 @@ def prepared_lab(kernel, **options):
             sh(node, rf"head -c 65536 /dev/zero | tr '\0' '\364' > {ROM}")  # all HLT: the VM uses no CPU
             upload_template(node, ensure_busybox_template(), TEMPLATE)
             if node.has_own_kernel:
-                _create_storages(node, kernel)
+                at_boot = _create_storages(node, storages)
             else:
-                _lend_file_systems(node, directory, mounts)
-        storages = dict.fromkeys([*STORAGES[kernel], "shared"])  # that one also holds the backups
-        sh(lab.nodes[0], "; ".join(f"pvesm add {_DEFINITIONS[storage]}" for storage in storages))
+                at_boot = _lend_file_systems(node, directory, mounts)
+            node.write_file("/etc/systemd/system/lab-storage.service", _BOOT_UNIT.format("; ".join(at_boot)))
+            sh(node, "systemctl enable --now lab-storage; sync")
+        if ceph:
+            _create_ceph(lab)
+        tables = (_DEFINITIONS, _ALIASES, _ATTICS)
+        names = dict.fromkeys([*storages, "shared"])  # that one also holds the backups
+        definitions = [table[name] for table in tables for name in names if name in table]
+        sh(lab.nodes[0], "; ".join(f"pvesm add {definition}" for definition in definitions))
         add_fence_devices(lab.record, lab.nodes[0])
         yield lab
 
 
-def _create_storages(node, kernel):
-    sh(node, f"vgcreate local {node.spare_disk}; lvcreate --thinpool data -L 256M local")
-    at_boot = [f"mount -o loop /srv/{name}.img /mnt/{name}" for name in _FILE_SYSTEMS]
-    for name, mkfs in _FILE_SYSTEMS.items():
-        sh(node, f"mkdir /mnt/{name}; truncate -s 1G /srv/{name}.img; {mkfs} /srv/{name}.img")
-    if kernel == "qemu":
-        sh(node, "modprobe zfs; truncate -s 1G /srv/zfs.img; zpool create tank /srv/zfs.img")
-        at_boot += ["modprobe zfs", "zpool list tank || zpool import -d /srv tank"]
+def _create_storages(node, storages):
+    """Return the commands that bring them back at each boot, as does `_lend_file_systems`."""
+    at_boot = []
+    if "thin" in storages:
+        sh(node, f"vgcreate local {node.spare_disk}; lvcreate --thinpool data -L 256M local")
+    for name in _FILE_SYSTEMS.keys() & storages:
+        sh(node, f"mkdir /mnt/{name}; truncate -s 1G /srv/{name}.img; {_FILE_SYSTEMS[name]} /srv/{name}.img")
+        at_boot.append(f"mount -o loop /srv/{name}.img /mnt/{name}")
+    if "zfs" in storages:
+        create = "zpool create -o cachefile=none tank /srv/zfs.img; zfs create tank/attic"
+        sh(node, f"modprobe zfs; truncate -s 1G /srv/zfs.img; {create}")
+        at_boot += ["modprobe zfs", "zpool list tank || zpool import -o cachefile=none -d /srv tank"]
         at_boot += ["/usr/libexec/lxc/lxc-apparmor-load"]
-    node.write_file("/etc/systemd/system/lab-storage.service", _BOOT_UNIT.format("; ".join(at_boot)))
-    sh(node, "systemctl enable --now lab-storage; sync")
+    return at_boot
+
+
+def _create_ceph(lab):
+    """A monitor and an OSD on each node, so that any one node may fail."""
+    first = lab.nodes[0]
+    sh(first, "pveceph init; printf '[global]\\nmgr_initial_modules =\\n' >> /etc/pve/ceph.conf")
+    for node in lab.nodes:
+        sh(node, "pveceph mon create; truncate -s 2G /srv/osd.img; pveceph osd create /srv/osd.img")
+    sh(lab.nodes[1], "pveceph mgr create")
+    sh(first, "pveceph flags set --noout 1; pveceph pool create ceph --pg_num 4 --add_storages 1")
+    wait_clean(first)
 
 
 def _lend_file_systems(node, directory, mounts):
@@ -122,4 +164,5 @@ def _lend_file_systems(node, directory, mounts):
         image = (directory / "shared/new.img").rename(place.with_suffix(".img"))
         subprocess.run(["mount", "-o", "loop", image, place], check=True)
         mounts.callback(subprocess.run, ["umount", "--lazy", place], check=True)
-        share(place, [node], f"/mnt/{name}", lasting=True)
+        share(place, [node], f"/srv/{name}", lasting=True)
+    return [f"mkdir -p /mnt/{name}; mount --bind /srv/{name} /mnt/{name}" for name in _FILE_SYSTEMS]

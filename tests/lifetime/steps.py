@@ -86,9 +86,11 @@ def _ending(step):
     """Return the step that ends a fault; None if ``step`` begins none."""
     match step.name, step.args:
         case "power-cut" | "isolate" | "shutdown", _:
-            return Step("return", step.args)
+            return Step("return", step.args[:1])
         case "fill", _:
             return Step("free", step.args)
+        case "mark", (node, _):
+            return Step("unmark", (node,))
         case "maintenance", (node, "enable"):
             return Step("maintenance", (node, "disable"))
         case "restart", _:

@@ -4,6 +4,7 @@ import itertools
 from dataclasses import dataclass, field
 
 from tests.lifetime.model import ViolationError
+from tests.lifetime.operations import SHARED
 from tests.lifetime.view import View
 
 NODES = ("n1", "n2", "n3")
@@ -35,6 +36,10 @@ class World:
     full: tuple = ()
     """The node and the storage that has no space left."""
     maintenance: str = ""
+    marked: str = ""
+    """The node on which another tool has snapshots."""
+    is_late: bool = False
+    """Whether the local storages of `down` will come some time after it."""
 
     def free_id(self, *, vm):
         taken = {*self.view.guests, *self.abandoned}
@@ -73,7 +78,7 @@ class World:
         last = self.before_failure.guests.get(seen.vmid, seen)
         is_accepted = seen.vmid in self.accepted
         was_at_risk = not self.is_planned and last.requested == "started"
-        is_shared = all(volume.startswith("shared:") for volume in seen.disks.values())
+        is_shared = all(volume.startswith(SHARED) for volume in seen.disks.values())
         # Without a record before the failure, the first run ended meanwhile
         announced = (
             last.replicas.get(seen.node)

@@ -3,16 +3,34 @@
 import pytest
 
 from tests.lifetime.run import ARTIFACTS, random_steps, run, summarize
+from tests.lifetime.steps import parse_steps
 from tests.support.seeds import seed_of_run
 
 STEPS = 30
 """A number instead of a time, so that a seed does the same on a busy machine."""
+BY_NAME = {
+    "backup/origin.py": ("origin.owns(archive, stamp := stamps[archive.name])", "True"),
+    "guests/replication/snapshots/receiver.py": ("recorded.get(volume) == place and ", ""),
+    "guests/replication/snapshots/target.py": (" if name in own]", "]"),
+}
+"""By module: a check of a record, and what a mutant has in its place."""
+STEPS_WITH_BYSTANDERS = """
+create 100 n1 btrfs
+start 100
+protect 100 n2 manual
+replicate 100
+copy n2 btrfs:100/vm-100-disk-0.raw
+mark n2 btrfs:100/vm-100-disk-0.raw
+write 100 scsi0
+replicate 100
+backup 100 snapshot
+"""
 
 
-def violations(kernel, seed):
-    directory = ARTIFACTS / f"test-{kernel}-{seed}"
-    print(f"./dev lifetime --kernel {kernel} --seed {seed}")
-    player = run(lambda player: random_steps(player, seed, count=STEPS), directory, kernel)
+def violations(kernel, seed, *, steps=STEPS, ceph=False):
+    directory = ARTIFACTS / f"test-{'ceph' if ceph else kernel}-{seed}"
+    print(f"./dev lifetime --kernel {kernel} --seed {seed}" + " --ceph" * ceph)
+    player = run(lambda player: random_steps(player, seed, count=steps), directory, kernel, ceph=ceph)
     summarize(player, directory)
     assert player.succeeded["write"]
     assert player.succeeded["(disks read)"]
@@ -27,6 +45,31 @@ def test_random_admin_breaks_no_rule(number):
 
 @pytest.mark.long
 @pytest.mark.timeout(4 * 3600)
-@pytest.mark.parametrize("kernel", ["uml"])
+@pytest.mark.parametrize("kernel", ["uml", "qemu"])
 def test_random_admin_breaks_no_rule_on_block_storage(kernel):
     assert violations(kernel, seed_of_run(1)) == []
+
+
+@pytest.mark.long
+@pytest.mark.timeout(2 * 3600)
+def test_random_admin_breaks_no_rule_on_ceph():
+    assert violations("shared", seed_of_run(1), steps=2 * STEPS, ceph=True) == []
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+def test_mutant_that_cleans_up_by_name_is_caught():
+    def steps(player):
+        for node in player.lab.nodes:
+            for module, (check, without) in BY_NAME.items():
+                path, mutant = f"/opt/quorate/src/quorate/{module}", f"/root/{module.replace('/', '-')}"
+                source = node.read_file(path)
+                assert check in source
+                node.write_file(mutant, source.replace(check, without))
+                node.run(["mount", "--bind", mutant, path])
+        yield from parse_steps(STEPS_WITH_BYSTANDERS)
+
+    found = "\n".join(text for _, text, _ in run(steps, ARTIFACTS / "test-mutant").findings)
+    assert "rule 5: /mnt/shared/dump/vzdump-qemu-100-2002_01_01-00_00_00.vma on n1 is gone" in found
+    assert "rule 5: /mnt/btrfs/attic/images/100/vm-100-disk-0 on n2 is gone" in found
+    assert "rule 5: /mnt/btrfs/images/100/vm-100-disk-0@monthly on n2 is gone" in found
