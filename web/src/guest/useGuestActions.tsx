@@ -104,8 +104,10 @@ export function useGuestActions(guest: Resource | undefined): Found {
       <DeleteDialog
         what={label}
         detail={`Its disks are removed as well${guest.hastate ? ", and so are its replicas and its place in HA, rules and jobs" : ""}. This cannot be undone.`}
-        onDelete={async () => {
-          tasks.notify(await change("DELETE", `/nodes/{node}/${kind}/{vmid}`, { ...one, purge: guest.hastate ? true : undefined }));
+        forceHint="Go on if a storage does not respond or another guest has one of its disks. Those disks stay."
+        onDelete={async (isForced) => {
+          const options = { purge: guest.hastate ? true : undefined, force: isForced || undefined };
+          tasks.notify(await change("DELETE", `/nodes/{node}/${kind}/{vmid}`, { ...one, ...options }));
           if (resourceId(parseRoute(location.hash)) === guest.id) go({ place: "datacenter", tab: "summary" });
         }}
         onClose={close}

@@ -1,7 +1,8 @@
 /* Asks before something is removed, or ended. */
 
-import type { ReactElement } from "react";
+import { useState, type ReactElement } from "react";
 
+import { CheckField } from "./fields";
 import { FormDialog } from "./FormDialog";
 
 interface Props {
@@ -12,23 +13,31 @@ interface Props {
   /** The button's text, if the verb cannot stand alone. */
   submitLabel?: string;
   detail?: string;
-  onDelete: () => Promise<unknown>;
+  /** Offers to overrule a check, and says what that does. */
+  forceHint?: string;
+  onDelete: (isForced: boolean) => Promise<unknown>;
   onClose: () => void;
 }
 
-export function DeleteDialog({ what, verb = "Remove", submitLabel = verb, detail, onDelete, onClose }: Props): ReactElement {
+export function DeleteDialog({ what, verb = "Remove", submitLabel = verb, detail, forceHint, onDelete, onClose }: Props): ReactElement {
+  const [isForced, setForced] = useState(false);
   return (
     <FormDialog
       title={`${verb} ${what}?`}
       isDanger
       submitLabel={submitLabel}
       onSubmit={async () => {
-        await onDelete();
+        await onDelete(isForced);
         return undefined;
       }}
       onClose={onClose}
     >
-      {() => <p>{detail ?? "This cannot be undone."}</p>}
+      {() => (
+        <>
+          <p>{detail ?? "This cannot be undone."}</p>
+          {forceHint && <CheckField label="Force" hint={forceHint} value={isForced} onChange={setForced} />}
+        </>
+      )}
     </FormDialog>
   );
 }

@@ -126,8 +126,10 @@ export function Content({ node, status, content, revision, live }: Props): React
         <DeleteDialog
           what={nameOf(dialog.volume)}
           detail={isDisk ? "All data on this disk is lost. A disk that a guest has attached is refused." : "The file is deleted. This cannot be undone."}
-          onDelete={async () => {
-            const upid = await change("DELETE", "/nodes/{node}/storage/{storage}/content/{volume}", { node, storage, volume: dialog.volume.volid, delay: REMOVE_SECONDS });
+          forceHint={isDisk ? "Remove it even if a snapshot or a hibernated VM needs it." : undefined}
+          onDelete={async (isForced) => {
+            const options = { delay: REMOVE_SECONDS, force: isForced || undefined };
+            const upid = await change("DELETE", "/nodes/{node}/storage/{storage}/content/{volume}", { node, storage, volume: dialog.volume.volid, ...options });
             if (upid) tasks.notify(upid, { onSuccess: reload });
           }}
           onClose={close}
