@@ -104,6 +104,34 @@ def test_zvol_and_container_are_sent_incrementally_and_in_reverse_after_a_failov
         flow.result()
 
 
+def test_linked_clone_migrates_with_the_writes_that_the_host_made(nodes, allow_warnings):
+    allow_warnings("space of storage")
+    n1, n2 = nodes
+    device = "/dev/zvol/tank/vm-104-disk-0"
+    sh(n1, "qm create 103 --scsi0 zfs:0.004; qm template 103; qm clone 103 104")
+    assert "is a linked clone" in sh(n1, "pvesr create-local-job 104-0 n2 --schedule yearly")
+    replicate(n1, 104)
+    sh(n1, f"udevadm settle; echo repaired | dd of={device} conv=fsync,nocreat; qm migrate 104 n2")
+    assert sh(n2, f"udevadm settle; tr -d '\\0' < {device}").split() == ["repaired"]
+    n1.write_file("/etc/pve/replication.cfg", "")
+
+
+def test_encrypted_volumes_are_refused_with_the_reason_or_moved_by_files(nodes, allow_warnings):
+    allow_warnings("space of storage")
+    n1, n2 = nodes
+    key = "-o encryption=on -o keyformat=passphrase -o pbkdf2iters=100000 -o keylocation=file:///root/key"
+    for node in nodes:
+        sh(node, f"echo passphrase > /root/key; zfs create {key} tank/secret")
+    sh(n1, "pvesm add zfspool secret --pool tank/secret; qm create 105 --scsi0 secret:0.004")
+    assert "encrypted" in sh(n1, "pvesr create-local-job 105-0 n2", fails=True)
+
+    upload_template(n1, ensure_busybox_template(), BUSYBOX)
+    Ct(n1, 106).create("--unprivileged", "1", rootfs="secret:0.05")
+    file = "/tank/secret/subvol-106-disk-0/file"
+    sh(n1, f"echo kept > {file}; pct migrate 106 n2")
+    assert sh(n2, f"cat {file}").split() == ["kept"]
+
+
 def test_replica_is_one_state_after_a_failover_in_the_middle_of_a_run(nodes, allow_warnings):
     allow_warnings("space of storage")  # a busy machine answers late
     n1, n2 = nodes

@@ -66,3 +66,14 @@ def test_shared_storages_and_shared_paths_are_not_copied(plan):
 def test_blockers(plan, text, to, blocker):
     [found] = plan(text, to=to).blockers
     assert blocker in found
+
+
+def test_encrypted_dataset_moves_by_files_unless_it_has_snapshots(api, plan):
+    def plan_encrypted(text):
+        host, file = Host(settings=api.settings, node="n1"), GuestFile(text, 100)
+        return plan_migration(host, file, "n2", running=False, obstacle_of=lambda _: "it is encrypted")
+
+    config = f"rootfs: {DATASET},size=1G\n"
+    assert [move.method for move in plan_encrypted(config).moves] == [Method.FILES]
+    [blocker] = plan_encrypted(f"{config}[one]\n{config}").blockers
+    assert blocker.endswith("it is encrypted - delete the container's snapshots")

@@ -3,7 +3,8 @@
 import pytest
 
 from quorate.api.operations.nodes import storage_volumes
-from quorate.cfs.client import Cfs
+from quorate.cfs.client import Cfs, Guest
+from quorate.guests.lxc.destroy import destroy as destroy_container
 from quorate.guests.power import GuestError
 from quorate.guests.qemu.creation import destroy
 from quorate.guests.qemu.disk_import import rescan
@@ -136,6 +137,42 @@ def test_cloud_init_volume_is_replaced_only_if_no_guest_has_it(api, host):
     api("PUT", f"{ONE}/config", ide2="disks:cloudinit")
     assert Storages(host).info(left).size == 4 << 20
     assert "already exists" in refusal(api, "PUT", f"{ONE}/config", ide3="alias:cloudinit")
+
+
+@pytest.fixture
+def container(api, host, monkeypatch):
+    """Return the path of the root volume of container 200."""
+    with (api.settings.mountpoint / "storage.cfg").open("a") as file:
+        file.write("\ndir: roots\n\tpath /disks\n\tcontent rootdir\n")
+    volid = Storages(host).allocate("roots", 200, 4096, format="raw")
+    config = api.settings.mountpoint / "nodes/n1/lxc/200.conf"
+    config.parent.mkdir()
+    config.write_text(f"rootfs: {volid},size=4K\n")
+    vms = Cfs.guests_fresh
+    for name in ("guests", "guests_fresh"):
+        monkeypatch.setattr(
+            Cfs, name, lambda cfs: vms(cfs) | ({200: Guest("n1", "lxc")} if config.exists() else {})
+        )
+    return "/disks/images/200/vm-200-disk-0.raw"
+
+
+def test_container_volume_that_a_vm_has_under_another_name_stays(api, host, container):
+    put(api, 100, "scsi1: alias:200/vm-200-disk-0.raw\n")
+    with pytest.raises(GuestError, match=r"is disk 'scsi1'.* of guest 100.*--force 1"):
+        destroy_container(host, 200)
+    destroy_container(host, 200, force=True)
+    assert (200 in host.cfs.guests(), exists(api, container)) == (False, True)
+
+
+def test_container_stays_while_its_storage_does_not_respond(api, host, container, monkeypatch):
+    assert "'rootfs'" in refused_free(api, "alias:200/vm-200-disk-0.raw", force=1)
+    with monkeypatch.context() as patch:
+        patch.setattr(DirectoryDriver, "activate", fail)
+        with pytest.raises(GuestError, match="no monitor responded"):
+            destroy_container(host, 200)
+    assert (200 in host.cfs.guests(), exists(api, container)) == (True, True)
+    destroy_container(host, 200)
+    assert (200 in host.cfs.guests(), exists(api, container)) == (False, False)
 
 
 def fail(*_):
