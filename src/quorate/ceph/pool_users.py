@@ -82,7 +82,7 @@ def _data_pool(ceph: Ceph, image: Image) -> str | None:
     """An image that is deleted meanwhile, or was deleted in part, has none."""
     pool, _, namespace = image.space.partition("/")
     which = f"--image-id={image.trash_id}" if image.trash_id else f"--image={image.name}"
-    options = (f"--pool={pool}", f"--namespace={namespace}", which, "--format", "json")
+    options = [f"--pool={pool}", *[f"--namespace={namespace}"] * bool(namespace), which, "--format", "json"]
     result = ceph.run(["info"], f"read {image}", options=options, accept=(0, errno.ENOENT), tool="rbd")
     return None if result.status else _parse(result.stdout).get("data_pool")
 

@@ -266,8 +266,7 @@ def test_pool_at_its_quota_is_full_and_keeps_its_guest(node, allow_warnings):
     run(node, "sh -ec 'head -c 12M /dev/urandom | rbd import - small/vm-201-disk-0'")
     run(node, "ceph osd pool set-quota small max_bytes 8M")
     wait_until(node, "the pool to be full", lambda: "full" in run(node, "ceph osd pool ls detail"))
-    (status,) = query(node, "pvesh get /nodes/n1/storage --storage small")
-    assert (status["active"], status["avail"]) == (1, 0)
+    assert run(node, "pvesm status --storage small").split()[-2:] == ["0", "100.00%"]
     assert "'ceph osd pool set-quota'" in refused(node, "qm destroy 201")
     assert "small:vm-201-disk-0" in run(node, "qm config 201")
     run(node, "ceph osd pool set-quota small max_bytes 0")
@@ -284,7 +283,7 @@ def test_storage_is_inactive_without_its_osds(node):
     finally:
         run(node, "pveceph start --service osd")
         wait_clean(node)
-    assert query(node, "pvesh get /nodes/n1/storage --storage vms")[0]["active"] == 1
+    assert "active" in run(node, "pvesm status --storage vms").split()
 
 
 @long
@@ -296,7 +295,7 @@ def test_manager_and_crash_reports_work_as_the_user_ceph(node):
     run(node, "ceph mgr module enable iostat")
     wait_until(node, "the manager to execute itself again", lambda: manager()[0] not in (0, gid))
     assert manager()[1] == process
-    environment = run(node, "systemctl show --value -p Environment ceph-crash")
+    environment = run(node, "systemctl show --value -p Environment ceph-crash").replace("\\", "")
     run(
         node,
         f"setpriv --reuid ceph --regid ceph --clear-groups env {environment} ceph -n client.crash crash ls",
