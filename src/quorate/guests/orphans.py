@@ -60,11 +60,13 @@ def check_orphans(host: Host) -> list[Trouble]:
     if not unnamed:
         return []
     here_or_anywhere = {False: Places(host, here), True: Places(host, anywhere)}
-    return [
-        _trouble(host, volid, owner, guests.get(owner), is_shared, volid in anywhere)
-        for volid, owner, is_shared in unnamed
-        if not here_or_anywhere[is_shared].matching(volid)
-    ]
+    twins, reported = Places(host, (volid for volid, _, _ in unnamed)), set[str]()
+    troubles = []
+    for volid, owner, is_shared in unnamed:
+        if volid not in reported and not here_or_anywhere[is_shared].matching(volid):
+            reported.update(other for other, doubt in twins.matching(volid).items() if not doubt)
+            troubles.append(_trouble(host, volid, owner, guests.get(owner), is_shared, volid in anywhere))
+    return troubles
 
 
 def _trouble(

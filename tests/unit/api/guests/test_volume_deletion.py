@@ -5,6 +5,7 @@ import pytest
 from quorate.api.operations.nodes import storage_volumes
 from quorate.cfs.client import Cfs, Guest
 from quorate.guests.lxc.destroy import destroy as destroy_container
+from quorate.guests.orphans import check_orphans
 from quorate.guests.power import GuestError
 from quorate.guests.qemu.creation import destroy
 from quorate.guests.qemu.disk_import import rescan
@@ -61,6 +62,13 @@ def test_rescan_adds_no_second_name_and_a_new_volume_once(api, host):
     unused = [line.partition(" ")[2] for line in text_of(api).splitlines() if line.startswith("unused")]
     assert [volid.partition(":")[2] for volid in unused] == ["100/vm-100-disk-1.raw", NAME]
     assert unused[1] == f"other:{NAME}"
+
+
+def test_doctor_names_an_orphan_once_and_no_disk_under_its_second_name(api, host):
+    orphan = Storages(host).allocate("disks", 100, 4096)
+    assert [trouble.evidence for trouble in check_orphans(host)] == [
+        f"'{orphan}' is not in the config of guest 100"
+    ]
 
 
 def test_rescan_skips_what_may_be_the_disk_of_a_renamed_storage(api, host, capsys):
