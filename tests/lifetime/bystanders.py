@@ -6,6 +6,8 @@ from tests.lifetime import site
 from tests.lifetime.operations import SHARED
 
 GUESTS = ("100", "101", "102", "200")
+FIRST = "n1"
+"""The node that creates and watches what is shared."""
 _FILE, _ZFS, _RBD = "test -e {}", 'grep -qx "{}" <<<"$zfs"', 'grep -qx "{}" <<<"$rbd"'
 _LISTINGS = {"zfs": "zfs=$(zfs list -Ho name -t all -r tank)", "ceph": "rbd=$(rbd ls ceph)"}
 _DATA = "head -c 65536 /dev/urandom"
@@ -27,9 +29,9 @@ class Bystanders:
         self._digests = {}
         self._tool_marks = []
         for node in lab.nodes:
-            own = [name for name in storages if (name in SHARED) <= (node is lab.nodes[0])]
+            own = [name for name in storages if (name in SHARED) <= (node.name == FIRST)]
             made = [_volume(node.name, storage, vmid) for storage in own for vmid in GUESTS]
-            made += [each for vmid in GUESTS for each in _archives(node.name, vmid) if node is lab.nodes[0]]
+            made += [each for vmid in GUESTS for each in _archives(node.name, vmid) if node.name == FIRST]
             site.sh(node, "; ".join(script for script, _ in made) + "; sync")
             self._watch([bystander for _, bystander in made])
 
