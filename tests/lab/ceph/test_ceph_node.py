@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
 from lab.cluster import wait_mounted
@@ -295,8 +297,13 @@ def test_manager_and_crash_reports_work_as_the_user_ceph(node):
     run(node, "ceph mgr module enable iostat")
     wait_until(node, "the manager to execute itself again", lambda: manager()[0] not in (0, gid))
     assert manager()[1] == process
-    environment = run(node, "systemctl show --value -p Environment ceph-crash").replace("\\", "")
-    run(
-        node,
-        f"setpriv --reuid ceph --regid ceph --clear-groups env {environment} ceph -n client.crash crash ls",
-    )
+
+    time = "2026-01-02T03:04:05.000006Z"
+    crash = f"{time}_00000000-0000-0000-0000-000000000001"
+    report = {"crash_id": crash, "timestamp": time, "entity_name": "osd.0", "utsname_hostname": "n1"}
+    run(node, f"install -d -o ceph -g ceph /var/lib/ceph/crash/{crash}")
+    node.write_file(f"/var/lib/ceph/crash/{crash}/meta", json.dumps(report))
+    run(node, f"sh -ec 'cd /var/lib/ceph/crash/{crash}; touch done; chown ceph: *'")
+    node.systemctl("restart", "ceph-crash")
+    wait_until(node, "the crash to be reported", lambda: crash in run(node, "ceph crash ls"))
+    run(node, f"ceph crash rm {crash}")
