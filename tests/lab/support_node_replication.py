@@ -25,8 +25,10 @@ class Side(Host):
 
     @property
     def cfs(self):
+        files = {"storage.cfg": f"zfspool: zfs\n\tpool tank/{self.node}\n\tsparse 1\n".encode()}
         return SimpleNamespace(
-            read=lambda _: f"zfspool: zfs\n\tpool tank/{self.node}\n\tsparse 1\n".encode(),
+            read=lambda path: files.get(path, b""),
+            read_fresh=lambda _: b"",
             require_quorate=lambda: None,
             guests_fresh=lambda: {900: Guest(guest.node, "lxc")},
         )

@@ -363,9 +363,11 @@ def bookmarks_and_holds_are_found_before_anything_changes(s):
 @zfs_case
 def doctor_reports_lost_data_in_a_pool_that_is_online(s):
     with other_pool("scratched") as loop:
-        sh("head -c 32M /dev/urandom > /other/file; zpool sync other")
+        sh("zfs set compression=off other; yes precious | head -c 1M > /other/file; zpool sync other")
         assert not [each for each in diagnose(Host()) if "'other'" in each.evidence]
-        sh(f"dd if=/dev/urandom of={loop} bs=1M seek=20 count=8 oflag=direct; zpool scrub -w other")
+        block = Path("/root/other.img").read_bytes().index(b"precious\n" * 8192) // 4096 + 1
+        sh(f"dd if=/dev/urandom of={loop} bs=4k seek={block} count=1 oflag=direct")
+        sh("zpool scrub -w other; zpool sync other")
         assert sh("zpool list -Ho health other") == "ONLINE"
         found = {each.kind.name for each in diagnose(Host()) if "'other'" in each.evidence}
         assert found == {"ZFS_DATA_ERRORS", "ZFS_DEVICE_ERRORS"}, found
