@@ -65,7 +65,7 @@ def check_droppable(host: Host, vmid: int, volids: Iterable[str]) -> None:
         refusal = f"can't remove '{volid}'"
         try:
             references = other_references(host, volid)
-            if any(reference.vmid == vmid for reference in references):
+            if any(reference.vmid == vmid and not reference.doubt for reference in references):
                 continue
             if may_be_in_use(host, volid):
                 raise GuestError(f"{refusal}: another VM or program uses it")

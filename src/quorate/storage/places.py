@@ -6,24 +6,38 @@ Only volumes of the same name are compared, so the usual case needs no I/O. Ever
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import closing, suppress
 from functools import cached_property
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from quorate.base.prober import Answer, Prober, Question
 from quorate.config.storage import Storage
 from quorate.node.host import Host
 from quorate.storage.drivers.table import load_driver
 from quorate.storage.location import local_path
-from quorate.storage.names import PLACES, StorageError, parse_volume_id
+from quorate.storage.names import PLACES, StorageError, VolumeName, parse_volume_id
 from quorate.storage.storages import Storages
+from quorate.storage.usage import read_mounts
 from quorate.storage.volumes import KINDS as FILE_KINDS, place_of
 
 PROBE_SECONDS: Final = 10.0
 _STAT: Final = ("stat", "--dereference", "--format=%d %i %s %.9Z", "--")
+_ABSENT: Final = re.compile("(?:No such file or directory|Not a directory)$")
 _CEPH_KINDS: Final = ("rbd", "cephfs")
+
+
+class _Located(NamedTuple):
+    storage: Storage
+    name: VolumeName
+    path: Path | None
+
+    @property
+    def file(self) -> tuple[str, str]:
+        """Tells the volumes of one storage apart. A linked clone may be named with or without its base."""
+        return self.name.content, self.name.file
 
 
 class Places:
@@ -68,7 +82,7 @@ class Places:
         if not self._paths:
             return []
         try:
-            storage, path = self._locate(volid)
+            storage, _, path = self._locate(volid)
         except StorageError:
             return []
         if path is None:
@@ -78,32 +92,41 @@ class Places:
             names.add("/dev/mapper/" + "-".join(part.replace("-", "--") for part in path.parts[-2:]))
         return [target for name in sorted(names) for target in self._real_paths.get(name, ())]
 
-    def _locate(self, volid: str) -> tuple[Storage, Path | None]:
+    def _locate(self, volid: str) -> _Located:
         """Also works for a storage that is disabled, or is meant for other nodes."""
         name, volume = parse_volume_id(volid)
         if name not in self._storages:
             raise StorageError(f"storage '{name}' is not defined")
         driver = load_driver(name, self._storages[name], self._host)
-        return driver.storage, local_path(driver.location(driver.parse_name(volume)))
+        parsed = driver.parse_name(volume)
+        return _Located(driver.storage, parsed, local_path(driver.location(parsed)))
 
     def _is_same(self, first: str, second: str) -> bool:
-        names = first.partition(":")[0], second.partition(":")[0]
-        if names[0] == names[1]:
+        if first == second:
             return True
-        one, path = self._locate(first)
+        names = first.partition(":")[0], second.partition(":")[0]
+        one = self._locate(first)
         if names[1] not in self._storages:
             raise StorageError(f"storage '{names[1]}' is not defined")
         try:
-            other, other_path = self._locate(second)
+            other = self._locate(second)
         except StorageError:  # no driver can open it
             return False
-        if _is_same_area(self._host, dict(zip(names, (one, other), strict=True)), "images"):
+        content, is_namesake = one.name.content, one.file == other.file
+        pair = {names[0]: one.storage, names[1]: other.storage}
+        if is_namesake and (len(pair) == 1 or _is_same_area(self._host, pair, content)):
             return True
-        if one.kind not in FILE_KINDS or other.kind not in FILE_KINDS:
+        if one.storage.kind not in FILE_KINDS or other.storage.kind not in FILE_KINDS:
             return False
-        assert path is not None
-        assert other_path is not None
-        return _is_same_file(path, other_path)
+        assert one.path is not None
+        assert other.path is not None
+        if _is_same_file(one.path, other.path):
+            return True
+        if is_namesake and _may_be_one_share(one.storage, other.storage, content):
+            mount_point = os.path.normpath(str(other.storage.options["path"]))
+            if mount_point not in read_mounts(self._host.settings):
+                raise StorageError(f"storage '{names[1]}' may be the same share, and is not mounted here")
+        return False
 
 
 def last_name(volid: str) -> str:
@@ -145,6 +168,13 @@ def _is_same_area(host: Host, pair: Mapping[str, Storage], content: str) -> bool
     if (area := _area(first, content)) is None or area != _area(second, content):
         return False
     return first.kind not in _CEPH_KINDS or _is_same_ceph(host, pair)
+
+
+def _may_be_one_share(first: Storage, second: Storage, content: str) -> bool:
+    """A server has several names and addresses."""
+    if first.kind != second.kind or first.kind not in ("nfs", "cifs"):
+        return False
+    return len({(_area(each, content) or ())[2:] for each in (first, second)}) == 1
 
 
 def _area(storage: Storage, content: str) -> tuple[str, ...] | None:
@@ -193,10 +223,13 @@ def _is_same_ceph(host: Host, pair: Mapping[str, Storage]) -> bool:
 def _is_same_file(path: Path, other: Path) -> bool:
     """Two mounts of a share may differ in their device. A copy never has the same time of change."""
     first, second = _ask([(*_STAT, str(path)), (*_STAT, str(other))])
-    if first.late:
-        raise StorageError(f"'{path}' did not respond within {PROBE_SECONDS:g} s")
-    if first.failure is not None or second.failure is not None:
+    if any(_ABSENT.search(answer.failure or "") for answer in (first, second)):
         return False
+    for where, answer in ((path, first), (other, second)):
+        if answer.late:
+            raise StorageError(f"'{where}' did not respond within {PROBE_SECONDS:g} s")
+        if answer.failure is not None:
+            raise StorageError(f"'{where}' is unreadable: {answer.failure.rpartition(': ')[2]}")
     one, two = first.text.split(), second.text.split()
     return one[:2] == two[:2] or one[1:] == two[1:]
 

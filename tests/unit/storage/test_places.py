@@ -40,7 +40,7 @@ def host_with(tmp_path, *sections):
         ("dir path=/srv/a", "dir path=/srv/b", False),
         ("dir path=/srv/a", "dir path=/srv content-dirs=images=a/images", True),
         ("nfs path=/a server=NAS export=/vms/", "nfs path=/b server=nas export=/vms", True),
-        ("nfs path=/a server=nas export=/vms", "nfs path=/b server=nas2 export=/vms", False),
+        ("nfs path=/a server=nas export=/vms", "nfs path=/b server=nas2 export=/other", False),
         ("cifs path=/a server=nas share=vms subdir=/x", "cifs path=/b server=nas share=vms", False),
     ],
 )
@@ -85,3 +85,25 @@ def test_linked_clone_is_the_same_with_and_without_its_base(tmp_path):
 def test_paths_lead_to_volumes(tmp_path, section, name, path, is_same):
     host, _ = host_with(tmp_path, section)
     assert bool(Places(host, [path]).matching(f"aa:{name}")) is is_same
+
+
+@pytest.mark.parametrize("other", ["aa:101/data.qcow2", "bb:101/data.qcow2", "aa:import/data.qcow2"])
+def test_equal_file_names_in_different_directories_are_different_volumes(tmp_path, other):
+    host, _ = host_with(tmp_path, "dir path=/srv", "dir path=/srv")
+    assert Places(host, [other]).matching("aa:100/data.qcow2") == {}
+
+
+def test_share_under_another_address_is_in_doubt_until_it_is_mounted(tmp_path):
+    host, _ = host_with(tmp_path, *(f"nfs path=/{name} server={name} export=/vms" for name in "ab"))
+    assert "is not mounted here" in Places(host, [f"bb:{FILE}"]).matching(f"aa:{FILE}")[f"bb:{FILE}"]
+    (tmp_path / "proc").mkdir()
+    (tmp_path / "proc/mounts").write_text("b:/vms /b nfs4 rw 0 0\n")
+    assert Places(host, [f"bb:{FILE}"]).matching(f"aa:{FILE}") == {}
+
+
+def test_file_that_cannot_be_read_is_in_doubt(tmp_path):
+    host, _ = host_with(tmp_path, "dir path=/a", "dir path=/b")
+    (tmp_path / "a/images/100").mkdir(parents=True)
+    (tmp_path / "a/images" / FILE).touch()
+    (tmp_path / "b").symlink_to("b")
+    assert "is unreadable" in Places(host, [f"bb:{FILE}"]).matching(f"aa:{FILE}")[f"bb:{FILE}"]

@@ -86,6 +86,15 @@ def test_unused_entry_for_the_boot_disk_goes_without_the_data(api, host, capsys)
     assert f"its data is kept: volume '{ALIAS}' is disk 'scsi0' ('{DISK}')" in "".join(capsys.readouterr())
 
 
+def test_last_entry_of_a_volume_stays_while_another_may_be_its_second_name(api, host):
+    put(api, 100, f"unused0: former:{NAME}\n")
+    api("PUT", f"{ONE}/config", delete="scsi0")
+    assert "Remove that entry first" in refusal(api, "PUT", f"{ONE}/config", delete="unused1")
+    for key in ("unused0", "unused1"):
+        api("PUT", f"{ONE}/config", delete=key)
+    assert not exists(api)
+
+
 @pytest.mark.parametrize("force", [0, 1])
 def test_attached_disk_is_not_freed_under_another_name(api, host, force):
     assert f"is disk 'scsi0' ('{DISK}') of guest 100" in refused_free(api, ALIAS, force=force)
