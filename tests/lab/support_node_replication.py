@@ -149,6 +149,17 @@ def main():
     assert run(b, a) == ["__replicate_900-0_1003__"] * 2
     assert a.read() == ["third", "third"]
 
+    a.write("migrated")  # as a live migration leaves its source
+    subprocess.run(["zfs", "snapshot", "tank/a/vm-900-disk-0@hourly"], check=True)
+    run(b, a)
+    assert a.read() == ["third", "third"]
+    (copy,) = (
+        each["volid"]
+        for each in Storages(a).volumes("zfs")
+        if "hourly" in Storages(a).snapshots(each["volid"])
+    )
+    Storages(a).free(copy)
+
     for volume in VOLUMES:
         Storages(b).snapshot(volume, "roll back to", "s")
     assert run(b, a) == ["s", "s"]

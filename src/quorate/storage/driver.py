@@ -335,6 +335,9 @@ class Driver(ABC):
         """Like `rollback`, but delete our own later snapshots. Raises ForeignSnapshotError."""
         self.rollback(volume, name)
 
+    def check_revert(self, volume: VolumeName, name: str) -> None:  # noqa: B027 - optional
+        """Raise ForeignSnapshotError if `revert` would."""
+
     # Templates
 
     def make_base(self, volume: VolumeName) -> VolumeName:

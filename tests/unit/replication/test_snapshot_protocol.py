@@ -360,3 +360,18 @@ def test_start_is_refused_while_a_new_disk_has_no_state_in_common_with_the_other
     copy.disks.remove("v0")
     copy.recover()
     assert len(copy.moments("b")) == 1
+
+
+@pytest.mark.parametrize(("is_torn", "copies"), [(False, 1), (True, 0)])
+def test_another_tools_snapshot_of_later_writes_is_copied_before_a_run(is_torn, copies):
+    """A live migration leaves such writes on its source. A failed run would do so again and again."""
+    world = World(linear=True)
+    world.run()
+    node, last_sync = world.nodes["b"], world.jobs["100-0"].last_sync
+    node.volumes["v1"].head = moment = world.tick()
+    for volume in world.disks:
+        node.create_snapshot(volume, "hourly")
+    node.marker = Marker(job="100-0", volumes=tuple(world.disks), is_torn=is_torn)
+    receiver = Receiver(node, node, world.log.append, node, node.keep, lambda volume, _: volume == "v1")
+    receiver.prepare("100-0", world.disks, world.disks, last_sync=last_sync, now=world.tick())
+    assert node.kept == [moment] * copies

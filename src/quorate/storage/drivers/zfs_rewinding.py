@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from quorate.node.host import Host
 from quorate.storage.driver import REPLICATION_PREFIX, SnapshotIdentity
@@ -11,12 +12,33 @@ from quorate.storage.names import StorageError
 from quorate.storage.own_snapshots import KEPT_PREFIX, ForeignSnapshotError, OwnSnapshots
 
 
+class Rewind(NamedTuple):
+    """Roll back to ``target``, which destroys ``doomed``; then destroy our own ``obsolete`` before it."""
+
+    target: str
+    doomed: list[str]
+    foreign: list[str]
+    obsolete: list[str]
+
+
 def rewind(host: Host, dataset: str, base: str, what: str) -> None:
     """Give an unused dataset the content of ``base``, and destroy our own later snapshots.
 
     Other tools' later snapshots stay if they have that content too. Otherwise they go only if a kept copy
     has their data; without one, this raises ForeignSnapshotError and changes nothing.
     """
+    target, doomed, foreign, obsolete = plan_rewind(host, dataset, base, what)
+    refuse_pinned(dataset, doomed, what)
+    for name in doomed:
+        if name in foreign:
+            host.out.error(f"destroying '{dataset}@{name}', whose data is in the kept copy")
+    zfs.change_when_idle(host, ["rollback", "-r", zfs.snapshot_path(dataset, target)], what)
+    for name in obsolete:
+        zfs.change(["destroy", zfs.snapshot_path(dataset, name)], what)
+
+
+def plan_rewind(host: Host, dataset: str, base: str, what: str) -> Rewind:
+    """Change no dataset. Raises ForeignSnapshotError where `rewind` would."""
     snapshots, own = zfs.identify_snapshots(dataset, what), OwnSnapshots(host.settings, dataset)
     names = [snapshot.name for snapshot in snapshots]
     if base not in names:
@@ -32,14 +54,8 @@ def rewind(host: Host, dataset: str, base: str, what: str) -> None:
             f"{what}: that would destroy snapshots of another tool ({', '.join(endangered)}). Copy or destroy"
             f" them on node '{host.node}', and keep that tool away from replicas"
         )
-    refuse_pinned(dataset, doomed, what)
-    for name in doomed:
-        if name in foreign:
-            host.out.error(f"destroying '{dataset}@{name}', whose data is in the kept copy")
-    zfs.change_when_idle(host, ["rollback", "-r", zfs.snapshot_path(dataset, target)], what)
-    for snapshot in later[: len(later) - len(doomed)]:
-        if snapshot in own:
-            zfs.change(["destroy", zfs.snapshot_path(dataset, snapshot.name)], what)
+    obsolete = [snapshot.name for snapshot in later[: len(later) - len(doomed)] if snapshot in own]
+    return Rewind(target, doomed, foreign, obsolete)
 
 
 def refuse_pinned(dataset: str, names: Sequence[str], what: str) -> None:

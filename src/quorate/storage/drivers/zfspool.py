@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from quorate.storage.driver import SnapshotIdentity, Transfer
 from quorate.storage.drivers import zfs_datasets as zfs, zfs_increments, zfs_streams
-from quorate.storage.drivers.zfs_rewinding import rewind
+from quorate.storage.drivers.zfs_rewinding import plan_rewind, rewind
 from quorate.storage.drivers.zfs_volumes import ZfsVolumes, as_base
 from quorate.storage.names import (
     StorageError,
@@ -101,6 +101,10 @@ class ZfsPoolDriver(ZfsVolumes):
         if volume.format == "subvol" and self.is_active(volume):  # also fails if a container uses it
             zfs.change_when_idle(self.host, ["unmount", dataset], what)
         rewind(self.host, dataset, name, what)
+
+    def check_revert(self, volume: VolumeName, name: str) -> None:
+        what = f"unable to roll back to snapshot '{name}' of volume '{self.volid(volume)}'"
+        plan_rewind(self.host, self._dataset(volume), name, what)
 
     def duplicate(self, volume: VolumeName, new: VolumeName) -> None:
         """A full copy: a clone would keep the volume from being rolled back or deleted.

@@ -113,6 +113,15 @@ class LocalVolumes:
         with self._opened(volume) as (driver, parsed):
             driver.revert(parsed, name)
 
+    def is_blocked(self, volume: str, name: str) -> bool:
+        """Return whether another tool's snapshot keeps `revert` from going back to ``name``."""
+        try:
+            with self._opened(volume) as (driver, parsed):
+                driver.check_revert(parsed, name)
+        except SnapshotInTheWayError:
+            return True
+        return False
+
     def free(self, volume: str) -> None:
         from quorate.guests.deletion import delete_volume  # keeps it out of a start's imports
 

@@ -81,6 +81,7 @@ class Receiver:
 
     ``keep`` gets a volume whose data exists only here and the time, durably copies it, and returns the
     copy's name. Without it such data is kept in a snapshot, which a linear storage loses in the run.
+    ``is_blocked``: whether another tool's snapshot keeps a volume from being reverted to a snapshot.
     """
 
     def __init__(
@@ -90,8 +91,9 @@ class Receiver:
         log: Callable[[str], None],
         ledger: Ledger | None = None,
         keep: Callable[[str, int], str] | None = None,
+        is_blocked: Callable[[str, str], bool] = lambda *_: False,
     ) -> None:
-        self._keep = keep
+        self._keep, self._is_blocked = keep, is_blocked
         self._volumes, self._markers, self._log = volumes, markers, log
         self._ledger = ledger or _MemoryLedger()
 
@@ -128,6 +130,10 @@ class Receiver:
                 self._delete_snapshots(volume, stale_snapshots(job, snapshots[volume], last_sync), "stale")
             if last_sync == KEEP_ALL and snapshots[volume] and not before.is_torn:
                 self._keep_unreplicated(job, volume, snapshots[volume], now)
+            # After a live migration from here. A run that keeps failing must not make a copy each time.
+            base = snapshot_name(job, last_sync)
+            if base in [*snapshots[volume]][:-1] and not before.is_torn and self._is_blocked(volume, base):
+                self._keep_foreign(job, volume, now)
         if not wanted:
             self._markers.write(None)
         return {volume: self._volumes.snapshots(volume) for volume in found}
@@ -188,13 +194,14 @@ class Receiver:
         try:
             self._volumes.revert(volume, name)
         except SnapshotInTheWayError:
-            if self._keep is None:
-                raise
-            self._log(
-                f"'{volume}' has snapshots of another tool: keeping them in '{self._keep(volume, now)}'"
-            )
-            self._volumes.create_snapshot(volume, f"{KEPT_PREFIX}{job}_{now}__")
+            self._keep_foreign(job, volume, now)
             self._volumes.revert(volume, name)
+
+    def _keep_foreign(self, job: str, volume: str, now: int) -> None:
+        if self._keep is not None:
+            copy = self._keep(volume, now)
+            self._log(f"'{volume}' has snapshots of another tool: keeping them in '{copy}'")
+            self._volumes.create_snapshot(volume, f"{KEPT_PREFIX}{job}_{now}__")
 
     def _find_replicas(
         self, job: str, snapshots: Mapping[str, Snapshots], wanted: Sequence[str], before: Marker

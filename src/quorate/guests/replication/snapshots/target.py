@@ -154,11 +154,12 @@ def _receiving(host: Host, vmid: int, *, is_import: bool = False) -> Iterator[Re
         if guest is not None and guest.node == host.node:
             raise ReplicationError(f"guest '{vmid}' is on local node")
         yield Receiver(
-            LocalVolumes(host, vmid),
+            volumes := LocalVolumes(host, vmid),
             _MarkerFile(host, vmid),
             host.out.error,
             LedgerFile(host, vmid),
             partial(_keep, host),
+            volumes.is_blocked,
         )
 
 
