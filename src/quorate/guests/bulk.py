@@ -89,11 +89,13 @@ def start_when_storages_come(
     clock: Clock,
     suspects: Collection[str] = (),
     seconds: float = STORAGE_SECONDS,
+    needs: Callable[[LocalGuest, Collection[str]], bool] = lambda *_: True,
 ) -> Sequence[LocalGuest]:
     """Start guests that failed again each time that a storage of theirs has come; return what is left.
 
     After a power failure, storages often take longer than nodes. ``missing``: names of storages that these
     guests lack. ``suspects``: those that they lacked before their first start, and that may have come since.
+    ``needs``: whether a guest has one of some storages. An admin may have stopped any other one by now.
     """
     end = clock.monotonic() + seconds
     absent = {*missing(failed), *suspects}
@@ -103,7 +105,9 @@ def start_when_storages_come(
         clock.sleep(STORAGE_POLL_SECONDS)
         if come := absent - set(missing(failed)):
             say(f"got storage: {', '.join(sorted(come))}")
-            failed = start(failed)
+            due = [guest for guest in failed if needs(guest, come)]
+            started = {guest.vmid for guest in due} - {guest.vmid for guest in start(due)}
+            failed = [guest for guest in failed if guest.vmid not in started]
             # One that has come during these starts counts as absent for one more round
             absent = {*missing(failed), *(absent - come if failed else ())}
     return failed

@@ -98,6 +98,9 @@ def start_guests(
         say=_log,
         clock=host.clock,
         suspects=inactive & _outlasting_pmxcfs(host, partial(used_storages, failed)),
+        needs=lambda guest, names: (
+            not _outlasting_pmxcfs(host, partial(used_storages, [guest])).isdisjoint(names)
+        ),
         seconds=STORAGE_SECONDS if force or only is not None else BOOT_STORAGE_SECONDS,
     )
 

@@ -275,3 +275,16 @@ def test_storage_that_came_during_the_first_starts_gets_its_guests_started() -> 
         [_guest(100)], lambda _: [], lambda _: [], say=world.say, clock=world.clock, suspects=["vms"]
     )
     assert left == []
+
+
+def test_guest_that_failed_for_another_reason_is_not_started_with_a_late_storage() -> None:
+    world, started = World(), []
+    left = start_when_storages_come(
+        [_guest(100), _guest(101)],
+        lambda _: ["nas"] * (world.now < 600),
+        lambda guests: started.extend(guest.vmid for guest in guests) or [],
+        say=world.say,
+        clock=world.clock,
+        needs=lambda guest, names: guest.vmid == 100 and "nas" in names,
+    )
+    assert (started, [guest.vmid for guest in left]) == ([100], [101])
