@@ -365,7 +365,8 @@ def test_extra_rounds_do_not_count_towards_idleness_or_group_conversion():
     assert (cluster.locks, cluster.nodes["node1"].watchdogs) == ({}, {})
 
 
-def test_waiting_for_storage_is_shown_and_uses_up_no_attempt(monkeypatch):
+@pytest.mark.parametrize("was_tried", [False, True])
+def test_waiting_for_storage_is_shown_and_uses_up_no_attempt(monkeypatch, was_tried):
     cluster = Harness({"vm:101": "node1"})
     cluster.do("service vm:101 stopped", then=30)
     run, waits = cluster.guests.run, []
@@ -373,7 +374,9 @@ def test_waiting_for_storage_is_shown_and_uses_up_no_attempt(monkeypatch):
     def run_without_storage(job, node, record):
         if job.state == "started" and cluster.now < 900:
             waits.append(job.waited)
-            return effects.FinishedJob(job, ExitCode.TRY_AGAIN, "waiting for storage 'vms': no monitor")
+            return effects.FinishedJob(
+                job, ExitCode.TRY_AGAIN, "waiting for storage 'vms': no monitor", was_tried
+            )
         return run(job, node, record)
 
     monkeypatch.setattr(type(cluster.guests), "run", lambda _, *arguments: run_without_storage(*arguments))
@@ -381,7 +384,9 @@ def test_waiting_for_storage_is_shown_and_uses_up_no_attempt(monkeypatch):
     service = cluster.manager.service_status["vm:101"]
     assert (service.state, service.node) == ("started", "node1")
     assert "waiting for storage 'vms'" in service.reason
-    assert all(10 <= round(later - earlier) <= 11 for earlier, later in pairwise(waits[1:]))
-    cluster.advance(320)
+    pauses = [round(later - earlier) for earlier, later in pairwise(waits[1:])]
+    assert min(pauses) >= 10
+    assert pauses[-1] > 100 if was_tried else max(pauses) <= 11
+    cluster.advance(320 + 300 * was_tried)
     assert cluster.runs_on("vm:101") == "node1"
     assert cluster.manager.service_status["vm:101"].reason is None

@@ -76,7 +76,7 @@ def _start(host: Host, job: Job) -> FinishedJob:
         status = _wait(host, actions.start_task(host, _vmid(job), from_ha=True), START_STALL_SECONDS)
     is_running = _is_running(host, job)
     if not is_running and (reason := reason_to_wait(host, _vmid(job), job.waited)):
-        return FinishedJob(job, ExitCode.TRY_AGAIN, reason)
+        return FinishedJob(job, ExitCode.TRY_AGAIN, reason, was_tried=True)
     return _verdict(job, is_running, status, "the guest stopped right after its start")
 
 

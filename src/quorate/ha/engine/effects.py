@@ -223,6 +223,8 @@ class FinishedJob:
     job: Job
     exit_code: ExitCode
     message: str | None = None
+    was_tried: bool = False
+    """With `ExitCode.TRY_AGAIN`: a start has run and failed, so the next one should wait longer."""
 
 
 @dataclass(frozen=True)

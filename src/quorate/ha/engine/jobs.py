@@ -127,17 +127,20 @@ class Jobs:
             if job.uid is None:
                 self.shutdown_results.append(finished)
             elif finished.exit_code == ExitCode.TRY_AGAIN:
-                yield from self._postpone(job.sid, job.uid, finished.message or "waiting", now)
+                yield from self._postpone(finished, job.uid, now)
             else:
                 self._put_off.pop(job.uid, None)
                 if job.state != "started" or not (yield from self._retry(finished, config, now)):
                     self._publish(finished)
 
-    def _postpone(self, sid: str, uid: str, reason: str, now: float) -> Steps[None]:
+    def _postpone(self, finished: FinishedJob, uid: str, now: float) -> Steps[None]:
         """Waiting is no failed attempt: it uses up no restart, and the master gets no result."""
+        sid, reason = finished.job.sid, finished.message or "waiting"
         if uid not in self._put_off:
             yield from Report(f"service '{sid}': {reason[:MAX_MESSAGE]}", ("wait", sid), "warning")
-        self._put_off[uid] = (self._put_off.get(uid, (now, now))[0], now + STORAGE_PAUSE)
+        since = self._put_off.get(uid, (now, now))[0]
+        backoff = min((now - since) / 2, RETRY_PAUSES[-1]) if finished.was_tried else 0.0
+        self._put_off[uid] = (since, now + max(STORAGE_PAUSE, backoff))
         self.waiting[uid] = reason[:MAX_MESSAGE]
 
     def _may_begin(self, job: Job, uid: str, view: ClusterView, now: float) -> bool:
