@@ -19,7 +19,7 @@ from quorate.backup import sources
 from quorate.backup.directory import PARTIAL, BackupDirectory, checksum_line
 from quorate.backup.guest_backup import Outcome, RunContext
 from quorate.backup.log import format_size
-from quorate.backup.origin import Stamp, cluster_id, read_stamps
+from quorate.backup.origin import CLUSTER_FILE, Stamp, cluster_id, read_stamps
 from quorate.backup.source import BackupError
 from quorate.backup.writing import open_sink
 from quorate.configdb import backups
@@ -96,9 +96,19 @@ def _save(context: RunContext, directory: BackupDirectory, now: int) -> tuple[st
 
 
 def _prune(context: RunContext, directory: BackupDirectory, newest: str) -> None:
-    """Another cluster may have a node of this name. Dumps of version 0.3 have an empty stamp."""
-    times, own = _times(directory), (Stamp(), Stamp(cluster_id(context.host.cfs)))
-    times = {name: times[name] for name, stamp in read_stamps(directory, times).items() if stamp in own}
+    """Another cluster may have a node of this name. Dumps without a stamp are adopted up to the upgrade."""
+    times, own = _times(directory), Stamp(cluster_id(context.host.cfs))
+    upgraded = (context.host.settings.mountpoint / CLUSTER_FILE).stat().st_mtime
+    others = [
+        name
+        for name, stamp in read_stamps(directory, times).items()
+        if stamp != own and (stamp != Stamp() or times[name].timestamp() > upgraded)
+    ]
+    if others:
+        context.log.info(
+            f"not pruning {len(others)} file(s) of another or unknown origin in '{directory.path}'"
+        )
+    times = {name: taken for name, taken in times.items() if name not in others}
     for name in sorted(times.keys() - context.retention.kept(times) - {newest}):
         context.log.info(f"removing backup '{directory.path / name}'")
         for file in (name, name + CHECKSUM):

@@ -62,6 +62,10 @@ def test_pool_from_creation_to_deletion(lab, api):
     with pytest.raises(RefusedError, match="exported ZFS pool 'tank' of storage 'tank'"):
         api("PUT", "/nodes/n1/disks/wipedisk", disk="/dev/sdb")
     sh(node, "zpool import -d /dev/disk/by-id tank")
+    sh(node, "head -c 2M /dev/urandom > /tank/data/archive; zfs unmount tank/data; zpool sync")
+    with pytest.raises(RefusedError, match=r"not mounted \(tank/data\)"):
+        api("DELETE", "/nodes/n1/disks/zfs/tank")
+    sh(node, "zfs mount tank/data")
     api("DELETE", "/nodes/n1/disks/zfs/tank", cleanup_config=1, cleanup_disks=1)
 
     draid = {"raidlevel": "draid", "draid_config": "data=2,spares=1", "devices": ",".join(DISKS)}

@@ -1,5 +1,6 @@
 """A target that another host also writes to, with the same VMIDs and node name."""
 
+import os
 import shutil
 import time
 
@@ -7,7 +8,7 @@ import pytest
 
 from quorate.backup import cluster_config, journal, status
 from quorate.backup.directory import BackupDirectory
-from quorate.backup.origin import Stamp, cluster_id
+from quorate.backup.origin import CLUSTER_FILE, Stamp, cluster_id
 from quorate.backup.source import BackupError
 from quorate.cfs.client import Cfs
 from quorate.configdb import backups
@@ -71,7 +72,10 @@ def test_own_files_that_could_not_be_removed_are_removed_by_the_next_backup(worl
     assert [*world.dump.glob("*.tmp"), *world.dump.glob("*.dat")] == []
 
 
-def test_cluster_config_removes_only_abandoned_partial_dumps(world, monkeypatch):
+@pytest.fixture
+def directory(world, monkeypatch):
+    """Where the node's dumps of the cluster's configuration go."""
+
     def dump(_database, directory, now):
         path = directory / f"{backups.PREFIX}{now}{backups.SUFFIX}"
         path.write_text("dump")
@@ -80,6 +84,22 @@ def test_cluster_config_removes_only_abandoned_partial_dumps(world, monkeypatch)
     monkeypatch.setattr(backups, "create", dump)
     directory = world.dump / cluster_config.DIRECTORY / "n1"
     directory.mkdir(parents=True)
+    return directory
+
+
+def test_cluster_config_prunes_no_dump_that_another_cluster_wrote(world, directory):
+    cluster_id(Cfs(world.api.settings))
+    os.utime(world.api.settings.mountpoint / CLUSTER_FILE, (1_500_000_000, 1_500_000_000))
+    stamps = {1_400_000_000: b"", 1_400_000_001: Stamp("a" * 32).to_bytes(), 1_600_000_000: b""}
+    adopted, *others = paths = [directory / f"{backups.PREFIX}{at}{backups.SUFFIX}" for at in stamps]
+    for path, stamp in zip(paths, stamps.values(), strict=True):
+        path.touch()
+        path.with_name(f"{path.name}.sha256").write_bytes(f"{'0' * 64}  {path.name}\n".encode() + stamp)
+    world.back_up(cluster_config=1, prune_backups="keep-last=1")
+    assert (adopted.exists(), [path.exists() for path in others]) == (False, [True, True])
+
+
+def test_cluster_config_removes_only_abandoned_partial_dumps(world, directory):
     times = (1_000_000_000, int(time.time()))
     abandoned, live = (directory / f"{backups.PREFIX}{at}{backups.SUFFIX}.dat" for at in times)
     abandoned.touch()

@@ -127,10 +127,13 @@ def delete_pool(host: Host, name: str, *, wipe: bool) -> None:
     """Destroy a pool that holds no guests' volumes or backups."""
     what = f"unable to delete ZFS pool '{name}'"
     with disk_lock(host):
-        argv = ["zfs", "list", "-Hr", "-t", "filesystem,volume", "-o", "name,type,mounted,mountpoint", name]
+        columns = "name,type,mounted,mountpoint,logicalreferenced"
+        argv = ["zfs", "list", "-Hpr", "-t", "filesystem,volume", "-o", columns, name]
         rows = [line.split("\t") for line in run_tool(argv, what).stdout.splitlines()]
         refuse_volumes(what, [row[0] for row in rows if _GUEST_DATASET.fullmatch(row[0])])
         refuse_volumes(what, [row[0] for row in rows if row[1] == "volume"], "volumes")
+        unseen = [row[0] for row in rows if row[2] != "yes" and not _is_empty(row[4])]
+        refuse_volumes(what, unseen, "file systems that cannot be searched, as they are not mounted")
         mountpoints = [row[3] for row in rows if row[2] == "yes" and row[3].startswith("/")]
         if "/" in mountpoints:
             raise StorageError(f"{what}: it holds this node's root file system")
@@ -144,6 +147,11 @@ def delete_pool(host: Host, name: str, *, wipe: bool) -> None:
         for path in members if wipe else ():
             if device_number(path) is not None:
                 erase_released(host, path, companion_type=_RESERVED_PARTITION)
+
+
+def _is_empty(logical_size: str) -> bool:
+    """A new file system has some tens of KiB of metadata."""
+    return logical_size.isdigit() and int(logical_size) < 1 << 20
 
 
 def _destroy_if_on(name: str, paths: Sequence[str], what: str) -> None:

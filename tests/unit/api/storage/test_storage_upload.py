@@ -18,6 +18,7 @@ from quorate.api.operations.nodes import storage_upload
 from quorate.api.pvedaemon.executor import BODY
 from quorate.api.pvedaemon.privileged import make_work
 from quorate.base.settings import Settings
+from quorate.cfs.client import Cfs, Guest
 from quorate.schema import ApiError
 from quorate.storage import upload
 from quorate.tasks import TaskError
@@ -91,7 +92,19 @@ class Host:
 def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Host:
     made = Host(tmp_path)
     monkeypatch.setattr(storage_upload, "start_worker", made.start)
+    monkeypatch.setattr(Cfs, "guests_fresh", lambda _: {})
     return made
+
+
+def test_image_that_a_guest_has_as_a_disk_is_not_replaced(host, monkeypatch):
+    host.send("a.img")
+    config = host.settings.mountpoint / "nodes/n1/qemu-server/100.conf"
+    config.parent.mkdir(parents=True)
+    monkeypatch.setattr(Cfs, "guests_fresh", lambda _: {100: Guest("n1", "qemu")})
+    config.write_text("scsi0: files:iso/a.img\n")
+    assert "is disk 'scsi0' of guest 100" in host.refused(name="a.img")
+    config.write_text("ide2: files:iso/a.img,media=cdrom\n")
+    assert host.send("a.img") == {"data": UPID}
 
 
 def test_it_is_there_as_it_was_sent(host: Host) -> None:

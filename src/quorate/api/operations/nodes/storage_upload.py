@@ -44,7 +44,10 @@ def _upload(
     if ENDINGS[content].fullmatch(name) is None:
         raise ApiError(400, VERIFICATION_FAILED, {"filename": "wrong file extension"})
     try:
-        directory = Storages(Host(settings=ctx.settings, node=ctx.node)).directory(storage, content)
+        host = Host(settings=ctx.settings, node=ctx.node)
+        directory = Storages(host).directory(storage, content)
+        if (directory / name).exists():
+            _check_replaceable(host, f"{storage}:{content}/{name}")
         if ctx.file is not None:
             received = receive(ctx.file, directory, ctx.file_length, checksum_algorithm)
         else:
@@ -65,6 +68,13 @@ def _upload(
         print("finished file import successfully")
 
     return _start(ctx, received, work)
+
+
+def _check_replaceable(host: Host, volid: str) -> None:
+    """A guest may have an image as a disk, and has then written to it. Raises StorageError."""
+    from quorate.guests.deletion import all_references, refuse_references
+
+    refuse_references(volid, (each for each in all_references(host, volid) if each.is_attached))
 
 
 def _receive_local(path: Path, directory: Path, algorithm: str | None) -> Received:
