@@ -105,7 +105,7 @@ class Player:
 
     def settle(self):
         """Wait until no task runs and HA has done what it can. Raises LabError if the cluster is stuck."""
-        world, waiting = self.world, []
+        world, waiting, were_idle = self.world, [], set()
         if "ceph" in world.storages and world.down:  # until the others take over, every write waits
             node = next(each for each in self.lab.nodes if each.name != world.down)
             wait_until(node, "Ceph to notice", lambda: _is_ceph_serving(node))
@@ -116,7 +116,12 @@ class Player:
                 # The nodes are asked in turn, and a migration can end in between
                 if vmid in self.look().running_twice():
                     self.report(vmid, ViolationError(3, f"it runs on {' and '.join(nodes)}"))
-            waiting[:] = world.view.unsettled(world.abandoned)
+            # On slow nodes, scheduled runs of several guests overlap without end
+            pending = list(world.view.unsettled(world.abandoned))
+            were_idle.update(set(world.view.guests) - {vmid for vmid, _ in pending})
+            waiting[:] = [
+                (vmid, text) for vmid, text in pending if not (":transfer:" in text and vmid in were_idle)
+            ]
             return not waiting
 
         deadline = time.monotonic() + SETTLE_SECONDS * self.lab.nodes[0].slowness
