@@ -250,7 +250,7 @@ class Player:
 
     def _bring_storages_late(self, node):
         wait_writable(node)
-        time.sleep(LATE_SECONDS * node.slowness)
+        site.sh(node, f"sleep {LATE_SECONDS}")  # by its own clock, as HA's pauses are
         for vmid, seen in self.look().guests.items():
             was_fine = self.world.view.guests[vmid].service.get("state") != "error"
             if was_fine and seen.node == node.name and seen.service.get("state") == "error":
