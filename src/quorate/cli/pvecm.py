@@ -218,7 +218,7 @@ COMMANDS: Final = (
         2,
         "pvecm_doctor.doctor",
         DOCTOR,
-        parameters=OUTPUT,
+        parameters={"timeout": DOCTOR.parameters["timeout"], **OUTPUT},
         mounted=False,
         statuses=pvecm_doctor.STATUSES,
     ),

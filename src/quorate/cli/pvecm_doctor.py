@@ -27,7 +27,8 @@ def doctor(settings: Settings, params: Mapping[str, Any]) -> int:
     """The exit status is 3 if there is nothing to complain about, but not everything could be looked at."""
     from quorate.tasks import local_node
 
-    result = cast(dict[str, Any], call(settings, DOCTOR, {"node": local_node()}))
+    given = {key: params[key] for key in ("timeout",) if key in params}
+    result = cast(dict[str, Any], call(settings, DOCTOR, {"node": local_node(), **given}))
     if params.get("output-format", "text") == "text":
         print(to_text(result), end="")
     else:

@@ -42,11 +42,11 @@ MEMBERS_SECONDS: Final = 18.0
 """For all other nodes together: each has two addresses that do not answer."""
 
 
-def gather(host: Host) -> Facts:
-    """All facts, within half a minute whatever hangs."""
-    heard, end = Look(functools.partial(_strangers, host)), time.monotonic() + LOCAL_SECONDS
+def gather(host: Host, timeout: float = LOCAL_SECONDS) -> Facts:
+    """All facts, by default within half a minute whatever hangs. ``timeout``: for the local ones."""
+    heard, end = Look(functools.partial(_strangers, host)), time.monotonic() + timeout
     storages = StorageChecks(host)
-    here = _look_here(host)
+    here = _look_here(host, timeout)
     pve, corosync = here.pve, here.corosync
     quorum = corosync.get("quorum")
     units = Look(functools.partial(read_stopped_units, host))
@@ -116,14 +116,14 @@ class _Here:
     unchecked: Sequence[str]
 
 
-def _look_here(host: Host) -> _Here:
+def _look_here(host: Host, timeout: float) -> _Here:
     """Everything at the same time: each of it may hang."""
     settings = host.settings
     text, key = _read(settings.corosync_conf), _read(settings.corosync_authkey)
     conf = _parse(text)
     if _is_placeholder(conf):
         text, conf = b"", CorosyncConf()
-    end = time.monotonic() + LOCAL_SECONDS
+    end = time.monotonic() + timeout
     pve = Look(functools.partial(read_pve, host))
     versions = Look(functools.partial(read_versions, host))
     disks = Look(functools.partial(read_disks, settings))

@@ -243,3 +243,10 @@ def test_a_host_where_nothing_is_installed(tmp_path: Path) -> None:
     facts = gather(host)
     assert (facts.mounted, facts.clustered, facts.unchecked) == (False, False, [])
     assert [trouble.kind.name for trouble in troubles(facts)][:1] == ["FILE_SYSTEM_DOWN"]
+
+
+def test_slow_check_gets_the_time_that_is_asked_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("quorate.doctor.gather.stuck_shares", lambda _: time.sleep(0.5) or ["/mnt/pve/nas"])
+    host = member(tmp_path, Result(127))
+    assert "the shares: no answer in time" in gather(host, 0.01).unchecked
+    assert gather(host, 60).stuck == ["/mnt/pve/nas"]

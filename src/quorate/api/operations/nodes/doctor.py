@@ -11,10 +11,10 @@ from functools import partial
 from typing import Final
 
 from quorate.api.operations.cluster.config import NODE, host_of
-from quorate.schema import Array, Check, Context, Object, Operation, String
+from quorate.schema import Array, Check, Context, Integer, Object, Operation, String
 
 
-def _doctor(ctx: Context, node: str) -> dict[str, object]:
+def _doctor(ctx: Context, node: str, timeout: int | None = None) -> dict[str, object]:
     from quorate.backup.checkup import check_backups
     from quorate.base.findings import Severity
     from quorate.doctor.ceph import CEPH_SECONDS, diagnose
@@ -37,12 +37,13 @@ def _doctor(ctx: Context, node: str) -> dict[str, object]:
     from quorate.ha.checkup import CHECKUP_SECONDS, Checkup, check_ha
 
     # Started here because `doctor` may not import `guests` or `ha`. Separately, because a storage may hang.
-    host, deadline = host_of(ctx), time.monotonic() + LOCAL_SECONDS
+    seconds = timeout or LOCAL_SECONDS
+    host, deadline = host_of(ctx), time.monotonic() + seconds
     reviews = {
         "the VMs' configs": Look(partial(review_configs, host)),
         "the VMs' disk images": Look(partial(review_images, host)),
     }
-    ha_look, ha_deadline = Look(partial(check_ha, host)), time.monotonic() + CHECKUP_SECONDS + LOCAL_SECONDS
+    ha_look, ha_deadline = Look(partial(check_ha, host)), time.monotonic() + CHECKUP_SECONDS + seconds
     ceph, ceph_deadline = Look(partial(diagnose, host)), time.monotonic() + CEPH_SECONDS
     lvm = Look(partial(check_lvm, host))
     vm_checks = {
@@ -61,7 +62,7 @@ def _doctor(ctx: Context, node: str) -> dict[str, object]:
     }
     mismatches = Look(partial(device_mismatches, host))
     states = Look(partial(paused_by_io_error, host.settings))
-    facts, checkup = replace(gather(host), io_errors=states.result(deadline) or ()), Checkup()
+    facts, checkup = replace(gather(host, seconds), io_errors=states.result(deadline) or ()), Checkup()
     if states.failure:
         facts = replace(facts, unchecked=[*facts.unchecked, f"the VMs' run states: {states.failure}"])
     if facts.mounted:
@@ -113,7 +114,15 @@ DOCTOR: Final = Operation(
         "and changes nothing. Not available in Proxmox VE."
     ),
     handler=_doctor,
-    parameters={"node": NODE},
+    parameters={
+        "node": NODE,
+        "timeout": Integer(
+            description="Seconds for the checks of this node's guests, volumes and services, 8 by default.",
+            minimum=1,
+            maximum=90,
+            optional=True,
+        ),
+    },
     returns=Object(
         properties={
             "status": String(description="The worst of them.", enum=("ok", "warning", "error")),
