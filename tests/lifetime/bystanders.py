@@ -9,7 +9,11 @@ GUESTS = ("100", "101", "102", "200")
 FIRST = "n1"
 """The node that creates and watches what is shared."""
 _FILE, _ZFS, _RBD = "test -e {}", 'grep -qx "{}" <<<"$zfs"', 'grep -qx "{}" <<<"$rbd"'
-_LISTINGS = {"zfs": "zfs=$(zfs list -Ho name -t all -r tank)", "ceph": "rbd=$(rbd ls ceph)"}
+_LISTINGS = {
+    "zfs": "zfs=$(zfs list -Ho name -t all -r tank)",
+    "ceph": "rbd=$(rbd ls ceph)",
+    "thin": "lvm=$(lvs -o lv_name local)",
+}
 _DATA = "head -c 65536 /dev/urandom"
 _STAMP = f"# origin {'a' * 32} {'b' * 32}"
 
@@ -127,7 +131,7 @@ def _volume(node, storage, vmid):
         path = f"/dev/zvol/tank/{name}" if is_zfs else f"/dev/local/{name}"
         create = f"zfs create -s -V 1M tank/{name}" if is_zfs else f"lvcreate -n {name} -V 4M -T local/data"
         script = f"{create}; udevadm settle; {_DATA} | dd of={path} conv=fsync,nocreat status=none"
-        test = _ZFS.format(f"tank/{name}") if is_zfs else f"grep -q '{name} ' /etc/lvm/backup/local"
+        test = _ZFS.format(f"tank/{name}") if is_zfs else f'grep -qw "{name}" <<<"$lvm"'
         read = f"cat {path}" if is_zfs else f"(lvchange -qq -ay -K local/{name}; head -c 65536 {path})"
         return script, Bystander(node, name, test, read)
     path = f"/mnt/{storage}/images/{vmid}/{name}" + ("/disk.raw" if storage == "btrfs" else ".raw")

@@ -90,17 +90,8 @@ def _keeps_lost_writes(player, _play, seen):
             raise ViolationError(2, f"'pvesr lost' on {name} lists no disk with the writes {sorted(hidden)}")
 
 
-def _diagnosis(player, node):
-    """On an overloaded machine, doctor says that some of its checks have timed out."""
-    for _ in range(REPAIR_ROUNDS):
-        said = player.run(node.name, "pvecm doctor").stdout
-        if not re.search("reading /etc/pve takes longer|(volumes|lost writes): no answer in time", said):
-            break
-    return said
-
-
 def _check_leftovers(player, node):
-    said = _diagnosis(player, node)
+    said = player.run(node.name, "pvecm doctor --timeout 90").stdout
     guests = player.look().guests
     for volume in site.ask(node, "volumes", *player.world.storages):
         seen = guests.get(_owner(volume))
