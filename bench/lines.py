@@ -242,7 +242,7 @@ def _storage(kind: str) -> dict[str, Line]:
 
 
 STORAGE = {kind: _storage(kind) for kind in ("dir", "btrfs", "rbd", "lvmthin")}
-FREE = {count: Line(f"CPU, free among {count:,} guests", "ms", None) for count in (100, 1000)}
+FREE = {count: Line(f"free, {count:,} guests", "ms", None) for count in (100, 1000)}
 FREE[1000] = Line(FREE[1000].name, "ms", Goal(10, Basis.LINE, line=FREE[100].name))
 RESTS = {rotations: _rest(rotations) for rotations in (1, 3, 30)}
 MIGRATIONS = {kind: _migration(kind) for kind in ("secure", "tls", "insecure")}

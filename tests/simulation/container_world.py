@@ -26,6 +26,7 @@ from quorate.guests.migration.container import source, target
 from quorate.guests.migration.container.agent import ContainerAgent
 from quorate.guests.migration.container.plan import Method, Move, Volume
 from quorate.guests.migration.container.transfers import VolumeTransfer, ask
+from quorate.guests.migration.created import key_of
 from quorate.guests.migration.destinations import recorded_destination
 from quorate.guests.migration.incoming import Incoming
 from quorate.guests.migration.protocol import MigrationError, UnreachableError, migrate
@@ -71,6 +72,7 @@ class Disk:
 class SimulatedNode:
     disks: dict[str, Disk]
     records: dict[type, Record] = field(default_factory=dict)
+    created: set[str] = field(default_factory=set)
     mounted: set[str] = field(default_factory=set)
     processes: list[Process] = field(default_factory=list)
     runs: bool = False
@@ -273,6 +275,9 @@ class Process:
         if strict and self.machine.mounted:
             raise GuestError("a volume is still mounted")
 
+    def announce_volume(self, *_arguments: object) -> None:
+        self.machine.created.add(key_of(COPY))
+
     def allocate(self, *_arguments: object, **_options: object) -> str:
         self.step("allocate")
         self.machine.disks[COPY] = Disk(-1, -1)
@@ -411,7 +416,12 @@ def install(monkeypatch: pytest.MonkeyPatch) -> None:
         },
         agent: {"file_lock": no_lock},
         agent.Agent: {"_latest_attempt": nothing, "_begin_attempt": nothing},  # a world has one migration
-        arrival: {"Storages": SimulatedStorages, "local_storages": lambda _: ["local"]},
+        arrival: {
+            "Storages": SimulatedStorages,
+            "local_storages": lambda _: ["local"],
+            "read_created": lambda process, _: set(process.machine.created),
+            "forget_created": lambda process, _: process.machine.created.clear(),
+        },
         config_store: {"local_lock": no_lock},
         control: {"shutdown_locked": Process.shutdown, "start_locked": Process.start_locked},
         mounts: {"unmount_all": Process.unmount_all, "require_unmounted": nothing},
@@ -420,6 +430,7 @@ def install(monkeypatch: pytest.MonkeyPatch) -> None:
         target: both
         | {
             "after_direct_writes": nothing,
+            "announce_volume": Process.announce_volume,
             "node_problems": lambda *_: (),
             "require_tool": nothing,
             "sandbox": lambda *_: nullcontext(Sandbox([], "")),

@@ -51,4 +51,4 @@ def test_pvesm_previews_then_prunes(world, monkeypatch, capsys):
     )
     assert [row["volid"] for row in preview] == [f"nas:backup/{path.name}" for path in (old, new)]
     world.api("DELETE", "/nodes/n1/storage/nas/prunebackups", **{"prune-backups": "keep-last=1"})
-    assert set(world.dump.iterdir()) == {new, foreign}
+    assert set(world.dump.iterdir()) == {new, new.with_name(f"{new.name}.sha256"), foreign}

@@ -8,6 +8,7 @@ import time
 import pytest
 
 from quorate.base.settings import Settings
+from quorate.cfs.client import Cfs
 from quorate.cfs.state import ClusterState
 from quorate.cli.pvesm import main
 from tests.unit.api.cluster_world import World
@@ -20,6 +21,7 @@ def settings(tmp_path, monkeypatch):
     monkeypatch.setattr("quorate.cli.root_commands.os.geteuid", lambda: 0)
     monkeypatch.setattr("quorate.cli.pvesm.local_node", lambda: "n1")
     monkeypatch.setattr("quorate.tasks.local_node", lambda: "n1")
+    monkeypatch.setattr(Cfs, "guests_fresh", Cfs.guests)
     settings = Settings(root=tmp_path / "root")
     (settings.mountpoint / "nodes/n1").mkdir(parents=True)
     (settings.mountpoint / "local").symlink_to("nodes/n1")

@@ -21,7 +21,7 @@ FULL = {"votes": 1, "expected": 3, "needed": 2, "quorate": False}
 def found(monkeypatch: pytest.MonkeyPatch) -> dict[str, object]:
     """The facts that the next look finds."""
     facts: dict[str, object] = {}
-    monkeypatch.setattr(gather, "gather", lambda host: Facts(node="n1", now=0.0, **facts))
+    monkeypatch.setattr(gather, "gather", lambda *_: Facts(node="n1", now=0.0, **facts))
     monkeypatch.setattr("quorate.backup.checkup.check_backups", lambda _: [])  # needs pmxcfs
     monkeypatch.setattr("quorate.cli.pvecm.os.getuid", lambda: 0)
     assert operation.DOCTOR.protected

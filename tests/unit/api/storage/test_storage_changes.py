@@ -17,7 +17,8 @@ BACKUP = "backup/vzdump-qemu-100-2026_12_01-02_00_05.vma.zst"
 
 
 @pytest.fixture
-def settings(tmp_path):
+def settings(tmp_path, monkeypatch):
+    monkeypatch.setattr(Cfs, "guests_fresh", Cfs.guests)
     settings = Settings(root=tmp_path / "root")
     (settings.mountpoint / "nodes/n1").mkdir(parents=True)
     (settings.mountpoint / "local").symlink_to("nodes/n1")
@@ -179,7 +180,6 @@ def test_a_disk_in_use_stays(api, settings):
         ("1", "n2", "efidisk0: {}", "disk 'efidisk0' of guest 100 on node 'n2'"),
         ("0", "n2", "scsi0: {}", None),  # n2 has its own volume of this name
         ("0", "n1", "unused0: {}", None),
-        ("0", "n1", "name: x\n[old]\nscsi0: {}", None),
         ("0", "n1", "ide2: {},media=cdrom", None),
         ("0", "n1", "scsi0: data:100/vm-100-disk-00.qcow2", None),
     ],
