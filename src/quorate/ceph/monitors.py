@@ -215,6 +215,8 @@ def _finish_first_monitor(ceph: Ceph) -> None:
     host = ceph.host
     option = "auth_allow_insecure_global_id_reclaim"
     ceph.run(["config", "set", "mon", option, "false"], f"turn off '{option}'")
+    # It serves nothing without a certificate, and cannot be loaded on Debian 13
+    ceph.run(["mgr", "module", "disable", "restful"], "turn off the manager's module 'restful'")
     keyring = ceph.create_key("client.crash", mon="profile crash", mgr="profile crash")
     with ceph.changing_conf() as conf:
         host.cfs.make_directory("ceph")
