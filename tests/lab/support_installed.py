@@ -1,7 +1,8 @@
 """Works with guests on hosts that have only our package, without the lab's own guests and tools."""
 
 TIMEOUT = 600
-IDLE_VM = "--kvm 0 --cpu qemu64 --memory 32 --vga none"
+IDLE_VM = "--kvm 0 --cpu qemu64 --memory 32 --vga none --startup down=1"
+"""It has no system that would react to a shutdown."""
 
 
 def sh(node, script):

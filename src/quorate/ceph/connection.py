@@ -18,7 +18,7 @@ from quorate.node.host import ClusterError, Host
 from quorate.storage.ceph_client import TIMEOUT, own_cluster, parse_json
 from quorate.storage.lvm_report import read_report
 from quorate.storage.names import StorageError
-from quorate.storage.tools import run_tool
+from quorate.storage.tools import MissingToolError, run_tool
 
 READ_TIMEOUT: Final = 25.0
 """Seconds for a query that an API client waits for; the proxy gives up after 30."""
@@ -158,5 +158,7 @@ def without_keys(text: str) -> str:
 def _as_ceph_error() -> Iterator[None]:
     try:
         yield
+    except MissingToolError as err:
+        raise CephError(f"{err}, or all of Ceph with 'pveceph install'") from err
     except StorageError as err:
         raise CephError(without_keys(str(err))) from None

@@ -27,6 +27,7 @@ from quorate.node.usage import Space
 from quorate.storage.location import Monitor
 from quorate.storage.names import StorageError
 from quorate.storage.space import SpaceError
+from quorate.storage.stall import StalledError
 from quorate.storage.tools import ToolError, missing_tool_text, run_tool
 
 CONNECT_TIMEOUT: Final = 15
@@ -95,6 +96,10 @@ class CephClient:
             return run_tool(self.argv(tool, *arguments), what, timeout=timeout, accept=accept, stdin=stdin)
         except ToolError as err:
             raise self.failure(what, err.status, err.stderr) from err
+        except StalledError as err:
+            raise StalledError(
+                f"{err}. See 'ceph status': writes wait while an OSD or the pool is full"
+            ) from err
 
     def json(self, tool: str, arguments: Sequence[str], what: str, *, timeout: float = TIMEOUT) -> Any:
         """Run a tool with ``--format json`` and return the parsed output."""

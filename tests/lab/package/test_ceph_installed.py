@@ -78,18 +78,23 @@ def test_guests_keep_their_data_over_a_restore_and_start_after_a_reboot(node):
     assert query(node, "rbd ls vms") == []
 
 
+def set_ratios(node, *ratios):
+    for name, ratio in zip(("nearfull", "backfillfull", "full"), ratios, strict=True):
+        run(node, f"ceph osd set-{name}-ratio {ratio}")
+
+
 def test_full_osd_is_reported_and_loses_nothing(node, allow_warnings):
     allow_warnings("end task UPID:n1:.*:qm(create|snapshot)")
     sh(node, f"qm create 102 {IDLE_VM} --scsi0 vms:0.01; qm start 102")
     write_pattern(node, 102, 9)
-    run(node, "ceph osd set-full-ratio 0.0001")
+    set_ratios(node, 0.0001, 0.0001, 0.0001)
     try:
         wait_until(node, "the OSD to be full", lambda: "OSD_FULL" in query(node, "ceph health")["checks"])
         assert "full" in "".join(troubles(node).values())
         wait_until(node, "the status to say so", lambda: "100.00%" in run(node, "pvesm status --storage vms"))
         assert "is full" in refused(node, "qm create 103 --scsi0 vms:0.01")
     finally:
-        run(node, "ceph osd set-full-ratio 0.95")
+        set_ratios(node, 0.85, 0.9, 0.95)
     wait_until(node, "the OSD to have room", lambda: "OSD_FULL" not in query(node, "ceph health")["checks"])
     assert has_pattern(node, 102, 9)
     sh(node, "qm create 103 --scsi0 vms:0.01; qm stop 102; qm destroy 102; qm destroy 103")
