@@ -237,11 +237,14 @@ def test_target_filling_up_at_switchover_fails_and_keeps_source(vm, nodes, stora
     vm.boot(QCOW2, **ENDLESS_RAM_TRANSFER)
     config = vm.config(nodes[0])
     with vm.migrating(*TO_DATA) as (process, monitor):
+        copy = f"vm-{vm.vmid}-disk-77.raw"  # an admin's, which the rollback must leave alone
+        nodes[1].run(["pvesm", "alloc", "local", str(vm.vmid), copy, "4"])
         write_burst_before_switchover(monitor, storage, free=6 * MIB)
         status, log = finish(process)
         assert status != 0, log
         assert "No space left on device" in log
         vm.assert_rolled_back(config, log)
+    assert copy in nodes[1].run(["pvesm", "list", "local"]).stdout
     assert_burst(vm, nodes[0], BURST_MIB)
 
 
