@@ -243,8 +243,9 @@ def test_target_filling_up_at_switchover_fails_and_keeps_source(vm, nodes, stora
         status, log = finish(process)
         assert status != 0, log
         assert "No space left on device" in log
+        wait_for(lambda: len(vm.leftovers(nodes[1])) <= 1, timeout=TASK_SECONDS, what="the target's clean-up")
+        nodes[1].run(["pvesm", "free", f"local:{vm.vmid}/{copy}"])  # fails if it is gone
         vm.assert_rolled_back(config, log)
-    assert copy in nodes[1].run(["pvesm", "list", "local"]).stdout
     assert_burst(vm, nodes[0], BURST_MIB)
 
 
