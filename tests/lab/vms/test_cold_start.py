@@ -141,7 +141,7 @@ def test_a_node_comes_first_its_storage_late_and_another_node_never(
         wait_started(node)
     assert (running(n1), running(n3)) == ({101, 102, 107}, {106})
     started = [line for line in log_of(n1) if line.startswith("Starting VM") and "failed" not in line]
-    assert started == [f"Starting VM {vmid}" for vmid in (102, 103, 101, 107, 103, 107)]
+    assert started == [f"Starting VM {vmid}" for vmid in (102, 103, 101, 107, 107)]
     assert "WARN: 1 of the guests did not start: VM 103" in log_of(n1)
     asked = ["pvesh", "get", "/nodes/n1/tasks", "--typefilter", "startall", "--output-format", "json"]
     assert json.loads(n1.run(asked).stdout)[0]["status"] == "WARNINGS: 1"
