@@ -51,6 +51,7 @@ def nodes():
     """n1, which forwards to n2, and n2 with a small storage."""
     n1, n2 = NamedHost("n1"), NamedHost("n2")
     n1.extra = f"from quorate.api.pveproxy import forward; forward.API_PORT = {n2.port}"
+    n2.extra = "from quorate.cfs.client import Cfs; Cfs.guests_fresh = lambda _: {}"  # no pmxcfs runs
     for name in ("priv/authkey.key", "authkey.pub", "pve-www.key"):
         shutil.copyfile(n2.settings.mountpoint / name, n1.settings.mountpoint / name)
     (n1.settings.mountpoint / "nodes/n2").mkdir()
