@@ -33,6 +33,7 @@ from quorate.cluster import certificates as certs, join_tokens, nodefiles, ssh
 from quorate.configdb import asides, backups
 from quorate.guests import free_ids
 from quorate.guests.migration import tls
+from quorate.guests.migration.created import announce_volume
 from quorate.guests.migration.incoming import Stage
 from quorate.guests.migration.records import Arriving, recorded
 from quorate.guests.migration.recovery import settle_interrupted
@@ -302,8 +303,9 @@ class World:
 
         disk = self.settings.at("/var/lib/vz/images/900/vm-900-disk-0.raw")
         disk.parent.mkdir(parents=True, exist_ok=True)
-        disk.touch()
         Arriving(vmid=900, source="n1", running=True, stage=Stage.RECEIVING).save(self.settings)
+        announce_volume(self.host, 900, "local")
+        disk.touch()
         settle_interrupted(self.host, pytest.fail)
         assert recorded(Arriving, self.settings) == []
         assert not disk.exists()
