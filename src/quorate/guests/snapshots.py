@@ -11,6 +11,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Final
 
+from quorate.cfs.client import CfsError
 from quorate.config.guest import LOST_SNAPSHOT, PENDING, GuestFile
 from quorate.config.keyvalue import KeyValues
 from quorate.config.lines import Line
@@ -25,6 +26,7 @@ from quorate.guests.replication.snapshots.guest_snapshots import (
 from quorate.guests.replication.snapshots.marker import recover_replica
 from quorate.guests.shown_config import CURRENT, snapshots
 from quorate.guests.startup import is_true
+from quorate.guests.volume_references import references_to
 from quorate.storage.names import StorageError, guest_of
 from quorate.storage.storages import Storages
 
@@ -111,7 +113,21 @@ class History:
                 if name not in storages.snapshots(volume):
                     raise GuestError(f"'{key}' has no snapshot '{name}' ('{volume}'): nothing was changed")
                 storages.check_rollback(volume, name)
+                self._check_unshared(key, volume)
                 self._check_same_snapshot(key, name, storages.snapshot_time(volume, name))
+
+    def _check_unshared(self, key: str, volume: str) -> None:
+        """A rollback would also discard what another guest has written to the disk."""
+        try:
+            references = references_to(self.config.host, volume)
+        except CfsError as err:
+            raise GuestError(f"unable to check whether other guests use '{volume}': {err}") from err
+        for each in references:
+            if each.is_attached and each.vmid != self.config.vmid:
+                raise GuestError(
+                    f"'{key}' ('{volume}') {each.describe(volume)}: detach it there first."
+                    " Nothing was changed"
+                )
 
     def _check_same_snapshot(self, key: str, name: str, created: int | None) -> None:
         """A replica by dirty bitmaps can still have a deleted snapshot whose name was reused."""

@@ -120,6 +120,17 @@ def test_disk_that_a_stopped_guest_shares_outlives_its_owner(api, host, target):
     assert (100 in host.cfs.guests(), exists(api)) == (False, True)
 
 
+def test_disk_that_a_stopped_guest_shares_is_not_rolled_back(api, host):
+    api("PUT", f"{ONE}/config", delete="scsi0", scsi1="disks:0.01,format=qcow2")
+    api("POST", f"{ONE}/snapshot", snapname="s1")
+    put(api, 101, "scsi3: alias:100/vm-100-disk-1.qcow2\n")
+    message = refusal(api, "POST", f"{ONE}/snapshot/s1/rollback")
+    assert "is disk 'scsi3' ('alias:100/vm-100-disk-1.qcow2') of guest 101" in message
+    assert "lock" not in text_of(api)
+    api("PUT", "/nodes/n1/qemu/101/config", delete="scsi3")
+    api("POST", f"{ONE}/snapshot/s1/rollback")
+
+
 def test_local_volume_of_another_node_is_another_volume(api, host):
     put(api, 101, f"scsi0: {DISK}\n", node="n2")
     put(api, 100, f"unused0: {ALIAS}\n")
