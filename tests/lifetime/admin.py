@@ -6,6 +6,8 @@ from tests.lifetime.world import NODES
 
 SERVICES = ("corosync", "pve-cluster", "pvestatd", "pvescheduler", "qmeventd", "pve-ha-crm", "pve-ha-lrm")
 MIN_VMS, MIN_CONTAINERS, MIN_PROTECTED = 3, 1, 2
+BLOCK_STORAGES, MIN_ON_BLOCK_STORAGE = ("thin", "zfs", "ceph"), 2
+"""A run that has one of these is meant to test it, so new guests go there while too few use it."""
 FAULT_RATE, HEALING_RATE, INTERRUPT_RATE = 0.08, 0.3, 0.25
 BYSTANDER_RATE = 0.1
 AIMED_FAULT_RATE = 0.3
@@ -40,7 +42,11 @@ def reachable(world):
 
 
 def is_protected(seen):
-    return bool(seen.replicas.keys() - {seen.node} and seen.requested)
+    return bool((seen.replicas.keys() - {seen.node} or _uses(seen, "ceph")) and seen.requested)
+
+
+def _uses(seen, storage):
+    return any(volume.startswith(f"{storage}:") for volume in seen.disks.values())
 
 
 def writes(rng, world):
@@ -93,18 +99,29 @@ def _creation(rng, world):
     for vm, minimum in ((True, MIN_VMS), (False, MIN_CONTAINERS)):
         if kinds.count(vm) < minimum:
             vmid = world.free_id(vm=vm)
-            return Step("create", (vmid, rng.choice(world.view.online), rng.choice(places(world, vmid))))
+            return Step("create", (vmid, rng.choice(world.view.online), rng.choice(_new_places(world, vmid))))
     return None
 
 
+def _new_places(world, vmid):
+    possible, guests = places(world, vmid), [world.view.guests[each] for each in world.guests]
+    neglected = [
+        storage
+        for storage in BLOCK_STORAGES
+        if storage in possible and sum(_uses(seen, storage) for seen in guests) < MIN_ON_BLOCK_STORAGE
+    ]
+    return neglected or possible
+
+
 def _protection(rng, world):
-    """Return a step towards HA with a replica, while too few guests have both."""
+    """Return a step towards HA with a replica or on Ceph, while too few guests have both."""
     if sum(is_protected(world.view.guests[vmid]) for vmid in world.guests) >= MIN_PROTECTED:
         return None
     blocked = {world.down, *world.full[:1]}
     guests = [seen for seen in reachable(world) if not seen.lock and seen.job.get("target") not in blocked]
     for seen in sorted(guests, key=lambda seen: (not seen.job, rng.random())):
         name = "protect" if not seen.job else "replicate" if seen.requested else "manage"
+        name = "manage" if _uses(seen, "ceph") else name
         if not is_protected(seen) and (choices := OPERATIONS[name].choices(world, seen)):
             return Step(name, (seen.vmid, *rng.choice(choices))) if rng.random() < 0.6 else None
     return None

@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.lifetime.admin import BLOCK_STORAGES
 from tests.lifetime.run import ARTIFACTS, random_steps, run, summarize
 from tests.lifetime.steps import parse_steps
 from tests.support.seeds import seed_of_run
@@ -34,6 +35,8 @@ def violations(kernel, seed, *, steps=STEPS, ceph=False):
     summarize(player, directory)
     assert player.succeeded["write"]
     assert player.succeeded["(disks read)"]
+    used = {each.step.args[-1] for each in player.played if each.step.name == "create"}
+    assert used >= {*BLOCK_STORAGES}.intersection(player.world.storages)
     return [(vmid, text) for vmid, text, _ in player.findings]
 
 
