@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -12,6 +12,7 @@ from quorate.config.guest import DIRECTORIES, LOST_SNAPSHOT, PENDING, GuestFile,
 from quorate.config.lines import decode
 from quorate.node.host import Host
 from quorate.schema.properties import properties
+from quorate.storage.names import VolumeInUseError
 from quorate.storage.places import Places, last_name
 from quorate.storage.storages import Storages
 
@@ -75,12 +76,27 @@ def references_to(host: Host, volid: str, *, anywhere: bool = False) -> list[Ref
     return [replace(each, doubt=found[each.target]) for each in candidates if each.target in found]
 
 
-def _configs(cfs: Cfs) -> Iterator[tuple[int, Guest, bytes]]:
+def check_replicas_unattached(host: Host, volids: Collection[str]) -> None:
+    """Refuse to overwrite a replica that a guest of this node has as a disk. Raises CfsError, StorageError.
+
+    Every run calls this, so it looks only at entries that contain a volume's name.
+    """
+    names = {volid: last_name(volid) for volid in volids}
+    for vmid, guest, content in _configs(host.cfs, host.node) if names else ():
+        for volid, name in names.items():
+            if name.encode(errors="surrogateescape") not in content:
+                continue
+            for each in _entries(vmid, guest, content):
+                if each.is_attached and name in each.target and Places(host, [each.target]).matching(volid):
+                    raise VolumeInUseError(f"replica '{volid}' {each.describe(volid)}: detach it there")
+
+
+def _configs(cfs: Cfs, node: str | None = None) -> Iterator[tuple[int, Guest, bytes]]:
     done: set[int] = set()
     for _ in range(MAX_LISTINGS):
         missing = []
         for vmid, guest in sorted(cfs.guests_fresh().items()):
-            if vmid not in done and guest.kind in DIRECTORIES:
+            if vmid not in done and guest.kind in DIRECTORIES and node in (None, guest.node):
                 try:
                     content = cfs.read(path_of(guest.node, guest.kind, vmid))
                 except FileNotFoundError:

@@ -24,6 +24,7 @@ from quorate.guests.replication.bitmaps.sender import Offer, Outcome
 from quorate.guests.replication.left_snapshots import delete_obsolete
 from quorate.guests.replication.lost_writes import keep_lost_writes, set_aside
 from quorate.guests.replication.replicas import forget_replica
+from quorate.guests.volume_references import check_replicas_unattached
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
 from quorate.storage.replicas.clusters import decode_ranges, encode_ranges
@@ -141,6 +142,7 @@ class _Session:
             replaceable=[*map(str, fields.get("replaceable", ()))],
         )
         now, self._store = int(self._host.clock.now()), store_of(self._host, self._vmid)
+        check_replicas_unattached(self._host, sizes)
         kind = Patcher if self._is_migrating and offer.base is not None else Receiver
         self._receiver = kind(
             self._store,

@@ -27,6 +27,7 @@ from quorate.guests.replication.snapshots.marker import marker_path
 from quorate.guests.replication.snapshots.model import Snapshots
 from quorate.guests.replication.snapshots.receiver import Marker, Receiver
 from quorate.guests.replication.volumes import volumes_in_use
+from quorate.guests.volume_references import check_replicas_unattached
 from quorate.node.host import Host
 from quorate.storage.names import StorageError, guest_of
 from quorate.tasks.upid import process_start_time
@@ -43,6 +44,10 @@ def prepare(
     vmid = _guest_of(job)
     with _receiving(host, vmid) as receiver:
         existing = LocalVolumes(host, vmid).existing(volumes, scan)
+        try:
+            check_replicas_unattached(host, volumes)
+        except (CfsError, StorageError) as err:
+            raise ReplicationError(str(err)) from err
         return receiver.prepare(job, volumes, existing, last_sync=last_sync, now=int(host.clock.now()))
 
 
