@@ -47,6 +47,15 @@ def refuse_references(volid: str, references: Iterable[Reference]) -> None:
         raise VolumeInUseError(f"volume '{volid}' {reference.describe(volid)}")
 
 
+def check_unshared(host: Host, vmid: int, volid: str, action: str, *, attached_only: bool = False) -> None:
+    """Refuse to rename or overwrite a guest's volume that another guest has. Raises StorageError."""
+    for each in all_references(host, volid):
+        if each.vmid != vmid and (each.is_attached or not attached_only):
+            raise VolumeInUseError(
+                f"unable to {action} '{volid}': it {each.describe(volid)}. Remove that entry first"
+            )
+
+
 def is_configured(host: Host, volid: str) -> bool:
     """Return False for a volume that this node can never reach, as when its storage was removed."""
     try:

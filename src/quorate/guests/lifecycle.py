@@ -14,7 +14,9 @@ from quorate.guests.config_store import ConfigStore, taken
 from quorate.guests.power import GuestError
 from quorate.guests.startup import is_true
 from quorate.guests.volume_use import may_be_in_use
-from quorate.storage.names import StorageError, VolumeInUseError
+from quorate.node.host import Host
+from quorate.storage.driver import Feature
+from quorate.storage.names import StorageError, VolumeInUseError, parse_any_name, parse_volume_id
 from quorate.storage.storages import Storages
 
 VMID_TIMEOUT: Final = 5.0
@@ -95,6 +97,15 @@ def check_unneeded(
             raise GuestError(f"{refusal} - {text}. Remove that entry first, or {_FORCE}")
 
 
+def check_convertible_volume(host: Host, vmid: int, volid: str) -> None:
+    """A template's volume is renamed, so no other guest may have it. Raises StorageError."""
+    from quorate.guests.deletion import check_unshared
+
+    is_base = parse_any_name(parse_volume_id(volid).name).is_base
+    if not is_base and Feature.TEMPLATE in Storages(host).features(volid):
+        check_unshared(host, vmid, volid, "make a template of")
+
+
 def require_freed(config: ConfigStore, remaining: Iterable[str]) -> None:
     """Keep the VMID while volumes of the guest remain: they would be taken for the next guest's."""
     from quorate.guests.deletion import is_configured
@@ -107,12 +118,17 @@ def require_freed(config: ConfigStore, remaining: Iterable[str]) -> None:
         )
 
 
-def with_unreferenced(config: ConfigStore, content: str, owned: list[str]) -> list[str]:
-    """Add the other volumes with the guest's VMID that nothing else needs, from storages of this content."""
+def with_unreferenced(
+    config: ConfigStore, content: str, owned: list[str], may_use: Callable[[str], bool] = lambda _: True
+) -> list[str]:
+    """Add the other volumes with the guest's VMID that nothing else needs, from storages of this content.
+
+    ``may_use``: whether the caller has access to a storage. The others are not searched.
+    """
     from quorate.guests.deletion import check_droppable
 
     storages, volids = Storages(config.host), list(owned)
-    for name in storages.names():
+    for name in filter(may_use, storages.names()):
         try:
             entries = storages.volumes(name, content=content, vmid=config.vmid)
         except StorageError as err:
@@ -124,5 +140,6 @@ def with_unreferenced(config: ConfigStore, content: str, owned: list[str]) -> li
             except GuestError as err:
                 config.host.out.warning(str(err))
             else:
+                config.host.out.line(f"deleting unreferenced volume '{volid}'")
                 volids.append(volid)
     return volids

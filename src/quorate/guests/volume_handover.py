@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 from quorate.config.guest import GuestFile
 from quorate.guests.config_store import ConfigStore
+from quorate.guests.deletion import check_unshared
 from quorate.guests.power import GuestError
 from quorate.guests.replication.volume_changes import release_volume_name
 from quorate.guests.snapshots import free_unused_key
@@ -43,6 +44,10 @@ class Handover:
     new: str
 
     def run(self) -> None:
+        try:
+            check_unshared(self.source.host, self.source.vmid, self.old, "rename")
+        except StorageError as err:
+            raise GuestError(str(err)) from err
         with watched(self._recover, handled=(), log=self.source.host.out.line):
             target, source = GuestFile(self.target_before), GuestFile(self.source_after)
             conf = target.current.values

@@ -57,6 +57,8 @@ def make_template(host: Host, vmid: int) -> None:
         check_convertible(host, vmid, file)
         conf = file.current.values
         volumes = attached_volumes(conf)
+        for volid in volumes.values():
+            lifecycle.check_convertible_volume(host, vmid, volid)
         if not any(volume_name(volid).is_base for volid in volumes.values()):
             # Base images are read-only: replay their journals, and create the mount points, while possible
             with mounts.mounted(host, vmid, file.current, keys=volumes):

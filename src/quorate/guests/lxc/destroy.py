@@ -24,11 +24,13 @@ def destroy(
     unreferenced: bool = False,
     force: bool = False,
     forget: Callable[[], None] = lambda: None,
+    may_use: Callable[[str], bool] = lambda _: True,
 ) -> None:
     """Remove a stopped container. An interrupted run can be repeated.
 
-    ``unreferenced``: also volumes with its VMID that the config does not name. ``force``: even if some
-    volumes cannot be deleted. ``forget`` removes it from other config files.
+    ``unreferenced``: also volumes with its VMID that the config does not name, on the storages that
+    ``may_use`` accepts. ``force``: even if some volumes cannot be deleted. ``forget`` removes it from other
+    config files.
     """
     config = ConfigStore(host, vmid, "lxc")
     with config.opened(skiplock=True) as file:
@@ -37,7 +39,7 @@ def destroy(
         owned = owned_volumes(vmid, file)
         lifecycle.check_unneeded(config, file, owned, is_strict=not force)
         if unreferenced:
-            owned = lifecycle.with_unreferenced(config, volumes.CONTENT, owned)
+            owned = lifecycle.with_unreferenced(config, volumes.CONTENT, owned, may_use)
 
         def free() -> None:
             remaining = volumes.free_volumes(host, owned)

@@ -15,6 +15,7 @@ from quorate.config.firewall_model import guest_file
 from quorate.config.guest import GuestFile, path_of
 from quorate.firewall.files import copy_guest_rules
 from quorate.guests.bandwidth import Limit, copy_speed
+from quorate.guests.lifecycle import check_convertible_volume
 from quorate.guests.power import GuestError
 from quorate.guests.qemu import cloud_drive, firmware, tpm
 from quorate.guests.qemu.configuration import check_lock, config_lock, read_config, write_config
@@ -63,6 +64,9 @@ def make_template(host: Host, vmid: int, disk: str | None = None) -> None:
         disks = disks_of(file.current.values)
         if disk is not None and disk not in disks:
             raise GuestError(f"disk '{disk}' does not exist")
+        with failing():
+            for volume in disks.values() if disk is None else [disks[disk]]:
+                check_convertible_volume(host, vmid, volume)
         for key, volume in disks.items():
             if disk not in (None, key):
                 continue

@@ -190,11 +190,13 @@ def destroy(
     unreferenced: bool = False,
     force: bool = False,
     forget: Callable[[], None] = lambda: None,
+    may_use: Callable[[str], bool] = lambda _: True,
 ) -> None:
     """Remove a VM with its disks. An interrupted run can be repeated.
 
-    ``unreferenced``: also disks with its VMID that the config does not name. ``force``: even if some disks
-    cannot be deleted. ``forget`` removes it from other config files.
+    ``unreferenced``: also disks with its VMID that the config does not name, on the storages that
+    ``may_use`` accepts. ``force``: even if some disks cannot be deleted. ``forget`` removes it from other
+    config files.
     """
     with config_lock(host, vmid):
         host.cfs.require_quorate()
@@ -205,7 +207,7 @@ def destroy(
         check_removable(host, vmid, file, is_strict=not force)
         config, owned = ConfigStore(host, vmid, "qemu"), _owned_volumes(vmid, file)
         if unreferenced:
-            owned = lifecycle.with_unreferenced(config, "images", owned)
+            owned = lifecycle.with_unreferenced(config, "images", owned, may_use)
 
         def free() -> None:
             deactivate_volumes(host, vmid, {})  # after a crash, also those that stay

@@ -19,6 +19,10 @@ def authorize(ctx: Context, name: str, access: Access) -> None:
         raise ApiError(403, f"Permission check failed ({missing})")
 
 
+def may_allocate_space(ctx: Context, storage: str) -> bool:
+    return ctx.user == ROOT or missing_privilege(Caller.of(ctx), storage, Access.ALLOCATE) is None
+
+
 @dataclass(frozen=True, slots=True)
 class VolumeRule(Rule):
     """Authorizes the volume in the parameters ``storage`` and ``volume``; ``meaning`` is for the docs."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from quorate.api.operations.nodes.guest_creation import forget_guest, may_create, require_extras
@@ -10,7 +11,7 @@ from quorate.api.operations.nodes.lxc.common import ONE, PATH, VMID, checked_hos
 from quorate.api.operations.nodes.lxc.rights import require_new
 from quorate.api.operations.nodes.parameters import NODE
 from quorate.api.operations.nodes.qemu.common import UPID, add_to_pool, bandwidth_limit, refusing
-from quorate.api.operations.nodes.storage_access import authorize
+from quorate.api.operations.nodes.storage_access import authorize, may_allocate_space
 from quorate.guests import actions
 from quorate.guests.config_store import ConfigStore, taken
 from quorate.guests.lxc import create, credentials, destroy
@@ -160,7 +161,14 @@ def _destroy(
             if purge:  # or HA would start it again
                 references.unmanage(host, number)
             load_guest(host, number).stop(timeout=None, skiplock=False, owner=None)
-        destroy.destroy(host, number, unreferenced=destroy_unreferenced_disks, force=force, forget=forget)
+        destroy.destroy(
+            host,
+            number,
+            unreferenced=destroy_unreferenced_disks,
+            force=force,
+            forget=forget,
+            may_use=partial(may_allocate_space, ctx),
+        )
 
     return run_task(ctx, "vzdestroy", vmid, work)
 

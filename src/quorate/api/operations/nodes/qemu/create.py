@@ -22,6 +22,7 @@ from quorate.api.operations.nodes.qemu.common import (
 )
 from quorate.api.operations.nodes.qemu.rights import require_options
 from quorate.api.operations.nodes.qemu.values import refuse_bad_values
+from quorate.api.operations.nodes.storage_access import may_allocate_space
 from quorate.cfs.client import CfsError
 from quorate.guests import actions, references
 from quorate.guests.ha_requests import add_to_ha
@@ -149,6 +150,7 @@ def _destroy(
             unreferenced=destroy_unreferenced_disks,
             force=force,
             forget=forget,
+            may_use=partial(may_allocate_space, ctx),
         )
 
     return run_task(ctx, "qmdestroy", vmid, work)
