@@ -103,13 +103,21 @@ def destroy(ceph: Ceph, osd: int, *, cleanup: bool) -> None:
             if entry["in"]:
                 raise CephError(f"osd.{osd} is in use (in): run 'pveceph osd out {osd}' first")
             if entry["up"]:
-                raise CephError(f"osd.{osd} is still running (up): run 'pveceph stop --service osd.{osd}'")
+                advice = (
+                    f"run 'pveceph stop --service osd.{osd}'"
+                    if node in (None, host.node)
+                    else f"node '{node}' is offline; if it is powered off, run 'ceph osd down {osd}'"
+                )
+                raise CephError(f"osd.{osd} is still running (up): {advice}")
             _check_data_survives(ceph, osd)
         if node in (None, host.node):
             with disk_lock(host):
                 remove_local(ceph, osd, entry["uuid"], cleanup=cleanup)
         elif cleanup:
-            host.out.warning(f"the disks of osd.{osd} are not wiped: they are in node '{node}'")
+            host.out.warning(
+                f"the disks of osd.{osd} are not wiped: they are in node '{node}'. If it returns, run"
+                f" 'pveceph osd destroy {osd} --cleanup 1' there"
+            )
         purge(ceph, osd)
         if bucket is not None and bucket not in osd_hosts(ceph.query("osd", "tree")).values():
             # Ceph refuses this if a rule names the host

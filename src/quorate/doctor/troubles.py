@@ -309,7 +309,7 @@ class Kind(Enum):
     HA_SERVICE_WAITS = (
         _ERROR,
         "a managed guest is down and waits",
-        "The guest should run, but HA has to wait until its node is fenced, or until another node fits.",
+        "The guest should run, but HA waits for its storage, for its node to be fenced, or for another node.",
     )
     HA_NO_MAJORITY = (
         _ERROR,
@@ -383,7 +383,7 @@ class Kind(Enum):
     CEPH_WARNING = (
         _WARNING,
         "Ceph reports a warning",
-        "Ceph serves its data, but may not survive another failure. Resolve this before stopping a node.",
+        "Ceph may not survive another failure. Resolve this before stopping a node.",
     )
     FIREWALL_FAULTY = (
         _ERROR,
