@@ -11,12 +11,12 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Final
 
-from quorate.cfs.client import CfsError
 from quorate.config.guest import LOST_SNAPSHOT, PENDING, GuestFile
 from quorate.config.keyvalue import KeyValues
 from quorate.config.lines import Line
 from quorate.guests.config_comparison import Refusal, set_plain
 from quorate.guests.config_store import ConfigStore
+from quorate.guests.deletion import check_unshared
 from quorate.guests.power import GuestError
 from quorate.guests.replication.snapshots.guest_snapshots import (
     before_rollback,
@@ -26,7 +26,8 @@ from quorate.guests.replication.snapshots.guest_snapshots import (
 from quorate.guests.replication.snapshots.marker import recover_replica
 from quorate.guests.shown_config import CURRENT, snapshots
 from quorate.guests.startup import is_true
-from quorate.guests.volume_references import references_to
+from quorate.guests.stray_snapshots import delete_strays
+from quorate.storage.driver import Feature
 from quorate.storage.names import StorageError, guest_of
 from quorate.storage.storages import Storages
 
@@ -113,21 +114,8 @@ class History:
                 if name not in storages.snapshots(volume):
                     raise GuestError(f"'{key}' has no snapshot '{name}' ('{volume}'): nothing was changed")
                 storages.check_rollback(volume, name)
-                self._check_unshared(key, volume)
+                check_unshared(self.config.host, self.config.vmid, volume, "roll back", attached_only=True)
                 self._check_same_snapshot(key, name, storages.snapshot_time(volume, name))
-
-    def _check_unshared(self, key: str, volume: str) -> None:
-        """A rollback would also discard what another guest has written to the disk."""
-        try:
-            references = references_to(self.config.host, volume)
-        except CfsError as err:
-            raise GuestError(f"unable to check whether other guests use '{volume}': {err}") from err
-        for each in references:
-            if each.is_attached and each.vmid != self.config.vmid:
-                raise GuestError(
-                    f"'{key}' ('{volume}') {each.describe(volume)}: detach it there first."
-                    " Nothing was changed"
-                )
 
     def _check_same_snapshot(self, key: str, name: str, created: int | None) -> None:
         """A replica by dirty bitmaps can still have a deleted snapshot whose name was reused."""
@@ -198,6 +186,15 @@ class History:
                     else:
                         del other.values["parent"]
             self._keep(self._volids([section]))
+
+    def remove_stray(self, name: str, disks: Mapping[str, str], delete: Callable[[str], None]) -> bool:
+        """Delete a snapshot that only the ``disks`` have; return whether there was such a one."""
+        if name in self.file:
+            return False
+        storages = Storages(self.config.host)
+        with between_runs(self.config), _failing():
+            volids = [volid for volid in disks.values() if Feature.SNAPSHOT in storages.features(volid)]
+            return delete_strays(self.config, volids, name, delete)
 
     def describe(self, name: str, description: str) -> None:
         self.existing(name).notes = description

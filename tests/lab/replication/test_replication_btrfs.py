@@ -103,6 +103,33 @@ def test_runs_delete_the_guests_snapshots_on_the_replica_but_not_an_admins(nodes
 
 
 @pytest.mark.long
+@pytest.mark.parametrize(("vmid", "storage"), [(130, "btrfs"), (132, "local")])
+def test_replica_that_another_guest_has_attached_is_not_overwritten(nodes, vmid, storage, allow_warnings):
+    allow_warnings(f"{vmid}-0")
+    n1, n2 = nodes
+    sh(n1, f"qm create {vmid} --scsi0 {storage}:0.01; pvesr create-local-job {vmid}-0 n2 --schedule yearly")
+    wait_for_replica(n1, vmid, n2)
+    sh(n2, f"qm create {vmid + 1} --scsi0 {storage}:{vmid}/vm-{vmid}-disk-0.raw")
+    assert f"is disk 'scsi0' of guest {vmid + 1}" in sh(n1, f"pvesr run --id {vmid}-0", fails=True)
+    sh(n2, f"qm destroy {vmid + 1}")
+    sh(n1, f"pvesr run --id {vmid}-0; qm destroy {vmid} --purge")
+
+
+@pytest.mark.long
+def test_snapshot_replaces_one_that_a_replica_has_received_but_not_an_admins(nodes):
+    n1, n2 = nodes
+    path = "/mnt/btrfs/images/134/vm-134-disk-0"
+    sh(n1, "qm create 134 --scsi0 btrfs:0.01; qm snapshot 134 daily")
+    sh(n1, "pvesr create-local-job 134-0 n2 --schedule yearly")
+    wait_for_replica(n1, 134, n2)
+    sh(n2, f"btrfs subvolume snapshot -r {path} {path}@monthly")
+    sh(n1, "qm delsnapshot 134 daily; mv /etc/pve/nodes/{n1,n2}/qemu-server/134.conf")
+    assert "removing snapshot 'daily'" in sh(n2, "qm snapshot 134 daily")
+    assert "may be another tool's" in sh(n2, "qm snapshot 134 monthly", fails=True)
+    sh(n2, "qm delsnapshot 134 monthly --force 1; qm snapshot 134 monthly")
+
+
+@pytest.mark.long
 @pytest.mark.parametrize(("vmid", "storage"), [(110, "btrfs"), (111, "local")])
 def test_purging_a_guest_deletes_its_replica(nodes, vmid, storage):
     n1, n2 = nodes

@@ -16,6 +16,7 @@ from quorate.guests.lxc.options import mount_points
 from quorate.guests.lxc.volumes import attached_volumes, failing, guest_volumes, is_tree
 from quorate.guests.power import GuestError
 from quorate.guests.snapshots import History
+from quorate.guests.stray_snapshots import clear_name
 from quorate.node.host import Host
 from quorate.storage.driver import Feature
 from quorate.storage.storages import Storages
@@ -34,9 +35,7 @@ def take(host: Host, vmid: int, name: str, *, description: str | None = None) ->
         if (blocker := snapshot_blocker(host, conf)) is not None:
             raise GuestError(f"snapshot feature is not available: {blocker}")
         volumes = attached_volumes(conf)
-        for volid in volumes.values():
-            if delete_volume_snapshot(host, volid, name):
-                host.out.line(f"removed snapshot '{name}' of '{volid}', which the container does not know")
+        clear_name(history.config, volumes.values(), name, _deleter(host, name))
         with history.adding(name, description):
             snapshot_volumes(host, vmid, volumes, name)
 
@@ -65,12 +64,14 @@ def roll_back(
 
 
 def remove(host: Host, vmid: int, name: str, *, force: bool = False) -> None:
-    """Delete a snapshot; an interrupted delete can be repeated. ``force``: also if that fails on a volume."""
+    """Delete a snapshot; an interrupted delete can be repeated.
 
-    def delete(volid: str) -> None:
-        delete_volume_snapshot(host, volid, name)
-
+    ``force``: also if that fails on a volume, or if only the volumes have it.
+    """
+    delete = _deleter(host, name)
     with _history(host, vmid) as history:
+        if force and history.remove_stray(name, attached_volumes(history.file.current.values), delete):
+            return
         volumes = attached_volumes(history.existing(name).values)
         with history.removing(name, volumes, delete, force=force):
             pass
@@ -132,6 +133,13 @@ def _history(host: Host, vmid: int) -> Iterator[History]:
     config = ConfigStore(host, vmid, "lxc")
     with config.opened() as file:
         yield History(config, file, _volumes, set_value=set_compared)
+
+
+def _deleter(host: Host, name: str) -> Callable[[str], None]:
+    def delete(volid: str) -> None:
+        delete_volume_snapshot(host, volid, name)
+
+    return delete
 
 
 def _volumes(conf: Mapping[str, str]) -> list[tuple[str, str]]:

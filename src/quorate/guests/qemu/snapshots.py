@@ -10,6 +10,7 @@ import contextlib
 import re
 import uuid
 from collections.abc import Iterator, Mapping
+from functools import partial
 from typing import Final
 
 from quorate.config.guest import GuestFile
@@ -31,6 +32,7 @@ from quorate.guests.qemu.runtime import running_pid
 from quorate.guests.qemu.saved_state import KEYS as STATE, SavedState, save
 from quorate.guests.snapshots import MAX_NAME as MAX_NAME, History
 from quorate.guests.startup import is_true
+from quorate.guests.stray_snapshots import clear_name
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
@@ -68,11 +70,8 @@ def take(
                 Storages(host).check_snapshots(volume)
                 if running_pid(host.settings, vmid) is not None:
                     Drive.parse(current[key]).require_lasting(key)
-            for volume in disks.values():
-                # Of two snapshots with one name, the older one would be rolled back to
-                for _ in range(Storages(host).snapshots(volume).count(name)):
-                    host.out.line(f"removing snapshot '{name}' of '{volume}', which the VM does not know")
-                    delete_from_disk(host, vmid, current, volume, name)
+            delete = partial(delete_from_disk, host, vmid, current, name=name)
+            clear_name(history.config, disks.values(), name, delete)
         with history.adding(name, description) as section, failing():
             if with_memory and running_pid(host.settings, vmid) is not None:
                 section.values.update(_with_memory(host, vmid, current, disks, name).values())
@@ -112,15 +111,20 @@ def roll_back(host: Host, vmid: int, name: str, *, review: Review | None = None)
 
 
 def remove(host: Host, vmid: int, name: str, *, force: bool = False) -> None:
-    """Delete a snapshot; an interrupted delete can be repeated. ``force``: also if that fails on a disk."""
+    """Delete a snapshot; an interrupted delete can be repeated.
+
+    ``force``: also if that fails on a disk, or if only the disks have it.
+    """
     with opened(host, vmid, None, skiplock=False) as file, without_views(host, vmid):
         history = _history(host, vmid, file)
-        section = history.existing(name)
 
         def delete(volume: str) -> None:
             with failing():
                 delete_from_disk(host, vmid, file.current.values, volume, name)
 
+        if force and history.remove_stray(name, disks_of(file.current.values), delete):
+            return
+        section = history.existing(name)
         with history.removing(name, disks_of(section.values), delete, force=force):
             if (state := section.values.pop("vmstate", None)) is not None:
                 free_volumes(host, [state])

@@ -26,6 +26,11 @@ def record_left(cfs: Cfs, vmid: int, node: str, snapshots: Iterable[Left]) -> No
     _write(cfs, vmid, node, _read(cfs, vmid, node).union(snapshots))
 
 
+def is_left(cfs: Cfs, vmid: int, node: str, snapshot: Left) -> bool:
+    """Raises CfsError."""
+    return snapshot in _read(cfs, vmid, node)
+
+
 def forget_left(cfs: Cfs, vmid: int, node: str) -> None:
     """Raises CfsError."""
     _write(cfs, vmid, node, set())

@@ -12,6 +12,7 @@ from quorate.cfs.client import Cfs, CfsError
 from quorate.config.guest import GuestFile
 from quorate.guests.migration import move_disk
 from quorate.guests.qemu import reconfigure, snapshots
+from quorate.guests.replication.left_snapshots import record_left
 from quorate.guests.shown_config import snapshot_entries
 from quorate.node.host import Host
 from quorate.storage.storages import Storages
@@ -289,12 +290,25 @@ def test_a_snapshot_has_no_memory_of_an_earlier_time(api: Api) -> None:
     assert not {"vmstate", "runningmachine", "runningcpu"}.intersection(GuestFile(text_of(api))["s1"].values)
 
 
-def test_a_snapshot_takes_the_place_of_one_that_was_left_on_a_disk(api: Api) -> None:
-    """Its removal had failed there, and was forced."""
+def test_snapshot_that_only_a_disk_has_is_deleted_only_by_force(api: Api) -> None:
     create(api, scsi0="disks:0.01,format=qcow2")
     disk = api.settings.root / "disks/images/100/vm-100-disk-0.qcow2"
     for _ in range(2):
         subprocess.run(["qemu-img", "snapshot", "-c", "daily", disk], check=True)
+    assert "'qm delsnapshot 100 daily --force 1'" in refusal(api, "POST", SNAPSHOT, snapname="daily")
+    assert "does not exist" in refusal(api, "DELETE", f"{SNAPSHOT}/daily")
+    assert snapshots_of(api, "100/vm-100-disk-0.qcow2") == ["daily", "daily"]
+    api("DELETE", f"{SNAPSHOT}/daily", force=1)
+    assert "does not exist" in refusal(api, "DELETE", f"{SNAPSHOT}/daily", force=1)
+    api("POST", SNAPSHOT, snapname="daily")
+    assert snapshots_of(api, "100/vm-100-disk-0.qcow2") == ["daily"]
+
+
+def test_snapshot_replaces_one_that_a_failover_has_left(api: Api) -> None:
+    create(api, scsi0="disks:0.01,format=qcow2")
+    disk = api.settings.root / "disks/images/100/vm-100-disk-0.qcow2"
+    subprocess.run(["qemu-img", "snapshot", "-c", "daily", disk], check=True)
+    record_left(Cfs(api.settings), 100, "n1", [("disks:100/vm-100-disk-0.qcow2", "daily")])
     api("POST", SNAPSHOT, snapname="daily")
     assert snapshots_of(api, "100/vm-100-disk-0.qcow2") == ["daily"]
 

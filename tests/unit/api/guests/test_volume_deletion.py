@@ -4,6 +4,7 @@ import pytest
 
 from quorate.api.operations.nodes import storage_volumes
 from quorate.cfs.client import Cfs, Guest
+from quorate.guests.lxc.clone import make_template
 from quorate.guests.lxc.destroy import destroy as destroy_container
 from quorate.guests.orphans import check_orphans
 from quorate.guests.power import GuestError
@@ -129,6 +130,42 @@ def test_disk_that_a_stopped_guest_shares_is_not_rolled_back(api, host):
     assert "lock" not in text_of(api)
     api("PUT", "/nodes/n1/qemu/101/config", delete="scsi3")
     api("POST", f"{ONE}/snapshot/s1/rollback")
+
+
+def test_snapshot_of_another_guest_on_a_shared_disk_is_neither_replaced_nor_deleted(api, host):
+    api("PUT", f"{ONE}/config", delete="scsi0", scsi1="disks:0.01,format=qcow2")
+    put(api, 101, "scsi3: alias:100/vm-100-disk-1.qcow2\n")
+    api("POST", "/nodes/n1/qemu/101/snapshot", snapname="s1")
+    assert "in snapshot 's1'" in refusal(api, "POST", f"{ONE}/snapshot", snapname="s1")
+    assert "in snapshot 's1'" in refusal(api, "DELETE", f"{ONE}/snapshot/s1", force=1)
+
+
+@pytest.mark.parametrize("entry", [f"scsi3: {ALIAS}", f"[s1]\nscsi3: {DISK}"])
+def test_disk_that_another_guest_has_is_not_renamed(api, host, entry):
+    put(api, 101, f"{entry}\n")
+    put(api, 102, "cores: 1\n")
+    assert "of guest 101" in refusal(api, "POST", f"{ONE}/template")
+    assert "guest 101" in refusal(api, "POST", f"{ONE}/move_disk", disk="scsi0", **{"target-vmid": 102})
+    assert (exists(api), "template" in text_of(api)) == (True, False)
+
+
+def test_container_volume_that_a_vm_has_becomes_no_template(api, host, container):
+    put(api, 100, "scsi1: alias:200/vm-200-disk-0.raw\n")
+    with pytest.raises(GuestError, match="of guest 100"):
+        make_template(host, 200)
+    assert exists(api, container)
+
+
+def test_unreferenced_disks_are_named_and_deleted_only_where_the_caller_may_allocate(api, host, capsys):
+    (api.settings.mountpoint / "user.cfg").write_text(
+        "user:al@pve:1:0::::::\nacl:1:/vms/100:al@pve:PVEVMAdmin:\n"
+        "acl:1:/storage/disks:al@pve:PVEDatastoreUser:\n"
+    )
+    own, hidden = (Storages(host).allocate(storage, 100, 4096) for storage in ("disks", "other"))
+    api("DELETE", ONE, "al@pve", **{"destroy-unreferenced-disks": 1})
+    assert f"deleting unreferenced volume '{own}'" in capsys.readouterr().out
+    left = [each["volid"] for name in ("disks", "other") for each in Storages(host).volumes(name, vmid=100)]
+    assert left == [hidden]
 
 
 def test_local_volume_of_another_node_is_another_volume(api, host):

@@ -77,7 +77,10 @@ OPERATIONS: Final = [
         handler=_remove,
         parameters={
             **_SNAPSHOT,
-            "force": Boolean(description="Also if deleting it fails on a volume.", optional=True),
+            "force": Boolean(
+                description="Also if deleting it fails on a volume, or only the volumes have it.",
+                optional=True,
+            ),
         },
         returns=UPID,
     ),

@@ -102,7 +102,9 @@ OPERATIONS: Final = [
         parameters={
             **_SNAPSHOT,
             "force": Boolean(
-                description="Also if deleting it fails on a disk.", default=False, optional=True
+                description="Also if deleting it fails on a disk, or only the disks have it.",
+                default=False,
+                optional=True,
             ),
         },
         returns=UPID,
