@@ -12,7 +12,7 @@ ALIASED = ("dir", "zfs", "ceph")
 """The storages that have a second one, ``alias-NAME``, on the same place."""
 ROM = "/usr/share/qemu/halt.rom"
 TEMPLATE = "local:vztmpl/busybox.tar.zst"
-SCHEDULES = {"manual": "yearly", "often": "*:*:0/30"}
+SCHEDULES = {"manual": "yearly", "often": "*:*:0/30", "seldom": "*/3"}
 MAX_GUESTS = 5
 _VM = f"--kvm 0 --memory 32 --vga none --scsihw virtio-scsi-pci --startup down=1 --args '-bios {ROM}'"
 
@@ -198,7 +198,8 @@ def _migrate(seen, node):
 def _new_jobs(world, seen):
     if seen.job or not all(_can_replicate(seen, volume) for volume in seen.disks.values()):
         return []
-    return [(*node, schedule) for node in _others(world, seen) for schedule in (*["manual"] * 3, "often")]
+    periodic = "seldom" if "zfs" in world.storages else "often"  # an emulated node needs 30 s for a run
+    return [(*node, schedule) for node in _others(world, seen) for schedule in (*["manual"] * 3, periodic)]
 
 
 def _request(seen, state):
