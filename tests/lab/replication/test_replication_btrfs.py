@@ -123,7 +123,7 @@ def test_snapshot_replaces_one_that_a_replica_has_received_but_not_an_admins(nod
     sh(n1, "pvesr create-local-job 134-0 n2 --schedule yearly")
     wait_for_replica(n1, 134, n2)
     sh(n2, f"btrfs subvolume snapshot -r {path} {path}@monthly")
-    sh(n1, "qm delsnapshot 134 daily; mv /etc/pve/nodes/{n1,n2}/qemu-server/134.conf")
+    sh(n1, "qm delsnapshot 134 daily; cd /etc/pve/nodes; mv n1/qemu-server/134.conf n2/qemu-server/")
     assert "removing snapshot 'daily'" in sh(n2, "qm snapshot 134 daily")
     assert "may be another tool's" in sh(n2, "qm snapshot 134 monthly", fails=True)
     sh(n2, "qm delsnapshot 134 monthly --force 1; qm snapshot 134 monthly")
