@@ -16,6 +16,7 @@ from pathlib import Path
 from lab import wait_for
 from lab.cluster import wait_started
 from lab.node import Node, Process
+from lab.waiting import WaitTimeoutError
 from tests.lab.support_counting import DISK_MIB, Counting, left_behind
 
 SLOW = ("--bwlimit", "15000")
@@ -27,6 +28,7 @@ SETTLE_SECONDS = 180.0
 HELD = 2
 RECORDS = "/var/lib/pve-manager/migrations"
 FILESYSTEM = "pve-cluster.service"
+LAST_LOG = "$(ls -t /var/log/pve/tasks/?/UPID*:qmigrate:* | head -n 1)"
 IMAGES = "/var/lib/vz/images"
 RULES = """table inet outage {
   chain in { type filter hook input priority 0; udp dport 5405 drop; }
@@ -143,12 +145,17 @@ def handing_over(case: Case, words: list[str]) -> Iterator[Process]:
     """All has arrived; the move of the guest's file waits for the source's /etc/pve."""
     with sending(case, words) as process:
         hold(case, case.source, FILESYSTEM)
-        wait_for(
-            lambda: record(case.target, case.vmid, "arriving").get("stage") == HELD,
-            timeout=HOLD_SECONDS,
-            what="the whole guest on the target",
-            period=0.01,
-        )
+        try:
+            wait_for(
+                lambda: record(case.target, case.vmid, "arriving").get("stage") == HELD,
+                timeout=HOLD_SECONDS,
+                what="the whole guest on the target",
+                period=0.01,
+                seen=lambda: case.source.run(["sh", "-c", f"cat {LAST_LOG}"]).stdout,
+            )
+        except WaitTimeoutError:
+            undo(case.held)  # or the tests that follow would fail too
+            raise
         yield process
 
 
