@@ -15,6 +15,8 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 
 VMID = 106
 SECONDS = 180
+SLOW = ("--bwlimit", "3000")
+"""KiB/s: the memory takes some seconds, and the guest does not dirty it faster than that."""
 RECOVER = """
 import time
 from quorate.guests import actions, recovery
@@ -87,7 +89,7 @@ def assert_clean_after_return(vm, failed, owner):
 def test_source_dies_before_the_config_moves(vm, nodes, to):
     source, target, third = nodes
     case = Case(vm, source, target)
-    with handing_over(case, [*migrate(target), "--bwlimit", "500"]):
+    with handing_over(case, [*migrate(target), *SLOW]):
         received = pid_on(target)
         source.power_cut()
     owner = target if to == "target" else third
@@ -99,7 +101,7 @@ def test_source_dies_before_the_config_moves(vm, nodes, to):
 def test_target_dies_after_the_config_moved_and_the_source_recovers_the_guest(vm, nodes):
     source, target, third = nodes
     case, sent = Case(vm, source, target), pid_on(source)
-    with handing_over(case, [*migrate(target), "--bwlimit", "500"]) as process:
+    with handing_over(case, [*migrate(target), *SLOW]) as process:
         agent = target.run(["pgrep", "-f", f"qm_main [m]tunnel {VMID}"]).stdout.split()
         target.run(["kill", "-STOP", *agent])
         undo(case.held)
