@@ -65,6 +65,9 @@ def test_next_sync_vectors(vector):
     [
         ({}, False, plan.NEVER),
         ({"schedule": "*:*:0/10"}, True, 1010),
+        ({"schedule": "*/3"}, True, 1080),
+        ({"schedule": "*/15"}, True, 1600),
+        ({"schedule": "no schedule"}, True, 1600),
         ({"remove_job": "full"}, False, 1060),
     ],
 )

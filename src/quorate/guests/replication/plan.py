@@ -15,6 +15,8 @@ RETRY_DELAYS: Final = (300, 600, 900, 1800)
 """Seconds after the first, second, third and any later failure."""
 FAST_RETRY_DELAYS: Final = (5, 10, 20, 40, 60)
 """The same for a job that runs more than once a minute."""
+FREQUENT_INTERVAL: Final = 900
+"""A job with a shorter interval keeps its schedule after failures: backing off would multiply its loss."""
 REMOVAL_RETRY_DELAY: Final = 60
 BLOCKED_SHOWN: Final = 60
 BLOCKED_FAILS: Final = 600
@@ -78,8 +80,7 @@ def next_sync(
             attempts = state.fail_count - state.offline_failures
             if 0 <= attempts < len(FAST_RETRY_DELAYS):
                 return state.last_try + FAST_RETRY_DELAYS[attempts]
-        delays = FAST_RETRY_DELAYS if is_fast(job) else RETRY_DELAYS
-        return state.last_try + delays[min(state.fail_count, len(delays)) - 1]
+        return _next_retry(job, state)
     try:
         due = parse_schedule(job.schedule).next_after(state.last_try) or NEVER
     except CalendarError:
@@ -87,6 +88,17 @@ def next_sync(
     if not state.last_try and not 0 < due <= 366 * DAY:  # a schedule with a year has no event in 1970
         return AT_ONCE
     return min(due or changed + 1, changed + 1) if is_behind else due
+
+
+def _next_retry(job: Job, state: JobState) -> int:
+    delays = FAST_RETRY_DELAYS if is_fast(job) else RETRY_DELAYS
+    retry = state.last_try + delays[min(state.fail_count, len(delays)) - 1]
+    if is_fast(job) or schedule_problem(job):
+        return retry
+    schedule = parse_schedule(job.schedule)
+    first = schedule.next_after(state.last_try)
+    second = first and schedule.next_after(first)
+    return min(retry, first) if first and second and second - first < FREQUENT_INTERVAL else retry
 
 
 def after_blocked(state: JobState, reason: str, now: int) -> JobState:
