@@ -1,8 +1,7 @@
 """Names that programs written for a released version import, and where they are today.
 
-Who moves or renames something that was released adds a row here; nothing else has to know. Importing an old
-name works and warns with DeprecationWarning. Rows of modules in which nothing was offered to other programs
-may go with what they lead to.
+`./dev move` adds the rows. Importing an old name works, with a DeprecationWarning. The row of a module that
+offered nothing to other programs may be deleted together with its target.
 """
 
 from __future__ import annotations
@@ -288,9 +287,14 @@ def install() -> None:
 def _find(module: str, name: str) -> Any:
     """The object that was ``name`` in ``module``; raises AttributeError."""
     target, _, new = NAMES.get(f"{module}:{name}", f"{MODULES.get(module, '')}:{name}").partition(":")
-    if not target or name.startswith("__"):
+    # An old submodule is left to the import system: the new package may use its name for something else
+    if not target or name.startswith("__") or f"{module}.{name}" in MODULES:
         raise AttributeError(f"module {module!r} has no attribute {name!r}")
     return getattr(import_module(target), new)
+
+
+def _moved_out_of(module: str) -> list[str]:
+    return [row.partition(":")[2] for row in NAMES if row.startswith(f"{module}:")]
 
 
 class _Finder:
@@ -315,17 +319,23 @@ class _OldModule(ModuleType):
     """Stands for a module that is gone: what is read or replaced here is so in today's module."""
 
     def __getattr__(self, name: str) -> Any:
+        if name == "__all__":  # for `import *`
+            return [public for public in dir(self) if not public.startswith("_")]
         return _find(self.__name__, name)
 
     def __setattr__(self, name: str, value: Any) -> None:
         target = import_module(MODULES[self.__name__])
-        if name.startswith("__") or isinstance(value, ModuleType) or not hasattr(target, name):
+        if name.startswith("__") or isinstance(value, _OldModule):
             super().__setattr__(name, value)
         else:
             setattr(target, name, value)
 
+    def __delattr__(self, name: str) -> None:
+        delattr(import_module(MODULES[self.__name__]), name)
+
     def __dir__(self) -> list[str]:
-        return dir(import_module(MODULES[self.__name__]))
+        target = MODULES[self.__name__]
+        return [*dir(import_module(target)), *_moved_out_of(self.__name__), *_moved_out_of(target)]
 
 
 class _OldModuleLoader(Loader):
@@ -348,6 +358,8 @@ class _ExtendingLoader(SourceFileLoader):
 
     def exec_module(self, module: ModuleType) -> None:
         def find(name: str) -> Any:
+            if name == "__all__":
+                return [key for key in vars(module) if key[0] != "_"] + _moved_out_of(module.__name__)
             found = _find(module.__name__, name)
             new = NAMES[f"{module.__name__}:{name}"]
             warnings.warn(

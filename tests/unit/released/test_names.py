@@ -212,6 +212,19 @@ def test_what_is_replaced_in_an_old_module_is_replaced_in_the_new_one():
     assert done.returncode == 0, done.stderr
 
 
+def test_old_modules_support_star_imports_and_mock_patches():
+    done = run(
+        "from unittest import mock\n"
+        "from quorate.settings import *\n"
+        "from quorate.node.network import *\n"
+        "import quorate.base.settings as new\n"
+        "with mock.patch('quorate.settings.Settings', 'mine'):\n"
+        "    assert new.Settings == 'mine'\n"
+        "assert new.Settings is Settings and callable(apply)\n"
+    )
+    assert done.returncode == 0, done.stderr
+
+
 @pytest.mark.parametrize("program", ["from quorate.cfs import nothing", "from quorate.host import nothing"])
 def test_an_unknown_name_is_the_usual_error(program):
     assert "ImportError: cannot import name 'nothing'" in run(program).stderr
