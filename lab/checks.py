@@ -77,6 +77,13 @@ def write_reference() -> int:
     return subprocess.run(command, cwd=ROOT, check=False).returncode
 
 
+def format_files(files: Sequence[str]) -> int:
+    """Sort the imports of these files and format them; return the exit status."""
+    return _run(("ruff", "check", "-q", "--fix", "--select=I", *files)) or _run(
+        ("ruff", "format", "-q", *files)
+    )
+
+
 def check() -> int:
     """The quick part; the exit status."""
     return _run_all(QUICK)

@@ -14,11 +14,14 @@ from collections.abc import Callable, Sequence
 from bench.arguments import add_arguments
 from lab import labcommands, lifetime
 from lab.backends import BACKENDS
+from lab.checks import format_files
 from lab.errors import LabError
 from lab.hardware import DEFAULT_MEMORY_MIB, SHARED_KERNEL
 from lab.host import require_machine
+from lab.move import move
 from lab.progress import say
 from lab.releases import RELEASES
+from lab.setup import ROOT, ensure_venv
 
 Handler = Callable[[argparse.Namespace], int]
 OF_THE_MACHINE = {
@@ -99,6 +102,10 @@ def _parser() -> argparse.ArgumentParser:
 
     command = commands.add_parser("docs", help="update the reference pages from the declarations")
     command.set_defaults(handler=_docs)
+
+    command = commands.add_parser("move", help="move or rename modules, and update their users")
+    command.add_argument("names", nargs="+", metavar="OLD NEW", help="such as base.lock, or MODULE:NAME")
+    command.set_defaults(handler=_move)
 
     command = commands.add_parser("compile", help="compile the busiest modules of pmxcfs (optional)")
     command.set_defaults(handler=_compile)
@@ -279,6 +286,15 @@ def _docs(_: argparse.Namespace) -> int:
 
     ensure_setup(base=False)
     return write_reference()
+
+
+def _move(arguments: argparse.Namespace) -> int:
+    if len(arguments.names) % 2:
+        raise LabError(f"{arguments.names[-1]} has no new name. Give pairs: ./dev move OLD NEW")
+    ensure_venv()
+    changed = move(ROOT, list(zip(arguments.names[::2], arguments.names[1::2], strict=True)))
+    say(f"Updated {len(changed)} files. Names that are computed at run time are not found: run ./dev check.")
+    return format_files([name for name in changed if name.endswith(".py")])
 
 
 def _compile(_: argparse.Namespace) -> int:
