@@ -206,6 +206,18 @@ MODULES: Final = {
 """Modules that are gone, and the module that has their names."""
 
 NAMES: Final = {
+    "quorate.cli.qm_main:POWER_COMMANDS": "quorate.cli.qm_command:POWER_COMMANDS",
+    "quorate.firewall.environment:split_endpoint": "quorate.firewall.endpoints:split_endpoint",
+    "quorate.firewall.ports:FirewallError": "quorate.firewall.errors:FirewallError",
+    "quorate.firewall.ports:protect_port": "quorate.firewall.port_protection:protect_port",
+    "quorate.firewall.temporary:SERVER_KEYS": "quorate.firewall.endpoints:SERVER_KEYS",
+    "quorate.guests.config_store:LABELS": "quorate.guests.core.config.reader:LABELS",
+    "quorate.guests.replication.snapshots.marker:recover_replica": "quorate.guests.core.replicas.recovery:recover_replica",
+    "quorate.scheduler.kinds:Planner": "quorate.scheduler.planner:Planner",
+    "quorate.scheduler.kinds:Spawner": "quorate.scheduler.planner:Spawner",
+    "quorate.guests.power:GuestError": "quorate.guests.core.errors:GuestError",
+    "quorate.guests.startup:is_true": "quorate.config.guest:is_true",
+    "quorate.node.host:ClusterError": "quorate.node.errors:ClusterError",
     **_moved(
         "quorate.storage.drivers.zfs_streams", "quorate.storage.drivers.zfs_increments", "receive_increment"
     ),

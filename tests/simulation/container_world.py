@@ -18,6 +18,7 @@ import pytest
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile, path_of
 from quorate.guests import config_store
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import control, mounts, tree_copy, volumes
 from quorate.guests.lxc.options import MountPoint
 from quorate.guests.lxc.sandbox import Sandbox
@@ -32,7 +33,6 @@ from quorate.guests.migration.incoming import Incoming
 from quorate.guests.migration.protocol import MigrationError, UnreachableError, migrate
 from quorate.guests.migration.records import Outgoing, Record
 from quorate.guests.migration.task import settle_record
-from quorate.guests.power import GuestError
 from quorate.storage.names import StorageError
 from tests.simulation.migration_world import SOURCE, TARGET, KilledError, WrongError
 

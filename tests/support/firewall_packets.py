@@ -21,7 +21,8 @@ from quorate.firewall.environment import collect
 from quorate.firewall.loader import locked
 from quorate.firewall.nft_text import Rendered
 from quorate.firewall.plan import Planner, Texts
-from quorate.firewall.ports import protect_port, running_ports
+from quorate.firewall.port_protection import protect_port
+from quorate.firewall.ports import running_ports
 from quorate.firewall.report import Question, ask
 from quorate.firewall.simulator import describe
 from quorate.node.host import Host

@@ -11,7 +11,7 @@ from typing import Final
 
 from quorate.backup.errors import BackupError
 from quorate.cfs.client import Cfs
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.replication.jobs import jobs_of
 from quorate.guests.replication.replicas import forget_replica
 from quorate.guests.replication.state import update_state

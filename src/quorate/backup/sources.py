@@ -8,9 +8,10 @@ from typing import Final
 from quorate.backup.source import BackupError, Source, VolumeChoice
 from quorate.base.commands import CommandError
 from quorate.cfs.client import CfsError
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.monitor import MonitorError
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 from quorate.storage.names import StorageError
 
 FAILURES: Final = (

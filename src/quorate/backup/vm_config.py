@@ -7,11 +7,10 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from quorate.backup.source import BackupError, VolumeChoice
-from quorate.config.guest import GRAMMAR, GuestFile
+from quorate.config.guest import GRAMMAR, GuestFile, is_true
 from quorate.config.lines import BOM, Line, split_lines, split_mark
 from quorate.guests.qemu import firmware, tpm
 from quorate.guests.qemu.drives import DISKS, DRIVES, Drive, drive_of
-from quorate.guests.startup import is_true
 
 CONFIG_FILE: Final = "qemu-server.conf"
 FIREWALL_FILE: Final = "qemu-server.fw"

@@ -13,16 +13,15 @@ from typing import Final
 
 from quorate.backup.restoring import replacing_firewall
 from quorate.cfs.client import CfsError
-from quorate.config.guest import GuestFile, path_of
+from quorate.config.guest import GuestFile, is_true, path_of
+from quorate.guests.core.errors import GuestError
 from quorate.guests.deletion import delete_volume
-from quorate.guests.power import GuestError
 from quorate.guests.qemu import creation
 from quorate.guests.qemu.configuration import check_lock, owner_of, read_config, taken, write_config
 from quorate.guests.qemu.disk_view.locks import invalidate_stopped_views
 from quorate.guests.qemu.drives import UNUSED, Drive, free_unused, image_id, is_own_disk, volumes
 from quorate.guests.qemu.runtime import running_pid
 from quorate.guests.qemu.volumes import deactivate_volumes, free_volumes
-from quorate.guests.startup import is_true
 from quorate.guests.watcher import watched
 from quorate.node.host import Host
 from quorate.storage.names import StorageError

@@ -17,7 +17,7 @@ from quorate.backup.vm_replacement import Replacement, replaceable_config
 from quorate.backup.vma.layout import Header
 from quorate.backup.vma.reader import read_extents, read_header
 from quorate.backup.volume_writer import Write, open_volume
-from quorate.config.guest import GuestFile
+from quorate.config.guest import GuestFile, is_true
 from quorate.config.lines import decode
 from quorate.guests.bandwidth import Limit, copy_speed
 from quorate.guests.config_comparison import Refusal, set_plain
@@ -39,7 +39,6 @@ from quorate.guests.qemu.preparation import warn_about_start
 from quorate.guests.replication.lock import guest_lock
 from quorate.guests.replication.volume_changes import warn_if_not_replicable
 from quorate.guests.sizes import size_text
-from quorate.guests.startup import is_true
 from quorate.node.host import Host
 from quorate.schema.properties import property_parts
 from quorate.storage.storages import Storages

@@ -13,7 +13,7 @@ from enum import StrEnum
 from typing import Final
 
 from quorate.backup.source import BackupError, Log
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu import control
 from quorate.guests.qemu.guest_agent import freezes_file_systems
 from quorate.guests.qemu.monitor import FLUSH_SECONDS, state_of

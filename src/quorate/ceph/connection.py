@@ -14,7 +14,8 @@ from quorate.ceph.monitor_addresses import names_monitors
 from quorate.cfs.client import HeldLock, file_lock_id
 from quorate.config.ceph import FILE, CephConf, CephConfError
 from quorate.config.lines import decode, encode
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 from quorate.storage.ceph_client import TIMEOUT, own_cluster, parse_json
 from quorate.storage.lvm_report import read_report
 from quorate.storage.names import StorageError

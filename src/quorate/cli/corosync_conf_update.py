@@ -12,8 +12,9 @@ from typing import Final, NoReturn
 from quorate.base.commands import CommandError
 from quorate.cli.program import run_command_line
 from quorate.cluster import conf_update
+from quorate.node.errors import ClusterError
 from quorate.node.files import HostFileError
-from quorate.node.host import ClusterError, Host
+from quorate.node.host import Host
 
 MUST_NOT_START: Final = 77
 """The only status that keeps Corosync from starting: a fault in here must not."""

@@ -13,7 +13,8 @@ from typing import Final
 from quorate.base.commands import CommandError
 from quorate.cluster import ssh
 from quorate.cluster.asking import AT_ONCE
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 
 QUERY: Final = "corosync-cmapctl -g totem.config_version; stat -c 'mode %A' /etc/pve/local"
 """/etc/pve is writable only with quorum."""

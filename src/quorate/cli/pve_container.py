@@ -11,9 +11,9 @@ from typing import Final
 
 from quorate.cfs.client import CfsError
 from quorate.guests.config_store import ConfigStore
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import unit
 from quorate.guests.lxc.runtime import RunFiles
-from quorate.guests.power import GuestError
 from quorate.node.host import Host, Output
 
 REBOOT_LOCK_TIMEOUT: Final = 600.0

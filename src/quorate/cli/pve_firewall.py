@@ -17,7 +17,8 @@ from quorate.cfs.client import CfsError
 from quorate.cli.program import run_command_line
 from quorate.firewall.daemon import UNIT, serve
 from quorate.firewall.state import State, read_json, store_json
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 from quorate.node.vlan_bridges import BridgeError
 
 if TYPE_CHECKING:

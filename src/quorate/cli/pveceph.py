@@ -21,7 +21,8 @@ from quorate.cli.commandtree import Command, CommandFailed, CommandTree
 from quorate.cli.operation_commands import OUTPUT, Entry, by_name, call, operation_command, show
 from quorate.cli.program import run_command_line
 from quorate.cli.root_commands import run_tree, tree_with_help
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 from quorate.schema import Boolean, Integer, String
 from quorate.tasks import local_node
 

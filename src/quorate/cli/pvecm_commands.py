@@ -15,7 +15,8 @@ from quorate.base.commands import CommandError
 from quorate.base.settings import JOIN_API_VERSION, Settings
 from quorate.cfs.client import CfsError
 from quorate.cli.commandtree import FAILED, CommandFailed
-from quorate.node.host import ClusterError, Host, Output
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host, Output
 from quorate.schema import ApiError
 from quorate.tasks import TaskError, run_foreground
 

@@ -8,7 +8,8 @@ from typing import Any, cast
 from quorate.api.operations.cluster.farewell import TRACES
 from quorate.base.settings import Settings
 from quorate.cli.operation_commands import call
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 
 
 def delnode(settings: Settings, params: Mapping[str, Any]) -> int:

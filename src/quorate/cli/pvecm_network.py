@@ -110,7 +110,8 @@ def _rename_elsewhere(host: Host, params: Mapping[str, Any]) -> int | None:
     """The same command on the node that is to be renamed; None if that is this one."""
     from quorate.base.commands import CommandError
     from quorate.cluster import node_rename, ssh
-    from quorate.node.host import AddressError, ClusterError
+    from quorate.node.errors import ClusterError
+    from quorate.node.host import AddressError
 
     old, new = params["node"], params["name"]
     if (other := node_rename.other_node(host, old, new)) is None:

@@ -93,7 +93,8 @@ def ok_to_stop(settings: Settings, params: Mapping[str, Any]) -> int:
     from quorate.cluster.expected import cost_of_absence
     from quorate.doctor.look import Look
     from quorate.ha.stop_impact import describe_stop
-    from quorate.node.host import ClusterError, Host
+    from quorate.node.errors import ClusterError
+    from quorate.node.host import Host
 
     host, nodes = Host(settings=settings), params.get("nodes") or []
     names = ", ".join(f"'{name}'" for name in nodes or [host.node])

@@ -23,7 +23,7 @@ from quorate.cli.program import run_command_line
 from quorate.cli.pvesr_target import target_commands
 from quorate.cli.root_commands import run_tree, tree_with_help
 from quorate.config.replication import DEFAULT_SCHEDULE, normalize_id
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.replication.errors import ReplicationError
 from quorate.guests.replication.jobs import find_job
 from quorate.node.host import Host

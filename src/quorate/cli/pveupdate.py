@@ -13,7 +13,8 @@ from quorate.cfs.client import CfsError
 from quorate.config.lines import decode
 from quorate.config.storage import FILE as STORAGE_FILE, parse_storages
 from quorate.guests.lxc import output_log
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 from quorate.rrd.leftovers import remove_leftovers
 from quorate.storage.names import StorageError
 from quorate.tasks import TaskStore, TaskStoreError

@@ -24,10 +24,9 @@ from quorate.base.settings import Settings
 from quorate.cli.commandtree import Command, CommandFailed, CommandTree
 from quorate.cli.operation_commands import Entry, by_name, operation_command
 from quorate.cli.program import run_command_line
-from quorate.cli.qm_command import own_command
+from quorate.cli.qm_command import POWER_COMMANDS, own_command
 from quorate.cli.qm_disks import disk_commands
 from quorate.cli.qm_guest import guest_commands
-from quorate.cli.qm_main import POWER_COMMANDS
 from quorate.cli.qm_show import show_commands
 from quorate.cli.qm_terminal import console_commands
 from quorate.cli.root_commands import run_tree, tree_with_help

@@ -2,19 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
 from quorate.cli.commandtree import Command, CommandFailed
-from quorate.guests.power import GuestError
-from quorate.node.host import ClusterError
+from quorate.cli.operation_commands import Entry
+from quorate.guests.core.errors import GuestError
+from quorate.node.errors import ClusterError
 from quorate.schema import Parameter, String
 
 VMID: Final = String(description="ID of the VM.", format="pve-vmid")
 
 Run = Callable[[Settings, dict[str, Any]], int]
+
+POWER_COMMANDS: Final[Mapping[str, Entry]] = {
+    name: Entry(f"POST /nodes/{{node}}/qemu/{{vmid}}/status/{name}", ("vmid",))
+    for name in ("start", "stop", "shutdown", "reboot", "reset", "suspend", "resume")
+}
 
 
 def own_command(

@@ -9,7 +9,7 @@ from typing import Any
 from quorate.base.settings import Settings
 from quorate.cli.commandtree import FAILED, Command
 from quorate.cli.qm_command import own_command
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.disk_import import import_disk, rescan, resolve_source
 from quorate.guests.qemu.drives import DISKS, UNUSED
 from quorate.node.host import Host

@@ -7,21 +7,18 @@ from __future__ import annotations
 
 import atexit
 import gc
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Final, NoReturn
 
 from quorate.base.settings import Settings
 from quorate.cli.commandtree import Command, CommandTree
-from quorate.cli.operation_commands import Entry, by_name, operation_command
+from quorate.cli.operation_commands import by_name, operation_command
 from quorate.cli.program import run_command_line
+from quorate.cli.qm_command import POWER_COMMANDS
 from quorate.cli.root_commands import run_tree, tree_with_help
 
 PROGRAM: Final = "qm"
 GC_THRESHOLD: Final = 100_000
-POWER_COMMANDS: Final[Mapping[str, Entry]] = {
-    name: Entry(f"POST /nodes/{{node}}/qemu/{{vmid}}/status/{name}", ("vmid",))
-    for name in ("start", "stop", "shutdown", "reboot", "reset", "suspend", "resume")
-}
 
 
 def main(argv: Sequence[str], settings: Settings | None = None) -> int:

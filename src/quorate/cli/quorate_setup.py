@@ -16,7 +16,8 @@ from quorate.cli.program import run_command_line
 from quorate.hostsetup.installation import Installation
 from quorate.hostsetup.lvm_filter import install_filter
 from quorate.hostsetup.preparation import prepare, release, web_interface_notice
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 from quorate.takeover.report import CheckError, check_host
 
 PACKAGED = Path("/usr/lib/quorate")

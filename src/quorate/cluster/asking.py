@@ -9,7 +9,8 @@ from typing import Final, NamedTuple
 
 from quorate.base.commands import CommandError
 from quorate.cluster import ssh
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 
 SECONDS: Final = 15.0
 AT_ONCE: Final = 16

@@ -17,7 +17,8 @@ from cryptography.hazmat.primitives.asymmetric.types import CertificateIssuerPri
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from quorate.cfs.client import Cfs, file_lock_id
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 from quorate.node.names import parse_resolv_conf
 
 CA_CERTIFICATE: Final = "pve-root-ca.pem"

@@ -16,7 +16,8 @@ from quorate.cluster.quorum import require_quorum
 from quorate.corosync.conf import CorosyncConf, to_text
 from quorate.corosync.conf_changes import mark_of
 from quorate.corosync.conf_edit import rename_cluster
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 from quorate.node.locks import config_change_lock
 from quorate.tasks.steps import Steps
 from quorate.tasks.worker import TaskInterrupted

@@ -10,7 +10,8 @@ from quorate.cluster.link_move import noting, under_way
 from quorate.corosync.conf import ConfError, CorosyncConf, parse, to_text
 from quorate.corosync.conf_edit import raise_version
 from quorate.corosync.config_check import refusal
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 
 CONF: Final = "corosync.conf"
 CONF_NEW: Final = "corosync.conf.new"

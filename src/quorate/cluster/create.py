@@ -15,7 +15,8 @@ from quorate.cluster.own_links import resolve_own_links
 from quorate.cluster.preflight_look import watching_own_ports
 from quorate.cluster.undo import uninterrupted
 from quorate.corosync.conf_edit import Link, NewNode, new_cluster
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 from quorate.node.locks import local_lock
 from quorate.tasks.steps import Steps
 

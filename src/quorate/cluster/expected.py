@@ -16,7 +16,8 @@ from quorate.corosync.conf import ConfError, parse, text_of
 from quorate.corosync.conf_changes import device_votes, node_votes
 from quorate.corosync.expected_votes import COUNT_ANEW, STATUS, parse_status
 from quorate.corosync.quorumtool import voters_of
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 
 TIMER: Final = "pve-expected-votes"
 """A timer of systemd's, so that it does not depend on a login. A restart of Corosync ends them as well."""

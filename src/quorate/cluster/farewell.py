@@ -22,7 +22,8 @@ from quorate.cluster.undo import UndoList, taken_back
 from quorate.cluster.votes import plan_removal
 from quorate.corosync.conf import node_links
 from quorate.corosync.conf_edit import find_node, remove_node
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 
 KEY_BYTES: Final = 256
 """As corosync-keygen makes them."""

@@ -14,7 +14,8 @@ from quorate.config import ha
 from quorate.config.ha_commands import command_lines
 from quorate.config.ha_state import ManagerStatus, parse_agent_status, parse_manager_status
 from quorate.config.lines import decode
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 
 DISARM_SECONDS: Final = 90.0
 """It takes a few seconds, unless the master first has to finish a migration or a recovery."""

@@ -11,7 +11,8 @@ from quorate.cfs.ha_store import ResourceStore
 from quorate.cluster import ha_guard, ssh
 from quorate.config import fence, ha
 from quorate.config.lines import decode, encode
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 
 DAEMONS: Final = ("pve-ha-lrm", "pve-ha-crm")
 DAEMON_SECONDS: Final = 90.0

@@ -28,7 +28,8 @@ from quorate.cluster.qdevice_update import update_after_join
 from quorate.cluster.undo import UndoList, taken_back
 from quorate.corosync.conf import node_links, parse
 from quorate.corosync.conf_edit import Link
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 from quorate.node.locks import local_lock
 
 OLDEST_CLUSTER: Final = 0

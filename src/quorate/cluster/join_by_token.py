@@ -13,7 +13,8 @@ from quorate.cluster.peer import Peer, PeerError
 from quorate.cluster.requests import join_request
 from quorate.corosync.conf_edit import Link
 from quorate.node.addresses import parse_links
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 
 IDENTIFY_SECONDS: Final = 10.0
 """For each member: one that is off may not answer at all, and the next one is asked then."""

@@ -18,7 +18,8 @@ from quorate.cluster.own_links import resolve_own_links
 from quorate.cluster.undo import UndoList
 from quorate.corosync.conf import ConfError, parse
 from quorate.corosync.conf_edit import Link
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 from quorate.node.locks import local_lock
 
 SSH_SECONDS: Final = 60.0

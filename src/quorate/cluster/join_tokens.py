@@ -19,7 +19,8 @@ from quorate.cluster.join_token import JoinToken, MemberAddress, digest
 from quorate.cluster.membership import NOT_CLUSTERED, NotClusteredError, node_fingerprint
 from quorate.cluster.quorum import require_quorum
 from quorate.corosync.conf import CorosyncConf, node_links
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 
 FILE: Final = "priv/join-tokens.json"
 LOCK: Final = file_lock_id(FILE)

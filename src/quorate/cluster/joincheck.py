@@ -10,7 +10,8 @@ from quorate.base.findings import Report
 from quorate.cfs.client import CfsError
 from quorate.cluster.own_links import check_links
 from quorate.corosync.conf_edit import Link
-from quorate.node.host import AddressError, ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import AddressError, Host
 
 FAILED = "Check if node may join a cluster failed!"
 LEFT_OVER: Final = (

@@ -15,7 +15,8 @@ from quorate.cluster.undo import UndoList
 from quorate.configdb.asides import move_aside
 from quorate.configdb.parts import PARTS
 from quorate.corosync.config_check import refusal
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 from quorate.tasks.steps import Steps
 
 SERVICE_SECONDS: Final = 90.0

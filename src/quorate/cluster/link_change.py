@@ -19,7 +19,8 @@ from quorate.cluster.quorum import require_quorum
 from quorate.corosync.conf import CorosyncConf, node_links, parse, to_text
 from quorate.corosync.conf_changes import mark_of
 from quorate.corosync.conf_verify import verify
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 from quorate.node.locks import config_change_lock
 from quorate.schema.formats import is_ip
 from quorate.tasks.steps import Steps

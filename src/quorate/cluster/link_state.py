@@ -12,7 +12,8 @@ from quorate.cluster.asking import ask_nodes
 from quorate.cluster.link_plan import Connected, all_pairs
 from quorate.cluster.tunnel import parse_ip
 from quorate.corosync.conf import CorosyncConf, node_links, text_of
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 from quorate.schema.formats import is_ip
 
 Address = IPv4Address | IPv6Address

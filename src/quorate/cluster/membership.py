@@ -24,7 +24,8 @@ from quorate.corosync.conf import CorosyncConf, Section, node_links, text_of
 from quorate.corosync.conf_changes import node_votes
 from quorate.corosync.conf_edit import NewNode, add_node, find_node, remove_node
 from quorate.corosync.conf_verify import verify
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 from quorate.node.locks import config_change_lock
 
 OLDEST_JOINER: Final = JOIN_API_VERSION - 1

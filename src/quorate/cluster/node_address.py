@@ -18,8 +18,9 @@ from quorate.cluster.link_move import under_way
 from quorate.cluster.node_rename import QUORUM_SECONDS, SERVICE_SECONDS, change_host_file
 from quorate.corosync.conf import CorosyncConf, node_links
 from quorate.hostsetup.ownaddress import name_address
+from quorate.node.errors import ClusterError
 from quorate.node.files import HostFileError
-from quorate.node.host import AddressError, ClusterError, Host
+from quorate.node.host import AddressError, Host
 from quorate.node.rename import has_host, with_address
 from quorate.schema.formats import plain_ip
 from quorate.tasks.worker import TaskInterrupted

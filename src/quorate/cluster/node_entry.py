@@ -11,7 +11,8 @@ from typing import Any, Final
 
 from quorate.cluster.peer import Peer, PeerError
 from quorate.corosync.conf import node_links
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 
 NOT_KNOWN: Final = "is not a known host of the cluster"
 

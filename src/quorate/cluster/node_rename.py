@@ -29,8 +29,9 @@ from quorate.config.lines import encode
 from quorate.corosync.conf import CorosyncConf, node_links
 from quorate.corosync.conf_edit import rename_node
 from quorate.hostsetup.ownaddress import name_address
+from quorate.node.errors import ClusterError
 from quorate.node.files import HostFileError, changing, editable, read_file, replace_file
-from quorate.node.host import ClusterError, Host
+from quorate.node.host import Host
 from quorate.node.locks import config_change_lock
 from quorate.node.rename import has_host, in_hosts, in_names, in_postfix
 from quorate.rrd import rename as rrd_files

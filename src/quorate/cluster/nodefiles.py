@@ -13,7 +13,8 @@ from quorate.cfs.client import CfsError, file_lock_id
 from quorate.cluster import ssh
 from quorate.cluster.api_reload import reload_api
 from quorate.config import storage, storage_changes
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 
 UPDATE_SECONDS: Final = 80.0
 WITH_CERTIFICATE_SECONDS: Final = 20.0

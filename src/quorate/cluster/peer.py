@@ -18,7 +18,7 @@ from urllib.parse import quote, unquote, urlencode
 
 from quorate.base.settings import API_PORT
 from quorate.base.tls_client import client_context
-from quorate.node.host import ClusterError
+from quorate.node.errors import ClusterError
 from quorate.schema.formats import is_ip
 
 REQUEST_SECONDS: Final = 60.0

@@ -21,7 +21,8 @@ from quorate.corosync.conf import Section, node_links, text_of
 from quorate.corosync.conf_edit import Link
 from quorate.corosync.signature import is_signed_with
 from quorate.node.addresses import parse_links
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 from quorate.node.ping import Echoes, Target, ping
 from quorate.node.udp_echo import Echo, Place, try_places
 from quorate.schema.formats import is_ip

@@ -10,7 +10,8 @@ from typing import Final
 
 from quorate.cluster import conffile
 from quorate.corosync.conf import CorosyncConf, Section, text_of
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 
 SOCKET_SECONDS: Final = 10.0
 MAX_ANSWER: Final = 64 * 1024

@@ -13,7 +13,8 @@ from cryptography.x509.oid import NameOID
 
 from quorate.cluster import conffile
 from quorate.cluster.certificates import load_key, new_key
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 
 KEY_FILE: Final = "priv/qdevice.key"
 """Below /etc/pve, from the request until the QDevice is set up: any node can do that."""

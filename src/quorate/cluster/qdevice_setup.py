@@ -18,7 +18,8 @@ from quorate.cluster.undo import UndoList, taken_back
 from quorate.cluster.votes import count
 from quorate.corosync.conf import CorosyncConf, Section
 from quorate.firewall.temporary import allow_server
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 from quorate.node.locks import COROSYNC_LOCK
 
 FORGET: Final = "rm -rf /etc/corosync/qdevice"

@@ -29,7 +29,8 @@ from quorate.cluster.votes import Votes, count
 from quorate.corosync.conf import CorosyncConf
 from quorate.corosync.expected_votes import COUNT_ANEW, STATUS, parse_status
 from quorate.corosync.quorumtool import voters_of
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 
 STORE: Final = "/etc/corosync/qdevice/net/nssdb"
 LOOK: Final = (

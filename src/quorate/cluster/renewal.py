@@ -14,7 +14,8 @@ from quorate.access.clocks import is_clock_agreed, other_clocks
 from quorate.base.clock import EARLIEST
 from quorate.cluster import certificates as certs
 from quorate.cluster.api_reload import reload_api
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 
 SHORT: Final = datetime.timedelta(days=14)
 """Renewed when no more than this is left."""

@@ -12,7 +12,8 @@ from typing import Final
 
 from quorate.cluster import ssh
 from quorate.cluster.ha_guard import wait_until
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 
 QUERY: Final = "corosync-cmapctl -g totem.cluster_name"
 RESTART: Final = "systemctl restart corosync"

@@ -20,7 +20,8 @@ from quorate.base.commands import CommandError
 from quorate.base.durable import write_file, write_link
 from quorate.cfs.client import CfsError, file_lock_id
 from quorate.config.lines import decode, split_mark
-from quorate.node.host import AddressError, ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import AddressError, Host
 from quorate.schema.formats import is_ip
 
 AUTHORIZED_KEYS: Final = "priv/authorized_keys"

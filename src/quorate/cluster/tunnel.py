@@ -9,7 +9,8 @@ from collections.abc import Sequence
 from quorate.config import datacenter
 from quorate.config.lines import decode
 from quorate.node.addresses import parse_links
-from quorate.node.host import ClusterError, Host, Output
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host, Output
 
 MAX_CONFIG = 1024 * 1024
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 from quorate.base.commands import CommandError
 from quorate.cfs.client import CfsError
-from quorate.node.host import ClusterError
+from quorate.node.errors import ClusterError
 
 _EXPECTED = (ClusterError, CommandError, CfsError, OSError)
 

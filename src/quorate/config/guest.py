@@ -18,6 +18,7 @@ from typing import Final
 
 from quorate.config.keyvalue import KeyValues
 from quorate.config.lines import Grammar, Line, join_lines, split_lines, split_mark
+from quorate.schema import TRUE_WORDS
 from quorate.schema.properties import properties
 
 DIRECTORIES: Final = {"qemu": "qemu-server", "lxc": "lxc"}
@@ -149,3 +150,8 @@ def _end_with_blank(lines: list[Line]) -> None:
 def path_of(node: str, kind: str, vmid: int) -> str:
     """A guest's file in the cluster file system."""
     return f"nodes/{node}/{DIRECTORIES[kind]}/{vmid}.conf"
+
+
+def is_true(text: str | None) -> bool:
+    """Parse a boolean of a guest's config; a missing value is false."""
+    return text is not None and text.strip().lower() in TRUE_WORDS

@@ -10,7 +10,7 @@ from typing import Final, Generic, TypeVar
 from quorate.base.commands import CommandError
 from quorate.cfs.client import CfsError
 from quorate.corosync.errors import CsError, MissingLibraryError
-from quorate.node.host import ClusterError
+from quorate.node.errors import ClusterError
 from quorate.storage.names import StorageError
 
 T = TypeVar("T")

@@ -21,9 +21,9 @@ from quorate.config.storage import mount_port, parse_storages
 from quorate.corosync.conf import ConfError, CorosyncConf, node_links, parse, text_of
 from quorate.corosync.conf_verify import resolve
 from quorate.firewall.automatic import CEPH, CEPH_OSDS, Environment, Link, Server
+from quorate.firewall.endpoints import SERVER_KEYS, split_endpoint
 from quorate.firewall.ruleset import numbers
 from quorate.firewall.state import State, read_json
-from quorate.firewall.temporary import SERVER_KEYS
 from quorate.node.addresses import parse_links
 from quorate.node.altnames import alternative_names
 from quorate.node.host import Host
@@ -43,9 +43,6 @@ _STORAGE_SERVICES: Final = {
     "rbd": CEPH,
     "cephfs": CEPH,
 }
-_ENDPOINT: Final = re.compile(
-    r"(?:v[12]:)?(?:\[([0-9A-Fa-f:.]+)\]|([^\s:\[\]/]+))(?::([0-9]{1,5}))?(?:/[0-9]+)?"
-)
 
 
 class Resolver:
@@ -131,14 +128,6 @@ def collect(
             *_fence_devices(decode(sources[FENCE_FILE]), resolver),
         ),
     )
-
-
-def split_endpoint(text: str) -> tuple[str, int | None]:
-    """Split ``HOST[:PORT]``, also in Ceph's notation."""
-    match = None if is_ip(text) else _ENDPOINT.fullmatch(text) or _ENDPOINT.fullmatch(text.strip("[]"))
-    if match is None:
-        return text, None
-    return match[1] or match[2], min(int(match[3]), 65535) if match[3] else None
 
 
 def _own_networks(host: Host) -> dict[Network, Network]:

@@ -10,8 +10,8 @@ from typing import Final
 from quorate.base.commands import CommandError
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.firewall import netlink
+from quorate.firewall.errors import FirewallError
 from quorate.firewall.nft_text import Counts, Inventory, Rendered, removal
-from quorate.firewall.ports import FirewallError
 from quorate.firewall.ruleset import GUESTS, TABLE
 from quorate.firewall.state import State, read_json, store_json, store_text
 from quorate.node.host import Host

@@ -1,4 +1,4 @@
-"""The guests' bridge ports on this node, and `protect_port`, which is called before one joins its bridge.
+"""The guests' bridge ports on this node.
 
 The NIC that a guest runs with may differ from its config, and a migration's target has no config yet. So each
 port is recorded when it is connected, also while the firewall is disabled.
@@ -8,50 +8,18 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import asdict
 from typing import Final
 
-from quorate.base.durable import write_file
-from quorate.config.firewall_model import guest_file
 from quorate.config.guest import GuestFile, path_of
 from quorate.config.lines import decode
 from quorate.firewall.guest_port import PORT_NAME, GuestPort
 from quorate.node.host import Host
-from quorate.node.vlan_bridges import BridgeError
 
 RECORDS: Final = "/run/pve-firewall/ports"
 RECORD_VERSION: Final = 1
 GRACE_SECONDS: Final = 120.0
 """How long a record counts without its device, which may be created after `protect_port`."""
-
-
-class FirewallError(BridgeError):
-    """Rules could not be loaded. The previous rules are still active."""
-
-
-def protect_port(host: Host, name: str, options: Mapping[str, str], mac: str | None) -> None:
-    """Load the rules of the port ``tapIDiN`` or ``vethIDiN``; it must not join a bridge if this raises.
-
-    ``options``: the sub-keys of ``netN``. Call it for every port, and again when ``firewall``, the MAC
-    address, ``ip`` or ``ip6`` change. The device need not exist yet, and needs no cleanup.
-    """
-    port = GuestPort.of(name, options, mac)
-    directory = host.settings.at(RECORDS)
-    try:
-        directory.mkdir(parents=True, exist_ok=True)
-        record = json.dumps({"version": RECORD_VERSION, "time": host.clock.monotonic(), **asdict(port)})
-        write_file(directory / name, record.encode(), mode=0o644, durable=False)
-    except OSError as err:
-        raise FirewallError(
-            f"cannot record '{name}' for the firewall in {directory}: {err.strerror}"
-        ) from err
-    # Most guests have no file. A file system that is away must not look like that.
-    if port.firewall and (host.cfs.exists(guest_file(port.vmid)) or not host.cfs.mounted()):
-        from quorate.firewall.port_loading import load_port
-
-        load_port(host, port)
 
 
 def running_ports(host: Host) -> list[GuestPort]:

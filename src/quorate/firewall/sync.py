@@ -16,12 +16,13 @@ from quorate.config.firewall_model import CLUSTER_FILE, host_file
 from quorate.config.firewall_options import OPTIONS, is_enabled
 from quorate.firewall import environment, files, netlink
 from quorate.firewall.automatic import Environment
+from quorate.firewall.errors import FirewallError
 from quorate.firewall.loader import NFT_SECONDS, Loader, locked
 from quorate.firewall.log import start_logger
 from quorate.firewall.membership_guard import MembershipGuard
 from quorate.firewall.nft_text import Inventory, Rendered
 from quorate.firewall.plan import Plan, Planner, Texts, paused_collector
-from quorate.firewall.ports import RECORDS, FirewallError, running_ports
+from quorate.firewall.ports import RECORDS, running_ports
 from quorate.firewall.ruleset import GUESTS, HOST, Table
 from quorate.firewall.state import State, read_json, store_json, store_text
 from quorate.node.host import Host

@@ -7,11 +7,11 @@ from contextlib import suppress
 from typing import Final
 
 from quorate.base.lock import LockTimeoutError, file_lock
+from quorate.firewall.endpoints import SERVER_KEYS, split_endpoint
 from quorate.firewall.state import State
 from quorate.node.host import Host
 from quorate.schema.formats import is_ip, split_list
 
-SERVER_KEYS: Final = ("server", "portal", "monhost")
 SECONDS: Final = 600
 """Enough for a setup that asks for passwords."""
 
@@ -30,7 +30,6 @@ def allow_server(host: Host, server: str) -> None:
     """
     if not State(host.settings).boot_script.exists():
         return
-    from quorate.firewall.environment import split_endpoint
     from quorate.firewall.loader import LOCK_SECONDS
     from quorate.firewall.ruleset import HOST, TABLE
 

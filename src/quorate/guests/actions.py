@@ -12,14 +12,14 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from quorate.config.guest import GuestFile, path_of
+from quorate.config.guest import GuestFile, is_true, path_of
 from quorate.config.lines import decode
 from quorate.guests.config_store import check_lock
+from quorate.guests.core.errors import GuestError
 from quorate.guests.guest import Guest, MigrationOptions, StartOptions
 from quorate.guests.managed import find_managed
-from quorate.guests.power import GuestError
 from quorate.guests.registry import load_guest
-from quorate.guests.startup import StartupError, is_true, parse_startup
+from quorate.guests.startup import StartupError, parse_startup
 from quorate.node.host import Host
 from quorate.schema.permissions import ROOT
 from quorate.tasks import Steps, TaskError, TaskStore, Upid, start_worker, stop_task as abort_task

@@ -11,7 +11,8 @@ from functools import partial
 from typing import Final
 
 from quorate.base.clock import Clock
-from quorate.guests.power import GuestError, GuestPower, Job
+from quorate.guests.core.errors import GuestError
+from quorate.guests.power import GuestPower, Job
 from quorate.guests.startup import Group, LocalGuest, pause, stop_limit
 
 POLL_SECONDS: Final = 1.0

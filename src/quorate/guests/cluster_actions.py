@@ -19,8 +19,8 @@ from typing import IO, Final
 from quorate.base.commands import CommandError, own_command, start
 from quorate.cluster.ssh import member_command
 from quorate.guests.bulk import START_SECONDS, run_groups
+from quorate.guests.core.errors import GuestError
 from quorate.guests.local import local_guests, managed_guests
-from quorate.guests.power import GuestError
 from quorate.guests.startup import MAX_SECONDS, Group, LocalGuest, pause, to_start, to_stop
 from quorate.node.host import Host
 from quorate.tasks import warn

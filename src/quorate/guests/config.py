@@ -8,9 +8,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
-from quorate.config.guest import DRIVES, GuestFile
+from quorate.config.guest import DRIVES, GuestFile, is_true
 from quorate.guests.sizes import parse_size
-from quorate.guests.startup import is_true
 from quorate.schema.formats import split_list
 from quorate.schema.properties import properties, property_parts
 

@@ -18,17 +18,18 @@ from quorate.base.lock import LockTimeoutError, try_lock
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError, LockError
 from quorate.config.guest import GuestFile, path_of
-from quorate.config.lines import decode, encode
-from quorate.guests.power import GuestError
-from quorate.guests.replication.snapshots.marker import recover_replica
+from quorate.config.lines import encode
+from quorate.guests.core.config.reader import LABELS, ConfigReader
+from quorate.guests.core.errors import GuestError
+from quorate.guests.core.replicas.recovery import recover_replica
+from quorate.node.errors import ClusterError
 from quorate.node.files import digest_of
-from quorate.node.host import ClusterError, Host
+from quorate.node.host import Host
 from quorate.node.locks import local_lock
 
 QUORUM_SECONDS: Final = 60.0
 LOCK_SECONDS: Final = 10.0
 CHANGED_MEANWHILE: Final = "checksum mismatch (file change by other user?)"
-LABELS: Final = {"qemu": "VM", "lxc": "CT"}
 TOOLS: Final = {"qemu": "qm", "lxc": "pct"}
 
 _LOCK_FILES: Final = {
@@ -48,17 +49,8 @@ _ADVICE: Final = {
 
 
 @dataclass(frozen=True, slots=True)
-class ConfigStore:
-    """The config of one guest, as seen from ``host``. ``kind``: as in the vmlist. Raises GuestError."""
-
-    host: Host
-    vmid: int
-    kind: str
-
-    @property
-    def label(self) -> str:
-        """``VM`` or ``CT``, for messages."""
-        return LABELS[self.kind]
+class ConfigStore(ConfigReader):
+    """Locks and writes the config of one guest. Raises GuestError."""
 
     @contextmanager
     def lock(self, seconds: float = LOCK_SECONDS) -> Iterator[None]:
@@ -118,28 +110,6 @@ class ConfigStore:
             if file.current.values.get("lock") == name:
                 del file.current.values["lock"]
                 self.write(file)
-
-    def owner(self) -> str | None:
-        """Return the node that has the config now; None if there is no such guest of this kind."""
-        guest = self.host.cfs.guests_fresh().get(self.vmid)
-        return guest.node if guest is not None and guest.kind == self.kind else None
-
-    def read(self, node: str | None = None) -> GuestFile:
-        """Return the config that ``node`` (None: this one) owns, never a cached one."""
-        return GuestFile(decode(self.read_content(node), errors="surrogateescape"), self.vmid)
-
-    def read_content(self, node: str | None = None) -> bytes:
-        """Return the file's bytes. The error names the owner if the guest is on another node."""
-        path = path_of(node or self.host.node, self.kind, self.vmid)
-        try:
-            content = self.host.cfs.read_fresh(path)
-            if content is not None:
-                return content
-            owner = self.owner()
-        except CfsError as err:
-            raise GuestError(str(err)) from err
-        where = f" - {self.label} {self.vmid} belongs to node '{owner}': do this there, or migrate it first"
-        raise GuestError(f"Configuration file '{path}' does not exist{where if owner else ''}")
 
     def confirmed(self) -> GuestFile:
         """Read the config after a change that the whole cluster saw, so that no other node can own it.

@@ -7,11 +7,11 @@ from contextlib import AbstractContextManager
 from typing import Final
 
 from quorate.guests.config_store import ConfigStore
+from quorate.guests.core.errors import GuestError
 from quorate.guests.guest import Action, GuestVolume, MigrationOptions, StartOptions
 from quorate.guests.lxc import control, runtime
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.records import Arriving, Outgoing
-from quorate.guests.power import GuestError
 from quorate.node.host import Host
 from quorate.tasks import Steps
 

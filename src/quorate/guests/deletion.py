@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from quorate.cfs.client import CfsError
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.volume_references import Reference, references_to
 from quorate.guests.volume_use import may_be_in_use
 from quorate.node.host import Host

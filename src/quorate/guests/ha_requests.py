@@ -15,7 +15,7 @@ from quorate.config.ha_files import parse_config
 from quorate.config.ha_model import Problem
 from quorate.config.ha_state import ManagerStatus, parse_manager_status
 from quorate.config.lines import decode
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.node.host import Host
 
 OUTCOME_SECONDS: Final = 20.0

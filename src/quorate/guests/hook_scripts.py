@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import IO, Final
 
 from quorate.base.commands import CommandError, start
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.processes import wait_for_end
 from quorate.node.host import Host
 

@@ -9,10 +9,9 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from quorate.cfs.client import CfsError
-from quorate.config.guest import GuestFile, path_of
+from quorate.config.guest import GuestFile, is_true, path_of
 from quorate.guests.config_store import ConfigStore, taken
-from quorate.guests.power import GuestError
-from quorate.guests.startup import is_true
+from quorate.guests.core.errors import GuestError
 from quorate.guests.volume_use import may_be_in_use
 from quorate.node.host import Host
 from quorate.storage.driver import Feature

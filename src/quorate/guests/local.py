@@ -7,13 +7,14 @@ from typing import Final
 
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, CfsError, Guest
-from quorate.config.guest import DIRECTORIES, GuestFile, path_of
+from quorate.config.guest import DIRECTORIES, GuestFile, is_true, path_of
 from quorate.config.ha import RESOURCES_FILE
 from quorate.config.lines import decode, encode
 from quorate.guests.config import current_section
 from quorate.guests.config_store import lock_path
-from quorate.guests.startup import LocalGuest, Startup, StartupError, is_true, parse_managed, parse_startup
-from quorate.node.host import ClusterError, Host
+from quorate.guests.startup import LocalGuest, Startup, StartupError, parse_managed, parse_startup
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 from quorate.node.locks import local_lock
 from quorate.schema.properties import property_parts
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from quorate.cfs.client import CfsError
 from quorate.config import ha
 from quorate.config.lines import decode
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.node.host import Host
 
 if TYPE_CHECKING:

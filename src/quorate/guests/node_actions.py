@@ -19,11 +19,12 @@ from quorate.guests.bulk import (
     start_when_storages_come,
     stop_all,
 )
+from quorate.guests.core.errors import GuestError
 from quorate.guests.guest import MigrationOptions
 from quorate.guests.local import local_guests, managed_guests, remove_backup_locks
 from quorate.guests.lxc import runtime
 from quorate.guests.migration.recovery import settle_interrupted
-from quorate.guests.power import GuestError, GuestPower, Job, NoGuests
+from quorate.guests.power import GuestPower, Job, NoGuests
 from quorate.guests.registry import load_guest
 from quorate.guests.startup import Group, LocalGuest, to_start, to_stop
 from quorate.guests.storage_outages import needed_volumes, outages_of

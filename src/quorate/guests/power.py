@@ -6,14 +6,12 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from quorate.base.settings import Settings
+from quorate.guests import usage as guest_usage
+from quorate.guests.core.errors import GuestError
 from quorate.guests.startup import LocalGuest
 
 MAX_TEXT: Final = 1 << 22
 """Bytes of one text of the kernel."""
-
-
-class GuestError(Exception):
-    """A guest was not started or ended; the text says why."""
 
 
 class Job(Protocol):
@@ -44,15 +42,11 @@ class NoGuests:
         self._containers: set[int] = set()
 
     def begin(self) -> None:
-        from quorate.guests import usage as guest_usage  # most importers only need GuestError
-
         self._containers = guest_usage.running_containers(self._text("/proc/net/unix"))
 
     def is_running(self, guest: LocalGuest) -> bool:
         if guest.kind == "lxc":
             return guest.vmid in self._containers
-        from quorate.guests import usage as guest_usage
-
         pid = self._text(f"/run/qemu-server/{guest.vmid}.pid").strip()
         # A PID file stays behind after a kill, and its number may be another process's.
         return pid.isdecimal() and guest_usage.is_machine(

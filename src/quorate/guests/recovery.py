@@ -9,8 +9,8 @@ from typing import Final
 from quorate.cfs.client import Cfs, CfsError
 from quorate.config.guest import DIRECTORIES, GuestFile, path_of
 from quorate.config.lines import decode, encode
+from quorate.guests.core.errors import GuestError
 from quorate.guests.migration.disks import storages_of
-from quorate.guests.power import GuestError
 from quorate.guests.recovery_notes import Note, Role, hand_over, write_note
 from quorate.guests.replication.failover import fit_to_replica
 from quorate.node.host import Host

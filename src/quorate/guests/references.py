@@ -10,7 +10,7 @@ from quorate.cfs.ha_store import ResourceStore
 from quorate.config import backup_jobs, ha, replication
 from quorate.config.lines import decode, encode
 from quorate.config.sections import SectionFile
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.replication.jobs import jobs_of
 from quorate.guests.replication.left_snapshots import forget_left
 from quorate.guests.replication.marks import clear_marks

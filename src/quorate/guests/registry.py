@@ -7,8 +7,8 @@ from typing import Final
 
 from quorate.cfs.client import CfsError
 from quorate.config.guest import DIRECTORIES, path_of
+from quorate.guests.core.errors import GuestError
 from quorate.guests.guest import Guest
-from quorate.guests.power import GuestError
 from quorate.node.host import Host
 
 

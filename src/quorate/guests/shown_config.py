@@ -6,9 +6,8 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from quorate.config.guest import PENDING, GuestFile
+from quorate.config.guest import PENDING, GuestFile, is_true
 from quorate.config.keyvalue import KeyValues
-from quorate.guests.startup import is_true
 from quorate.schema.formats import split_list
 
 _SWITCHES: Final = {

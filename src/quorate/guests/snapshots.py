@@ -11,21 +11,20 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Final
 
-from quorate.config.guest import LOST_SNAPSHOT, PENDING, GuestFile
+from quorate.config.guest import LOST_SNAPSHOT, PENDING, GuestFile, is_true
 from quorate.config.keyvalue import KeyValues
 from quorate.config.lines import Line
 from quorate.guests.config_comparison import Refusal, set_plain
 from quorate.guests.config_store import ConfigStore
+from quorate.guests.core.errors import GuestError
+from quorate.guests.core.replicas.recovery import recover_replica
 from quorate.guests.deletion import check_unshared
-from quorate.guests.power import GuestError
 from quorate.guests.replication.snapshots.guest_snapshots import (
     before_rollback,
     between_runs,
     check_not_needed,
 )
-from quorate.guests.replication.snapshots.marker import recover_replica
 from quorate.guests.shown_config import CURRENT, snapshots
-from quorate.guests.startup import is_true
 from quorate.guests.stray_snapshots import delete_strays
 from quorate.storage.driver import Feature
 from quorate.storage.names import StorageError, guest_of

@@ -7,7 +7,6 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from quorate.schema import TRUE_WORDS
 from quorate.schema.properties import property_parts
 
 UNORDERED: Final = (1 << 63) - 1
@@ -65,11 +64,6 @@ def parse_startup(text: str) -> Startup:
             raise StartupError("unable to parse startup options")
         found[key or "order"] = int(value)
     return Startup(found.get("order"), found.get("up"), found.get("down"))
-
-
-def is_true(text: str | None) -> bool:
-    """A boolean of a guest's configuration."""
-    return text is not None and text.strip().lower() in TRUE_WORDS
 
 
 def parse_managed(text: str, *, started: bool = False) -> set[int]:

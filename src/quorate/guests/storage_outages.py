@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.registry import load_guest
 from quorate.node.host import Host
 from quorate.storage.readiness import Outage, find_outages

@@ -9,8 +9,8 @@ from collections.abc import Callable, Iterable
 
 from quorate.cfs.client import CfsError
 from quorate.guests.config_store import ConfigStore
+from quorate.guests.core.errors import GuestError
 from quorate.guests.deletion import all_references
-from quorate.guests.power import GuestError
 from quorate.guests.replication.errors import ReplicationError
 from quorate.guests.replication.left_snapshots import is_left
 from quorate.guests.replication.snapshots.local_volumes import LocalVolumes

@@ -7,13 +7,13 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Final
 
 from quorate.guests.config_store import ConfigStore
+from quorate.guests.core.errors import GuestError
 from quorate.guests.guest import Action, GuestVolume, MigrationOptions, StartOptions
 from quorate.guests.migration import recovery, task
 from quorate.guests.migration.blockers import node_blockers
 from quorate.guests.migration.disks import storages_of
 from quorate.guests.migration.protocol import MigrationError, Phase
 from quorate.guests.migration.situation import Situation
-from quorate.guests.power import GuestError
 from quorate.guests.qemu import control, snapshots
 from quorate.guests.qemu.configuration import read_config
 from quorate.guests.qemu.drives import guest_volumes

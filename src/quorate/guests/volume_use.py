@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from quorate.cfs.client import CfsError
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.node.host import Host
 from quorate.storage.storages import Storages
 

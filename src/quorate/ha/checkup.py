@@ -10,7 +10,8 @@ from quorate.doctor.troubles import Trouble
 from quorate.ha.diagnosis import HaFacts, diagnose
 from quorate.ha.preview import Preview, list_names
 from quorate.ha.watchdog.resets import last_reset
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 
 CHECKUP_SECONDS: Final = 15.0
 """No further node's failure is previewed after this time: the doctor has to answer within half a minute."""

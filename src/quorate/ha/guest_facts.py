@@ -14,7 +14,7 @@ from typing import Final
 
 from quorate.cfs.client import CfsError, Guest
 from quorate.cfs.state import State, number
-from quorate.config.guest import GuestFile, path_of
+from quorate.config.guest import GuestFile, is_true, path_of
 from quorate.config.ha import resource_id
 from quorate.config.lines import decode
 from quorate.config.mappings import Kind, MappingFile, Mappings
@@ -25,7 +25,7 @@ from quorate.guests.qemu import node_support
 from quorate.guests.replication.entries import local_entries
 from quorate.guests.replication.replicas import read_replicas, replicas_of
 from quorate.guests.replication.risk import read_risk
-from quorate.guests.startup import MAX_SECONDS, StartupError, is_true, parse_startup
+from quorate.guests.startup import MAX_SECONDS, StartupError, parse_startup
 from quorate.ha.engine.effects import StartupOrder
 from quorate.ha.engine.view import GuestLoad, Load, NodeLoad
 from quorate.ipc.shared import Changes

@@ -18,7 +18,8 @@ from quorate.ha.fencing.status import FencingStatus, read_fencing_status
 from quorate.ha.fencing.votes import read_vote_config
 from quorate.ha.guest_facts import GuestFacts
 from quorate.ha.view_reader import ViewReader
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 
 VOTES_SECONDS: Final = 5.0
 """The quorum tool answers at once, unless Corosync hangs."""

@@ -26,7 +26,8 @@ from quorate.hostsetup.plan import (
     startable_units,
 )
 from quorate.hostsetup.preparation import prepare, release
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 
 APT_SECONDS: Final = 1800.0
 START_SECONDS: Final = 120.0

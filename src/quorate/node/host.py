@@ -17,13 +17,10 @@ from quorate.base.commands import Runner, run_command
 from quorate.base.nodename import node_name
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, CfsError
+from quorate.node.errors import ClusterError
 
 if TYPE_CHECKING:
     from quorate.corosync.conf_verify import Lookup
-
-
-class ClusterError(Exception):
-    """A cluster operation was refused or failed; the text says what was tried, why, and what to do."""
 
 
 class Output:

@@ -10,7 +10,8 @@ import re
 from typing import Any, Final
 
 from quorate.base.commands import CommandError
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 from quorate.node.locks import local_lock
 
 LOCK: Final = "/run/lock/pve-vlan-bridges.lck"

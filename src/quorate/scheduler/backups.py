@@ -14,7 +14,7 @@ from quorate.base.failures import Failures
 from quorate.base.settings import Settings
 from quorate.config.backup_jobs import Job
 from quorate.node.host import Host
-from quorate.scheduler.kinds import Spawner
+from quorate.scheduler.planner import Spawner
 from quorate.schema.permissions import ROOT
 from quorate.tasks import TaskError, TaskStore, Upid, UpidError, start_worker, task_status
 

@@ -17,7 +17,8 @@ from quorate.base.notification import tell_ready
 from quorate.base.pidfile import only_one
 from quorate.base.settings import Settings
 from quorate.scheduler.children import Children
-from quorate.scheduler.kinds import KINDS, JobKind, Planner, Spawner
+from quorate.scheduler.kinds import KINDS, JobKind
+from quorate.scheduler.planner import Planner, Spawner
 
 _log = logging.getLogger(__name__)
 

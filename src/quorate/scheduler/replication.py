@@ -8,7 +8,7 @@ from typing import Final
 
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.replication import plan
 from quorate.guests.replication.errors import ReplicationError
 from quorate.guests.replication.lost_expiry import delete_expired, expired_volumes
@@ -16,7 +16,7 @@ from quorate.guests.replication.snapshots.marker import marked_guests
 from quorate.guests.replication.state import States
 from quorate.guests.replication.status import JobStatus, read_status
 from quorate.node.host import Host
-from quorate.scheduler.kinds import Spawner
+from quorate.scheduler.planner import Spawner
 
 _log = logging.getLogger(__name__)
 

@@ -12,7 +12,7 @@ from quorate.backup.container_archive import write_head
 from quorate.backup.guest_backup import GuestBackup
 from quorate.guests.config_store import ConfigStore
 from quorate.guests.container import Container
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.replication.replicas import Replica, record_replica, replicas_of
 from quorate.schema import ApiError
 from tests.real.support_templates import BASE, tar

@@ -13,8 +13,8 @@ import pytest
 from lab.debian_container import ensure_busybox_template
 from quorate.access.crypt import check_password
 from quorate.config.guest import GuestFile
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import create, credentials, destroy, options, unpack
-from quorate.guests.power import GuestError
 from quorate.storage import stall
 from tests.real.support_templates import (
     BASE,

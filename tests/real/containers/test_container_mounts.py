@@ -10,8 +10,8 @@ import struct
 import pytest
 
 from quorate.cfs.client import Cfs, Member, Members
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import file_systems, mounts, volumes
-from quorate.guests.power import GuestError
 from quorate.guests.recovery_notes import Note, Role, write_note
 from tests.real.support_volumes import api as api, node as node, sh
 

@@ -14,7 +14,8 @@ from quorate.base.commands import run_command
 from quorate.config.firewall_model import CLUSTER_FILE, Level
 from quorate.firewall import editing, report
 from quorate.firewall.connections import export_connections, import_connections
-from quorate.firewall.ports import FirewallError, protect_port
+from quorate.firewall.errors import FirewallError
+from quorate.firewall.port_protection import protect_port
 from quorate.firewall.state import State
 from quorate.firewall.temporary import allow_server
 from tests.support import firewall_packets

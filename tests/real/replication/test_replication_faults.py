@@ -14,7 +14,7 @@ import signal
 import pytest
 
 from lab.waiting import wait_for
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.disk_view.locks import open_purposes
 from quorate.guests.replication.bitmaps.remote import RemoteTarget
 from quorate.guests.replication.method import ReplicationError

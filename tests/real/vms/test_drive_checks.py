@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.configuration import write_config
 from quorate.schema import ApiError
 from tests.real.support_vm import VMID, api as api, vm as vm

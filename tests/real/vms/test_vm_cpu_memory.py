@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from quorate.guests.core.errors import GuestError
 from quorate.guests.migration import task
 from quorate.guests.migration.protocol import MigrationError
-from quorate.guests.power import GuestError
 from quorate.guests.qemu import capabilities, control
 from quorate.guests.qemu.hardware.cpu_models import COMMON_FLAGS, MODELS, NO_VENDOR
 from quorate.guests.qemu.launch import launch

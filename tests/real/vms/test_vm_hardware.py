@@ -14,7 +14,7 @@ import pytest
 
 from bench.compare import clone_of
 from lab.waiting import wait_for
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu import control, creation, disk_snapshots, saved_state, tpm_export
 from quorate.guests.qemu.command import NodeFacts, command_line
 from quorate.guests.qemu.drives import volumes

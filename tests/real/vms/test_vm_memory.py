@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu import control, creation, saved_state
 from quorate.guests.qemu.launch import launch
 from quorate.guests.qemu.monitor import ask, human_command, state_of

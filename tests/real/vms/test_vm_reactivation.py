@@ -9,8 +9,8 @@ from types import SimpleNamespace
 import pytest
 
 from lab.waiting import wait_for
+from quorate.guests.core.errors import GuestError
 from quorate.guests.migration.target import Destination
-from quorate.guests.power import GuestError
 from quorate.guests.qemu.launch import launch
 from quorate.guests.qemu.monitor import Monitor, MonitorError, ask, state_of
 from quorate.guests.qemu.run_state import reactivate_disks

@@ -13,10 +13,10 @@ import pytest
 from lab.waiting import wait_for
 from quorate.cfs.client import Cfs, Member, Members
 from quorate.guests import actions
+from quorate.guests.core.errors import GuestError
 from quorate.guests.migration import source
 from quorate.guests.migration.incoming import Stage
 from quorate.guests.migration.records import Arriving, Outgoing
-from quorate.guests.power import GuestError
 from quorate.guests.qemu import control, image_locks
 from quorate.guests.qemu.configuration import write_config
 from quorate.guests.qemu.launch import launch

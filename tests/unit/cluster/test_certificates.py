@@ -15,7 +15,8 @@ from cryptography.x509.oid import ExtensionOID
 
 from quorate.cfs.client import Cfs, CfsError, LockError
 from quorate.cluster import certificates as certs, nodefiles, ssh
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 from tests.unit.cluster.joinstand import NOW, Node
 
 START = datetime.datetime.fromtimestamp(NOW, datetime.UTC) - datetime.timedelta(days=1)

@@ -12,7 +12,7 @@ import pytest
 from quorate.cluster import certificates as certs
 from quorate.cluster.create import COROSYNC_KEYGEN, CreateRequest, create_cluster
 from quorate.corosync.conf_edit import Link
-from quorate.node.host import ClusterError
+from quorate.node.errors import ClusterError
 from quorate.tasks.steps import tell_steps_to
 from tests.unit.cluster.joinstand import Node
 

@@ -13,7 +13,8 @@ import pytest
 from quorate.base.commands import Result
 from quorate.base.settings import Settings
 from quorate.cluster.expected import cost_of_absence, end_after, expect, loss_of_quorum, seconds_of
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 
 
 def test_times_as_people_write_them() -> None:

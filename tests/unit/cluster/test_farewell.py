@@ -16,7 +16,7 @@ from quorate.cli import pvecm_delnode
 from quorate.cli.pvecm_delnode import plan_text
 from quorate.cluster import certificates as certs, farewell, membership, traces
 from quorate.cluster.traces import Trace
-from quorate.node.host import ClusterError
+from quorate.node.errors import ClusterError
 from tests.unit.api.cluster_world import Api
 from tests.unit.cluster.joinstand import Node
 

@@ -16,7 +16,8 @@ from quorate.cluster.joincheck import LEFT_OVER
 from quorate.cluster.joinlocal import JoinSteps
 from quorate.cluster.peer import Peer
 from quorate.corosync.conf_edit import Link
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 from quorate.tasks.steps import tell_steps_to
 from tests.unit.cluster.joinstand import AUTHKEY, CONF, NOW, Cluster, Node, serve, usual_answers
 

@@ -13,7 +13,8 @@ from quorate.cluster import join_ssh
 from quorate.cluster.join import JoinRequest
 from quorate.cluster.undo import UndoList
 from quorate.corosync.conf_edit import Link
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 from quorate.node.locks import local_lock
 from tests.unit.cluster.joinstand import Node
 

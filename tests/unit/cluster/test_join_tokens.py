@@ -23,7 +23,7 @@ from quorate.cluster.join_token import JoinToken, JoinTokenError, MemberAddress,
 from quorate.cluster.join_tokens import FILE
 from quorate.cluster.peer import Peer
 from quorate.corosync.conf_edit import Link
-from quorate.node.host import ClusterError
+from quorate.node.errors import ClusterError
 from quorate.schema import ApiError
 from tests.unit.api.cluster_world import Api
 from tests.unit.cluster.joinstand import CONF, NOW, Cluster, Node, serve, usual_answers

@@ -15,7 +15,8 @@ from quorate.cluster.backup import KEPT_BACKUPS, backup_database
 from quorate.cluster.link_plan import plan_addresses
 from quorate.corosync.conf import CorosyncConf, parse, to_text
 from quorate.corosync.conf_edit import NewNode
-from quorate.node.host import AddressError, ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import AddressError, Host
 from quorate.node.locks import local_lock
 from tests.unit.cluster.joinstand import Node
 

@@ -17,7 +17,7 @@ from quorate.cluster.peer import PeerError
 from quorate.cluster.preflight import Facts, Link, judge
 from quorate.cluster.preflight_look import look_at_member, port_of, probe, refuse_if_unreachable
 from quorate.corosync.conf_edit import Link as OwnLink
-from quorate.node.host import ClusterError
+from quorate.node.errors import ClusterError
 from quorate.node.udp_echo import Echo, Place, try_places
 from tests.unit.api.cluster_world import Api
 from tests.unit.cluster.joinstand import Node

@@ -20,7 +20,8 @@ from quorate.base.commands import Result
 from quorate.cluster import qdevice_setup
 from quorate.cluster.certificates import load_key, new_key
 from quorate.cluster.qdevice_files import KEY_FILE, NICKNAME, make_request, read_answer
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 from quorate.schema import ApiError, Context
 from tests.support.cluster.qdevice_node import Reloading, node
 from tests.unit.api.cluster_world import Api

@@ -14,7 +14,7 @@ from quorate.base.commands import CommandError, Result
 from quorate.cluster import qdevice_setup, qdevice_update
 from quorate.corosync.conf import parse, to_text
 from quorate.corosync.conf_edit import remove_node
-from quorate.node.host import ClusterError
+from quorate.node.errors import ClusterError
 from tests.support.cluster.qdevice_node import CONF, START, Reloading, node as node
 from tests.unit.cluster.joinstand import Node
 

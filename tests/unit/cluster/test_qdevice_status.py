@@ -15,7 +15,7 @@ from quorate.api.operations.cluster import quorum_and_links
 from quorate.base.settings import Settings
 from quorate.cluster import qdevice
 from quorate.cluster.qdevice import STATUS_KEYS, configured, daemon_status, parse_status
-from quorate.node.host import ClusterError
+from quorate.node.errors import ClusterError
 from quorate.schema import ApiError
 from tests.unit.api.cluster_world import Api
 from tests.unit.cluster.joinstand import Node

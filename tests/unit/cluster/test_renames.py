@@ -12,7 +12,7 @@ from quorate.cluster.link_plan import plan_addresses
 from quorate.cluster.node_rename import Names, Part, listed_name, parts
 from quorate.corosync.conf import parse, to_text
 from quorate.corosync.conf_edit import raise_version, rename_cluster, rename_node
-from quorate.node.host import ClusterError
+from quorate.node.errors import ClusterError
 from quorate.node.rename import has_host, in_hosts, in_names, in_postfix
 from quorate.rrd.rename import rename_node as rename_files
 from tests.unit.cluster.joinstand import Node

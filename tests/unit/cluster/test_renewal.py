@@ -15,7 +15,7 @@ from cryptography.x509.oid import NameOID
 
 from quorate.cli import pveupdate
 from quorate.cluster import certificates as certs, nodefiles, renewal
-from quorate.node.host import ClusterError
+from quorate.node.errors import ClusterError
 from quorate.tasks import TaskStore, TaskStoreError
 from tests.unit.cluster.joinstand import NOW, Node
 

@@ -14,7 +14,7 @@ import pytest
 
 from quorate.base.commands import Result
 from quorate.cluster import ssh
-from quorate.node.host import ClusterError
+from quorate.node.errors import ClusterError
 from tests.unit.cluster.joinstand import Node
 
 

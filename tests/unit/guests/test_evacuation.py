@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from quorate.base.clock import Clock
+from quorate.guests.core.errors import GuestError
 from quorate.guests.migration.evacuation import Stayed, evacuate
-from quorate.guests.power import GuestError
 from quorate.guests.startup import LocalGuest
 
 

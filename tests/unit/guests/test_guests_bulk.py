@@ -18,7 +18,8 @@ from quorate.guests.bulk import (
     stop_all,
     wait_for_quorum,
 )
-from quorate.guests.power import GuestError, Job
+from quorate.guests.core.errors import GuestError
+from quorate.guests.power import Job
 from quorate.guests.startup import Group, LocalGuest, parse_startup, to_start, to_stop
 
 

@@ -11,6 +11,7 @@ import pytest
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
 from quorate.guests import local
+from quorate.guests.core.errors import GuestError
 from quorate.guests.local import (
     guests_on_storage,
     local_guests,
@@ -18,7 +19,7 @@ from quorate.guests.local import (
     remove_backup_locks,
     without_backup_lock,
 )
-from quorate.guests.power import GuestError, NoGuests
+from quorate.guests.power import NoGuests
 from quorate.guests.startup import LocalGuest, Startup
 
 GUESTS = {

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 from hypothesis import given, strategies as st
 
+from quorate.config.guest import is_true
 from quorate.guests.startup import (
     LocalGuest,
     Startup,
     StartupError,
-    is_true,
     parse_managed,
     parse_startup,
     pause,

@@ -4,7 +4,7 @@ import pytest
 
 from quorate.base.commands import Result
 from quorate.base.settings import Settings
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.configuration import config_lock
 from quorate.guests.qemu.hardware.context import NodeFacts
 from quorate.guests.qemu.host_resources import prepare_resources

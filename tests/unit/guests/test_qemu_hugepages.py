@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from quorate.base.settings import Settings
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu import hugepages
 from quorate.guests.qemu.hardware.memory import Backend
 from quorate.guests.qemu.release import vms_with_records

@@ -3,7 +3,7 @@
 import pytest
 
 from quorate.base.settings import Settings
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu import volumes
 from quorate.guests.qemu.command import command_line
 from quorate.guests.qemu.drives import Drive, image_id, is_own_disk

@@ -6,6 +6,7 @@ from quorate.cfs.client import Cfs, Member, Members
 from quorate.config.guest import GuestFile
 from quorate.config.storage import parse_storages
 from quorate.guests import recovery_notes
+from quorate.guests.core.errors import GuestError
 from quorate.guests.migration import leftovers, server, source
 from quorate.guests.migration.agent import Agent
 from quorate.guests.migration.blockers import node_blockers
@@ -16,7 +17,6 @@ from quorate.guests.migration.records import Arriving, Outgoing
 from quorate.guests.migration.recovery import settle_interrupted, settle_owned
 from quorate.guests.migration.source import Here, Journey, Way
 from quorate.guests.migration.target import Destination
-from quorate.guests.power import GuestError
 from quorate.guests.qemu import whereabouts
 from quorate.guests.recovery import take_over
 from quorate.node.host import Host

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from quorate.cfs.client import Cfs, Member, Members
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.image_locks import excused_locks
 from quorate.guests.recovery_notes import Note, Role, write_note
 from quorate.node.host import Host

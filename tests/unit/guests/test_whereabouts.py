@@ -9,7 +9,7 @@ import pytest
 
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, Guest, Member, Members
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu import whereabouts
 from quorate.guests.qemu.whereabouts import KEY, require_stopped_elsewhere, to_value
 from quorate.node.host import Host, Output

@@ -13,7 +13,7 @@ from lab import wait_for
 from quorate.base.settings import Settings
 from quorate.config.guest import GuestFile
 from quorate.config.ha_state import ExitCode
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.ha.daemons import jobs
 from quorate.ha.daemons.workers import MAX_MESSAGE_BYTES, Workers
 from quorate.ha.engine.effects import Job

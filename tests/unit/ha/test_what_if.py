@@ -15,7 +15,7 @@ from quorate.doctor.troubles import Kind
 from quorate.ha import preview as preview_module, stop_impact
 from quorate.ha.engine.view import GuestLoad, QuorumTrust
 from quorate.ha.watchdog.resets import Reset
-from quorate.node.host import ClusterError
+from quorate.node.errors import ClusterError
 from tests.support.cluster.what_if import GIB, NOW, Cluster
 from tests.unit.api.cluster_world import Api
 

@@ -9,6 +9,7 @@ import pytest
 
 from quorate.base.settings import Settings
 from quorate.node import files
+from quorate.node.errors import ClusterError
 from quorate.node.files import (
     HostFileError,
     changing,
@@ -18,7 +19,7 @@ from quorate.node.files import (
     replace_file,
     replace_link,
 )
-from quorate.node.host import ClusterError, Host
+from quorate.node.host import Host
 from quorate.node.locks import local_lock
 
 

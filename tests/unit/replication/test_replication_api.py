@@ -11,8 +11,8 @@ import pytest
 from quorate.base.clock import Clock
 from quorate.cli import pvesr
 from quorate.doctor.troubles import Kind
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import volumes as lxc_volumes
-from quorate.guests.power import GuestError
 from quorate.guests.qemu import volumes as qemu_volumes
 from quorate.guests.replication import handover, service
 from quorate.guests.replication.checkup import check_replication

@@ -12,10 +12,9 @@ from typing import Any, Final, NoReturn
 from quorate.base.settings import Settings
 from quorate.cli.commandtree import Command, CommandFailed
 from quorate.cli.pct.declare import own_command
-from quorate.config.guest import GuestFile
+from quorate.config.guest import GuestFile, is_true
 from quorate.guests.config_store import ConfigStore
 from quorate.guests.lxc.runtime import RunFiles, is_running
-from quorate.guests.startup import is_true
 from quorate.node.host import Host
 from quorate.schema import Array, Boolean, Parameter, String
 

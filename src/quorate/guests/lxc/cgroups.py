@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Final
 
 from quorate.base.settings import Settings
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc.cpusets import Claim, balance, cpus_text, parse_cpus
-from quorate.guests.power import GuestError
 from quorate.node.host import Host
 
 ROOT: Final = "/sys/fs/cgroup"

@@ -10,16 +10,15 @@ from pathlib import Path
 from tempfile import NamedTemporaryFile
 from typing import Final
 
-from quorate.config.guest import DIRECTORIES, GuestFile
+from quorate.config.guest import DIRECTORIES, GuestFile, is_true
 from quorate.config.keyvalue import KeyValues
 from quorate.config.lines import decode, encode
 from quorate.doctor.troubles import Kind, Trouble
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import cgroups, network, options, prerequisites, stage
 from quorate.guests.lxc.idmap import RAW_KEYS as ID_MAP_KEYS, IdMap, id_map
 from quorate.guests.lxc.lxc_config import NodeFacts, generate, raw_lines
 from quorate.guests.lxc.runtime import running_containers
-from quorate.guests.power import GuestError
-from quorate.guests.startup import is_true
 from quorate.node.host import Host
 
 _LXC_INFO: Final = "/usr/bin/lxc-info"

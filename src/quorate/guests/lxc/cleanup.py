@@ -7,11 +7,11 @@ from contextlib import ExitStack, suppress
 from quorate.config.guest import GuestFile
 from quorate.guests.cluster_defaults import new_mac
 from quorate.guests.config_store import ConfigStore
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import cgroups, changes, mounts, network, volumes
 from quorate.guests.lxc.idmap import id_map
 from quorate.guests.lxc.options import nics
 from quorate.guests.lxc.runtime import RunFiles
-from quorate.guests.power import GuestError
 from quorate.node.host import Host
 
 

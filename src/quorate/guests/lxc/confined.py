@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import Any, Final, NoReturn
 
 from quorate.base.commands import COMMAND_PATH
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc.idmap import IdMap
 from quorate.guests.lxc.mount_calls import (
     Attribute,
@@ -33,7 +34,6 @@ from quorate.guests.lxc.mount_calls import (
     mount_file_system,
     set_attributes,
 )
-from quorate.guests.power import GuestError
 
 TARGET: Final = "/target"
 """Where a program of `jailed` finds the container's root."""

@@ -10,15 +10,15 @@ from contextlib import ExitStack, suppress
 from typing import Final
 
 from quorate.cfs.client import CfsError
-from quorate.config.guest import PENDING, GuestFile
+from quorate.config.guest import PENDING, GuestFile, is_true
 from quorate.guests.config_store import ConfigStore
+from quorate.guests.core.errors import GuestError
 from quorate.guests.hook_scripts import HookScript
 from quorate.guests.lxc import reports, unit
 from quorate.guests.lxc.options import NICS, is_application
 from quorate.guests.lxc.runtime import RunFiles, is_running
-from quorate.guests.power import GuestError
 from quorate.guests.replication.starting import before_start
-from quorate.guests.startup import StartupError, is_true, parse_startup
+from quorate.guests.startup import StartupError, parse_startup
 from quorate.node.host import Host
 
 SHUTDOWN_TIMEOUT: Final = 60

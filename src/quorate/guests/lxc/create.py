@@ -14,10 +14,11 @@ from pathlib import Path
 from typing import Final
 
 from quorate.base.packages import install_advice, missing_programs
-from quorate.config.guest import GuestFile
+from quorate.config.guest import GuestFile, is_true
 from quorate.config.keyvalue import KeyValues
 from quorate.guests import lifecycle
 from quorate.guests.config_store import ConfigStore, taken
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import destroy, options, output_log, setup, volumes
 from quorate.guests.lxc.confined import run_confined
 from quorate.guests.lxc.credentials import Logins, preparing_identity
@@ -29,8 +30,6 @@ from quorate.guests.lxc.runtime import is_running
 from quorate.guests.lxc.setup.inputs import Identity
 from quorate.guests.lxc.setup.steps import Occasion
 from quorate.guests.lxc.unpack import MAX_TEMPLATE, Destination, detect_compression, unpack_tar
-from quorate.guests.power import GuestError
-from quorate.guests.startup import is_true
 from quorate.node.host import Host
 from quorate.storage.location import Directory
 from quorate.storage.names import parse_any_name, parse_volume_id

@@ -9,10 +9,10 @@ from contextlib import suppress
 from quorate.config.guest import GuestFile
 from quorate.guests import lifecycle
 from quorate.guests.config_store import ConfigStore
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import output_log, paths, volumes
 from quorate.guests.lxc.mounts import unmount_all
 from quorate.guests.lxc.runtime import is_running
-from quorate.guests.power import GuestError
 from quorate.node.host import Host
 from quorate.storage.names import guest_of
 

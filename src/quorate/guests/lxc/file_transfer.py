@@ -16,10 +16,10 @@ from pathlib import Path
 from typing import Final
 
 from quorate.guests.config_store import ConfigStore
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc.confined import run_confined
 from quorate.guests.lxc.idmap import id_map
 from quorate.guests.lxc.runtime import pinned_init
-from quorate.guests.power import GuestError
 from quorate.node.host import Host
 
 CHUNK: Final = 1 << 20

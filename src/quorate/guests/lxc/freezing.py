@@ -14,12 +14,12 @@ from pathlib import Path
 from typing import Final
 
 from quorate.guests.config_store import ConfigStore
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import activation, mounts
 from quorate.guests.lxc.options import MountPoint, mount_points
 from quorate.guests.lxc.runtime import control_group
 from quorate.guests.lxc.tree_walk import reopen
 from quorate.guests.lxc.volumes import failing, is_tree
-from quorate.guests.power import GuestError
 from quorate.guests.watcher import watched
 from quorate.node.host import Host
 

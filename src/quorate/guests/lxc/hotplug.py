@@ -7,6 +7,7 @@ from contextlib import contextmanager
 
 from quorate.base.commands import CommandError
 from quorate.config.keyvalue import KeyValues
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import cgroups, limits, live_mounts, setup
 from quorate.guests.lxc.idmap import id_map
 from quorate.guests.lxc.live_network import LiveNetwork
@@ -14,7 +15,6 @@ from quorate.guests.lxc.lxc_config import RAW_CPUSETS
 from quorate.guests.lxc.options import DEVICES, MOUNT_POINTS, NICS, Device, MountPoint, Nic, raw_entries
 from quorate.guests.lxc.runtime import pinned_init
 from quorate.guests.lxc.volumes import failing
-from quorate.guests.power import GuestError
 from quorate.node.host import Host
 
 

@@ -12,7 +12,9 @@ from typing import Final, NoReturn
 
 from quorate.base.commands import COMMAND_PATH
 from quorate.base.durable import write_file
+from quorate.config.guest import is_true
 from quorate.config.keyvalue import KeyValues
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import (
     cgroups,
     limits,
@@ -31,8 +33,6 @@ from quorate.guests.lxc.options import Device
 from quorate.guests.lxc.prerequisites import apparmor_version, has_lxcfs, node_problems
 from quorate.guests.lxc.runtime import RunFiles
 from quorate.guests.lxc.volumes import failing, is_tree
-from quorate.guests.power import GuestError
-from quorate.guests.startup import is_true
 from quorate.node.host import Host
 from quorate.storage.names import parse_volume_id
 from quorate.storage.storages import Storages

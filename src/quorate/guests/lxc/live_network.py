@@ -6,11 +6,11 @@ from collections.abc import Iterable
 from ipaddress import ip_address, ip_interface
 from typing import Final
 
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import network, paths
 from quorate.guests.lxc.lxc_config import static_addresses
 from quorate.guests.lxc.options import Nic
 from quorate.guests.lxc.runtime import Init, RunFiles
-from quorate.guests.power import GuestError
 from quorate.node.host import Host
 
 RECREATED_BY: Final = ("hwaddr", "mtu", "host-managed")

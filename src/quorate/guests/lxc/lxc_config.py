@@ -9,12 +9,12 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
 
+from quorate.config.guest import is_true
 from quorate.config.keyvalue import KeyValues
 from quorate.guests.lxc import limits, options
 from quorate.guests.lxc.catalog import OPTIONS, checked_text
 from quorate.guests.lxc.idmap import RAW_KEYS as ID_MAP_KEYS, id_map
 from quorate.guests.lxc.options import Features, Nic
-from quorate.guests.startup import is_true
 from quorate.schema import parse_boolean
 
 INCLUDES: Final = "/usr/share/lxc/config"

@@ -13,6 +13,7 @@ from typing import Final
 
 from quorate.config.guest import GuestFile
 from quorate.guests.config_store import ConfigStore
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import activation, file_systems, mounts, paths
 from quorate.guests.lxc.options import ROOTFS, MountPoint, MountType, free_unused, mount_points
 from quorate.guests.lxc.runtime import is_running
@@ -26,7 +27,6 @@ from quorate.guests.lxc.volumes import (
     volume_name,
     with_real_size,
 )
-from quorate.guests.power import GuestError
 from quorate.guests.replication.starting import before_offline_writes
 from quorate.guests.rescanning import unreferenced_volumes
 from quorate.guests.sizes import render_bytes

@@ -20,6 +20,7 @@ from typing import Final
 from quorate.base.commands import CommandError, start
 from quorate.cfs.client import CfsError
 from quorate.guests import recovery_notes
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import activation, file_systems, mount_calls
 from quorate.guests.lxc.activation import ActiveVolume
 from quorate.guests.lxc.idmap import IdMap, mount_ranges
@@ -27,7 +28,6 @@ from quorate.guests.lxc.loop_devices import loop_device
 from quorate.guests.lxc.mount_calls import Attribute
 from quorate.guests.lxc.options import MountPoint, MountType
 from quorate.guests.lxc.tree_walk import open_directory
-from quorate.guests.power import GuestError
 from quorate.node.host import Host
 from quorate.storage.names import StorageError, guest_of, parse_volume_id
 from quorate.storage.storages import Storages

@@ -19,6 +19,7 @@ from typing import Final
 
 from quorate.base.lock import try_lock
 from quorate.config.keyvalue import KeyValues
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import activation, mount_calls, paths
 from quorate.guests.lxc.activation import ActiveVolume
 from quorate.guests.lxc.idmap import IdMap, id_map
@@ -26,7 +27,6 @@ from quorate.guests.lxc.mount_sources import Mount as Mount, open_mount as open_
 from quorate.guests.lxc.options import ROOTFS, MountPoint, MountType, mount_points
 from quorate.guests.lxc.tree_walk import open_directory, reopen
 from quorate.guests.lxc.volumes import failing
-from quorate.guests.power import GuestError
 from quorate.node.host import Host
 from quorate.storage.location import BlockDevice, File
 from quorate.storage.storages import Storages

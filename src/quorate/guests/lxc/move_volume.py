@@ -6,9 +6,10 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 
 from quorate.cfs.client import CfsError
-from quorate.config.guest import PENDING, GuestFile
+from quorate.config.guest import PENDING, GuestFile, is_true
 from quorate.guests.bandwidth import Limit, copy_speed
 from quorate.guests.config_store import ConfigStore
+from quorate.guests.core.errors import GuestError
 from quorate.guests.local import user_of_disk
 from quorate.guests.lxc import mounts
 from quorate.guests.lxc.idmap import id_map
@@ -24,9 +25,7 @@ from quorate.guests.lxc.volumes import (
     volume_at,
     volume_name,
 )
-from quorate.guests.power import GuestError
 from quorate.guests.replication.volume_changes import warn_if_not_replicable
-from quorate.guests.startup import is_true
 from quorate.guests.volume_handover import Handover, Slot
 from quorate.node.host import Host
 from quorate.storage.names import guest_of, parse_volume_id

@@ -8,10 +8,10 @@ from contextlib import contextmanager
 from typing import Final
 
 from quorate.base.commands import CommandError
-from quorate.firewall.ports import protect_port
+from quorate.firewall.port_protection import protect_port
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import paths
 from quorate.guests.lxc.options import Nic
-from quorate.guests.power import GuestError
 from quorate.node.bridge_ports import BridgeError, Port, attach, bridge_mtu, check_port, detach, set_rate
 from quorate.node.host import Host
 

@@ -12,10 +12,10 @@ from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import Final, Self
 
+from quorate.config.guest import is_true
 from quorate.config.keyvalue import KeyValues
 from quorate.config.lines import Line
 from quorate.guests.sizes import parse_size
-from quorate.guests.startup import is_true
 from quorate.schema.formats import split_list
 from quorate.schema.properties import properties
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from quorate.guests.cluster_defaults import new_mac, styled_tags
+from quorate.guests.core.errors import GuestError
 from quorate.guests.hook_scripts import script_command
 from quorate.guests.lxc.options import NICS, Nic, mount_points, nics
-from quorate.guests.power import GuestError
 from quorate.node.host import Host
 
 

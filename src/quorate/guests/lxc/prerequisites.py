@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Final
 
 from quorate.base.settings import Settings
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc.idmap import IdMap
-from quorate.guests.power import GuestError
 
 _PROGRAM_INTERPRETER: Final = 3
 _ELF_HEAD: Final = 4096

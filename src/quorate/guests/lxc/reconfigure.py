@@ -6,17 +6,16 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 
-from quorate.config.guest import GuestFile
+from quorate.config.guest import GuestFile, is_true
 from quorate.guests.config_store import ConfigStore
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import changes, hotplug, volumes
 from quorate.guests.lxc.control import hook_script
 from quorate.guests.lxc.idmap import id_map
 from quorate.guests.lxc.options import NICS, ROOTFS, UNUSED, VOLUMES, MountPoint, section_values
 from quorate.guests.lxc.preparation import prepare_values
 from quorate.guests.lxc.runtime import is_running
-from quorate.guests.power import GuestError
 from quorate.guests.replication.volume_changes import check_new_volumes
-from quorate.guests.startup import is_true
 from quorate.node.files import digest_of
 from quorate.node.host import Host
 from quorate.schema.properties import properties

@@ -9,8 +9,8 @@ from typing import Final
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile
 from quorate.guests.config import container
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc.runtime import is_running, running_containers
-from quorate.guests.power import GuestError
 from quorate.guests.running_reports import to_value, wait_for_reports
 from quorate.guests.usage import GuestUse, guest_value
 from quorate.node.host import Host

@@ -8,7 +8,9 @@ import struct
 from pathlib import Path
 from typing import Final
 
+from quorate.config.guest import is_true
 from quorate.guests.config_store import ConfigStore
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import activation, file_systems
 from quorate.guests.lxc.loop_devices import refresh_capacity
 from quorate.guests.lxc.options import MountPoint
@@ -16,9 +18,7 @@ from quorate.guests.lxc.runtime import is_running
 from quorate.guests.lxc.tree_copy import opened_volume
 from quorate.guests.lxc.tree_walk import reopen
 from quorate.guests.lxc.volumes import failing, is_tree, volume_at, with_real_size
-from quorate.guests.power import GuestError
 from quorate.guests.sizes import parse_size
-from quorate.guests.startup import is_true
 from quorate.node.host import Host
 from quorate.storage.directory import BLOCK
 from quorate.storage.driver import Feature

@@ -12,8 +12,8 @@ from typing import Any, Final
 
 from quorate.base.commands import CommandError, Runner, run_command
 from quorate.base.settings import Settings
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import paths
-from quorate.guests.power import GuestError
 from quorate.node.addresses import parse_links
 from quorate.node.host import Host
 

@@ -9,12 +9,12 @@ from typing import Final
 
 from quorate.guests.config_comparison import Review, with_fallbacks
 from quorate.guests.config_store import ConfigStore
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import activation, file_systems, mounts
 from quorate.guests.lxc.compared_config import compared_values, effective_values, set_compared
 from quorate.guests.lxc.freezing import frozen, frozen_file_systems
 from quorate.guests.lxc.options import mount_points
 from quorate.guests.lxc.volumes import attached_volumes, failing, guest_volumes, is_tree
-from quorate.guests.power import GuestError
 from quorate.guests.snapshots import History
 from quorate.guests.stray_snapshots import clear_name
 from quorate.node.host import Host

@@ -11,12 +11,12 @@ from pathlib import Path
 from typing import Final
 
 from quorate.base.settings import Settings
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import namespaces
 from quorate.guests.lxc.idmap import IdMap
 from quorate.guests.lxc.lxc_config import DeviceNode
 from quorate.guests.lxc.options import Device
 from quorate.guests.lxc.prerequisites import static_busybox
-from quorate.guests.power import GuestError
 
 SIZE: Final = "8m"
 """Room for BusyBox. The container can write to the directory with the init wrapper."""

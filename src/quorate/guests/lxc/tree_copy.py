@@ -16,13 +16,13 @@ from dataclasses import dataclass
 from tempfile import TemporaryFile
 from typing import IO, Final
 
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import mount_calls, mounts, tree_changes, volumes
 from quorate.guests.lxc.mount_calls import Attribute
 from quorate.guests.lxc.mounts import Mount
 from quorate.guests.lxc.options import MountPoint
 from quorate.guests.lxc.sandbox import Sandbox, sandbox
 from quorate.guests.lxc.tree_walk import reopen
-from quorate.guests.power import GuestError
 from quorate.guests.sizes import render_bytes
 from quorate.node.host import Host
 from quorate.storage.stall import STALL_TIMEOUT

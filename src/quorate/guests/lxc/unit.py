@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Final
 
 from quorate.base.commands import CommandError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import cgroups, paths
 from quorate.guests.lxc.runtime import RunFiles, init_pid, is_running
-from quorate.guests.power import GuestError
 from quorate.node.host import Host
 
 START_TIMEOUT: Final = 240.0

@@ -14,9 +14,9 @@ from typing import Final
 
 from quorate.base.commands import COMMAND_PATH
 from quorate.base.packages import PACKAGES
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc.confined import POLL_INTERVAL, TARGET, Child, jailed, printable
 from quorate.guests.lxc.idmap import IdMap
-from quorate.guests.power import GuestError
 from quorate.node.host import Output
 from quorate.storage.stall import StalledError, Watchdog, process_counters
 

@@ -7,10 +7,10 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from typing import Final
 
+from quorate.guests.core.errors import GuestError
 from quorate.guests.guest import GuestVolume
 from quorate.guests.lxc import activation, file_systems
 from quorate.guests.lxc.options import MOUNT_POINTS, UNUSED, VOLUMES, MountPoint
-from quorate.guests.power import GuestError
 from quorate.guests.replication.volume_changes import release_volume_name
 from quorate.guests.sizes import size_text
 from quorate.node.host import Host

@@ -13,7 +13,8 @@ from quorate.config import datacenter
 from quorate.config.lines import decode
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.tunnel import ALIVE
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 
 TYPES: Final = ("secure", "insecure", "tls")
 CONNECT_SECONDS: Final = 30.0

@@ -11,7 +11,7 @@ from quorate.base.durable import write_file
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.cfs.client import CfsError
 from quorate.guests import recovery_notes
-from quorate.guests.config_store import LABELS
+from quorate.guests.core.config.reader import LABELS
 from quorate.guests.migration.arrival import TargetNode
 from quorate.guests.migration.edges import failing
 from quorate.guests.migration.incoming import Incoming

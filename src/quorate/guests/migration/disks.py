@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
 
-from quorate.config.guest import LOST_SNAPSHOT, GuestFile
+from quorate.config.guest import LOST_SNAPSHOT, GuestFile, is_true
 from quorate.config.keyvalue import KeyValues
 from quorate.config.lines import decode
 from quorate.config.storage import FILE, Storage, parse_storages
@@ -17,7 +17,6 @@ from quorate.guests.qemu.drives import DRIVES, EMPTY, HOST_DRIVE, UNUSED, VOLUME
 from quorate.guests.qemu.passthrough.mobility import mapped_resource
 from quorate.guests.qemu.passthrough.syntax import kind_of, names_host_resource
 from quorate.guests.sizes import parse_size, size_text
-from quorate.guests.startup import is_true
 from quorate.node.host import Host
 from quorate.schema.formats import split_list
 from quorate.storage.driver import Transfer

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from quorate.cfs.client import CfsError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.migration.protocol import MigrationError
-from quorate.guests.power import GuestError
 from quorate.guests.qemu.configuration import config_lock
 from quorate.guests.qemu.kept_monitor import OTHERS_SECONDS as OTHERS_SECONDS, KeptMonitor as KeptMonitor
 from quorate.guests.qemu.monitor import MonitorError

@@ -10,7 +10,8 @@ from dataclasses import dataclass
 from typing import Final, Protocol
 
 from quorate.base.clock import Clock
-from quorate.guests.power import GuestError, Job
+from quorate.guests.core.errors import GuestError
+from quorate.guests.power import Job
 from quorate.guests.startup import LocalGuest
 
 POLL_SECONDS: Final = 0.5

@@ -16,11 +16,11 @@ from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile
 from quorate.guests.bandwidth import Limit, copy_speed
 from quorate.guests.config import MIB
+from quorate.guests.core.errors import GuestError
 from quorate.guests.deletion import delete_volume
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.routes import stored_snapshots, warn_of_lost_snapshots
 from quorate.guests.migration.trim import trim_here
-from quorate.guests.power import GuestError
 from quorate.guests.qemu import firmware, tpm
 from quorate.guests.qemu.block_jobs import (
     STALL_SECONDS,

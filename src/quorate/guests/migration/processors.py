@@ -10,8 +10,8 @@ from collections.abc import Collection, Mapping
 from typing import Final
 
 from quorate.guests.config import default_value
+from quorate.guests.core.errors import GuestError
 from quorate.guests.migration.protocol import MigrationError
-from quorate.guests.power import GuestError
 from quorate.guests.qemu import capabilities
 from quorate.guests.qemu.hardware.cpu_models import flag_name
 from quorate.node.host import Host

@@ -49,7 +49,8 @@ from quorate.guests.qemu.monitor import Monitor
 from quorate.guests.qemu.run_state import reactivate_disks
 from quorate.guests.qemu.runtime import RuntimeFiles, running_pid
 from quorate.guests.qemu.whereabouts import tell
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 from quorate.storage.directory import BLOCK
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages

@@ -16,7 +16,7 @@ from typing import Final
 
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.cfs.client import CfsError
-from quorate.guests.config_store import LABELS
+from quorate.guests.core.config.reader import LABELS
 from quorate.guests.guest import Guest, MigrationOptions
 from quorate.guests.migration import disks
 from quorate.guests.migration.addresses import Usual, check_connection, target_address

@@ -10,7 +10,7 @@ from typing import Final
 
 from quorate.base.commands import CommandError
 from quorate.cluster.ssh import member_command
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu import guest_agent
 from quorate.guests.qemu.agent_protocol import AgentError
 from quorate.node.host import Host

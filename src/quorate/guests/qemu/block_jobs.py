@@ -21,7 +21,7 @@ from contextlib import contextmanager, nullcontext, suppress
 from typing import Any, Final
 
 from quorate.base.clock import Clock
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.disk_view.locks import NODE_PREFIX as VIEW_PREFIX
 from quorate.guests.qemu.kept_monitor import KeptMonitor
 from quorate.guests.qemu.mirror_target import NODE_PREFIX, MirrorTarget, close_targets

@@ -7,7 +7,7 @@ import re
 from typing import Any, Final
 
 from quorate.base.commands import CommandError
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.hardware.cpu_models import LEVELS, Model, find_model, flag_name
 from quorate.guests.qemu.hardware.machine_type import MachineType, parse_machine
 from quorate.guests.qemu.installed import PROGRAM

@@ -12,11 +12,11 @@ from dataclasses import dataclass
 from typing import Final
 
 from quorate.config.firewall_model import guest_file
-from quorate.config.guest import GuestFile, path_of
+from quorate.config.guest import GuestFile, is_true, path_of
 from quorate.firewall.files import copy_guest_rules
 from quorate.guests.bandwidth import Limit, copy_speed
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lifecycle import check_convertible_volume
-from quorate.guests.power import GuestError
 from quorate.guests.qemu import cloud_drive, firmware, tpm
 from quorate.guests.qemu.configuration import check_lock, config_lock, read_config, write_config
 from quorate.guests.qemu.control import free_volumes, with_pending
@@ -32,7 +32,6 @@ from quorate.guests.qemu.tpm_export import allocate_clusters
 from quorate.guests.qemu.volumes import activated_template
 from quorate.guests.shown_config import snapshots
 from quorate.guests.sizes import size_text
-from quorate.guests.startup import is_true
 from quorate.node.host import Host
 from quorate.storage.driver import Feature
 from quorate.storage.names import parse_any_name, parse_volume_id

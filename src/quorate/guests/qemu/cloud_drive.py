@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.cloud_init import Surroundings, disc, documents
 from quorate.guests.qemu.cloud_options import stored_problems
 from quorate.guests.qemu.cloud_record import Difference, Record, compare, inputs_of, read_record, with_record

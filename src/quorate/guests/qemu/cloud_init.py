@@ -16,9 +16,9 @@ from ipaddress import ip_interface
 from typing import Final
 from urllib.parse import unquote
 
+from quorate.config.guest import is_true
 from quorate.guests.qemu.drives import Nic, nics
 from quorate.guests.qemu.hardware.machine_type import windows_level
-from quorate.guests.startup import is_true
 from quorate.schema.formats import split_list
 from quorate.schema.properties import properties
 

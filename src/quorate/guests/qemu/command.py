@@ -12,6 +12,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
+from quorate.config.guest import is_true
 from quorate.guests.qemu.firmware import firmware
 from quorate.guests.qemu.hardware import legacy
 from quorate.guests.qemu.hardware.backends import check_formats
@@ -41,7 +42,6 @@ from quorate.guests.qemu.passthrough.devices import host_devices, shared_directo
 from quorate.guests.qemu.paths import PROGRAM as PROGRAM
 from quorate.guests.qemu.tpm import tpm_device
 from quorate.guests.qemu.volume_access import escaped
-from quorate.guests.startup import is_true
 from quorate.schema.properties import properties
 
 EVENT_SOCKET: Final = "/var/run/qmeventd.sock"

@@ -14,10 +14,10 @@ from collections.abc import Callable, Mapping
 from typing import Final, TypeVar
 
 from quorate.cfs.client import CfsError
-from quorate.config.guest import GuestFile
+from quorate.config.guest import GuestFile, is_true
 from quorate.guests import recovery_notes
+from quorate.guests.core.errors import GuestError
 from quorate.guests.managed import find_managed
-from quorate.guests.power import GuestError
 from quorate.guests.qemu import cloud_drive, hooks
 from quorate.guests.qemu.announce import announce
 from quorate.guests.qemu.command import agent_enabled
@@ -65,7 +65,7 @@ from quorate.guests.qemu.unattended import can_apply_pending, without_missing_is
 from quorate.guests.qemu.volumes import free_volumes as free_volumes
 from quorate.guests.qemu.whereabouts import active_vms, require_stopped_elsewhere
 from quorate.guests.replication.starting import before_start
-from quorate.guests.startup import StartupError, is_true, parse_startup
+from quorate.guests.startup import StartupError, parse_startup
 from quorate.node.host import Host
 from quorate.storage.names import StorageError, VolumeMissingError
 from quorate.storage.storages import Storages

@@ -16,7 +16,7 @@ from quorate.config.guest import GuestFile, path_of
 from quorate.guests import lifecycle
 from quorate.guests.cluster_defaults import new_mac as new_mac
 from quorate.guests.config_store import ConfigStore
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu import cloud_drive, tpm
 from quorate.guests.qemu.configuration import check_lock, config_lock, read_config, write_config
 from quorate.guests.qemu.drives import (

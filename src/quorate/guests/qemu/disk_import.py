@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from quorate.config.guest import GuestFile
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.changes import coming
 from quorate.guests.qemu.configuration import write_config
 from quorate.guests.qemu.creation import copy_format

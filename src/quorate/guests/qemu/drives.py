@@ -10,10 +10,9 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final, Self, TypeVar
 
-from quorate.config.guest import DRIVES as DRIVES
+from quorate.config.guest import DRIVES as DRIVES, is_true
 from quorate.guests.guest import GuestVolume
 from quorate.guests.sizes import UNITS
-from quorate.guests.startup import is_true
 from quorate.schema.properties import properties, property_parts
 from quorate.storage.names import StorageError, VolumeName, guest_of, parse_any_name
 

@@ -25,7 +25,7 @@ from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, CfsError
 from quorate.config.guest import GuestFile, path_of
 from quorate.config.lines import decode
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.announce import announce
 from quorate.guests.qemu.command import EVENT_SOCKET
 from quorate.guests.qemu.configuration import read_config

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Final
 
+from quorate.config.guest import is_true
 from quorate.guests.qemu import tpm
 from quorate.guests.qemu.drives import DISKS, DRIVES, drive_of
-from quorate.guests.startup import is_true
 from quorate.node.host import Host
 from quorate.storage.driver import Feature
 from quorate.storage.names import StorageError

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import Final, NamedTuple
 
+from quorate.config.guest import is_true
 from quorate.guests.qemu.drives import Drive
 from quorate.guests.qemu.hardware.context import NodeFacts, Vm
 from quorate.guests.qemu.hardware.items import Item, Option, arguments
@@ -14,7 +15,6 @@ from quorate.guests.qemu.volume_access import (
     escaped,
     protocol_options,
 )
-from quorate.guests.startup import is_true
 
 KEY: Final = "efidisk0"
 DIRECTORY: Final = "/usr/share/OVMF"

@@ -9,12 +9,12 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, TypeVar
 
+from quorate.config.guest import is_true
 from quorate.guests.qemu.agent_channel import RESPONSE_SECONDS, AgentChannel
 from quorate.guests.qemu.agent_protocol import AgentError, AgentSilentError, InvalidResponseError
 from quorate.guests.qemu.command import agent_enabled
 from quorate.guests.qemu.configuration import read_config
 from quorate.guests.qemu.runtime import running_pid
-from quorate.guests.startup import is_true
 from quorate.node.host import Host
 from quorate.schema.properties import properties
 

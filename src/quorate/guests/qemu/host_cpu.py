@@ -10,7 +10,7 @@ from typing import Final
 from quorate.cfs.client import CfsError
 from quorate.config import cpu_models
 from quorate.config.lines import decode
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.hardware.context import NodeFacts
 from quorate.guests.qemu.hardware.values import index_list, ranges
 from quorate.node.host import Host

@@ -14,10 +14,11 @@ from pathlib import Path
 from typing import Final
 
 from quorate.base.commands import CommandError
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.hardware.memory import Backend, hugetlbfs
 from quorate.guests.qemu.runtime import RuntimeFiles
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 from quorate.node.locks import local_lock
 
 RECORD: Final = "hugepages"

@@ -21,13 +21,13 @@ from pathlib import Path
 from typing import Final
 
 from quorate.cfs.client import CfsError
+from quorate.config.guest import is_true
 from quorate.guests import recovery_notes
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu import tpm, whereabouts
 from quorate.guests.qemu.command import LOCKING_OFF
 from quorate.guests.qemu.drives import DISKS, Drive, is_own_disk
 from quorate.guests.qemu.runtime import running_pid
-from quorate.guests.startup import is_true
 from quorate.node.host import Host
 from quorate.storage.location import File
 from quorate.storage.names import StorageError

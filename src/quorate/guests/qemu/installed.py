@@ -6,7 +6,7 @@ import re
 from typing import Final
 
 from quorate.base.commands import CommandError
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.hardware.machine_type import QemuVersion
 from quorate.guests.qemu.paths import PROGRAM as PROGRAM
 from quorate.node.host import Host

@@ -15,7 +15,7 @@ from typing import Final
 
 from quorate.base.commands import CommandError, Result
 from quorate.guests.config import MIB
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.command import (
     CommandLineError,
     Machine,

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 
 from quorate.doctor.troubles import Kind, Trouble
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.changes import SECTION
 from quorate.guests.qemu.command import build, needing_standard_layout
 from quorate.guests.qemu.hardware.context import MAX_COUNT, Layout, NodeFacts

@@ -21,10 +21,10 @@ from pathlib import Path
 from typing import Any, Final
 
 from quorate.base.commands import CommandError, start
+from quorate.config.guest import is_true
 from quorate.guests.qemu.drives import Drive
 from quorate.guests.qemu.kept_monitor import KeptMonitor
 from quorate.guests.qemu.monitor import Monitor, RefusedError
-from quorate.guests.startup import is_true
 from quorate.node.host import Host
 from quorate.storage.driver import Feature
 from quorate.storage.location import BlockDevice, File, RbdImage, block_node, filename

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu import capabilities, hooks
 from quorate.guests.qemu.hardware.cpu import custom_model, flags_of
 from quorate.guests.qemu.hardware.cpu_models import COMMON_FLAGS, custom_name, flag_name

@@ -11,7 +11,7 @@ from dataclasses import replace
 from quorate.base.packages import install_advice, missing_programs
 from quorate.config.guest import GuestFile
 from quorate.guests.cluster_defaults import styled_tags
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.boot_order import default_boot, updated_boot
 from quorate.guests.qemu.changes import FORCED, coming, put_pending
 from quorate.guests.qemu.command import build

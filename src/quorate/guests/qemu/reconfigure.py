@@ -10,10 +10,10 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Final
 
-from quorate.config.guest import GuestFile
+from quorate.config.guest import GuestFile, is_true
 from quorate.config.lines import decode
 from quorate.guests.config_store import CHANGED_MEANWHILE as CHANGED_MEANWHILE
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu import cloud_drive, hooks
 from quorate.guests.qemu.changes import (
     FORCED,
@@ -39,7 +39,6 @@ from quorate.guests.qemu.run_state import reactivate_disks
 from quorate.guests.qemu.runtime import running_pid
 from quorate.guests.replication.volume_changes import check_new_volumes
 from quorate.guests.sizes import parse_size, size_text
-from quorate.guests.startup import is_true
 from quorate.node.files import digest_of
 from quorate.node.host import Host
 from quorate.storage.driver import Feature

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+from quorate.config.guest import is_true
 from quorate.guests.config import MIB
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.agent_channel import AgentChannel
 from quorate.guests.qemu.agent_protocol import AgentError
 from quorate.guests.qemu.announce import announce
@@ -16,7 +17,6 @@ from quorate.guests.qemu.drives import nics
 from quorate.guests.qemu.monitor import Monitor, MonitorError
 from quorate.guests.qemu.run_state import reactivate_disks
 from quorate.guests.qemu.runtime import running_pid
-from quorate.guests.startup import is_true
 from quorate.node.host import Host
 
 AGENT_SECONDS: Final = 3.0

@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Any, Final, Protocol
 
 from quorate.base.settings import Settings
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.monitor import Monitor, MonitorError, RefusedError
 from quorate.guests.qemu.runtime import RuntimeFiles, running_machines
 

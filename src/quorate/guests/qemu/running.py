@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.hardware.context import NodeFacts
 from quorate.guests.qemu.hardware.layout import is_legacy_machine
 from quorate.guests.qemu.hardware.machine_type import machine_suffix

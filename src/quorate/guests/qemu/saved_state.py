@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from quorate.guests.config import MIB
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.command import CommandLineError, memory_of
 from quorate.guests.qemu.drives import Drive, volumes
 from quorate.guests.qemu.hardware.nics import RUNNING_MTUS

@@ -9,9 +9,10 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final
 
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.runtime import DIRECTORY, RuntimeFiles
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 from quorate.node.locks import local_lock
 
 RECORD: Final = "ivshmem"

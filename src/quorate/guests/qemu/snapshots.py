@@ -13,10 +13,10 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import Final
 
-from quorate.config.guest import GuestFile
+from quorate.config.guest import GuestFile, is_true
 from quorate.guests.config_comparison import Review, with_fallbacks
 from quorate.guests.config_store import ConfigStore
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu import disk_snapshots, hooks
 from quorate.guests.qemu.agent_channel import AgentChannel
 from quorate.guests.qemu.agent_protocol import AgentError, AgentRefusedError
@@ -31,7 +31,6 @@ from quorate.guests.qemu.reconfigure import opened
 from quorate.guests.qemu.runtime import running_pid
 from quorate.guests.qemu.saved_state import KEYS as STATE, SavedState, save
 from quorate.guests.snapshots import MAX_NAME as MAX_NAME, History
-from quorate.guests.startup import is_true
 from quorate.guests.stray_snapshots import clear_name
 from quorate.node.host import Host
 from quorate.storage.names import StorageError

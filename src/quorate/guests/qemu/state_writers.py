@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from quorate.guests.config import MIB
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.monitor import Monitor
 from quorate.guests.qemu.runtime import RuntimeFiles
 from quorate.guests.qemu.state_streams import StateStream

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from quorate.firewall.ports import protect_port
-from quorate.guests.power import GuestError
+from quorate.firewall.port_protection import protect_port
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.drives import Nic, nics
 from quorate.guests.qemu.hardware.nics import tap_name
 from quorate.node.bridge_ports import BridgeError, Port, attach, check_port, set_rate

@@ -11,7 +11,7 @@ from typing import Final
 
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.announce import announce
 from quorate.guests.qemu.changes import apply_pending
 from quorate.guests.qemu.configuration import config_lock, owner_of, read_config, write_config

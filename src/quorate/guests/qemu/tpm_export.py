@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Final
 
 from quorate.base.commands import CommandError
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu import tpm
 from quorate.guests.qemu.runtime import RuntimeFiles, wait_for_end
 from quorate.guests.qemu.volume_access import escaped

@@ -8,7 +8,7 @@ from contextlib import ExitStack, suppress
 from typing import Final
 
 from quorate.base.commands import CommandError, Result
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu import tpm, tpm_export
 from quorate.guests.qemu.drives import Drive
 from quorate.guests.qemu.runtime import RuntimeFiles

@@ -16,7 +16,7 @@ from typing import Final
 
 from quorate.base.lock import try_lock
 from quorate.base.settings import Settings
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu import tpm
 from quorate.guests.qemu.configuration import lock_path
 from quorate.guests.qemu.drives import DISKS, volumes

@@ -11,7 +11,7 @@ from typing import Final
 
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.runtime import RuntimeFiles, running_machines
 from quorate.guests.running_reports import (
     REPORT_SECONDS as REPORT_SECONDS,

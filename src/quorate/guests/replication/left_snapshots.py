@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 
 from quorate.cfs.client import Cfs, CfsError
 from quorate.guests.config_store import ConfigStore
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.node.host import Host
 from quorate.storage.driver import Feature
 from quorate.storage.names import StorageError

@@ -11,7 +11,8 @@ from quorate.config import datacenter
 from quorate.config.lines import decode
 from quorate.guests.replication.errors import ReplicationError
 from quorate.guests.replication.method import Peer
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 
 QUERY_TIMEOUT: Final = 60.0
 

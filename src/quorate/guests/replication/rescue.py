@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from quorate.guests.config_store import ConfigStore
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.registry import load_guest
 from quorate.guests.replication.jobs import jobs_of
 from quorate.guests.replication.left_disks import forget_left_disks

@@ -11,8 +11,9 @@ from typing import Final
 from quorate.base.commands import CommandError
 from quorate.cfs.client import CfsError
 from quorate.config.replication import Job, remove_job
+from quorate.guests.core.errors import GuestError
+from quorate.guests.core.replicas.recovery import recover_replica
 from quorate.guests.guest import Guest
-from quorate.guests.power import GuestError
 from quorate.guests.qemu.monitor import MonitorError
 from quorate.guests.replication import plan
 from quorate.guests.replication.errors import BusyError, ReplicationError
@@ -25,13 +26,14 @@ from quorate.guests.replication.network import find_peer, replication_network
 from quorate.guests.replication.plan import JobState
 from quorate.guests.replication.replicas import Replica, forget_replica, read_replica, record_replica
 from quorate.guests.replication.risk import is_online
-from quorate.guests.replication.snapshots.marker import marker_path, recover_replica
+from quorate.guests.replication.snapshots.marker import marker_path
 from quorate.guests.replication.snapshots.source import SnapshotMethod
 from quorate.guests.replication.snapshots.target import after_direct_writes
 from quorate.guests.replication.state import States, forget_job, update_state
 from quorate.guests.replication.status import read_layout
 from quorate.guests.replication.volumes import Selection, select_volumes
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 from quorate.tasks import TaskInterrupted

@@ -12,7 +12,7 @@ from typing import Final
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.config.guest import path_of
 from quorate.config.replication import Job, has_section
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.registry import load_guest
 from quorate.guests.replication import plan
 from quorate.guests.replication.errors import BusyError, ReplicationError

@@ -5,7 +5,7 @@ from __future__ import annotations
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile
 from quorate.config.replication import FILE
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.node.host import Host
 
 

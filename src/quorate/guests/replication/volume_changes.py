@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.replication.entries import exclusion_warning
 from quorate.guests.replication.errors import ReplicationError
 from quorate.guests.replication.jobs import jobs_of

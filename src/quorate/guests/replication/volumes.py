@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from quorate.config.guest import GuestFile
-from quorate.guests.config_store import ConfigStore
+from quorate.guests.core.config.reader import ConfigReader
 from quorate.guests.replication.entries import entries
 from quorate.guests.replication.errors import ReplicationError
 from quorate.guests.replication.method import MethodName
@@ -34,7 +34,7 @@ def replicated_volumes(host: Host, vmid: int) -> Selection:
     guest = host.cfs.guests_fresh().get(vmid)
     if guest is None:
         raise ReplicationError(f"no such guest '{vmid}'")
-    file = ConfigStore(host, vmid, guest.kind).read(guest.node)
+    file = ConfigReader(host, vmid, guest.kind).read(guest.node)
     return select_volumes(Storages(host), file, guest.kind, guest.node)
 
 

@@ -12,7 +12,7 @@ from quorate.base.commands import CommandError, own_command
 from quorate.cfs.client import CfsError
 from quorate.config.ha_state import ExitCode
 from quorate.guests import actions
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.registry import load_guest
 from quorate.guests.replication.marks import Mark, mark_change, needs_last_run
 from quorate.guests.replication.replicas import replicas_of

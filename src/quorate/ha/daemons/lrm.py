@@ -9,7 +9,7 @@ from quorate.base.commands import CommandError
 from quorate.base.settings import Settings
 from quorate.config.ha import MANAGER_FILE
 from quorate.config.ha_state import dump_agent_status
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.ha.daemons.executor import Executor, Handlers
 from quorate.ha.daemons.loop import file_versions, run_loop
 from quorate.ha.daemons.workers import Workers

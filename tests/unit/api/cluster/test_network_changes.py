@@ -18,7 +18,8 @@ from quorate.cluster import cluster_rename, link_change
 from quorate.cluster.link_plan import plan_addresses
 from quorate.corosync.conf import node_links, parse
 from quorate.corosync.conf_changes import mark_of, undoing
-from quorate.node.host import ClusterError, Host
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
 from quorate.schema import ApiError, Context
 from quorate.tasks.worker import TaskInterrupted
 from tests.unit.api.cluster_world import Api

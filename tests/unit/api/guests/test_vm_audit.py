@@ -7,7 +7,7 @@ import pytest
 from quorate.config.guest import GuestFile
 from quorate.doctor import gather
 from quorate.doctor.facts import Facts
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.audit import audit_config
 from quorate.guests.qemu.disk_import import import_disk
 from quorate.node.host import Host

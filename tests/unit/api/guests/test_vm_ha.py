@@ -6,8 +6,9 @@ from quorate.base.clock import Clock
 from quorate.cfs.client import Cfs, Member, Members
 from quorate.config.ha_state import CommandOutcome, Disarm, ManagerStatus, Service, dump_manager_status
 from quorate.guests import actions
+from quorate.guests.core.errors import GuestError
 from quorate.guests.node_actions import LocalPower, stop_guests
-from quorate.guests.power import GuestError, NoGuests
+from quorate.guests.power import NoGuests
 from quorate.guests.qemu import control
 from quorate.guests.registry import load_guest
 from quorate.guests.virtual_machine import VirtualMachine

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.disk_import import import_disk
 from quorate.guests.qemu.drives import Drive
 from quorate.guests.sizes import parse_size

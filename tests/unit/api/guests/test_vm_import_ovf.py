@@ -10,7 +10,7 @@ import zlib
 import pytest
 
 from quorate.cli import qm_disks
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.importing.appliance import import_appliance
 from quorate.storage.names import StorageError
 from quorate.storage.ova import list_members

@@ -12,7 +12,7 @@ import pytest
 
 from quorate.cfs.client import Cfs, CfsError
 from quorate.guests import references
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu import control
 from quorate.guests.qemu.configuration import config_lock
 from quorate.node.host import Host

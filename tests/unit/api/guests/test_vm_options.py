@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.control import activate_volumes
 from quorate.guests.qemu.options import OPTIONS
 from quorate.node.host import Host

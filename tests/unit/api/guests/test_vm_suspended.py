@@ -10,7 +10,7 @@ from typing import Any, Self
 import pytest
 
 from quorate.cfs.client import Cfs, CfsError
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu import control, reconfigure, running, saved_state
 from quorate.guests.qemu.saved_state import SavedState
 from quorate.node.host import Host

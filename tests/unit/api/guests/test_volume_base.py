@@ -5,8 +5,8 @@ from contextlib import ExitStack
 import pytest
 
 from quorate.config.guest import GuestFile
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc.volumes import create_volumes
-from quorate.guests.power import GuestError
 from quorate.node.host import Host
 from tests.support.guests import vm_api
 from tests.support.guests.vm_api import create, refusal, text_of

@@ -15,9 +15,10 @@ from quorate.api.operations.nodes import guests as node_guests
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, CfsError
 from quorate.guests import actions
+from quorate.guests.core.errors import GuestError
 from quorate.guests.local import managed_guests
 from quorate.guests.node_actions import LocalPower
-from quorate.guests.power import GuestError, Job, NoGuests
+from quorate.guests.power import Job, NoGuests
 from quorate.guests.qemu import control
 from quorate.guests.startup import LocalGuest
 from quorate.node.host import Host

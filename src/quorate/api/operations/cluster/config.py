@@ -173,7 +173,7 @@ def refusing(call: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
     from quorate.base.commands import CommandError
     from quorate.cfs.client import CfsError
     from quorate.cluster.membership import NotClusteredError, RefusedError
-    from quorate.node.host import ClusterError
+    from quorate.node.errors import ClusterError
 
     try:
         return call(*args, **kwargs)

@@ -44,7 +44,7 @@ def plan_add(host: Host, params: Mapping[str, Any]) -> PlannedChange:
     from quorate.cluster import link_plan
     from quorate.cluster.link_change import planned
     from quorate.cluster.link_state import addresses_in
-    from quorate.node.host import ClusterError
+    from quorate.node.errors import ClusterError
 
     addresses = dict(pair.split("=", 1) for pair in params.get("addresses", ()))
     if ("network" in params) == bool(addresses):
@@ -75,7 +75,7 @@ def plan_readdress(host: Host, params: Mapping[str, Any]) -> PlannedChange:
     from quorate.cluster import conffile, node_address
     from quorate.cluster.link_change import planned
     from quorate.cluster.link_plan import plan_addresses
-    from quorate.node.host import ClusterError
+    from quorate.node.errors import ClusterError
 
     addresses = {n: params[f"link{n}"] for n in range(LINK_COUNT) if f"link{n}" in params}
     if not addresses:
@@ -104,7 +104,7 @@ def _list(ctx: Context) -> list[dict[str, Any]]:
     from quorate.cfs.client import CfsError
     from quorate.cluster import conffile
     from quorate.cluster.link_plan import listed
-    from quorate.node.host import ClusterError
+    from quorate.node.errors import ClusterError
 
     try:
         return listed(conffile.read(host_of(ctx)))
@@ -116,7 +116,7 @@ def _unfinished(ctx: Context) -> dict[str, Any]:
     from quorate.cfs.client import CfsError
     from quorate.cluster import conffile
     from quorate.cluster.link_plan import begun
-    from quorate.node.host import ClusterError
+    from quorate.node.errors import ClusterError
 
     try:
         left = begun(conffile.read(host_of(ctx)))

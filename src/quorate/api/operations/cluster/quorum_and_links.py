@@ -65,7 +65,8 @@ def _device(configured: Mapping[str, object], seen: Mapping[str, object]) -> dic
 def _configured(ctx: Context) -> dict[str, object]:
     """``configured``, and what corosync.conf says of the QDevice; empty where it cannot be read."""
     from quorate.cluster.qdevice import configured
-    from quorate.node.host import ClusterError, Host
+    from quorate.node.errors import ClusterError
+    from quorate.node.host import Host
 
     try:
         device = configured(Host(settings=ctx.settings, node=ctx.node))
@@ -78,7 +79,8 @@ def _configured(ctx: Context) -> dict[str, object]:
 
 def _qdevice(ctx: Context, node: str) -> dict[str, Any]:
     from quorate.cluster.qdevice import configured, daemon_status
-    from quorate.node.host import ClusterError, Host
+    from quorate.node.errors import ClusterError
+    from quorate.node.host import Host
 
     host = Host(settings=ctx.settings, node=ctx.node)
     try:

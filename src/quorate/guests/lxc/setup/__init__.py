@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import options
 from quorate.guests.lxc.confined import printable, run_confined
 from quorate.guests.lxc.idmap import IdMap
@@ -21,7 +22,6 @@ from quorate.guests.lxc.setup.files import SetupError, Tree
 from quorate.guests.lxc.setup.inputs import Addressing, Identity, Inputs, Nic
 from quorate.guests.lxc.setup.root_files import RootFiles
 from quorate.guests.lxc.setup.steps import Occasion, apply, apply_names
-from quorate.guests.power import GuestError
 from quorate.node.host import Host
 from quorate.schema.formats import split_list
 

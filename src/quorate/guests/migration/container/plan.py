@@ -11,12 +11,12 @@ from enum import Enum, auto
 from typing import Final
 
 from quorate.config.guest import PENDING, GuestFile
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc.options import UNUSED, MountPoint, mount_points
 from quorate.guests.lxc.volumes import CONTENT, volume_name, volume_size_text
 from quorate.guests.migration.disks import target_of
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.routes import Route, find_route
-from quorate.guests.power import GuestError
 from quorate.node.host import Host
 from quorate.storage.driver import Transfer
 from quorate.storage.names import StorageError, parse_volume_id

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from quorate.config.guest import GuestFile
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import control, mounts, output_log
 from quorate.guests.lxc.runtime import is_running
 from quorate.guests.lxc.volumes import free_volumes
@@ -21,7 +22,6 @@ from quorate.guests.migration.container.transfers import VolumeTransfer, ask, de
 from quorate.guests.migration.edges import failing
 from quorate.guests.migration.outgoing import OutgoingMigration, RemoteTarget, SourceNode
 from quorate.guests.migration.protocol import MigrationError, Place, UnreachableError
-from quorate.guests.power import GuestError
 from quorate.guests.replication.handover import after_migration
 from quorate.guests.replication.method import Peer
 from quorate.storage.names import StorageError, parse_volume_id

@@ -9,6 +9,7 @@ from typing import Final
 
 from quorate.config.guest import GuestFile
 from quorate.guests import recovery_notes
+from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import changes, cleanup, control, mounts, tree_copy, volumes
 from quorate.guests.lxc.idmap import id_map
 from quorate.guests.lxc.options import MountPoint, MountType, devices, mount_points, nics
@@ -23,7 +24,6 @@ from quorate.guests.migration.edges import failing
 from quorate.guests.migration.incoming import Stage
 from quorate.guests.migration.protocol import MigrationError, QuorumLostError
 from quorate.guests.migration.records import Arriving, Outgoing
-from quorate.guests.power import GuestError
 from quorate.guests.replication.snapshots.target import after_direct_writes
 from quorate.node.host import Host
 from quorate.storage.driver import Feature

@@ -11,7 +11,7 @@ from typing import Final
 
 from quorate.base.lock import lock_within, try_lock
 from quorate.base.settings import Settings
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.runtime import RuntimeFiles, running_machines
 
 NODE_PREFIX: Final = "view-"

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+from quorate.config.guest import is_true
 from quorate.guests.config import MIB
 from quorate.guests.qemu.drives import DISKS, EMPTY, HOST_DRIVE, Drive, drive_of, format_problem
 from quorate.guests.qemu.hardware.context import CommandLineError, NodeFacts
@@ -16,7 +17,6 @@ from quorate.guests.qemu.volume_access import (
     fallback_aio,
     protocol_options,
 )
-from quorate.guests.startup import is_true
 
 _DIRECTIONS: Final = {"": "total", "_rd": "read", "_wr": "write"}
 

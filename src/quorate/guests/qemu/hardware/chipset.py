@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from typing import Final
 
+from quorate.config.guest import is_true
 from quorate.guests.qemu.hardware.context import CommandLineError, Layout, Vm
 from quorate.guests.qemu.hardware.items import Device, Item, MachineProperty, Option, Properties
 from quorate.guests.qemu.hardware.machine_type import creation_version, parse_machine
 from quorate.guests.qemu.hardware.pci import address, root_port
-from quorate.guests.startup import is_true
 from quorate.schema.properties import properties
 
 _FIXED_ROOT_PORTS: Final = 4

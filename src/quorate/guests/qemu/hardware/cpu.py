@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from quorate.config import cpu_models as custom_models
+from quorate.config.guest import is_true
 from quorate.guests.qemu.hardware.context import CommandLineError, Vm
 from quorate.guests.qemu.hardware.cpu_models import (
     CUSTOM_PREFIX,
@@ -20,7 +21,6 @@ from quorate.guests.qemu.hardware.cpu_models import (
 from quorate.guests.qemu.hardware.display import has_primary_gpu
 from quorate.guests.qemu.hardware.items import Device, Item, Option
 from quorate.guests.qemu.hardware.values import hotplugs, number_in
-from quorate.guests.startup import is_true
 
 CPU_MODELS: Final = {name: (model.name, model.flags) for name, model in LEVELS.items()}
 CUSTOM_MODELS_FILE: Final = f"/etc/pve/{custom_models.PATH}"

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import Final
 from urllib.parse import unquote
 
+from quorate.config.guest import is_true
 from quorate.guests.qemu.drive_checks import drive_problems
 from quorate.guests.qemu.drives import DRIVES, Drive
 from quorate.guests.qemu.hardware.backends import backend
@@ -13,7 +14,6 @@ from quorate.guests.qemu.hardware.boot import boot_indexes
 from quorate.guests.qemu.hardware.context import CommandLineError, Layout, Vm
 from quorate.guests.qemu.hardware.items import Device, Item, Object, Properties, Value
 from quorate.guests.qemu.hardware.pci import address
-from quorate.guests.startup import is_true
 
 DEFAULT_CONTROLLER: Final = "lsi"
 SINGLE: Final = "virtio-scsi-single"

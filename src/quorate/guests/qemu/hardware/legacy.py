@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Final
 
+from quorate.config.guest import is_true
 from quorate.guests.config import default_value
 from quorate.guests.qemu import firmware
 from quorate.guests.qemu.drives import DRIVES, MODELS, NICS, Drive
@@ -30,7 +31,6 @@ from quorate.guests.qemu.hardware.nics import mac_of, netdev
 from quorate.guests.qemu.hardware.usage import is_device
 from quorate.guests.qemu.tpm import tpm_device
 from quorate.guests.qemu.volume_access import Protocol, escaped
-from quorate.guests.startup import is_true
 from quorate.schema.properties import properties
 
 _V2: Final = "+popcnt;+pni;+sse4.1;+sse4.2;+ssse3"

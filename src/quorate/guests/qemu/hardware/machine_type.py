@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
-from quorate.guests.startup import is_true
+from quorate.config.guest import is_true
 from quorate.schema.properties import properties
 
 QemuVersion = tuple[int, ...]

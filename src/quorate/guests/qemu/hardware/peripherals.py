@@ -6,12 +6,12 @@ import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import Final
 
+from quorate.config.guest import is_true
 from quorate.guests.config import MIB, default_value
 from quorate.guests.qemu.hardware.context import CommandLineError, Vm
 from quorate.guests.qemu.hardware.items import Chardev, Device, Item, Object, Option, Properties
 from quorate.guests.qemu.hardware.pci import address
 from quorate.guests.qemu.hardware.values import number_in
-from quorate.guests.startup import is_true
 
 RNG_SOURCES: Final = ("/dev/urandom", "/dev/random", "/dev/hwrng")
 WATCHDOGS: Final = ("i6300esb", "ib700")

@@ -7,9 +7,9 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Final
 
+from quorate.config.guest import is_true
 from quorate.guests.qemu.hardware.context import CommandLineError, Vm
 from quorate.guests.qemu.hardware.items import Device, Item, Option, rendered
-from quorate.guests.startup import is_true
 
 TEXT_FIELDS: Final = ("manufacturer", "product", "version", "serial", "sku", "family")
 _UUID: Final = re.compile(r"[0-9A-Fa-f]{8}(-[0-9A-Fa-f]{4}){3}-[0-9A-Fa-f]{12}")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.configuration import is_locked, read_config
 from quorate.guests.qemu.hotplug.live import disagreement
 from quorate.guests.qemu.run_state import BUSY_SECONDS

@@ -9,7 +9,7 @@ from dataclasses import replace
 from functools import cache, partial
 from typing import Final, TypeVar
 
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.command import describe, items
 from quorate.guests.qemu.drives import Nic, nics
 from quorate.guests.qemu.hardware.context import NodeFacts, Vm

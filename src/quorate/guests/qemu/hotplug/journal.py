@@ -6,7 +6,7 @@ import json
 from typing import Final
 
 from quorate.base.settings import Settings
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.hotplug.engine import Journal
 from quorate.guests.qemu.runtime import DIRECTORY, RuntimeFiles
 

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterator, Mapping
 from contextlib import closing, contextmanager, nullcontext
 
 from quorate.config.guest import GuestFile
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.changes import coming, new_media
 from quorate.guests.qemu.configuration import check_lock, config_lock, read_config
 from quorate.guests.qemu.disk_view.leftovers import remove_views, without_views

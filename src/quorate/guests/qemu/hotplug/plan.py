@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final
 
+from quorate.config.guest import is_true
 from quorate.guests.config import DEFAULT_MEMORY, MIB, default_value
 from quorate.guests.qemu.drives import DRIVES, Drive, image_id
 from quorate.guests.qemu.hotplug.parts import (
@@ -24,7 +25,6 @@ from quorate.guests.qemu.hotplug.parts import (
     devices,
     is_named_in,
 )
-from quorate.guests.startup import is_true
 from quorate.schema.formats import split_list
 
 DEFAULT_FEATURES: Final = frozenset({"network", "disk", "usb"})

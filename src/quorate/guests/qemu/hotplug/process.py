@@ -8,8 +8,8 @@ from contextlib import contextmanager
 from functools import cached_property
 from typing import Any, Final
 
-from quorate.config.guest import GuestFile
-from quorate.guests.power import GuestError
+from quorate.config.guest import GuestFile, is_true
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu import hugepages
 from quorate.guests.qemu.configuration import write_config
 from quorate.guests.qemu.drives import DRIVES, NICS, Drive, Nic, image_id, volumes
@@ -27,7 +27,6 @@ from quorate.guests.qemu.passthrough.selection import select_usb
 from quorate.guests.qemu.taps import check_taps, connect_tap
 from quorate.guests.qemu.volume_access import escaped
 from quorate.guests.qemu.volumes import activate_volume, deactivate_unused, free_volumes
-from quorate.guests.startup import is_true
 from quorate.guests.volume_use import may_be_in_use
 from quorate.node.bridge_ports import BridgeError
 from quorate.node.host import Host

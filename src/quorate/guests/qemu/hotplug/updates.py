@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.base.commands import CommandError
-from quorate.firewall.ports import protect_port
+from quorate.config.guest import is_true
+from quorate.firewall.port_protection import protect_port
 from quorate.guests.config import MIB
 from quorate.guests.qemu.command import memory_of
 from quorate.guests.qemu.drives import DRIVES, NICS, Drive, Nic
@@ -16,7 +17,6 @@ from quorate.guests.qemu.hotplug.plan import CPU_SHARE, THROTTLING, Conf, Step
 from quorate.guests.qemu.kept_monitor import KeptMonitor
 from quorate.guests.qemu.launch import SCOPE_SECONDS, has_systemd, processor_share
 from quorate.guests.qemu.volumes import activate_volume
-from quorate.guests.startup import is_true
 from quorate.node.bridge_ports import Port, attach, set_rate
 from quorate.node.host import Host
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import unquote
 
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu import creation
 from quorate.guests.qemu.drives import IMPORT_FROM, Drive
 from quorate.guests.qemu.importing.disks import imported

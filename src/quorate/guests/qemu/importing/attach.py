@@ -10,7 +10,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from quorate.config.guest import GuestFile
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.importing.disks import import_requests, imported
 from quorate.guests.qemu.preparation import prepare_change
 from quorate.guests.qemu.reconfigure import Change, change, opened

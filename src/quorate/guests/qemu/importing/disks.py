@@ -8,9 +8,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from quorate.cfs.client import CfsError
+from quorate.config.guest import is_true
 from quorate.guests.bandwidth import Limit, copy_speed
+from quorate.guests.core.errors import GuestError
 from quorate.guests.local import user_of_disk
-from quorate.guests.power import GuestError
 from quorate.guests.qemu import firmware, tpm
 from quorate.guests.qemu.configuration import check_lock, config_lock, owner_of, read_config
 from quorate.guests.qemu.creation import copy_format
@@ -19,7 +20,6 @@ from quorate.guests.qemu.live_copy import copy_running, open_disks
 from quorate.guests.qemu.snapshots import disks_of, failing
 from quorate.guests.qemu.volumes import activated_template, free_volumes
 from quorate.guests.sizes import size_text
-from quorate.guests.startup import is_true
 from quorate.guests.volume_use import may_be_in_use
 from quorate.guests.watcher import watched
 from quorate.node.host import Host

@@ -5,10 +5,10 @@ from __future__ import annotations
 from contextlib import ExitStack
 
 from quorate.cfs.client import CfsError
-from quorate.config.guest import GuestFile
+from quorate.config.guest import GuestFile, is_true
 from quorate.guests.config_store import ConfigStore
+from quorate.guests.core.errors import GuestError
 from quorate.guests.local import user_of_disk
-from quorate.guests.power import GuestError
 from quorate.guests.qemu import firmware, tpm
 from quorate.guests.qemu.boot_order import explicit_order
 from quorate.guests.qemu.changes import SECTION, coming
@@ -17,7 +17,6 @@ from quorate.guests.qemu.options import OPTIONS
 from quorate.guests.qemu.reconfigure import Change, change, opened
 from quorate.guests.qemu.runtime import running_pid
 from quorate.guests.qemu.snapshots import failing
-from quorate.guests.startup import is_true
 from quorate.guests.volume_handover import Handover, Slot as Slot
 from quorate.node.host import Host
 from quorate.schema import PropertyString

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.drives import Drive
 from quorate.guests.qemu.importing.disks import Copy, copied
 from quorate.guests.qemu.snapshots import failing

@@ -15,7 +15,7 @@ from typing import Final
 from quorate.base.durable import write_file
 from quorate.base.lock import LockTimeoutError, file_lock, try_lock
 from quorate.base.settings import Settings
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.configuration import lock_path
 from quorate.guests.qemu.passthrough.assignment import PciTarget
 from quorate.guests.qemu.passthrough.syntax import RECORD

@@ -12,7 +12,7 @@ from typing import Final
 
 from quorate.cfs.client import CfsError
 from quorate.config.mappings import Entry, Kind, MappingError, ResourceMapping
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.passthrough.assignment import PciTarget, UsbTarget, mdev_uuid
 from quorate.guests.qemu.passthrough.host_use import HostUse
 from quorate.guests.qemu.passthrough.syntax import (

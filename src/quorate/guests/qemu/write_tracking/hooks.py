@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
-from quorate.guests.power import GuestError
+from quorate.config.guest import is_true
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.monitor import MonitorError, ask
 from quorate.guests.qemu.runtime import running_pid
-from quorate.guests.startup import is_true
 from quorate.node.host import Host
 from quorate.storage.replicas.paths import has_record, is_tracked
 

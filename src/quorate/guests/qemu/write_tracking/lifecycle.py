@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import Final
 
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu import tpm
 from quorate.guests.qemu.drives import DISKS, volumes
 from quorate.guests.qemu.monitor import MonitorError, MonitorTimeoutError, RefusedError

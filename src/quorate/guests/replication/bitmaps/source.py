@@ -8,7 +8,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from quorate.guests.power import GuestError
+from quorate.config.guest import is_true
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu import tpm
 from quorate.guests.qemu.configuration import config_lock, read_config
 from quorate.guests.qemu.disk_view.disk import Disk
@@ -22,7 +23,6 @@ from quorate.guests.qemu.write_tracking.tracker import Tracker
 from quorate.guests.replication.bitmaps.sender import View
 from quorate.guests.replication.errors import BusyError
 from quorate.guests.replication.method import ReplicationError
-from quorate.guests.startup import is_true
 from quorate.node.host import Host
 from quorate.storage.replicas import clusters
 from quorate.storage.replicas.clusters import CLUSTER, ZEROS, Ranges

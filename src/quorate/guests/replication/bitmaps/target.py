@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from quorate.base.lock import lock_within, try_lock
 from quorate.cfs.client import CfsError
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.configuration import owner_of
 from quorate.guests.qemu.runtime import RuntimeFiles, running_pid
 from quorate.guests.qemu.write_tracking.bitmaps import store_of

@@ -8,7 +8,7 @@ from typing import Final
 
 from quorate.cfs.client import CfsError
 from quorate.guests.config_store import ConfigStore
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.replication.errors import ReplicationError
 from quorate.guests.replication.jobs import jobs_of
 from quorate.guests.replication.lock import guest_lock

@@ -11,7 +11,7 @@ from typing import Final
 
 from quorate.base.durable import sync_directory, write_file
 from quorate.cfs.client import CfsError
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.replication.errors import ReplicationError
 from quorate.guests.replication.snapshots.local_volumes import LocalVolumes
 from quorate.guests.replication.volumes import replicated_volumes

@@ -6,8 +6,8 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 
 from quorate.cfs.client import CfsError
-from quorate.guests.config_store import ConfigStore
-from quorate.guests.power import GuestError
+from quorate.guests.core.config.reader import ConfigReader
+from quorate.guests.core.errors import GuestError
 from quorate.guests.replication.errors import ReplicationError, SnapshotInTheWayError
 from quorate.guests.replication.snapshots.model import Snapshot, Snapshots
 from quorate.node.host import Host
@@ -133,7 +133,7 @@ class LocalVolumes:
     def _guest_snapshots(self) -> set[str]:
         with suppress(CfsError, GuestError):  # then only recorded snapshots are deleted
             if (guest := self._host.cfs.guests_fresh().get(self._vmid)) is not None:
-                return set(ConfigStore(self._host, self._vmid, guest.kind).read(guest.node))
+                return set(ConfigReader(self._host, self._vmid, guest.kind).read(guest.node))
         return set()
 
     @contextmanager

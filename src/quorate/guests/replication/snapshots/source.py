@@ -11,8 +11,8 @@ from typing import Final
 
 from quorate.base.commands import CommandError, own_command
 from quorate.config.guest import PENDING
+from quorate.guests.core.errors import GuestError
 from quorate.guests.guest import Guest
-from quorate.guests.power import GuestError
 from quorate.guests.replication.errors import BusyError, ReplicationError
 from quorate.guests.replication.jobs import find_job, jobs_of
 from quorate.guests.replication.marks import Mark, read_marks

@@ -18,7 +18,7 @@ from quorate.base.durable import sync_directory, write_file
 from quorate.base.lock import lock_within, try_lock
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.replication.errors import ReplicationError
 from quorate.guests.replication.lost_writes import keep_lost_writes
 from quorate.guests.replication.snapshots.ledger import LedgerFile
@@ -92,7 +92,7 @@ def after_direct_writes(host: Host, vmid: int) -> None:
 
 
 def recover(host: Host, vmid: int, file: GuestFile) -> None:
-    """See `marker.recover_replica`. Raises GuestError."""
+    """See `recovery.recover_replica`. Raises GuestError."""
     volumes, markers = LocalVolumes(host, vmid), _MarkerFile(host, vmid)
     try:
         with _locked(host, vmid):

@@ -11,14 +11,13 @@ from quorate.api.operations.nodes.guest_status import may_read_environment
 from quorate.api.operations.nodes.lxc.common import ONE, PATH
 from quorate.api.operations.nodes.lxc.rights import CONFIG_PRIVILEGES, OptionRights
 from quorate.api.operations.nodes.qemu.common import DIGEST, host_of, refusing
-from quorate.config.guest import GuestFile
+from quorate.config.guest import GuestFile, is_true
 from quorate.config.lines import decode
 from quorate.guests.config_store import ConfigStore
 from quorate.guests.lxc import changes
 from quorate.guests.lxc.catalog import OPTIONS, config_values
 from quorate.guests.lxc.options import is_unprivileged, section_values
 from quorate.guests.pending import check_keys, pending_entries
-from quorate.guests.startup import is_true
 from quorate.schema import (
     VERIFICATION_FAILED,
     AnyValue,

@@ -20,7 +20,7 @@ from quorate.api.operations.nodes.qemu.common import (
 )
 from quorate.api.operations.nodes.qemu.rights import require_clone, require_disks
 from quorate.cfs.client import CfsError
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu import clone
 from quorate.guests.qemu.configuration import read_config, taken
 from quorate.guests.qemu.drives import DISKS

@@ -10,7 +10,7 @@ from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.nodes.qemu.common import ONE, PATH, host_of, refusing
 from quorate.api.operations.nodes.storage_access import authorize
 from quorate.cfs.client import CfsError
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.changes import coming
 from quorate.guests.qemu.cloud_drive import differences, dump
 from quorate.guests.qemu.cloud_init import PASSWORD_HASH, is_windows

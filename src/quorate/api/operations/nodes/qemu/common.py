@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Final
 from quorate.api.operations.nodes.parameters import NODE
 from quorate.cfs.client import CfsError
 from quorate.guests.bandwidth import Limit
+from quorate.guests.core.errors import GuestError
 from quorate.guests.managed import find_managed
 from quorate.guests.migration.protocol import MigrationError
-from quorate.guests.power import GuestError
 from quorate.guests.qemu.configuration import read_content
 from quorate.node.host import Host
 from quorate.schema import (

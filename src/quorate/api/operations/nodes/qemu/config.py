@@ -23,9 +23,9 @@ from quorate.api.operations.nodes.qemu.common import (
 from quorate.api.operations.nodes.qemu.rights import require_change, require_disks
 from quorate.api.operations.nodes.qemu.values import refuse_bad_values
 from quorate.cfs.client import CfsError
-from quorate.config.guest import GuestFile
+from quorate.config.guest import GuestFile, is_true
 from quorate.config.lines import decode
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.changes import FORCED, check_keys, coming, pending_entries, stored_keys
 from quorate.guests.qemu.clone import check_convertible, make_template
 from quorate.guests.qemu.configuration import read_config, read_content
@@ -35,7 +35,6 @@ from quorate.guests.qemu.importing.attach import change_with_imports
 from quorate.guests.qemu.options import OPTIONS
 from quorate.guests.qemu.options.text import OLDER_NAMES
 from quorate.guests.qemu.reconfigure import Change, resize
-from quorate.guests.startup import is_true
 from quorate.node.host import Host
 from quorate.schema import (
     AnyValue,

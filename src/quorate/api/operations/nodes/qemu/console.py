@@ -16,7 +16,7 @@ from quorate.console.command import member_terminal
 from quorate.console.display import open_display
 from quorate.console.session import open_console
 from quorate.guests.config import default_value
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.configuration import read_config
 from quorate.guests.qemu.monitor import MonitorError, human_command
 from quorate.node.certificates import CertificateError, certificate_info

@@ -24,17 +24,17 @@ from quorate.api.operations.nodes.qemu.rights import require_options
 from quorate.api.operations.nodes.qemu.values import refuse_bad_values
 from quorate.api.operations.nodes.storage_access import may_allocate_space
 from quorate.cfs.client import CfsError
+from quorate.config.guest import is_true
 from quorate.guests import actions, references
+from quorate.guests.core.errors import GuestError
 from quorate.guests.ha_requests import add_to_ha
 from quorate.guests.managed import find_managed
-from quorate.guests.power import GuestError
 from quorate.guests.qemu import creation
 from quorate.guests.qemu.clone import make_template
 from quorate.guests.qemu.configuration import read_config, taken
 from quorate.guests.qemu.importing.disks import imported
 from quorate.guests.qemu.importing.grow import grow_imported
 from quorate.guests.qemu.options import OPTIONS
-from quorate.guests.startup import is_true
 from quorate.node.host import Host
 from quorate.schema import ApiError, Boolean, Check, Context, Integer, Named, Operation, String
 from quorate.schema.permissions import Rights, Values

@@ -17,7 +17,7 @@ from quorate.api.operations.nodes.storage_access import authorize
 from quorate.config.guest import GuestFile
 from quorate.guests.config import default_value
 from quorate.guests.config_comparison import Refusal
-from quorate.guests.power import GuestError
+from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.changes import FORCED, coming
 from quorate.guests.qemu.configuration import read_config
 from quorate.guests.qemu.drives import DISKS, DRIVES, NICS, UNUSED, Drive, Nic, drive_of, is_own_disk

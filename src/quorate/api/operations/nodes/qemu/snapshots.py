@@ -9,8 +9,8 @@ from quorate.api.operations.nodes.qemu.common import ONE, PATH, UPID, host_of, r
 from quorate.api.operations.nodes.qemu.rights import require_state_storage, review_rollback
 from quorate.cfs.client import CfsError
 from quorate.guests import actions
+from quorate.guests.core.errors import GuestError
 from quorate.guests.managed import find_managed
-from quorate.guests.power import GuestError
 from quorate.guests.qemu import control, snapshots
 from quorate.node.host import Host
 from quorate.schema import ApiError, Boolean, Check, Context, Operation, Parameter, String

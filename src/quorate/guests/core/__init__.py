@@ -1,0 +1,1 @@
+"""What VMs and containers share: the `Guest` interface, configs, volumes and replicas."""

@@ -1,0 +1,1 @@
+"""The jobs, records and replicas that every operation on a replicated guest has to respect."""
