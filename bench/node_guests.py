@@ -17,7 +17,7 @@ import time
 from collections.abc import Collection, Iterable
 from pathlib import Path
 
-from quorate.base.prober import Prober
+from quorate.base.process.prober import Prober
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
 from quorate.guests.usage import DiskTraffic, GuestUse

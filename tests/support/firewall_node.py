@@ -4,7 +4,7 @@ import json
 from pathlib import Path
 
 from quorate.base.clock import Clock
-from quorate.base.commands import Result
+from quorate.base.process.commands import Result
 from quorate.base.settings import Settings
 from quorate.firewall.report import Question, ask
 from quorate.node.host import Host

@@ -8,7 +8,7 @@ from pathlib import Path
 
 SOURCE = """
 import sys
-from quorate.base.processname import set_process_name
+from quorate.base.process.title import set_process_name
 set_process_name("pmxcfs")
 print(flush=True)
 sys.stdin.read()

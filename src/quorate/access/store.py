@@ -16,7 +16,7 @@ from quorate.access.domains import Realm, change_domains_text, parse_domains
 from quorate.access.secrets import change_shadow, change_token_secrets
 from quorate.access.user_file import change_text
 from quorate.access.users import UserConfig, parse_user_config
-from quorate.base.commands import NOT_FOUND, CommandError, run_command
+from quorate.base.process.commands import NOT_FOUND, CommandError, run_command
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, HeldLock, file_lock_id
 from quorate.config.lines import decode, encode

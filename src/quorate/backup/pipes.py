@@ -9,8 +9,8 @@ from collections.abc import Sequence
 from typing import Final, Self
 
 from quorate.backup.source import BackupError
-from quorate.base.commands import COMMAND_PATH, CommandError, start
 from quorate.base.packages import PACKAGES
+from quorate.base.process.commands import COMMAND_PATH, CommandError, start
 from quorate.storage.stall import has_exited, kill_process
 
 EXIT_TIMEOUT: Final = 60.0

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from quorate.backup.source import BackupError, Source, VolumeChoice
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.cfs.client import CfsError
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.monitor import MonitorError

@@ -12,6 +12,7 @@ from contextlib import ExitStack, contextmanager
 from typing import Final
 
 from quorate.backup.restoring import replacing_firewall
+from quorate.base.process.watcher import watched
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile, is_true, path_of
 from quorate.guests.core.errors import GuestError
@@ -22,7 +23,6 @@ from quorate.guests.qemu.disk_view.locks import invalidate_stopped_views
 from quorate.guests.qemu.drives import UNUSED, Drive, free_unused, image_id, is_own_disk, volumes
 from quorate.guests.qemu.runtime import running_pid
 from quorate.guests.qemu.volumes import deactivate_volumes, free_volumes
-from quorate.guests.watcher import watched
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
 

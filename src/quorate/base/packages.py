@@ -6,7 +6,7 @@ import shutil
 from collections.abc import Iterable
 from typing import Final
 
-from quorate.base.commands import COMMAND_PATH
+from quorate.base.process.commands import COMMAND_PATH
 
 _TOOLS: Final = {
     "btrfs-progs": "btrfs mkfs.btrfs",

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any, Final
 
-from quorate.base.commands import Result
+from quorate.base.process.commands import Result
 from quorate.ceph.inventory import all_daemons
 from quorate.ceph.monitor_addresses import names_monitors
 from quorate.cfs.client import HeldLock, file_lock_id

@@ -9,7 +9,7 @@ import sys
 from collections.abc import Sequence
 from typing import Final, NoReturn
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.cli.program import run_command_line
 from quorate.cluster import conf_update
 from quorate.node.errors import ClusterError

@@ -10,7 +10,7 @@ import re
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.cluster import ssh
 from quorate.cluster.asking import AT_ONCE
 from quorate.node.errors import ClusterError

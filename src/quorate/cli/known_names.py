@@ -74,7 +74,7 @@ class KnownNames:
         return [str(upid) for upid in sorted(upids, key=lambda upid: -upid.starttime)[:MAX_TASKS]]
 
     def _ask(self, program: str, path: str) -> str:
-        from quorate.base.prober import Prober, Question
+        from quorate.base.process.prober import Prober, Question
 
         with closing(Prober(wait_seconds=WAIT_SECONDS)) as prober:
             question = Question(path, [program, str(self._settings.mountpoint / path)])

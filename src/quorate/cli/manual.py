@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from quorate import __version__
-from quorate.base.commands import run_command
+from quorate.base.process.commands import run_command
 from quorate.base.settings import Settings
 from quorate.cli.commandtree import CommandTree
 from quorate.cli.options import CONTINUED

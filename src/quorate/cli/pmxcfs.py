@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import NoReturn
 
 from quorate.base import compiled
-from quorate.base.processname import set_process_name
+from quorate.base.process.title import set_process_name
 from quorate.base.settings import Settings
 
 USAGE = """\

@@ -8,7 +8,7 @@ import syslog
 from collections.abc import Callable, Sequence
 from typing import NoReturn
 
-from quorate.base.processname import set_process_name
+from quorate.base.process.title import set_process_name
 
 
 def run_command_line(name: str, main: Callable[[Sequence[str]], int]) -> NoReturn:

@@ -9,9 +9,9 @@ import syslog
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
-from quorate.base.commands import CommandError
 from quorate.base.pidfile import AlreadyRunningError
-from quorate.base.processname import set_process_name
+from quorate.base.process.commands import CommandError
+from quorate.base.process.title import set_process_name
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
 from quorate.cli.program import run_command_line

@@ -12,7 +12,7 @@ from quorate.api.operations.nodes.ceph import OPERATIONS as DAEMONS
 from quorate.api.operations.nodes.ceph_common import rows
 from quorate.api.operations.nodes.ceph_osds import OPERATIONS as OSDS
 from quorate.api.operations.nodes.ceph_pools import OPERATIONS as POOLS
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.base.settings import Settings
 from quorate.ceph import setup
 from quorate.ceph.connection import READ_TIMEOUT, Ceph

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.base.settings import JOIN_API_VERSION, Settings
 from quorate.cfs.client import CfsError
 from quorate.cli.commandtree import FAILED, CommandFailed

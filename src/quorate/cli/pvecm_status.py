@@ -10,7 +10,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NoReturn
 
-from quorate.base.commands import NOT_FOUND, CommandError, Result, run_command
+from quorate.base.process.commands import NOT_FOUND, CommandError, Result, run_command
 from quorate.base.settings import Settings
 from quorate.cli.commandtree import CommandFailed
 from quorate.corosync.conf import ConfError, CorosyncConf, node_links, parse, text_of
@@ -91,8 +91,8 @@ def ok_to_stop(settings: Settings, params: Mapping[str, Any]) -> int:
     from quorate.ceph.connection import READ_TIMEOUT, Ceph
     from quorate.ceph.health import stop_objections
     from quorate.cluster.expected import cost_of_absence
-    from quorate.doctor.look import Look
     from quorate.ha.stop_impact import describe_stop
+    from quorate.node.background_call import Look
     from quorate.node.errors import ClusterError
     from quorate.node.host import Host
 

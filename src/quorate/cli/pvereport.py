@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import NoReturn
 
 from quorate.base.clock import Clock
-from quorate.base.commands import run_command
+from quorate.base.process.commands import run_command
 from quorate.base.settings import Settings
 from quorate.cli.program import run_command_line
 from quorate.node.report import make_report

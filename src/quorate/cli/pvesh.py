@@ -18,7 +18,7 @@ from quorate.api.dispatch.router import Place, Router
 from quorate.api.http.protocol import plain
 from quorate.api.http.results import Page
 from quorate.api.operations.all import make_router
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.base.settings import Settings
 from quorate.cli.commandtree import CommandFailed
 from quorate.cli.completion import print_completions

@@ -6,8 +6,8 @@ import os
 import sys
 from collections.abc import Callable, Sequence
 
-from quorate.base.commands import CommandError
 from quorate.base.durable import remove_temporary
+from quorate.base.process.commands import CommandError
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
 from quorate.config.lines import decode

@@ -9,7 +9,7 @@ from typing import Final, NoReturn
 
 import quorate
 from quorate.api.operations.root import version_info
-from quorate.base.commands import NOT_FOUND, Runner, run_command
+from quorate.base.process.commands import NOT_FOUND, Runner, run_command
 from quorate.cli.program import run_command_line
 from quorate.node.apt.packages import CLUSTER_PACKAGES
 

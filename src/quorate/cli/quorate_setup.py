@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NoReturn
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.base.settings import Settings
 from quorate.cli.program import run_command_line
 from quorate.hostsetup.installation import Installation

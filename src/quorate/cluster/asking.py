@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final, NamedTuple
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.cluster import ssh
 from quorate.node.errors import ClusterError
 from quorate.node.host import Host

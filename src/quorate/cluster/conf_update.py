@@ -11,7 +11,7 @@ import threading
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.cluster import ssh
 from quorate.cluster.newer_conf import (
     MEMBER_COMMAND,

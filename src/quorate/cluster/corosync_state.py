@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.cfs.client import CfsError
 from quorate.cfs.conf_report import KEY, Report
 from quorate.cluster.newer_conf import removed_text

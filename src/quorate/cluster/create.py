@@ -7,13 +7,13 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from quorate.base import findings
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
+from quorate.base.undo import uninterrupted
 from quorate.cfs.client import CfsError
 from quorate.cluster import conffile, nodefiles, ssh
 from quorate.cluster.joincheck import check_addresses
 from quorate.cluster.own_links import resolve_own_links
 from quorate.cluster.preflight_look import watching_own_ports
-from quorate.cluster.undo import uninterrupted
 from quorate.corosync.conf_edit import Link, NewNode, new_cluster
 from quorate.node.errors import ClusterError
 from quorate.node.host import Host

@@ -6,7 +6,7 @@ import re
 from collections.abc import Collection
 from typing import Final
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.cfs.client import CfsError
 from quorate.cluster import conffile
 from quorate.cluster.asking import ask_nodes

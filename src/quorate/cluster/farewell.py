@@ -8,7 +8,8 @@ from collections.abc import Mapping
 from typing import Final
 
 from quorate.access import rotation
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
+from quorate.base.undo import UndoList, taken_back
 from quorate.ceph.node_changes import removal_notice
 from quorate.cfs.client import CfsError
 from quorate.cfs.log import record
@@ -18,7 +19,6 @@ from quorate.cluster.membership import votes_around_removal
 from quorate.cluster.quorum import require_quorum
 from quorate.cluster.trace_files import change_files, read_files
 from quorate.cluster.traces import Trace
-from quorate.cluster.undo import UndoList, taken_back
 from quorate.cluster.votes import plan_removal
 from quorate.corosync.conf import node_links
 from quorate.corosync.conf_edit import find_node, remove_node

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Final, Literal
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.cfs.client import CfsError
 from quorate.cfs.ha_store import ResourceStore
 from quorate.config import ha

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.cfs.ha_store import ResourceStore
 from quorate.cluster import ha_guard, ssh
 from quorate.config import fence, ha

@@ -12,8 +12,9 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.base.settings import JOIN_API_VERSION
+from quorate.base.undo import UndoList, taken_back
 from quorate.cfs.client import CfsError
 from quorate.cluster import joinlocal, node_entry, nodefiles, ssh
 from quorate.cluster.api_reload import RELOAD_SECONDS as RELOAD_SECONDS, reload_api
@@ -25,7 +26,6 @@ from quorate.cluster.own_links import resolve_own_links
 from quorate.cluster.peer import Peer, PeerError
 from quorate.cluster.preflight_look import refuse_if_unreachable
 from quorate.cluster.qdevice_update import update_after_join
-from quorate.cluster.undo import UndoList, taken_back
 from quorate.corosync.conf import node_links, parse
 from quorate.corosync.conf_edit import Link
 from quorate.node.errors import ClusterError

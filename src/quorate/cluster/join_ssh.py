@@ -9,13 +9,13 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
+from quorate.base.undo import UndoList
 from quorate.cluster import joinlocal, ssh
 from quorate.cluster.join import JoinRequest, check_version, finish, taken_back_on_failure
 from quorate.cluster.joincheck import assert_joinable
 from quorate.cluster.node_entry import delnode_by_hand
 from quorate.cluster.own_links import resolve_own_links
-from quorate.cluster.undo import UndoList
 from quorate.corosync.conf import ConfError, parse
 from quorate.corosync.conf_edit import Link
 from quorate.node.errors import ClusterError

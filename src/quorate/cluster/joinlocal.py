@@ -7,11 +7,11 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from quorate.base.commands import CommandError
 from quorate.base.durable import write_file
+from quorate.base.process.commands import CommandError
+from quorate.base.undo import UndoList
 from quorate.cfs.client import CfsError
 from quorate.cluster.backup import BackupError, backup_database
-from quorate.cluster.undo import UndoList
 from quorate.configdb.asides import move_aside
 from quorate.configdb.parts import PARTS
 from quorate.corosync.config_check import refusal

@@ -9,8 +9,9 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from quorate.base import findings
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.base.settings import JOIN_API_VERSION
+from quorate.base.undo import UndoList, taken_back
 from quorate.ceph.node_changes import removal_notice
 from quorate.cfs.client import CfsError, Members
 from quorate.cfs.log import record
@@ -18,7 +19,6 @@ from quorate.cluster import conffile, ha_guard, ha_nodes, nodefiles, qdevice_upd
 from quorate.cluster.newer_conf import removed_text
 from quorate.cluster.node_entry import namesake_text
 from quorate.cluster.quorum import require_quorum
-from quorate.cluster.undo import UndoList, taken_back
 from quorate.cluster.votes import Plan, Votes, count, plan_addition, plan_removal
 from quorate.corosync.conf import CorosyncConf, Section, node_links, text_of
 from quorate.corosync.conf_changes import node_votes

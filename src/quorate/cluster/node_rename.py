@@ -12,7 +12,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
+from quorate.base.undo import UndoList, taken_back
 from quorate.ceph import node_changes as ceph
 from quorate.cfs.client import CfsError
 from quorate.cfs.log import record
@@ -22,7 +23,6 @@ from quorate.cluster.link_plan import unfinished
 from quorate.cluster.planned import PlannedChange
 from quorate.cluster.quorum import require_quorum
 from quorate.cluster.trace_files import change_files, read_files
-from quorate.cluster.undo import UndoList, taken_back
 from quorate.config.fence import LEAVING_FILE
 from quorate.config.firewall_model import host_file
 from quorate.config.lines import encode

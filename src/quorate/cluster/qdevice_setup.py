@@ -9,12 +9,12 @@ import shutil
 from collections.abc import Sequence
 from typing import Final
 
-from quorate.base.commands import CommandError, Result
+from quorate.base.process.commands import CommandError, Result
+from quorate.base.undo import UndoList, taken_back
 from quorate.cfs.client import Members
 from quorate.cluster import conffile, running_name, ssh
 from quorate.cluster.ha_guard import ha_disarmed
 from quorate.cluster.qdevice_files import KEY_FILE, read_answer
-from quorate.cluster.undo import UndoList, taken_back
 from quorate.cluster.votes import count
 from quorate.corosync.conf import CorosyncConf, Section
 from quorate.firewall.temporary import allow_server

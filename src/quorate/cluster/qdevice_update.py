@@ -11,7 +11,7 @@ import binascii
 import re
 from typing import Final
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.cfs.client import CfsError
 from quorate.cluster import conffile, qdevice
 from quorate.cluster.qdevice_setup import (

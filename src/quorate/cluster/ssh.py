@@ -16,8 +16,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from quorate.base.commands import CommandError
 from quorate.base.durable import write_file, write_link
+from quorate.base.process.commands import CommandError
 from quorate.cfs.client import CfsError, file_lock_id
 from quorate.config.lines import decode, split_mark
 from quorate.node.errors import ClusterError

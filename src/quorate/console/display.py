@@ -15,7 +15,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from quorate.access.directory import directory_of
-from quorate.base.commands import run_connected
+from quorate.base.process.commands import run_connected
 from quorate.base.settings import Settings
 from quorate.console.command import environment
 from quorate.console.server import CLIENT_SECONDS, ConsoleError

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from quorate.access.consoles import require_rights, verify_console
 from quorate.access.directory import AuthenticationError, directory_of
 from quorate.access.keys import KeyFileError
-from quorate.base.processname import set_process_name
+from quorate.base.process.title import set_process_name
 from quorate.base.settings import CONSOLE_PORTS, Settings
 from quorate.console.command import environment
 from quorate.console.protocol import Login

@@ -9,7 +9,7 @@ import os
 import re
 from typing import Final
 
-from quorate.base.commands import NOT_FOUND, CommandError, Runner, run_command
+from quorate.base.process.commands import NOT_FOUND, CommandError, Runner, run_command
 from quorate.corosync.conf_changes import NOT_LISTED as NOT_LISTED
 from quorate.corosync.conf_lines import Block, ConfError, read_blocks
 

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from quorate.base.commands import CommandError, Runner, run_command
+from quorate.base.process.commands import CommandError, Runner, run_command
 from quorate.corosync.quorumtool import facts_of, number_of
 
 STATUS: Final = ("corosync-quorumtool", "-s")

@@ -6,7 +6,7 @@ import shutil
 from collections.abc import Mapping
 from typing import Any, Final
 
-from quorate.base.commands import COMMAND_PATH
+from quorate.base.process.commands import COMMAND_PATH
 from quorate.ceph.connection import Ceph, CephError
 from quorate.ceph.inventory import local_daemons
 from quorate.ceph.monitor_addresses import monitor_address

@@ -7,7 +7,7 @@ import re
 from dataclasses import replace
 from typing import Final
 
-from quorate.base.prober import Prober
+from quorate.base.process.prober import Prober
 from quorate.base.settings import Settings
 from quorate.doctor.facts import Disk
 from quorate.storage import space

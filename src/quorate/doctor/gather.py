@@ -27,13 +27,13 @@ from quorate.corosync.links import read_links, read_quorum
 from quorate.doctor import members
 from quorate.doctor.disks import read_disks, stuck_shares
 from quorate.doctor.facts import Device, Disk, Facts, Failure, Link, Other, Quorum, Readdress
-from quorate.doctor.look import Look
 from quorate.doctor.member_rules import UNKNOWN_KEY
 from quorate.doctor.mounted import Pve, read_pve, read_versions
 from quorate.doctor.renames import unfinished_renames
 from quorate.doctor.senders import senders
 from quorate.doctor.services import probe_api, read_stopped_units
 from quorate.doctor.storages import StorageChecks
+from quorate.node.background_call import Look
 from quorate.node.host import Host
 
 LOCAL_SECONDS: Final = 8.0

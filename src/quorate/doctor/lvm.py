@@ -11,7 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from quorate.base.commands import COMMAND_PATH
+from quorate.base.process.commands import COMMAND_PATH
 from quorate.config.storage import Storage
 from quorate.doctor.troubles import Kind, Trouble
 from quorate.hostsetup.lvm_filter import DEVICE_KINDS, GUEST_LUN_DIRECTORY, find_setting

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.cluster import ssh
 from quorate.cluster.newer_conf import MEMBER_COMMAND, parse_answer
 from quorate.corosync.conf import ConfError, CorosyncConf, node_links, parse, text_of

@@ -12,7 +12,7 @@ from quorate.config.lines import decode
 from quorate.config.storage import FILE, Storage, parse_storages, skipped_storages
 from quorate.doctor import zfs
 from quorate.doctor.facts import Facts, StorageState
-from quorate.doctor.look import Look
+from quorate.node.background_call import Look
 from quorate.node.host import Host
 from quorate.storage.disks import smart
 from quorate.storage.disks.devices import read_devices

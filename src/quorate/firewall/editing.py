@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from typing import Any, Literal, get_args
 
-from quorate.base.commands import COMMAND_PATH
+from quorate.base.process.commands import COMMAND_PATH
 from quorate.config.firewall import format_firewall, parse_firewall
 from quorate.config.firewall_model import CLUSTER_FILE, FirewallFile, Level, host_file, shown
 from quorate.config.firewall_options import TRIAL_SECONDS, option

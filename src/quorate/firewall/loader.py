@@ -7,8 +7,8 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import Final
 
-from quorate.base.commands import CommandError
 from quorate.base.lock import LockTimeoutError, file_lock
+from quorate.base.process.commands import CommandError
 from quorate.firewall import netlink
 from quorate.firewall.errors import FirewallError
 from quorate.firewall.nft_text import Counts, Inventory, Rendered, removal

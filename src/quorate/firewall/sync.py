@@ -8,8 +8,8 @@ import socket
 from contextlib import suppress
 from typing import Final
 
-from quorate.base.commands import CommandError
 from quorate.base.failures import Failures
+from quorate.base.process.commands import CommandError
 from quorate.cfs.client import CfsError
 from quorate.cfs.log import record
 from quorate.config.firewall_model import CLUSTER_FILE, host_file

@@ -16,7 +16,7 @@ from functools import partial
 from tempfile import TemporaryFile
 from typing import IO, Final
 
-from quorate.base.commands import CommandError, own_command, start
+from quorate.base.process.commands import CommandError, own_command, start
 from quorate.cluster.ssh import member_command
 from quorate.guests.bulk import START_SECONDS, run_groups
 from quorate.guests.core.errors import GuestError

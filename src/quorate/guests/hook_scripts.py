@@ -15,9 +15,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Final
 
-from quorate.base.commands import CommandError, start
+from quorate.base.process.commands import CommandError, start
+from quorate.base.process.waiting import wait_for_end
 from quorate.guests.core.errors import GuestError
-from quorate.guests.processes import wait_for_end
 from quorate.node.host import Host
 
 KEY: Final = "hookscript"

@@ -9,13 +9,13 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from quorate.base.process.watcher import watched
 from quorate.config.guest import GuestFile
 from quorate.guests.config_store import ConfigStore
 from quorate.guests.core.errors import GuestError
 from quorate.guests.deletion import check_unshared
 from quorate.guests.replication.volume_changes import release_volume_name
 from quorate.guests.snapshots import free_unused_key
-from quorate.guests.watcher import watched
 from quorate.storage.names import StorageError, VolumeMissingError
 from quorate.storage.storages import Storages
 

@@ -12,7 +12,7 @@ from contextlib import ExitStack, suppress
 from tempfile import TemporaryFile
 from typing import IO, Final
 
-from quorate.base.commands import CommandError, start
+from quorate.base.process.commands import CommandError, start
 from quorate.guests.sizes import render_bytes
 from quorate.storage.stall import POLL_INTERVAL, Watchdog, kill_process
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Final, Literal
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.corosync.expected_votes import STATUS, Count, parse_status
 from quorate.corosync.quorumtool import voters_of
 from quorate.guests.sizes import render_bytes

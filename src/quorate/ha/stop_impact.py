@@ -8,11 +8,11 @@ from functools import partial
 from typing import Final
 
 from quorate.config.ha import RESOURCES_FILE
-from quorate.doctor.look import Look
 from quorate.guests.replication.plan import age_text
 from quorate.ha.engine.what_if import Forecast
 from quorate.ha.preview import MAX_NAMES, Preview, list_names
 from quorate.ha.watchdog.state import read_status
+from quorate.node.background_call import Look
 from quorate.node.host import Host
 
 ANSWER_SECONDS: Final = 5.0

@@ -14,8 +14,8 @@ from importlib.metadata import entry_points
 from pathlib import Path
 from typing import Final
 
-from quorate.base.commands import CommandError
 from quorate.base.durable import write_file, write_link
+from quorate.base.process.commands import CommandError
 from quorate.hostsetup.lvm_filter import remove_filter
 from quorate.hostsetup.plan import (
     COMMANDS,

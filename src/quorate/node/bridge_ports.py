@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Self
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.node.host import Host
 from quorate.node.vlan_bridges import BridgeError, disable_ipv6, ensure_vlan_bridge, vlan_bridge_name
 

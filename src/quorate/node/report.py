@@ -6,7 +6,7 @@ import datetime
 from typing import Final
 
 import quorate
-from quorate.base.commands import CommandError, Runner, own_command
+from quorate.base.process.commands import CommandError, Runner, own_command
 from quorate.base.settings import Settings
 
 COMMAND_SECONDS: Final = 5.0

@@ -6,7 +6,7 @@ import subprocess
 from pathlib import Path
 from typing import Final
 
-from quorate.base.commands import CommandError, start
+from quorate.base.process.commands import CommandError, start
 
 WRITE_TIMEOUT: Final = 60.0
 """Seconds. Unbinding a storage controller flushes its disks; some GPUs take half a minute to reset."""

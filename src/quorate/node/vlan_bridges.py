@@ -9,7 +9,7 @@ import json
 import re
 from typing import Any, Final
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from quorate.node.locks import local_lock

@@ -11,9 +11,9 @@ import threading
 from collections.abc import Sequence
 from typing import Final
 
-from quorate.base.commands import CommandError, start
+from quorate.base.process.commands import CommandError, start
+from quorate.base.process.unconfined import unconfined
 from quorate.base.settings import Settings
-from quorate.base.unconfined import unconfined
 from quorate.notify.event import Event
 
 MAX_SENDERS: Final = 32

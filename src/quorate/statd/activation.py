@@ -11,9 +11,9 @@ import time
 from collections.abc import Callable, Mapping, Set
 from typing import Final
 
-from quorate.base.commands import CommandError, start
+from quorate.base.process.commands import CommandError, start
+from quorate.base.process.unconfined import unconfined
 from quorate.base.settings import Settings
-from quorate.base.unconfined import unconfined
 from quorate.config.storage import Storage
 from quorate.storage.attempts import Attempt, fingerprint
 from quorate.storage.drivers.table import DRIVERS

@@ -12,7 +12,7 @@ from typing import Final, Protocol
 from quorate.access.keys import is_quorate
 from quorate.access.rotation import rotate_if_due
 from quorate.base.failures import Failures
-from quorate.base.prober import Prober
+from quorate.base.process.prober import Prober
 from quorate.base.settings import Settings
 from quorate.ceph.inventory import status_values
 from quorate.cfs import inactive_storages

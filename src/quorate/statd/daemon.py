@@ -14,7 +14,7 @@ from typing import Final
 
 from quorate.base.notification import tell_ready
 from quorate.base.pidfile import only_one
-from quorate.base.prober import Prober
+from quorate.base.process.prober import Prober
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
 from quorate.guests.qemu.monitors import Monitors

@@ -7,7 +7,7 @@ import os
 from collections.abc import Callable, Collection
 from typing import Final, TypeVar
 
-from quorate.base.prober import Prober
+from quorate.base.process.prober import Prober
 from quorate.base.settings import Settings
 from quorate.guests import usage as guest_usage
 from quorate.guests.lxc.runtime import control_group, first_process

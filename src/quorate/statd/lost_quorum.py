@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.access.keys import is_quorate
-from quorate.base.commands import CommandError, Runner, run_command
+from quorate.base.process.commands import CommandError, Runner, run_command
 from quorate.base.settings import Settings
 
 FIRST: Final = 2

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from quorate.base.commands import CommandError, Runner, run_command
+from quorate.base.process.commands import CommandError, Runner, run_command
 from quorate.base.settings import Settings
 from quorate.corosync.conf import ConfError, parse
 from quorate.corosync.expected_votes import STATUS

@@ -19,8 +19,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from quorate.base.commands import Result
-from quorate.base.prober import Answer, Question
+from quorate.base.process.commands import Result
+from quorate.base.process.prober import Answer, Question
 from quorate.base.settings import Settings
 from quorate.config.storage import Storage
 from quorate.node.usage import Space

@@ -13,8 +13,8 @@ from pathlib import Path
 from tempfile import TemporaryFile
 from typing import IO, Final, cast
 
-from quorate.base.commands import CommandError, start
 from quorate.base.packages import PACKAGES
+from quorate.base.process.commands import CommandError, start
 from quorate.storage.download import reporting
 from quorate.storage.stall import KILL_TIMEOUT, has_exited, kill_process
 from quorate.storage.upload import Received, UploadError, receive

@@ -17,10 +17,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from quorate.base.commands import COMMAND_PATH, CommandError
 from quorate.base.durable import write_file
 from quorate.base.lock import LockTimeoutError, file_lock
-from quorate.base.prober import Prober, Question
+from quorate.base.process.commands import COMMAND_PATH, CommandError
+from quorate.base.process.prober import Prober, Question
 from quorate.config.storage import Storage, disk_formats
 from quorate.node.host import Host
 from quorate.storage import mount_points, qemu_img, shares, space

@@ -16,7 +16,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.storage import qemu_img
 from quorate.storage.names import StorageError
 from quorate.storage.ova import Member

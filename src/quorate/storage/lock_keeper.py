@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from quorate.base.commands import CommandError, start
+from quorate.base.process.commands import CommandError, start
 from quorate.cfs.client import HeldLock, LockError, renew_lock_directory
 from quorate.storage.names import StorageError
 from quorate.storage.stall import kill_process

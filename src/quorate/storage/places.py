@@ -13,7 +13,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from quorate.base.prober import Answer, Prober, Question
+from quorate.base.process.prober import Answer, Prober, Question
 from quorate.config.storage import Storage
 from quorate.node.host import Host
 from quorate.storage.drivers.table import load_driver

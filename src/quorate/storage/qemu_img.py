@@ -15,7 +15,7 @@ from pathlib import Path
 from tempfile import NamedTemporaryFile, TemporaryFile
 from typing import IO, Final
 
-from quorate.base.commands import COMMAND_PATH, CommandError, Result, start
+from quorate.base.process.commands import COMMAND_PATH, CommandError, Result, start
 from quorate.storage import stall
 from quorate.storage.flushing import flush_device, flush_open_file, write_back_in_background
 from quorate.storage.location import BlockDevice, File, Location, filename

@@ -8,7 +8,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final
 
-from quorate.base.commands import CommandError, start
+from quorate.base.process.commands import CommandError, start
 from quorate.storage.libnbd import NbdClient, NbdError
 from quorate.storage.names import StorageError
 from quorate.storage.stall import has_exited, kill_process

@@ -8,8 +8,8 @@ import socket
 from pathlib import Path
 from typing import Final
 
-from quorate.base.commands import CommandError
 from quorate.base.packages import PACKAGES
+from quorate.base.process.commands import CommandError
 from quorate.config.storage import Storage, mount_port
 from quorate.node.host import Host
 from quorate.schema.formats import is_ip

@@ -10,7 +10,7 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from quorate.base.prober import Answer, Question
+from quorate.base.process.prober import Answer, Question
 from quorate.node.usage import Space
 from quorate.storage.lvm_report import SKIP_SUSPENDED, parse_report, report_options
 

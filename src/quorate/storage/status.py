@@ -11,7 +11,7 @@ from typing import Final
 
 from quorate.base.durable import write_file
 from quorate.base.packages import missing_programs
-from quorate.base.prober import Answer, Prober, Question
+from quorate.base.process.prober import Answer, Prober, Question
 from quorate.base.settings import Settings
 from quorate.config.storage import Storage
 from quorate.storage.attempts import fingerprint, read_attempt

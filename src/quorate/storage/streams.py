@@ -17,7 +17,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, Final
 
-from quorate.base.commands import CommandError, run_connected
+from quorate.base.process.commands import CommandError, run_connected
 from quorate.storage import qemu_img
 from quorate.storage.flushing import WINDOW, flush_open_file, flush_tree, limit_dirty_data
 from quorate.storage.images import InvalidImageError, check_self_contained

@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from quorate.base.commands import start
+from quorate.base.process.commands import start
 from quorate.base.settings import Settings
 from quorate.node.apt.debian_mirror import format_sources, select_mirrors
 from quorate.node.apt.sources import Repository, read_sources, without_credentials

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from quorate.base.mounttable import unescaped
-from quorate.base.prober import Answer, Question
+from quorate.base.process.prober import Answer, Question
 from quorate.base.settings import Settings
 from quorate.config.storage import Storage
 from quorate.node.usage import Space

@@ -10,8 +10,8 @@ import syslog
 from collections.abc import Callable
 from typing import Final
 
-from quorate.base.commands import NOT_FOUND, CommandError, run_command
-from quorate.base.processname import set_process_name
+from quorate.base.process.commands import NOT_FOUND, CommandError, run_command
+from quorate.base.process.title import set_process_name
 from quorate.base.settings import Settings
 from quorate.supervisor.restarting import RestartError, ask_for_restart
 from quorate.supervisor.supervisor import FAILED, ServiceError

@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from quorate.base.prober import Prober
+from quorate.base.process.prober import Prober
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
 from quorate.guests.qemu.monitors import Monitors

@@ -14,7 +14,7 @@ import pytest
 
 from lab.layer import ROOT
 from lab.waiting import wait_for
-from quorate.base.prober import Prober
+from quorate.base.process.prober import Prober
 from quorate.base.settings import Settings
 from quorate.config.storage import parse_storages
 from quorate.doctor.disks import stuck_shares

@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 
 from lab.waiting import wait_for
-from quorate.base.prober import Prober
+from quorate.base.process.prober import Prober
 from quorate.base.settings import Settings
 from quorate.guests.qemu.monitor_protocol import POLLING_SECONDS
 from quorate.guests.qemu.monitors import Monitors

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from lab import wait_for
-from quorate.base.prober import Answer
+from quorate.base.process.prober import Answer
 from quorate.base.settings import Settings
 from quorate.config.storage import parse_storages
 from quorate.node.host import Host

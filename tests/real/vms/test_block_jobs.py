@@ -23,7 +23,7 @@ from lab.checking_guest import (
     parse_reports,
     qemu_arguments,
 )
-from quorate.base import commands
+from quorate.base.process import commands
 from quorate.guests.migration import move_disk
 from quorate.guests.qemu import block_jobs, control
 from quorate.guests.qemu.block_jobs import BlockJobs, inserted_image

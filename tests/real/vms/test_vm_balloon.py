@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorate.base.prober import Prober
+from quorate.base.process.prober import Prober
 from quorate.cfs.client import Guest
 from quorate.guests.qemu.monitor import ask, human_command
 from quorate.guests.qemu.monitors import Monitors

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.base.commands import CommandError, Result
+from quorate.base.process.commands import CommandError, Result
 from tests.unit.cluster.joinstand import Commands, JumpingClock, Node
 
 CONF = b"""totem { version: 2 cluster_name: lab config_version: 4 }

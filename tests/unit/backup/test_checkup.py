@@ -8,8 +8,8 @@ from quorate.api.http.exposition import exposition
 from quorate.api.operations.nodes.metrics import guest_protection
 from quorate.backup import status
 from quorate.backup.checkup import check_backups
-from quorate.base.commands import Result
 from quorate.base.lock import file_lock
+from quorate.base.process.commands import Result
 from quorate.cfs.state import ClusterState, State
 from quorate.guests.replication.replicas import Replica, record_replica
 from quorate.node.host import Host

@@ -13,8 +13,8 @@ from lab.waiting import wait_for
 from quorate.backup import journal, status
 from quorate.backup.options import Options
 from quorate.backup.source import BackupError
-from quorate.base.commands import Result
 from quorate.base.lock import file_lock
+from quorate.base.process.commands import Result
 from quorate.cfs.client import Cfs, CfsError
 from quorate.config.backup_jobs import parse_jobs
 from quorate.node.host import Host

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from quorate import __version__
-from quorate.base.commands import NOT_FOUND, Result
+from quorate.base.process.commands import NOT_FOUND, Result
 from quorate.base.settings import Settings
 from quorate.cli import pvenode, pvereport, pveversion
 from quorate.cluster import certificates as certs

@@ -16,7 +16,7 @@ from typing import Any
 from urllib.parse import parse_qsl, urlsplit
 
 from quorate.base.clock import Clock
-from quorate.base.commands import CommandError, Result
+from quorate.base.process.commands import CommandError, Result
 from quorate.base.settings import Settings
 from quorate.cluster import certificates as certs
 from quorate.node.host import Host, Output

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from quorate.base.commands import CommandError, Result
+from quorate.base.process.commands import CommandError, Result
 from quorate.base.settings import Settings
 from quorate.cli import corosync_conf_update as program
 from quorate.cluster import conf_update

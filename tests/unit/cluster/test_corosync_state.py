@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from quorate.base.clock import Clock
-from quorate.base.commands import Result
+from quorate.base.process.commands import Result
 from quorate.base.settings import Settings
 from quorate.cluster.corosync_state import Facts, is_in_force, not_in_force, why_stopped
 from quorate.corosync.config_check import NOT_LISTED

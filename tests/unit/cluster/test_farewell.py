@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from quorate.api.operations.cluster import farewell as operations
-from quorate.base.commands import Result
+from quorate.base.process.commands import Result
 from quorate.cli import pvecm_delnode
 from quorate.cli.pvecm_delnode import plan_text
 from quorate.cluster import certificates as certs, farewell, membership, traces

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from quorate.base.commands import CommandError, Result
+from quorate.base.process.commands import CommandError, Result
 from quorate.base.settings import Settings
+from quorate.base.undo import UndoList
 from quorate.cluster import join_ssh
 from quorate.cluster.join import JoinRequest
-from quorate.cluster.undo import UndoList
 from quorate.corosync.conf_edit import Link
 from quorate.node.errors import ClusterError
 from quorate.node.host import Host

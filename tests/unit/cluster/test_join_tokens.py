@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from quorate.api.operations.cluster import join_tokens as operations
-from quorate.base.commands import Result
+from quorate.base.process.commands import Result
 from quorate.cli import pvecm_tokens
 from quorate.cli.commandtree import CommandFailed
 from quorate.cluster import certificates as certs, join_by_token

@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.serialization import pkcs12
 from cryptography.x509.oid import NameOID
 
 from quorate.api.operations.cluster import qdevice as operations
-from quorate.base.commands import Result
+from quorate.base.process.commands import Result
 from quorate.cluster import qdevice_setup
 from quorate.cluster.certificates import load_key, new_key
 from quorate.cluster.qdevice_files import KEY_FILE, NICKNAME, make_request, read_answer

@@ -7,7 +7,7 @@ import signal
 
 import pytest
 
-from quorate.cluster.undo import UndoList, taken_back
+from quorate.base.undo import UndoList, taken_back
 from quorate.node.errors import ClusterError
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.base.commands import Result
+from quorate.base.process.commands import Result
 from quorate.corosync.config_check import refusal
 
 TEXT = b"totem {\n  config_version: 2\n}\nquorum {\n  provider: corosync_votequorum\n}\n"

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from quorate.base.commands import CommandError, Result
+from quorate.base.process.commands import CommandError, Result
 from quorate.corosync.expected_votes import Count, lower_again, lowered, parse_configured, parse_status
 
 

@@ -11,16 +11,16 @@ from pathlib import Path
 
 import pytest
 
-from quorate.base.commands import Result
+from quorate.base.process.commands import Result
 from quorate.base.settings import Settings
 from quorate.doctor import members
 from quorate.doctor.disks import read_disks, shares
 from quorate.doctor.facts import Device, Quorum
 from quorate.doctor.gather import gather
-from quorate.doctor.look import HANGS, Look
 from quorate.doctor.members import read_answer
 from quorate.doctor.mounted import Pve, knows_other_key, read_pve
 from quorate.doctor.rules import troubles
+from quorate.node.background_call import HANGS, Look
 from quorate.node.host import Host
 
 CONF = b"totem { cluster_name: lab config_version: 9 } nodelist { node { name: n2 ring0_addr: 10.0.0.2 } }"

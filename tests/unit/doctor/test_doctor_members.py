@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from quorate.base.commands import Result
+from quorate.base.process.commands import Result
 from quorate.base.settings import Settings
 from quorate.corosync.conf import parse
 from quorate.doctor import members, services

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from quorate.api.operations.cluster import links as cluster_links
-from quorate.base.commands import Result
+from quorate.base.process.commands import Result
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, Member, Members
 from quorate.cli.pvecm import main

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.base.commands import CommandError, Result
+from quorate.base.process.commands import CommandError, Result
 from quorate.base.settings import Settings
 from quorate.guests.migration.addresses import Usual, check_connection, target_address
 from quorate.guests.migration.protocol import MigrationError

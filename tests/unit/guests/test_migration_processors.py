@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.base.commands import Result
+from quorate.base.process.commands import Result
 from quorate.base.settings import Settings
 from quorate.guests.migration import source
 from quorate.guests.migration.processors import (

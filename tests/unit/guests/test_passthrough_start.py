@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.base.commands import Result
+from quorate.base.process.commands import Result
 from quorate.base.settings import Settings
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.configuration import config_lock

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from lab.layer import install_files, read_depends
-from quorate.base.commands import Result
 from quorate.base.durable import write_file
+from quorate.base.process.commands import Result
 from quorate.base.settings import Settings
 from quorate.hostsetup.installation import Installation, SetupError
 from quorate.hostsetup.plan import hides_package, planned_files, startable_units

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.base.commands import Result
+from quorate.base.process.commands import Result
 from quorate.base.settings import Settings
 from quorate.hostsetup.preparation import own_addresses, prepare, release, web_interface_notice
 from quorate.node.host import Host

@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import NameOID
 
-from quorate.base.commands import CommandError, Result
+from quorate.base.process.commands import CommandError, Result
 from quorate.base.settings import Settings
 from quorate.node import journal
 from quorate.node.certificates import CertificateError, certificate_info

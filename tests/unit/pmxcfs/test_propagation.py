@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from quorate.base.commands import CommandError, Result
+from quorate.base.process.commands import CommandError, Result
 from quorate.cfs.conf_report import Report
 from quorate.corosync.conf import config_version
 from quorate.corosync.conf_changes import mark_of, undoing

@@ -6,7 +6,7 @@ import pytest
 
 from quorate.backup.job_state import read_state, write_state
 from quorate.backup.source import BackupError
-from quorate.base.commands import Result
+from quorate.base.process.commands import Result
 from quorate.node.host import Host
 from quorate.scheduler import backups
 from tests.unit.backup.backup_world import api as api, world as world

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from quorate.base.commands import Result
+from quorate.base.process.commands import Result
 from quorate.base.settings import Settings
 from quorate.cfs import inactive_storages
 from quorate.config.storage import parse_storages

@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.base.commands import Result
+from quorate.base.process.commands import Result
 from quorate.base.settings import Settings
 from quorate.statd.qdevice_alert import QdeviceAlert
 

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from quorate.base.prober import Answer, Prober, Question
+from quorate.base.process.prober import Answer, Prober, Question
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, CfsError, CfsUnavailableError, Guest
 from quorate.guests.qemu.monitors import Monitors

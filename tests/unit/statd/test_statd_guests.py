@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.base.prober import Answer, Prober, Question
+from quorate.base.process.prober import Answer, Prober, Question
 from quorate.base.settings import Settings
 from quorate.cfs.client import Guest
 from quorate.guests import config as guestconf, usage as guest_usage

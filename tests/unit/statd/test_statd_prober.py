@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from lab.waiting import wait_for
-from quorate.base import prober as prober_module
-from quorate.base.prober import (
+from quorate.base.process import prober as prober_module
+from quorate.base.process.prober import (
     END_SECONDS,
     FRESH_SECONDS,
     KEPT_SECONDS,

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.base.prober import Answer, Prober, Question
+from quorate.base.process.prober import Answer, Prober, Question
 from quorate.config.storage import parse_storages
 from quorate.node.usage import Space
 from quorate.rrd import layout as rrd

@@ -2,7 +2,7 @@
 
 import json
 
-from quorate.base.prober import Answer
+from quorate.base.process.prober import Answer
 from quorate.base.settings import Settings
 from quorate.config.storage import parse_storages
 from quorate.node.usage import Space

@@ -6,7 +6,7 @@ import struct
 
 import pytest
 
-from quorate.base.prober import Answer
+from quorate.base.process.prober import Answer
 from quorate.node.usage import Space
 from quorate.storage.ceph_client import parse_monitors, pool_space
 from quorate.storage.ceph_keys import parse_key

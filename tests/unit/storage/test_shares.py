@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.base.commands import CommandError, Result
+from quorate.base.process.commands import CommandError, Result
 from quorate.config.storage import parse_storages
 from quorate.node.host import Host
 from quorate.storage import shares

@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from quorate.base.prober import Question
+from quorate.base.process.prober import Question
 from quorate.storage import directory
 from quorate.storage.names import StorageError
 from tests.unit.storage.conftest import MIB, told

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.base import commands
+from quorate.base.process import commands
 from quorate.storage.names import StorageError
 from quorate.storage.nbd import read_image
 from tests.unit.storage.conftest import MIB, told

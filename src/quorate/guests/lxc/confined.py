@@ -23,7 +23,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
-from quorate.base.commands import COMMAND_PATH
+from quorate.base.process.commands import COMMAND_PATH
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc.idmap import IdMap
 from quorate.guests.lxc.mount_calls import (

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from quorate.access.crypt import CryptError, hash_password
-from quorate.base.commands import CommandError, start
+from quorate.base.process.commands import CommandError, start
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc.setup.inputs import Identity
 from quorate.guests.ssh_keys import check_public_keys

@@ -13,6 +13,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
+from quorate.base.process.watcher import watched
 from quorate.guests.config_store import ConfigStore
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import activation, mounts
@@ -20,7 +21,6 @@ from quorate.guests.lxc.options import MountPoint, mount_points
 from quorate.guests.lxc.runtime import control_group
 from quorate.guests.lxc.tree_walk import reopen
 from quorate.guests.lxc.volumes import failing, is_tree
-from quorate.guests.watcher import watched
 from quorate.node.host import Host
 
 FREEZE_TIMEOUT: Final = 60.0

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.config.keyvalue import KeyValues
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import cgroups, limits, live_mounts, setup

@@ -10,8 +10,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final, NoReturn
 
-from quorate.base.commands import COMMAND_PATH
 from quorate.base.durable import write_file
+from quorate.base.process.commands import COMMAND_PATH
 from quorate.config.guest import is_true
 from quorate.config.keyvalue import KeyValues
 from quorate.guests.core.errors import GuestError

@@ -14,6 +14,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final, NoReturn
 
+from quorate.base.process.waiting import wait_for_end
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import mount_calls, mounts, namespaces, stage
 from quorate.guests.lxc.confined import printable
@@ -22,7 +23,6 @@ from quorate.guests.lxc.lxc_config import DeviceNode
 from quorate.guests.lxc.options import Device, MountPoint
 from quorate.guests.lxc.runtime import Init, RunFiles
 from quorate.guests.lxc.tree_walk import open_directory
-from quorate.guests.processes import wait_for_end
 from quorate.node.host import Host
 
 TIMEOUT: Final = 60.0

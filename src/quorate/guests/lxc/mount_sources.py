@@ -17,7 +17,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from quorate.base.commands import CommandError, start
+from quorate.base.process.commands import CommandError, start
 from quorate.cfs.client import CfsError
 from quorate.guests import recovery_notes
 from quorate.guests.core.errors import GuestError

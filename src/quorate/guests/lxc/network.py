@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.firewall.port_protection import protect_port
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import paths

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from quorate.base.commands import CommandError, Runner, run_command
+from quorate.base.process.commands import CommandError, Runner, run_command
 from quorate.base.settings import Settings
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import paths

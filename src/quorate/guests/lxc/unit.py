@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import cgroups, paths
 from quorate.guests.lxc.runtime import RunFiles, init_pid, is_running

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from quorate.base.commands import COMMAND_PATH
 from quorate.base.packages import PACKAGES
+from quorate.base.process.commands import COMMAND_PATH
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc.confined import POLL_INTERVAL, TARGET, Child, jailed, printable
 from quorate.guests.lxc.idmap import IdMap

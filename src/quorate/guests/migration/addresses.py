@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.cluster.ssh import member_command
 from quorate.cluster.tunnel import migration_ip, parse_ip
 from quorate.config import datacenter

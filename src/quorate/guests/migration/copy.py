@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Callable
 from typing import Final
 
-from quorate.base.commands import CommandError, own_command
+from quorate.base.process.commands import CommandError, own_command
 from quorate.cluster.ssh import member_command
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.routes import Route, file_route

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.guests.migration.edges import failing
 from quorate.guests.migration.processors import QEMU
 from quorate.guests.migration.protocol import MigrationError

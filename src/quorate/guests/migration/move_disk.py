@@ -12,6 +12,7 @@ from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
+from quorate.base.process.watcher import watched
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile
 from quorate.guests.bandwidth import Limit, copy_speed
@@ -66,7 +67,6 @@ from quorate.guests.qemu.runtime import running_pid, wait_for_end
 from quorate.guests.qemu.volumes import activate_volume, deactivate_volume, free_volumes
 from quorate.guests.replication.volume_changes import release_volume_name, warn_if_not_replicable
 from quorate.guests.sizes import size_text
-from quorate.guests.watcher import watched
 from quorate.node.host import Host
 from quorate.storage.driver import Feature
 from quorate.storage.location import filename

@@ -15,6 +15,7 @@ from types import FrameType
 from typing import Final
 
 from quorate.base.lock import LockTimeoutError, file_lock
+from quorate.base.process.watcher import watched
 from quorate.cfs.client import CfsError
 from quorate.guests.core.config.reader import LABELS
 from quorate.guests.guest import Guest, MigrationOptions
@@ -42,7 +43,6 @@ from quorate.guests.qemu.run_state import require_sendable
 from quorate.guests.qemu.running import running_machine, running_mtus
 from quorate.guests.qemu.tpm_export import allocate_clusters
 from quorate.guests.replication.state import await_runs
-from quorate.guests.watcher import watched
 from quorate.node.host import Host
 
 LOCK: Final = "/var/lock/pve-manager/pve-migrate-{}"

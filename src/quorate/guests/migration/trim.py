@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.cluster.ssh import member_command
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu import guest_agent

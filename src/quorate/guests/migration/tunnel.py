@@ -18,7 +18,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
-from quorate.base.commands import CommandError, start
+from quorate.base.process.commands import CommandError, start
 from quorate.cluster.ssh import member_command
 from quorate.guests.migration.protocol import MigrationError, UnreachableError
 from quorate.node.host import Host

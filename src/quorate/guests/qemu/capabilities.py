@@ -6,7 +6,7 @@ import json
 import re
 from typing import Any, Final
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.hardware.cpu_models import LEVELS, Model, find_model, flag_name
 from quorate.guests.qemu.hardware.machine_type import MachineType, parse_machine

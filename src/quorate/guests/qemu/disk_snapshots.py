@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
 
+from quorate.base.process.watcher import watched
 from quorate.guests.qemu import tpm, tpm_export
 from quorate.guests.qemu.block_jobs import device_of, undo_pause
 from quorate.guests.qemu.drives import DRIVES
@@ -15,7 +16,6 @@ from quorate.guests.qemu.kept_monitor import KeptMonitor
 from quorate.guests.qemu.monitor import Monitor, MonitorError
 from quorate.guests.qemu.run_state import Commands, reactivate_disks
 from quorate.guests.qemu.runtime import running_pid
-from quorate.guests.watcher import watched
 from quorate.node.host import Host
 from quorate.storage.driver import Feature
 from quorate.storage.names import StorageError

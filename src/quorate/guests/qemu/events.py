@@ -19,8 +19,8 @@ from typing import Any, Final
 
 from qemu.qmp import EventListener, QMPClient, QMPError, Runstate
 
-from quorate.base.commands import CommandError
 from quorate.base.notification import tell_ready
+from quorate.base.process.commands import CommandError
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, CfsError
 from quorate.config.guest import GuestFile, path_of

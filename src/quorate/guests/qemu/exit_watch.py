@@ -10,8 +10,8 @@ import asyncio
 import logging
 from typing import Final, NoReturn
 
-from quorate.base.commands import CommandError, own_command, start
-from quorate.base.unconfined import unconfined
+from quorate.base.process.commands import CommandError, own_command, start
+from quorate.base.process.unconfined import unconfined
 from quorate.guests.qemu.configuration import is_locked
 from quorate.guests.qemu.disk_view.locks import open_purposes
 from quorate.guests.qemu.release import vms_with_records

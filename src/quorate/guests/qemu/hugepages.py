@@ -13,7 +13,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.hardware.memory import Backend, hugetlbfs
 from quorate.guests.qemu.runtime import RuntimeFiles

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.hardware.machine_type import QemuVersion
 from quorate.guests.qemu.paths import PROGRAM as PROGRAM

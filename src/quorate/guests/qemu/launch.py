@@ -13,7 +13,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from quorate.base.commands import CommandError, Result
+from quorate.base.process.commands import CommandError, Result
 from quorate.guests.config import MIB
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.command import (

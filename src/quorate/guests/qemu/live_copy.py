@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterable, Mapping
 
+from quorate.base.process.watcher import watched
 from quorate.guests.bandwidth import Limit, copy_speed
 from quorate.guests.qemu import firmware
 from quorate.guests.qemu.block_jobs import (
@@ -23,7 +24,6 @@ from quorate.guests.qemu.monitor import MonitorError
 from quorate.guests.qemu.run_state import reactivate_disks
 from quorate.guests.qemu.runtime import running_pid
 from quorate.guests.qemu.snapshots import disks_of, frozen
-from quorate.guests.watcher import watched
 from quorate.node.host import Host
 from quorate.storage.storages import Storages
 

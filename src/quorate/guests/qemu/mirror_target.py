@@ -20,7 +20,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Final
 
-from quorate.base.commands import CommandError, start
+from quorate.base.process.commands import CommandError, start
 from quorate.config.guest import is_true
 from quorate.guests.qemu.drives import Drive
 from quorate.guests.qemu.kept_monitor import KeptMonitor

@@ -45,7 +45,7 @@ def unsupported(conf: Mapping[str, str], published: Mapping[str, bytes]) -> dict
 
 @lru_cache(maxsize=1)
 def _query(settings: Settings, node: str, _installed_at: int) -> bytes:
-    from quorate.base.commands import CommandError
+    from quorate.base.process.commands import CommandError
     from quorate.guests.core.errors import GuestError
     from quorate.guests.qemu.installed import qemu_version
     from quorate.node.host import Host

@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from quorate.base.process.waiting import wait_for_end as wait_for_end
 from quorate.base.settings import Settings
-from quorate.guests.processes import wait_for_end as wait_for_end
 from quorate.guests.qemu.paths import DIRECTORY as DIRECTORY
 from quorate.guests.usage import is_machine
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from contextlib import ExitStack, suppress
 from typing import Final
 
-from quorate.base.commands import CommandError, Result
+from quorate.base.process.commands import CommandError, Result
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu import tpm, tpm_export
 from quorate.guests.qemu.drives import Drive

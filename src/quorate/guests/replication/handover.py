@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Mapping
 from typing import Final
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.cfs.client import CfsError
 from quorate.config.replication import Job, load_jobs, set_job
 from quorate.guests.replication import plan

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from typing import Final
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.cluster.tunnel import migration_ip, parse_ip
 from quorate.config import datacenter
 from quorate.config.lines import decode

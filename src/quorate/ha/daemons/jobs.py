@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 from typing import Final
 
-from quorate.base.commands import CommandError, own_command
+from quorate.base.process.commands import CommandError, own_command
 from quorate.cfs.client import CfsError
 from quorate.config.ha_state import ExitCode
 from quorate.guests import actions

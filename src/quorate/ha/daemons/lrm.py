@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from typing import Final
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.base.settings import Settings
 from quorate.config.ha import MANAGER_FILE
 from quorate.config.ha_state import dump_agent_status

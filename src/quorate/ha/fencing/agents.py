@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 from xml.etree import ElementTree
 
-from quorate.base.commands import CommandError, run_command
+from quorate.base.process.commands import CommandError, run_command
 from quorate.base.settings import Settings
 from quorate.config.fence import AGENT_NAME, Options, is_secret, option_name
 from quorate.ha.fencing.errors import FenceError

@@ -11,7 +11,7 @@ import sys
 from contextlib import suppress
 from typing import Any, Final
 
-from quorate.base.commands import CommandError, start
+from quorate.base.process.commands import CommandError, start
 from quorate.cfs.client import CfsError
 from quorate.cfs.lease import Lease
 from quorate.config.fence import LEAVING_FILE

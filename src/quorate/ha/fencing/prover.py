@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final
 
-from quorate.base.commands import CommandError, start
+from quorate.base.process.commands import CommandError, start
 from quorate.cfs.client import CfsError
 from quorate.ha.fencing.devices import read_fence_config
 from quorate.ha.fencing.proofs import unproven

@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, Literal
 
-from quorate.base.commands import CommandError, Result, run_command
+from quorate.base.process.commands import CommandError, Result, run_command
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, CfsError
 from quorate.config.fence import FENCE_FILE, WHOLE_DEVICE, Connection, Options, is_secret

@@ -9,7 +9,7 @@ import time
 import weakref
 from typing import Final
 
-from quorate.base.commands import CommandError, Runner, run_command
+from quorate.base.process.commands import CommandError, Runner, run_command
 from quorate.base.settings import Settings
 from quorate.ha.watchdog import protocol
 from quorate.ha.watchdog.state import FRESH_SECONDS, WatchdogError, read_status

@@ -9,7 +9,7 @@ import struct
 from pathlib import Path
 from typing import Final
 
-from quorate.base.commands import CommandError, run_command
+from quorate.base.process.commands import CommandError, run_command
 from quorate.base.settings import Settings
 from quorate.ha.watchdog.state import WatchdogError
 

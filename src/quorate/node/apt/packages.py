@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from quorate.base.commands import CommandError, Runner
+from quorate.base.process.commands import CommandError, Runner
 from quorate.node.apt.parsers import Stanza, Upgrade, parse_origins, parse_simulation, parse_stanzas
 
 CLUSTER_PACKAGES: Final = (

@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterable
 from typing import Any, Final
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.node.bridge_ports import BridgeError, Port, attach
 from quorate.node.host import Host
 from quorate.node.vlan_bridges import GUEST_PORT

@@ -16,9 +16,9 @@ from contextlib import contextmanager, suppress
 from dataclasses import asdict
 from typing import Final
 
-from quorate.base.commands import CommandError
 from quorate.base.durable import sync_directory, write_file
 from quorate.base.lock import LockTimeoutError, file_lock
+from quorate.base.process.commands import CommandError
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
 from quorate.config.lines import decode

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.base.commands import CommandError, run_command
 from quorate.base.packages import PACKAGES
+from quorate.base.process.commands import CommandError, run_command
 from quorate.base.settings import Settings
 from quorate.config.notifications import Entry
 from quorate.notify.event import DeliveryError, Event

@@ -16,8 +16,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, Protocol
 
-from quorate.base.commands import CommandError, Runner, run_command
 from quorate.base.durable import write_file
+from quorate.base.process.commands import CommandError, Runner, run_command
 from quorate.cfs.conf_report import Report
 from quorate.corosync import expected_votes
 from quorate.corosync.conf import config_version

@@ -10,7 +10,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import Final
 
-from quorate.base.commands import COMMAND_PATH
+from quorate.base.process.commands import COMMAND_PATH
 from quorate.storage import raw_streams
 from quorate.storage.ceph_client import DEFAULT_POOL, parse_monitors, storage_client
 from quorate.storage.ceph_keys import CephKeys

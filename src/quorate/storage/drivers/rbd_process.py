@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator, Sequence
 from tempfile import TemporaryDirectory, TemporaryFile
 from typing import IO, Final
 
-from quorate.base.commands import CommandError, start
+from quorate.base.process.commands import CommandError, start
 from quorate.storage.ceph_client import CephClient
 from quorate.storage.names import StorageError
 from quorate.storage.qemu_img import REPORT_INTERVAL

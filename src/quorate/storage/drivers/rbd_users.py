@@ -7,7 +7,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.node.host import Host
 from quorate.storage.device_users import is_in_use
 from quorate.storage.drivers.rbd_kernel import KernelImage

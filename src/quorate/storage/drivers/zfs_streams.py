@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from tempfile import TemporaryFile
 from typing import Final
 
-from quorate.base.commands import start
+from quorate.base.process.commands import start
 from quorate.node.host import Host
 from quorate.storage.driver import Transfer
 from quorate.storage.drivers import zfs_datasets as zfs

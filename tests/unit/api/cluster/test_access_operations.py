@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from quorate.access.users import format_user_config, parse_user_config
-from quorate.base.commands import Result
+from quorate.base.process.commands import Result
 from quorate.schema import ApiError
 from tests.unit.api.access_world import PASSWORD, USERS, AccessWorld
 

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from quorate.api.operations.cluster import network_changes
-from quorate.base.commands import CommandError, Result
+from quorate.base.process.commands import CommandError, Result
 from quorate.cfs.client import Cfs
 from quorate.cfs.conf_report import Report
 from quorate.cli import pvecm_network

@@ -6,7 +6,7 @@ import subprocess
 import pytest
 
 from quorate.api.operations.nodes import guest_interfaces
-from quorate.base.commands import Result
+from quorate.base.process.commands import Result
 from quorate.base.settings import Settings
 from quorate.schema import ApiError
 from tests.unit.api.cluster_world import Api

@@ -15,7 +15,7 @@ from quorate.api.operations.nodes import (
     services as node_services,
     status as node_status,
 )
-from quorate.base.commands import CommandError, Result
+from quorate.base.process.commands import CommandError, Result
 from quorate.base.settings import Settings
 from quorate.corosync.errors import LibraryError
 from quorate.node.journal import JournalError

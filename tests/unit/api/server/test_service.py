@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from quorate.api.processes import service
-from quorate.base import commands
+from quorate.base.process import commands
 from quorate.base.settings import Settings
 from quorate.supervisor import command
 from quorate.supervisor.supervisor import ServiceError

@@ -5,7 +5,7 @@ import os
 
 import pytest
 
-from quorate.base.commands import Result
+from quorate.base.process.commands import Result
 from quorate.base.settings import Settings
 from quorate.ha.watchdog import device, kernel as kernel_module
 from quorate.ha.watchdog.device import SOFTDOG, open_device

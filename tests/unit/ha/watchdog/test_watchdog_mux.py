@@ -13,7 +13,7 @@ import pytest
 
 from lab.waiting import wait_for
 from lab.watchdog import StandIn, install_watchdog
-from quorate.base.commands import CommandError, Result
+from quorate.base.process.commands import CommandError, Result
 from quorate.base.settings import Settings
 from quorate.ha.watchdog.client import WatchdogClient, WatchdogError
 from quorate.ha.watchdog.resets import collect_reset

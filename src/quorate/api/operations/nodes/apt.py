@@ -11,8 +11,8 @@ from typing import Final
 
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.api.operations.root import version_info
-from quorate.base.commands import run_command
 from quorate.base.durable import write_file
+from quorate.base.process.commands import run_command
 from quorate.node.apt import packages
 from quorate.node.apt.packages import CLUSTER_PACKAGES, Package
 from quorate.node.apt.sources import Repository, SourceFile, read_sources

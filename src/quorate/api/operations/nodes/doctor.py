@@ -20,7 +20,6 @@ def _doctor(ctx: Context, node: str, timeout: int | None = None) -> dict[str, ob
     from quorate.doctor.ceph import CEPH_SECONDS, diagnose
     from quorate.doctor.firewall import check_firewall
     from quorate.doctor.gather import LOCAL_SECONDS, gather
-    from quorate.doctor.look import Look
     from quorate.doctor.lvm import check_lvm
     from quorate.doctor.rules import by_urgency, troubles
     from quorate.doctor.templates import check_template_indexes
@@ -35,6 +34,7 @@ def _doctor(ctx: Context, node: str, timeout: int | None = None) -> dict[str, ob
     from quorate.guests.qemu.run_state import paused_by_io_error
     from quorate.guests.replication.checkup import check_lost_writes, check_replication
     from quorate.ha.checkup import CHECKUP_SECONDS, Checkup, check_ha
+    from quorate.node.background_call import Look
 
     # Started here because `doctor` may not import `guests` or `ha`. Separately, because a storage may hang.
     seconds = timeout or LOCAL_SECONDS

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.api.operations.nodes.nodes import NODE
-from quorate.base.commands import CommandError, run_command
+from quorate.base.process.commands import CommandError, run_command
 from quorate.guests.lxc.runtime import (
     control_group,
     first_process,

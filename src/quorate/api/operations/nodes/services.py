@@ -7,7 +7,7 @@ from typing import Final
 
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.api.operations.nodes.status import AUDIT, KEEP_QUORUM
-from quorate.base.commands import CommandError, run_command
+from quorate.base.process.commands import CommandError, run_command
 from quorate.node.services import COMMANDS, SERVICES, Service, parse_show, refusal, show_command, unit_of
 from quorate.schema import ApiError, Array, Check, Context, Object, Operation, String
 from quorate.tasks import start_worker, warn

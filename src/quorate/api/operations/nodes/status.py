@@ -8,7 +8,7 @@ from typing import Final
 
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.api.operations.root import version_info
-from quorate.base.commands import CommandError, run_command, start_detached
+from quorate.base.process.commands import CommandError, run_command, start_detached
 from quorate.base.settings import Settings
 from quorate.node.machine import Machine
 from quorate.node.report import make_report

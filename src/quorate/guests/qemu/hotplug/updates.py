@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.config.guest import is_true
 from quorate.firewall.port_protection import protect_port
 from quorate.guests.config import MIB

@@ -9,7 +9,7 @@ import asyncio
 import logging
 from typing import Final, NoReturn
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile, path_of
 from quorate.config.lines import decode

@@ -7,6 +7,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.process.watcher import watched
 from quorate.cfs.client import CfsError
 from quorate.config.guest import is_true
 from quorate.guests.bandwidth import Limit, copy_speed
@@ -21,7 +22,6 @@ from quorate.guests.qemu.snapshots import disks_of, failing
 from quorate.guests.qemu.volumes import activated_template, free_volumes
 from quorate.guests.sizes import size_text
 from quorate.guests.volume_use import may_be_in_use
-from quorate.guests.watcher import watched
 from quorate.node.host import Host
 from quorate.storage.storages import Storages
 

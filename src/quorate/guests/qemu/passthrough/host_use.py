@@ -15,8 +15,8 @@ from functools import cached_property
 from pathlib import Path
 from typing import Final
 
-from quorate.base.commands import CommandError
 from quorate.base.mounttable import unescaped
+from quorate.base.process.commands import CommandError
 from quorate.guests.qemu.runtime import running_machines
 from quorate.node.host import Host
 from quorate.node.sysfs import DeviceError, link_name, read_attribute

@@ -8,7 +8,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.guests.qemu.passthrough.syntax import MDEV_DIRECTORY
 from quorate.node import pci, sysfs
 from quorate.node.host import Host

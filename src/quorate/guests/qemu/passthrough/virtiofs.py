@@ -11,7 +11,7 @@ import subprocess
 from contextlib import suppress
 from typing import Final
 
-from quorate.base.commands import command_environment
+from quorate.base.process.commands import command_environment
 from quorate.guests.qemu.passthrough.syntax import VIRTIOFS_COUNT, Virtiofs
 from quorate.guests.qemu.runtime import RuntimeFiles
 from quorate.node.host import Host

@@ -9,7 +9,7 @@ from contextlib import ExitStack
 from dataclasses import replace
 from typing import Final
 
-from quorate.base.commands import CommandError, own_command
+from quorate.base.process.commands import CommandError, own_command
 from quorate.config.guest import PENDING
 from quorate.guests.core.errors import GuestError
 from quorate.guests.guest import Guest

@@ -9,7 +9,7 @@ from quorate.api.operations.nodes.console import OPENED, ssh_to
 from quorate.api.operations.nodes.lxc.common import ONE, PATH
 from quorate.api.operations.nodes.qemu.common import host_of, refusing
 from quorate.api.operations.nodes.qemu.console import PRIVILEGE, TASK, WEBSOCKET
-from quorate.base.commands import own_command
+from quorate.base.process.commands import own_command
 from quorate.console.command import member_terminal
 from quorate.console.session import open_console
 from quorate.guests.config_store import ConfigStore

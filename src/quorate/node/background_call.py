@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from typing import Final, Generic, TypeVar
 
-from quorate.base.commands import CommandError
+from quorate.base.process.commands import CommandError
 from quorate.cfs.client import CfsError
 from quorate.corosync.errors import CsError, MissingLibraryError
 from quorate.node.errors import ClusterError
