@@ -19,10 +19,10 @@ from quorate.cli.operation_commands import by_name, call
 from quorate.cli.qm_command import own_command
 from quorate.cli.qm_status import status_command
 from quorate.cli.snapshot_tree import print_snapshot_tree
+from quorate.doctor.checks.passthrough import preview_devices
 from quorate.guests.qemu.command import build, pretty
 from quorate.guests.qemu.configuration import read_config
 from quorate.guests.qemu.launch import machine_of
-from quorate.guests.qemu.passthrough.review import preview_devices
 from quorate.guests.qemu.runtime import running_pid
 from quorate.guests.qemu.saved_state import SavedState
 from quorate.guests.shown_config import snapshots

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from quorate.doctor.troubles import Trouble
+from quorate.doctor.problems import Trouble
 
 ACCEPTED_VOLUMES: Final = "/etc/pve/accepted-volumes"
 """Findings that an administrator has reviewed: one `VmFinding.acceptance` per line."""

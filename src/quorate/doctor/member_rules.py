@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from quorate.doctor.facts import Facts, Other
-from quorate.doctor.troubles import Kind, Trouble
+from quorate.doctor.problems import Kind, Trouble
 
 UNKNOWN_KEY: Final = re.compile("host key verification failed|HOST IDENTIFICATION", re.IGNORECASE)
 _DENIED: Final = "Permission denied"

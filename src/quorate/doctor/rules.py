@@ -16,8 +16,8 @@ from quorate.base.findings import Severity
 from quorate.corosync.member_name import NAMELESS
 from quorate.doctor.facts import ACCEPTED_VOLUMES, Answer, Facts, Other, Quorum
 from quorate.doctor.member_rules import UNKNOWN_KEY, member_troubles, stopped_services
+from quorate.doctor.problems import Kind, Trouble
 from quorate.doctor.storage_rules import storage_troubles
-from quorate.doctor.troubles import Kind, Trouble
 from quorate.schema.formats import is_ip
 
 SLOW_MICROSECONDS: Final = 5_000

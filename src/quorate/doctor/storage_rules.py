@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Iterator
 
 from quorate.doctor.facts import Facts
-from quorate.doctor.troubles import Kind, Trouble
+from quorate.doctor.problems import Kind, Trouble
 
 
 def storage_troubles(facts: Facts) -> Iterator[Trouble]:

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from quorate.config.lines import decode
 from quorate.config.storage import FILE, Storage, parse_storages, skipped_storages
-from quorate.doctor import zfs
+from quorate.doctor.checks import zfs
 from quorate.doctor.facts import Facts, StorageState
 from quorate.node.background_call import Look
 from quorate.node.host import Host

@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from quorate.config import cpu_models, ha, storage
 from quorate.config.firewall_model import Level
 from quorate.config.guest import DIRECTORIES, GuestFile, path_of
+from quorate.doctor.checks.containers import config_findings
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import options as container_options
-from quorate.guests.lxc.checkup import config_findings
 from quorate.guests.lxc.prerequisites import static_busybox
 from quorate.guests.qemu import cloud_init, tpm
 from quorate.guests.qemu.changes import coming

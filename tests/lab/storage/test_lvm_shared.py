@@ -82,7 +82,7 @@ def mapped(node, group="san--vg"):
 def troubles(node):
     code = """
         import json
-        from quorate.doctor.lvm import check_lvm
+        from quorate.doctor.checks.lvm import check_lvm
         json.dump([[each.kind.name, each.evidence, each.commands] for each in check_lvm(Host())], sys.stderr)
     """
     return json.loads(run_in(node, code))

@@ -7,8 +7,8 @@ import signal
 import pytest
 
 from lab.waiting import wait_for
+from quorate.doctor.checks.disk_filters import check_filters
 from quorate.guests.qemu.disk_view import disk as disk_module, guardian
-from quorate.guests.qemu.disk_view.checkup import check_filters
 from quorate.guests.qemu.disk_view.disk import BATCH, CLUSTER
 from quorate.guests.qemu.disk_view.locks import Purpose, ViewError, open_purposes
 from quorate.guests.qemu.disk_view.view import open_view

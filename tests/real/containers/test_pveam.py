@@ -15,7 +15,7 @@ from quorate.api.operations.nodes import container_templates
 from quorate.api.operations.nodes.qemu import common
 from quorate.cfs.client import Cfs
 from quorate.cli import pveam, pveupdate
-from quorate.doctor.templates import check_template_indexes
+from quorate.doctor.checks.templates import check_template_indexes
 from quorate.guests.lxc import create
 from quorate.schema import ApiError
 from quorate.storage import template_index

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from quorate.doctor.checks.vms import review_requirements
 from quorate.guests.core.errors import GuestError
 from quorate.guests.migration import task
 from quorate.guests.migration.protocol import MigrationError
@@ -15,7 +16,6 @@ from quorate.guests.qemu.hardware.cpu_models import COMMON_FLAGS, MODELS, NO_VEN
 from quorate.guests.qemu.launch import launch
 from quorate.guests.qemu.monitor import Monitor, ask, human_command
 from quorate.guests.qemu.release import release_node, vms_with_records
-from quorate.guests.qemu.review import review_requirements
 from quorate.guests.qemu.runtime import wait_for_end
 from quorate.schema import ApiError
 from tests.real.support_vm import VMID, api as api, vm as vm

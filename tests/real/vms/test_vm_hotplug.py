@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from lab.waiting import wait_for
+from quorate.doctor.checks.vm_devices import device_mismatches
 from quorate.guests.qemu import events
 from quorate.guests.qemu.hotplug import process, watch
-from quorate.guests.qemu.hotplug.checkup import device_mismatches
 from quorate.guests.qemu.hotplug.live import reconcile_vm
 from quorate.guests.qemu.monitor import human_command
 from quorate.schema import ApiError

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from quorate.config.ha_model import HaConfig, Resource
 from quorate.config.ha_state import AgentStatus, ManagerStatus, Service
 from quorate.corosync.expected_votes import Count
-from quorate.ha.diagnosis import HaFacts, diagnose
+from quorate.doctor.checks.ha_rules import HaFacts, diagnose
 from quorate.ha.engine.trust import Ballot
 from quorate.ha.engine.view import ClusterView, GuestLoad, Load, NodeLoad
 from quorate.ha.preview import Preview, Votes

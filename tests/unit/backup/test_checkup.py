@@ -7,10 +7,10 @@ import pytest
 from quorate.api.http.exposition import exposition
 from quorate.api.operations.nodes.metrics import guest_protection
 from quorate.backup import status
-from quorate.backup.checkup import check_backups
 from quorate.base.lock import file_lock
 from quorate.base.process.commands import Result
 from quorate.cfs.state import ClusterState, State
+from quorate.doctor.checks.backup import check_backups
 from quorate.guests.replication.replicas import Replica, record_replica
 from quorate.node.host import Host
 from quorate.schema import Context

@@ -2,12 +2,12 @@
 
 import pytest
 
-from quorate.backup.checkup import check_backups
 from quorate.backup.options import Options
 from quorate.backup.source import BackupError
 from quorate.backup.target import open_target
 from quorate.base.process.commands import Result
 from quorate.config.backup_jobs import parse_jobs
+from quorate.doctor.checks.backup import check_backups
 from quorate.node.host import Host
 from tests.support.damage import damaged
 from tests.unit.backup.backup_world import api as api, world as world

@@ -4,8 +4,8 @@ import pytest
 
 from quorate.ceph.connection import without_keys
 from quorate.ceph.osds import incomplete_groups, unavailable_groups
-from quorate.doctor.ceph import health_troubles
-from quorate.doctor.troubles import Kind
+from quorate.doctor.checks.ceph import health_troubles
+from quorate.doctor.problems import Kind
 
 
 def check(severity, details=0, muted=False):

@@ -22,8 +22,8 @@ from quorate.doctor.facts import (
     StorageState,
     VmFinding,
 )
+from quorate.doctor.problems import Kind
 from quorate.doctor.rules import troubles
-from quorate.doctor.troubles import Kind
 
 NOW = 1_800_000_000.0
 DAY = 86_400

@@ -22,7 +22,7 @@ def found(monkeypatch: pytest.MonkeyPatch) -> dict[str, object]:
     """The facts that the next look finds."""
     facts: dict[str, object] = {}
     monkeypatch.setattr(gather, "gather", lambda *_: Facts(node="n1", now=0.0, **facts))
-    monkeypatch.setattr("quorate.backup.checkup.check_backups", lambda _: [])  # needs pmxcfs
+    monkeypatch.setattr("quorate.doctor.checks.backup.check_backups", lambda _: [])  # needs pmxcfs
     monkeypatch.setattr("quorate.cli.pvecm.os.getuid", lambda: 0)
     assert operation.DOCTOR.protected
     return facts

@@ -2,8 +2,8 @@
 
 import pytest
 
-from quorate.doctor.troubles import Kind
-from quorate.doctor.zfs import GIB, cache_troubles, pool_troubles
+from quorate.doctor.checks.zfs import GIB, cache_troubles, pool_troubles
+from quorate.doctor.problems import Kind
 from quorate.node.usage import Space, parse_memory, parse_shrinkable_arc
 
 STATUS = """  pool: tank

@@ -6,9 +6,10 @@ from itertools import pairwise
 import pytest
 
 from quorate.base.settings import Settings
+from quorate.doctor.checks import vm_layouts
 from quorate.guests.migration.hardware import Hardware, check_hardware, check_layout
 from quorate.guests.migration.protocol import MigrationError
-from quorate.guests.qemu import devices as released_devices, layout_review
+from quorate.guests.qemu import devices as released_devices
 from quorate.guests.qemu.command import CommandLineError, NodeFacts, build
 from quorate.guests.qemu.firmware import firmware_of
 from quorate.guests.qemu.hardware.context import Layout
@@ -362,7 +363,7 @@ def test_doctor_hints_at_layouts_that_need_a_decision(tmp_path, monkeypatch, tex
     path.parent.mkdir(parents=True)
     path.write_text(text)
     if argv is not None:
-        monkeypatch.setattr(layout_review, "running_argv", lambda *_: argv)
-    troubles = layout_review.review_layouts(host)
+        monkeypatch.setattr(vm_layouts, "running_argv", lambda *_: argv)
+    troubles = vm_layouts.review_layouts(host)
     assert [trouble.kind.name for trouble in troubles] == [code for code, _ in expected]
     assert all(part in trouble.evidence for trouble, (_, part) in zip(troubles, expected, strict=True))

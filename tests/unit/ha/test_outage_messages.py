@@ -6,10 +6,10 @@ import pytest
 
 from quorate.config.ha import HaError
 from quorate.config.ha_model import Group, NodeRule
-from quorate.doctor.troubles import Kind
+from quorate.doctor.checks.ha_rules import HaFacts, diagnose
+from quorate.doctor.problems import Kind
 from quorate.ha import requests
 from quorate.ha.daemons.fence_notice import fencing_event
-from quorate.ha.diagnosis import HaFacts, diagnose
 from quorate.ha.engine import effects
 from quorate.ha.explanations import explain
 from quorate.ha.progress import Observation, resource_settled

@@ -11,7 +11,7 @@ from quorate.cfs.client import CfsUnavailableError
 from quorate.cli.ha_manager_what_if import what_if_command
 from quorate.config.ha_model import HaConfig, HaSettings, NodeRule, Problem, Resource, ResourceRule
 from quorate.config.ha_state import Disarm, ManagerStatus
-from quorate.doctor.troubles import Kind
+from quorate.doctor.problems import Kind
 from quorate.ha import preview as preview_module, stop_impact
 from quorate.ha.engine.view import GuestLoad, QuorumTrust
 from quorate.ha.watchdog.resets import Reset

@@ -4,11 +4,11 @@ import json
 
 import pytest
 
-from quorate.doctor.troubles import Kind
-from quorate.guests.orphans import check_orphans
+from quorate.doctor.checks.orphans import check_orphans
+from quorate.doctor.checks.replication import check_lost_writes, check_replication
+from quorate.doctor.problems import Kind
 from quorate.guests.recovery import take_over
 from quorate.guests.registry import load_guest
-from quorate.guests.replication.checkup import check_lost_writes, check_replication
 from quorate.guests.replication.marks import Mark, mark_change
 from quorate.guests.replication.purge import purge_replicas
 from quorate.guests.replication.recent_losses import recent_losses, record_loss

@@ -10,12 +10,12 @@ import pytest
 
 from quorate.base.clock import Clock
 from quorate.cli import pvesr
-from quorate.doctor.troubles import Kind
+from quorate.doctor.checks.replication import check_replication
+from quorate.doctor.problems import Kind
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import volumes as lxc_volumes
 from quorate.guests.qemu import volumes as qemu_volumes
 from quorate.guests.replication import handover, service
-from quorate.guests.replication.checkup import check_replication
 from quorate.guests.replication.errors import ReplicationError
 from quorate.guests.replication.lock import guest_lock
 from quorate.guests.replication.method import Peer

@@ -1,6 +1,6 @@
 """The doctor names the volumes that neither a guest nor a replica uses."""
 
-from quorate.guests.orphans import check_orphans
+from quorate.doctor.checks.orphans import check_orphans
 from tests.unit.replication.job_world import cluster as cluster
 
 

@@ -96,8 +96,8 @@ def test_audit_accepts_an_ordinary_vm():
 @pytest.fixture
 def doctor(tenants, monkeypatch):
     monkeypatch.setattr(gather, "gather", lambda *_: Facts(node="n1", now=0.0))
-    monkeypatch.setattr("quorate.backup.checkup.check_backups", lambda _: [])  # needs pmxcfs
-    monkeypatch.setattr("quorate.guests.orphans.check_orphans", lambda _: [])
+    monkeypatch.setattr("quorate.doctor.checks.backup.check_backups", lambda _: [])  # needs pmxcfs
+    monkeypatch.setattr("quorate.doctor.checks.orphans.check_orphans", lambda _: [])
     return lambda: tenants("GET", "/nodes/n1/doctor")
 
 

@@ -4,10 +4,10 @@ import pytest
 
 from quorate.api.operations.nodes import storage_volumes
 from quorate.cfs.client import Cfs, Guest
+from quorate.doctor.checks.orphans import check_orphans
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc.clone import make_template
 from quorate.guests.lxc.destroy import destroy as destroy_container
-from quorate.guests.orphans import check_orphans
 from quorate.guests.qemu.creation import destroy
 from quorate.guests.qemu.disk_import import rescan
 from quorate.node.host import Host

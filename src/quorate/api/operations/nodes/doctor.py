@@ -15,25 +15,25 @@ from quorate.schema import Array, Check, Context, Integer, Object, Operation, St
 
 
 def _doctor(ctx: Context, node: str, timeout: int | None = None) -> dict[str, object]:
-    from quorate.backup.checkup import check_backups
     from quorate.base.findings import Severity
-    from quorate.doctor.ceph import CEPH_SECONDS, diagnose
-    from quorate.doctor.firewall import check_firewall
+    from quorate.doctor.checks.backup import check_backups
+    from quorate.doctor.checks.ceph import CEPH_SECONDS, diagnose
+    from quorate.doctor.checks.container_volumes import check_container_volumes
+    from quorate.doctor.checks.containers import check_containers
+    from quorate.doctor.checks.disk_filters import check_filters
+    from quorate.doctor.checks.firewall import check_firewall
+    from quorate.doctor.checks.ha import CHECKUP_SECONDS, Checkup, check_ha
+    from quorate.doctor.checks.lvm import check_lvm
+    from quorate.doctor.checks.orphans import check_orphans
+    from quorate.doctor.checks.passthrough import check_passthrough
+    from quorate.doctor.checks.replication import check_lost_writes, check_replication
+    from quorate.doctor.checks.templates import check_template_indexes
+    from quorate.doctor.checks.vm_devices import device_mismatches
+    from quorate.doctor.checks.vm_layouts import review_layouts
+    from quorate.doctor.checks.vms import review_configs, review_images, review_requirements
     from quorate.doctor.gather import LOCAL_SECONDS, gather
-    from quorate.doctor.lvm import check_lvm
     from quorate.doctor.rules import by_urgency, troubles
-    from quorate.doctor.templates import check_template_indexes
-    from quorate.guests.lxc.checkup import check_containers
-    from quorate.guests.lxc.volume_checkup import check_container_volumes
-    from quorate.guests.orphans import check_orphans
-    from quorate.guests.qemu.disk_view.checkup import check_filters
-    from quorate.guests.qemu.hotplug.checkup import device_mismatches
-    from quorate.guests.qemu.layout_review import review_layouts
-    from quorate.guests.qemu.passthrough.review import check_passthrough
-    from quorate.guests.qemu.review import review_configs, review_images, review_requirements
     from quorate.guests.qemu.run_state import paused_by_io_error
-    from quorate.guests.replication.checkup import check_lost_writes, check_replication
-    from quorate.ha.checkup import CHECKUP_SECONDS, Checkup, check_ha
     from quorate.node.background_call import Look
 
     # Started here because `doctor` may not import `guests` or `ha`. Separately, because a storage may hang.

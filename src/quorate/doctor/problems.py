@@ -1,6 +1,6 @@
 """The troubles that `pvecm doctor` knows, with what each of them means. Pure.
 
-`rules` recognises them; those of HA are recognised by `quorate.ha.diagnosis`.
+`rules` recognises them; those of HA are recognised by `quorate.doctor.checks.ha_rules`.
 """
 
 from __future__ import annotations

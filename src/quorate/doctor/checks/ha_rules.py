@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from quorate.config.ha_state import ManagerStatus, Service
-from quorate.doctor.troubles import Kind, Trouble
+from quorate.doctor.problems import Kind, Trouble
 from quorate.guests.sizes import render_bytes
 from quorate.ha.engine.rules import apply_groups, check_node_names, check_rules
 from quorate.ha.engine.view import ClusterView

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from quorate.config.replication import FILE, file_problems
-from quorate.doctor.troubles import Kind, Trouble
+from quorate.doctor.problems import Kind, Trouble
 from quorate.guests.replication import plan
 from quorate.guests.replication.jobs import read_file, read_jobs
 from quorate.guests.replication.lost_expiry import expiry_of

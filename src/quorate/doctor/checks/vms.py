@@ -10,7 +10,7 @@ from typing import Final
 from quorate.config.guest import DIRECTORIES, GuestFile
 from quorate.config.lines import decode
 from quorate.doctor.facts import ACCEPTED_VOLUMES, VmFinding
-from quorate.doctor.troubles import Kind, Trouble
+from quorate.doctor.problems import Kind, Trouble
 from quorate.guests.qemu.audit import Finding, audit_config, stored_drives
 from quorate.guests.qemu.node_checks import node_problems
 from quorate.node.host import Host

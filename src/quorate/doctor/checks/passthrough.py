@@ -11,14 +11,14 @@ from contextlib import suppress
 from quorate.cfs.client import CfsError
 from quorate.config.guest import is_true
 from quorate.config.mappings import Kind, MappingError
-from quorate.doctor.troubles import Kind as TroubleKind, Trouble
+from quorate.doctor.checks.vms import local_configs
+from quorate.doctor.problems import Kind as TroubleKind, Trouble
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.passthrough.assignment import Assignment, PciTarget, UsbTarget, unchecked_target
 from quorate.guests.qemu.passthrough.lifecycle import pci_options
 from quorate.guests.qemu.passthrough.reservations import read_record
 from quorate.guests.qemu.passthrough.selection import locate_usb, select_directory, select_pci
 from quorate.guests.qemu.passthrough.syntax import device_options, parse_hostpci, parse_usb
-from quorate.guests.qemu.review import local_configs
 from quorate.node.host import Host
 from quorate.node.mappings import hardware_problems, read_file, read_mapping
 

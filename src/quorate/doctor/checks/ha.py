@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from quorate.config.ha import RESOURCES_FILE
-from quorate.doctor.troubles import Trouble
-from quorate.ha.diagnosis import HaFacts, diagnose
+from quorate.doctor.checks.ha_rules import HaFacts, diagnose
+from quorate.doctor.problems import Trouble
 from quorate.ha.preview import Preview, list_names
 from quorate.ha.watchdog.resets import last_reset
 from quorate.node.errors import ClusterError

@@ -6,7 +6,7 @@ import re
 from typing import Final
 
 from quorate.config.firewall_model import CLUSTER_FILE
-from quorate.doctor.troubles import Kind, Trouble
+from quorate.doctor.problems import Kind, Trouble
 from quorate.firewall.state import State
 from quorate.node.host import Host
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.doctor.troubles import Kind, Trouble
+from quorate.doctor.problems import Kind, Trouble
 from quorate.node.host import Host
 from quorate.storage.template_index import configured_sources, index_path
 

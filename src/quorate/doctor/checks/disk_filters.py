@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorate.doctor.troubles import Kind, Trouble
+from quorate.doctor.problems import Kind, Trouble
 from quorate.guests.qemu.disk_view.locks import vms_with_leftovers
 from quorate.node.host import Host
 

@@ -10,7 +10,7 @@ from typing import Final
 from quorate.cfs.client import Guest
 from quorate.config.guest import path_of
 from quorate.config.lines import decode
-from quorate.doctor.troubles import Kind, Trouble
+from quorate.doctor.problems import Kind, Trouble
 from quorate.guests.replication.jobs import read_jobs
 from quorate.guests.replication.lost_writes import find_left
 from quorate.guests.replication.replicas import read_replica

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from quorate.doctor.troubles import Kind, Trouble
-from quorate.guests.lxc.checkup import local_configs
+from quorate.doctor.checks.containers import local_configs
+from quorate.doctor.problems import Kind, Trouble
 from quorate.guests.lxc.options import MountPoint, MountType, mount_points
 from quorate.guests.lxc.tree_walk import open_directory
 from quorate.guests.lxc.volumes import CONTENT

@@ -10,7 +10,7 @@ from quorate.base.process.commands import COMMAND_PATH
 from quorate.ceph.connection import Ceph, CephError
 from quorate.ceph.inventory import local_daemons
 from quorate.ceph.monitor_addresses import monitor_address
-from quorate.doctor.troubles import Kind, Trouble
+from quorate.doctor.problems import Kind, Trouble
 from quorate.node.host import Host
 from quorate.schema.formats import is_ip
 

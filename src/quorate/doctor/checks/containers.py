@@ -13,7 +13,7 @@ from typing import Final
 from quorate.config.guest import DIRECTORIES, GuestFile, is_true
 from quorate.config.keyvalue import KeyValues
 from quorate.config.lines import decode, encode
-from quorate.doctor.troubles import Kind, Trouble
+from quorate.doctor.problems import Kind, Trouble
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import cgroups, network, options, prerequisites, stage
 from quorate.guests.lxc.idmap import RAW_KEYS as ID_MAP_KEYS, IdMap, id_map

@@ -1,0 +1,1 @@
+"""The checks of `pvecm doctor`, by subsystem. `table` lists them."""
