@@ -16,7 +16,7 @@ from bench.plain_qemu import DIRECTORY, SECONDS, Monitor, link_certificates, qem
 from lab import Node, wait_for
 from lab.checking_guest import Pace, qemu_arguments
 from lab.checking_vm import ROM, CheckingVM
-from quorate.guests.migration.memory import CHANNELS, DEFAULT_DOWNTIME, UNLIMITED
+from quorate.guests.migration.vm.memory import CHANNELS, DEFAULT_DOWNTIME, UNLIMITED
 
 VMID = 900
 MEMORY_MIB = 1088

@@ -20,7 +20,7 @@ from pathlib import Path
 from quorate.base.process.prober import Prober
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
-from quorate.guests.usage import DiskTraffic, GuestUse
+from quorate.guests.core.usage import DiskTraffic, GuestUse
 from quorate.ipc.client import Client
 from quorate.ipc.shared import SharedClient
 from quorate.node.usage import Space, Traffic

@@ -11,7 +11,7 @@ from typing import Any
 
 from lab import LabError, Node
 from lab.cluster import wait_mounted
-from quorate.guests.migration.memory import TLS_PRIORITY
+from quorate.guests.migration.vm.memory import TLS_PRIORITY
 
 DIRECTORY = "/run/bench"
 TLS = "/run/bench-tls"

@@ -24,9 +24,9 @@ SCHEDULED_RUNS = 7
 _STATE = "var/lib/pve-manager/pve-replication-state.json"
 _WORKER = """
 import sys
-from quorate.guests.replication.jobs import find_job
+from quorate.guests.core.replicas.jobs import find_job
 from quorate.guests.replication.run import Runner
-from quorate.guests.virtual_machine import VirtualMachine
+from quorate.guests.workflows.virtual_machine import VirtualMachine
 from quorate.node.host import Host
 host = Host()
 job = find_job(host.cfs, sys.argv[1])

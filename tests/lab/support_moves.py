@@ -11,7 +11,7 @@ from lab.btrfs import mount_btrfs
 from lab.ceph import ADMIN_KEYRING, ExternalCeph
 from lab.checking_guest import USED_BYTES, Pace, qemu_arguments
 from lab.checking_vm import PYTHON, ROM, CheckingVM
-from quorate.guests.sizes import parse_size
+from quorate.guests.core.config.sizes import parse_size
 from tests.lab.support_counting import left_behind
 
 MIB = 1 << 20

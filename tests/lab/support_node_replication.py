@@ -8,9 +8,10 @@ from types import SimpleNamespace
 
 from quorate.cfs.client import Guest
 from quorate.config.guest import GuestFile
-from quorate.guests.replication.errors import ReplicationError
-from quorate.guests.replication.snapshots import sender, target
-from quorate.guests.replication.snapshots.local_volumes import LocalVolumes
+from quorate.guests.core.replicas.errors import ReplicationError
+from quorate.guests.core.replicas.snapshots import target
+from quorate.guests.core.replicas.snapshots.local_volumes import LocalVolumes
+from quorate.guests.replication.snapshots import sender
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages

@@ -20,12 +20,12 @@ from pathlib import Path
 from unittest import mock
 
 from quorate.cli import pvesh, qm as qm_program, qmrestore, vzdump
-from quorate.guests.qemu.configuration import read_config
+from quorate.guests.core.config.sizes import parse_size
+from quorate.guests.qemu.config.configuration import read_config
 from quorate.guests.qemu.disk_view.running import RunningView
-from quorate.guests.qemu.monitor import MonitorError, ask, human_command
-from quorate.guests.qemu.runtime import running_pid
-from quorate.guests.qemu.volumes import recorded_vms
-from quorate.guests.sizes import parse_size
+from quorate.guests.qemu.disks.volumes import recorded_vms
+from quorate.guests.qemu.qmp.monitor import MonitorError, ask, human_command
+from quorate.guests.qemu.run.runtime import running_pid
 from quorate.node.host import Host
 from quorate.storage.location import filename, local_path
 from quorate.storage.storages import Storages

@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 
 from lab import LabError, WaitTimeoutError, wait_for
 from lab.cluster import wait_writable
-from quorate.guests.sizes import parse_size
+from quorate.guests.core.config.sizes import parse_size
 from tests.lab.support_ceph import wait_clean, wait_until
 from tests.lifetime import site
 from tests.lifetime.bystanders import Bystanders

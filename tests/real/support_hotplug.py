@@ -11,10 +11,10 @@ from collections import Counter
 
 import pytest
 
-from quorate.guests.qemu.changes import pending_entries
+from quorate.guests.qemu.config.changes import pending_entries
 from quorate.guests.qemu.hotplug import process
 from quorate.guests.qemu.hotplug.live import reconcile_vm
-from quorate.guests.qemu.monitor import ask, human_command
+from quorate.guests.qemu.qmp.monitor import ask, human_command
 from tests.real.support_vm import VMID
 
 SOCKET = "/run/guest.qmp"

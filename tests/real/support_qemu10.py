@@ -6,7 +6,7 @@ import pytest
 
 from lab.qemu_release import PROGRAM, VERSIONS, ensure_qemu_root, launcher
 from lab.releases import own_suite
-from quorate.guests.qemu.installed import qemu_version
+from quorate.guests.qemu.host.installed import qemu_version
 from tests.support.private_mounts import MS_BIND, mount
 
 _RELEASES = [

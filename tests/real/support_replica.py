@@ -19,10 +19,10 @@ from pathlib import Path
 
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, Guest
-from quorate.guests.qemu.drives import Drive, volumes
+from quorate.guests.core.replicas.method import Peer, Run
+from quorate.guests.qemu.config.drives import Drive, volumes
 from quorate.guests.replication.bitmaps import target
 from quorate.guests.replication.bitmaps.method import BitmapMethod
-from quorate.guests.replication.method import Peer, Run
 from quorate.node.host import Host
 from quorate.storage.replicas import files, local
 from quorate.storage.storages import Storages

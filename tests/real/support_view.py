@@ -7,8 +7,8 @@ import random
 import subprocess
 from pathlib import Path
 
-from quorate.guests.qemu.drives import Drive
-from quorate.guests.qemu.monitor import ask
+from quorate.guests.qemu.config.drives import Drive
+from quorate.guests.qemu.qmp.monitor import ask
 from quorate.storage.storages import Storages
 from tests.real.support_vm import VMID
 from tests.real.support_writer import CLUSTER, writer_args

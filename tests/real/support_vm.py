@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 
 from lab.waiting import wait_for
-from quorate.guests.qemu import control
-from quorate.guests.qemu.configuration import read_config
-from quorate.guests.qemu.monitor import human_command, state_of
-from quorate.guests.qemu.runtime import running_pid
+from quorate.guests.qemu.config.configuration import read_config
+from quorate.guests.qemu.qmp.monitor import human_command, state_of
+from quorate.guests.qemu.run import control
+from quorate.guests.qemu.run.runtime import running_pid
 from quorate.node.host import Host
 from quorate.storage.storages import Storages
 from tests.support.guests.vm_api import api as api

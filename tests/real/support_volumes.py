@@ -13,10 +13,11 @@ import pytest
 from quorate.api.operations.nodes.lxc import common
 from quorate.api.operations.nodes.qemu import common as vm_common
 from quorate.cfs.client import Cfs, Guest
-from quorate.guests import actions
-from quorate.guests.config_store import ConfigStore
-from quorate.guests.lxc import mount_calls, mounts, volumes
-from quorate.guests.lxc.idmap import id_map
+from quorate.guests.core.config.store import ConfigStore
+from quorate.guests.lxc.config.idmap import id_map
+from quorate.guests.lxc.disks import mounts, volumes
+from quorate.guests.lxc.jail import mount_calls
+from quorate.guests.workflows import actions
 from quorate.node.host import Host
 from quorate.storage.storages import Storages
 from tests.support.guests.vm_api import api as api

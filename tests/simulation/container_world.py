@@ -17,11 +17,12 @@ import pytest
 
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile, path_of
-from quorate.guests import config_store
+from quorate.guests.core.config import store as config_store
 from quorate.guests.core.errors import GuestError
-from quorate.guests.lxc import control, mounts, tree_copy, volumes
-from quorate.guests.lxc.options import MountPoint
-from quorate.guests.lxc.sandbox import Sandbox
+from quorate.guests.lxc.config.options import MountPoint
+from quorate.guests.lxc.disks import mounts, tree_copy, volumes
+from quorate.guests.lxc.jail.sandbox import Sandbox
+from quorate.guests.lxc.run import control
 from quorate.guests.migration import agent, arrival, outgoing
 from quorate.guests.migration.container import source, target
 from quorate.guests.migration.container.agent import ContainerAgent
@@ -32,7 +33,7 @@ from quorate.guests.migration.destinations import recorded_destination
 from quorate.guests.migration.incoming import Incoming
 from quorate.guests.migration.protocol import MigrationError, UnreachableError, migrate
 from quorate.guests.migration.records import Outgoing, Record
-from quorate.guests.migration.task import settle_record
+from quorate.guests.migration.vm.task import settle_record
 from quorate.storage.names import StorageError
 from tests.simulation.migration_world import SOURCE, TARGET, KilledError, WrongError
 

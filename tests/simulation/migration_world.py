@@ -14,10 +14,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 
-from quorate.guests.migration import transfer
-from quorate.guests.migration.edges import failing
 from quorate.guests.migration.incoming import Incoming, Stage
-from quorate.guests.migration.memory import Limits
 from quorate.guests.migration.protocol import (
     Answer,
     MigrationError,
@@ -28,6 +25,9 @@ from quorate.guests.migration.protocol import (
     migrate,
     settle,
 )
+from quorate.guests.migration.sockets import failing
+from quorate.guests.migration.vm import transfer
+from quorate.guests.migration.vm.memory import Limits
 from tests.support.simulated_qemu import SimulatedQemu
 
 SOURCE, TARGET = "source", "target"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from quorate.guests.lxc import mounts
+from quorate.guests.lxc.disks import mounts
 from quorate.guests.migration.container.source import ContainerSource
 from quorate.guests.migration.container.target import ContainerDestination
 from tests.simulation.container_world import CONFIG, FAULTS, World, install, random_world, run

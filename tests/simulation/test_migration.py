@@ -9,8 +9,8 @@ import pytest
 
 from quorate.guests.migration.incoming import Incoming, Stage
 from quorate.guests.migration.protocol import Answer, MigrationError, Phase, migrate
-from quorate.guests.qemu.block_jobs import BlockJobError, BlockJobs
-from quorate.guests.qemu.monitor import RefusedError
+from quorate.guests.qemu.disks.block_jobs import BlockJobError, BlockJobs
+from quorate.guests.qemu.qmp.monitor import RefusedError
 from tests.simulation.migration_world import (
     FAULTS,
     FarTarget,

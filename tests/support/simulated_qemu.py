@@ -9,7 +9,7 @@ tests/real/vms/test_block_jobs.py shows the same on the real thing.
 from __future__ import annotations
 
 from quorate.base.clock import Clock
-from quorate.guests.qemu.monitor import MonitorError, RefusedError
+from quorate.guests.qemu.qmp.monitor import MonitorError, RefusedError
 
 FULL = "No space left on device"
 TICK = 5.0

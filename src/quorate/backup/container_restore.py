@@ -23,16 +23,18 @@ from quorate.backup.source import BackupError
 from quorate.config.guest import GuestFile, is_true
 from quorate.config.keyvalue import KeyValues
 from quorate.config.lines import decode
-from quorate.guests.bandwidth import Limit, copy_speed
-from quorate.guests.config_comparison import Refusal as Refusal, settings_only
-from quorate.guests.config_store import ConfigStore
+from quorate.guests.core.bandwidth import Limit, copy_speed
+from quorate.guests.core.config.comparison import Refusal as Refusal, settings_only
+from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
-from quorate.guests.lxc import create, options, volumes
+from quorate.guests.core.replicas.lock import guest_lock
+from quorate.guests.core.replicas.volume_changes import warn_if_not_replicable
+from quorate.guests.lxc import create
 from quorate.guests.lxc.clone import make_template
-from quorate.guests.lxc.compared_config import compared_values, effective_values, set_compared
-from quorate.guests.lxc.options import MOUNT_POINTS, NICS, ROOTFS, UNUSED, MountPoint, MountType, Nic
-from quorate.guests.replication.lock import guest_lock
-from quorate.guests.replication.volume_changes import warn_if_not_replicable
+from quorate.guests.lxc.config import options
+from quorate.guests.lxc.config.compared_config import compared_values, effective_values, set_compared
+from quorate.guests.lxc.config.options import MOUNT_POINTS, NICS, ROOTFS, UNUSED, MountPoint, MountType, Nic
+from quorate.guests.lxc.disks import volumes
 from quorate.node.host import Host
 from quorate.storage.streams import enlarge_pipe, write_all
 

@@ -13,15 +13,22 @@ from quorate.backup.source import BackupError, Log, Mode, Session, SourceOptions
 from quorate.config.guest import GuestFile
 from quorate.config.keyvalue import KeyValues
 from quorate.config.lines import encode
-from quorate.guests.config_store import ConfigStore
+from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
-from quorate.guests.guest import StartOptions
-from quorate.guests.lxc import mounts, snapshots
-from quorate.guests.lxc.freezing import frozen
-from quorate.guests.lxc.idmap import id_map
-from quorate.guests.lxc.options import MOUNT_POINTS, ROOTFS, MountPoint, MountType, hostname, mount_points
-from quorate.guests.lxc.volumes import failing
-from quorate.guests.registry import load_guest
+from quorate.guests.core.guest import StartOptions
+from quorate.guests.lxc.config.idmap import id_map
+from quorate.guests.lxc.config.options import (
+    MOUNT_POINTS,
+    ROOTFS,
+    MountPoint,
+    MountType,
+    hostname,
+    mount_points,
+)
+from quorate.guests.lxc.disks import mounts, snapshots
+from quorate.guests.lxc.disks.volumes import failing
+from quorate.guests.lxc.run.freezing import frozen
+from quorate.guests.workflows.registry import load_guest
 from quorate.node.host import Host
 from quorate.storage.driver import Feature
 from quorate.storage.storages import Storages

@@ -17,12 +17,12 @@ from typing import Final
 from quorate.backup.container_archive import CONFIG, FIREWALL
 from quorate.backup.pipes import Stage
 from quorate.backup.source import BackupError, Log, Sink, SourceOptions
-from quorate.guests.lxc import mounts
-from quorate.guests.lxc.confined import TARGET, jailed, printable
-from quorate.guests.lxc.idmap import IdMap
-from quorate.guests.lxc.options import ROOTFS, MountPoint
-from quorate.guests.lxc.unpack import TAR_FLAGS
-from quorate.guests.sizes import render_bytes
+from quorate.guests.core.config.sizes import render_bytes
+from quorate.guests.lxc.config.idmap import IdMap
+from quorate.guests.lxc.config.options import ROOTFS, MountPoint
+from quorate.guests.lxc.disks import mounts
+from quorate.guests.lxc.jail.confined import TARGET, jailed, printable
+from quorate.guests.lxc.jail.unpack import TAR_FLAGS
 from quorate.storage.stall import Watchdog, process_counters
 from quorate.storage.streams import enlarge_pipe
 

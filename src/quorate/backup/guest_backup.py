@@ -24,8 +24,8 @@ from quorate.backup.target import Target, check_protection_limit
 from quorate.backup.writing import TargetStalledError, open_sink
 from quorate.cfs.client import CfsError
 from quorate.config.backup_options import expand_notes
-from quorate.guests.config_store import ConfigStore, await_quorum
-from quorate.guests.managed import find_managed
+from quorate.guests.core.config.store import ConfigStore, await_quorum
+from quorate.guests.core.managed import find_managed
 from quorate.node.host import Host
 from quorate.storage import archive_names
 from quorate.tasks import TaskInterrupted

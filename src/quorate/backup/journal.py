@@ -18,7 +18,7 @@ from quorate.backup.job_state import JOURNAL
 from quorate.backup.log import RunLog
 from quorate.base.durable import write_file
 from quorate.base.settings import Settings
-from quorate.guests.config_store import ConfigStore
+from quorate.guests.core.config.store import ConfigStore
 from quorate.node.host import Host
 
 DIRECTORY: Final = JOURNAL

@@ -12,7 +12,7 @@ from quorate.cfs.client import Cfs
 from quorate.cfs.state import cluster_state_of
 from quorate.config import ha
 from quorate.config.backup_status import BackupStatus
-from quorate.guests.replication.replicas import Replica, read_replicas
+from quorate.guests.core.replicas.records import Replica, read_replicas
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -12,9 +12,9 @@ from typing import Final
 from quorate.backup.errors import BackupError
 from quorate.cfs.client import Cfs
 from quorate.guests.core.errors import GuestError
-from quorate.guests.replication.jobs import jobs_of
-from quorate.guests.replication.replicas import forget_replica
-from quorate.guests.replication.state import update_state
+from quorate.guests.core.replicas.jobs import jobs_of
+from quorate.guests.core.replicas.records import forget_replica
+from quorate.guests.core.replicas.state import update_state
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
 

@@ -23,8 +23,8 @@ from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.base.process.watcher import watched
 from quorate.config.backup_jobs import select
 from quorate.config.backup_options import selection_problems
-from quorate.guests.config_store import await_quorum
-from quorate.guests.local import BACKUP_LOCK
+from quorate.guests.core.config.store import await_quorum
+from quorate.guests.core.local import BACKUP_LOCK
 from quorate.node.host import Host
 from quorate.tasks import TaskInterrupted, Upid, UpidError, start_worker
 

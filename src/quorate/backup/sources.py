@@ -9,7 +9,7 @@ from quorate.backup.source import BackupError, Source, VolumeChoice
 from quorate.base.process.commands import CommandError
 from quorate.cfs.client import CfsError
 from quorate.guests.core.errors import GuestError
-from quorate.guests.qemu.monitor import MonitorError
+from quorate.guests.qemu.qmp.monitor import MonitorError
 from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from quorate.storage.names import StorageError

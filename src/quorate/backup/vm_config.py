@@ -9,8 +9,8 @@ from typing import Final, NamedTuple
 from quorate.backup.source import BackupError, VolumeChoice
 from quorate.config.guest import GRAMMAR, GuestFile, is_true
 from quorate.config.lines import BOM, Line, split_lines, split_mark
-from quorate.guests.qemu import firmware, tpm
-from quorate.guests.qemu.drives import DISKS, DRIVES, Drive, drive_of
+from quorate.guests.qemu.config.drives import DISKS, DRIVES, Drive, drive_of
+from quorate.guests.qemu.disks import firmware, tpm
 
 CONFIG_FILE: Final = "qemu-server.conf"
 FIREWALL_FILE: Final = "qemu-server.fw"

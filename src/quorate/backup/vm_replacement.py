@@ -16,13 +16,13 @@ from quorate.base.process.watcher import watched
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile, is_true, path_of
 from quorate.guests.core.errors import GuestError
-from quorate.guests.deletion import delete_volume
+from quorate.guests.core.volumes.deletion import delete_volume
 from quorate.guests.qemu import creation
-from quorate.guests.qemu.configuration import check_lock, owner_of, read_config, taken, write_config
+from quorate.guests.qemu.config.configuration import check_lock, owner_of, read_config, taken, write_config
+from quorate.guests.qemu.config.drives import UNUSED, Drive, free_unused, image_id, is_own_disk, volumes
 from quorate.guests.qemu.disk_view.locks import invalidate_stopped_views
-from quorate.guests.qemu.drives import UNUSED, Drive, free_unused, image_id, is_own_disk, volumes
-from quorate.guests.qemu.runtime import running_pid
-from quorate.guests.qemu.volumes import deactivate_volumes, free_volumes
+from quorate.guests.qemu.disks.volumes import deactivate_volumes, free_volumes
+from quorate.guests.qemu.run.runtime import running_pid
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
 

@@ -19,13 +19,17 @@ from quorate.backup.vma.reader import read_extents, read_header
 from quorate.backup.volume_writer import Write, open_volume
 from quorate.config.guest import GuestFile, is_true
 from quorate.config.lines import decode
-from quorate.guests.bandwidth import Limit, copy_speed
-from quorate.guests.config_comparison import Refusal, set_plain
-from quorate.guests.qemu import cloud_drive, creation, tpm
-from quorate.guests.qemu.changes import coming
+from quorate.guests.core.bandwidth import Limit, copy_speed
+from quorate.guests.core.config.comparison import Refusal, set_plain
+from quorate.guests.core.config.sizes import size_text
+from quorate.guests.core.replicas.lock import guest_lock
+from quorate.guests.core.replicas.volume_changes import warn_if_not_replicable
+from quorate.guests.qemu import creation
 from quorate.guests.qemu.clone import make_template
-from quorate.guests.qemu.configuration import config_lock
-from quorate.guests.qemu.drives import (
+from quorate.guests.qemu.cloudinit import cloud_drive
+from quorate.guests.qemu.config.changes import coming
+from quorate.guests.qemu.config.configuration import config_lock
+from quorate.guests.qemu.config.drives import (
     DRIVES,
     IMPORT_FROM,
     TPM_FORMATS,
@@ -35,10 +39,8 @@ from quorate.guests.qemu.drives import (
     nics,
     volumes,
 )
-from quorate.guests.qemu.preparation import warn_about_start
-from quorate.guests.replication.lock import guest_lock
-from quorate.guests.replication.volume_changes import warn_if_not_replicable
-from quorate.guests.sizes import size_text
+from quorate.guests.qemu.config.preparation import warn_about_start
+from quorate.guests.qemu.disks import tpm
 from quorate.node.host import Host
 from quorate.schema.properties import property_parts
 from quorate.storage.storages import Storages

@@ -14,11 +14,11 @@ from typing import Final
 
 from quorate.backup.source import BackupError, Log
 from quorate.guests.core.errors import GuestError
-from quorate.guests.qemu import control
-from quorate.guests.qemu.guest_agent import freezes_file_systems
-from quorate.guests.qemu.monitor import FLUSH_SECONDS, state_of
-from quorate.guests.qemu.runtime import RuntimeFiles, running_pid, wait_for_end
-from quorate.guests.qemu.snapshots import FREEZE_SECONDS, frozen, thaw
+from quorate.guests.qemu.agent.guest_agent import freezes_file_systems
+from quorate.guests.qemu.qmp.monitor import FLUSH_SECONDS, state_of
+from quorate.guests.qemu.run import control
+from quorate.guests.qemu.run.runtime import RuntimeFiles, running_pid, wait_for_end
+from quorate.guests.qemu.state.snapshots import FREEZE_SECONDS, frozen, thaw
 from quorate.node.host import Host, Output
 
 RECORD: Final = "backup"

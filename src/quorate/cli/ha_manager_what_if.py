@@ -10,7 +10,7 @@ from quorate.api.operations.cluster.ha_preview import WHAT_IF
 from quorate.base.settings import Settings
 from quorate.cli.commandtree import Command
 from quorate.cli.operation_commands import OUTPUT, call, show
-from quorate.guests.sizes import render_bytes
+from quorate.guests.core.config.sizes import render_bytes
 from quorate.schema import Array, String
 
 NOT_COVERED: Final = 1

@@ -10,10 +10,10 @@ from contextlib import ExitStack, suppress
 from typing import Final
 
 from quorate.cfs.client import CfsError
-from quorate.guests.config_store import ConfigStore
+from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
-from quorate.guests.lxc import unit
-from quorate.guests.lxc.runtime import RunFiles
+from quorate.guests.lxc.run import unit
+from quorate.guests.lxc.run.runtime import RunFiles
 from quorate.node.host import Host, Output
 
 REBOOT_LOCK_TIMEOUT: Final = 600.0
@@ -45,7 +45,7 @@ def main(argv: Sequence[str]) -> int:
 
 
 def _launch(config: ConfigStore, script: str) -> None:
-    from quorate.guests.lxc.launch import launch
+    from quorate.guests.lxc.run.launch import launch
 
     host, vmid = config.host, config.vmid
     files = RunFiles(host.settings, vmid)
@@ -54,7 +54,7 @@ def _launch(config: ConfigStore, script: str) -> None:
         for fd in (1, 2):
             os.dup2(messages, fd)
         launch(host, vmid, config.read().current, script, debug=files.starting.read_text() == "debug")
-    from quorate.guests.lxc import control
+    from quorate.guests.lxc.run import control
 
     if not host.cfs.quorate():
         host.out.line(f"CT {vmid} waits for quorum")
@@ -75,8 +75,8 @@ def _launch(config: ConfigStore, script: str) -> None:
 
 def _relaunch(config: ConfigStore, script: str) -> None:
     """After a reboot from inside. The container never counted as stopped, so this needs no quorum."""
-    from quorate.guests.lxc import cleanup
-    from quorate.guests.lxc.launch import launch
+    from quorate.guests.lxc.run import cleanup
+    from quorate.guests.lxc.run.launch import launch
 
     host, vmid = config.host, config.vmid
     host.out.line(f"CT {vmid} reboots")
@@ -96,7 +96,7 @@ def _relaunch(config: ConfigStore, script: str) -> None:
 
 
 def _clean_up(config: ConfigStore) -> None:
-    from quorate.guests.lxc import control
+    from quorate.guests.lxc.run import control
 
     with ExitStack() as stack:
         # No waiting: a task that holds the lock may itself wait for this unit.

@@ -17,9 +17,9 @@ from quorate.api.dispatch.calls import run_operation
 from quorate.api.operations.all import make_router
 from quorate.base.settings import Settings
 from quorate.cli.taskoutput import FAILED, follow
-from quorate.guests.cluster_actions import Action
-from quorate.guests.node_actions import LocalPower
-from quorate.guests.startup import LocalGuest
+from quorate.guests.core.startup import LocalGuest
+from quorate.guests.workflows.cluster_actions import Action
+from quorate.guests.workflows.node_actions import LocalPower
 from quorate.node.host import Host
 from quorate.schema import ApiError, Context
 from quorate.schema.permissions import ROOT

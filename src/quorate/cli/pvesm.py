@@ -290,7 +290,7 @@ def _export(settings: Settings, params: dict[str, Any]) -> int:
 
 def _import(settings: Settings, params: dict[str, Any]) -> int:
     from quorate.guests.migration.created import announce_import
-    from quorate.guests.qemu.drives import Drive
+    from quorate.guests.qemu.config.drives import Drive
 
     storages = _storages(settings)
     # Older nodes allow it for every volume, but only its name makes a volume a cloud-init drive.
@@ -319,13 +319,13 @@ def _import(settings: Settings, params: dict[str, Any]) -> int:
 @contextmanager
 def _replica_guard(settings: Settings, params: dict[str, Any]) -> Iterator[None]:
     """Let the stream of a replication run change a volume only while that is a replica."""
-    from quorate.guests.replication.snapshots.model import REPLICATION_PREFIX
+    from quorate.guests.core.replicas.snapshots.model import REPLICATION_PREFIX
 
     if not (params.get("replica") or params.get("snapshot", "").startswith(REPLICATION_PREFIX)):
         yield
         return
-    from quorate.guests.replication.errors import ReplicationError
-    from quorate.guests.replication.snapshots.target import importing
+    from quorate.guests.core.replicas.errors import ReplicationError
+    from quorate.guests.core.replicas.snapshots.target import importing
 
     try:
         with importing(Host(settings=settings), params["volume"], params.get("base")):

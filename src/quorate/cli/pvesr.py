@@ -24,8 +24,8 @@ from quorate.cli.pvesr_target import target_commands
 from quorate.cli.root_commands import run_tree, tree_with_help
 from quorate.config.replication import DEFAULT_SCHEDULE, normalize_id
 from quorate.guests.core.errors import GuestError
-from quorate.guests.replication.errors import ReplicationError
-from quorate.guests.replication.jobs import find_job
+from quorate.guests.core.replicas.errors import ReplicationError
+from quorate.guests.core.replicas.jobs import find_job
 from quorate.node.host import Host
 from quorate.schema import Boolean, Parameters, String
 from quorate.storage.names import StorageError
@@ -142,7 +142,7 @@ def _table(host: Host, operation: str, params: Params) -> list[Params] | None:
 
 
 def _create(settings: Settings, create: Callable[[Params], int], params: Params) -> int:
-    from quorate.guests.replication.volumes import bitmap_reason, replicated_volumes
+    from quorate.guests.core.replicas.volumes import bitmap_reason, replicated_volumes
     from quorate.storage.storages import Storages
 
     vmid, status = int(params["id"].partition("-")[0]), create(params)
@@ -191,7 +191,7 @@ def _status(host: Host, params: Params) -> None:
 
 
 def _replicas(host: Host, params: Params) -> None:
-    from quorate.guests.replication.plan import age_text
+    from quorate.guests.core.replicas.plan import age_text
 
     row = "{:<10} {:<20} {:>20} {}".format
     print(row("JobID", "Node", "State of", "Age"))
@@ -210,7 +210,7 @@ def _replicas(host: Host, params: Params) -> None:
 
 
 def _lost(host: Host, params: Params) -> None:
-    from quorate.guests.sizes import render_bytes
+    from quorate.guests.core.config.sizes import render_bytes
 
     found, row = _call(host, f"GET {_LOST}"), "{:<10} {:>20} {:>20} {:>11} {}".format
     print(row("Guest", "Kept since", "Expires", "Size", "Volume"))
@@ -242,7 +242,7 @@ def _delete(host: Host, params: Params) -> None:
 
 def _run(host: Host, params: Params) -> None:
     from quorate.guests.replication.run import FAILURES
-    from quorate.guests.replication.service import run_job, run_round
+    from quorate.guests.workflows.replication import run_job, run_round
 
     if "id" in params and params.get("mail"):
         raise CommandFailed("Mail and id are mutually exclusive!")

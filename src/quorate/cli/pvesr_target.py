@@ -92,7 +92,7 @@ def target_commands(settings: Settings) -> Iterator[Command]:
 
 
 def _prepare(host: Host, params: Params) -> None:
-    from quorate.guests.replication.snapshots.target import prepare
+    from quorate.guests.core.replicas.snapshots.target import prepare
 
     volumes = params.get("extra-args") or []
     if not volumes and not params.get("force"):
@@ -108,7 +108,7 @@ def _prepare(host: Host, params: Params) -> None:
 
 
 def _finalize(host: Host, params: Params) -> None:
-    from quorate.guests.replication.snapshots.target import finalize
+    from quorate.guests.core.replicas.snapshots.target import finalize
 
     if not params.get("extra-args"):
         raise CommandFailed("no volumes specified")
@@ -116,7 +116,7 @@ def _finalize(host: Host, params: Params) -> None:
 
 
 def _prune(host: Host, params: Params) -> None:
-    from quorate.guests.replication.snapshots.target import delete
+    from quorate.guests.core.replicas.snapshots.target import delete
 
     delete(
         host,
@@ -133,6 +133,6 @@ def _receive_disks(settings: Settings, params: Params) -> int:
 
 
 def _set_state(host: Host, params: Params) -> None:
-    from quorate.guests.replication.state import parse_entries, set_guest_state
+    from quorate.guests.core.replicas.state import parse_entries, set_guest_state
 
     set_guest_state(host.settings, int(params["vmid"]), parse_entries(params["state"]))

@@ -12,7 +12,7 @@ from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
 from quorate.config.lines import decode
 from quorate.config.storage import FILE as STORAGE_FILE, parse_storages
-from quorate.guests.lxc import output_log
+from quorate.guests.lxc.run import output_log
 from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from quorate.rrd.leftovers import remove_leftovers

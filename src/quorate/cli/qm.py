@@ -30,10 +30,11 @@ from quorate.cli.qm_guest import guest_commands
 from quorate.cli.qm_show import show_commands
 from quorate.cli.qm_terminal import console_commands
 from quorate.cli.root_commands import run_tree, tree_with_help
-from quorate.guests.qemu import control, reconfigure
+from quorate.guests.qemu.config import reconfigure
 from quorate.guests.qemu.hotplug.live import reconcile_vm
-from quorate.guests.qemu.monitor import MonitorError, ask
-from quorate.guests.qemu.runtime import running_pid, wait_for_end
+from quorate.guests.qemu.qmp.monitor import MonitorError, ask
+from quorate.guests.qemu.run import control
+from quorate.guests.qemu.run.runtime import running_pid, wait_for_end
 from quorate.node.host import Host
 from quorate.schema import Boolean, Integer, String
 

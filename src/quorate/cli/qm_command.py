@@ -52,7 +52,7 @@ def own_command(
 
 def _failures() -> tuple[type[Exception], ...]:
     """Imported only once something has failed, which keeps ``qm status`` cheap."""
-    from quorate.guests.qemu.command import CommandLineError
+    from quorate.guests.qemu.run.command import CommandLineError
     from quorate.storage.names import StorageError
 
     return GuestError, CommandLineError, StorageError, CfsError, ClusterError

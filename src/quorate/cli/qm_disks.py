@@ -10,8 +10,8 @@ from quorate.base.settings import Settings
 from quorate.cli.commandtree import FAILED, Command
 from quorate.cli.qm_command import own_command
 from quorate.guests.core.errors import GuestError
-from quorate.guests.qemu.disk_import import import_disk, rescan, resolve_source
-from quorate.guests.qemu.drives import DISKS, UNUSED
+from quorate.guests.qemu.config.drives import DISKS, UNUSED
+from quorate.guests.qemu.disks.disk_import import import_disk, rescan, resolve_source
 from quorate.node.host import Host
 from quorate.schema import Boolean, String
 

@@ -16,13 +16,13 @@ from quorate.base.settings import Settings
 from quorate.cli.commandtree import Command, CommandFailed
 from quorate.cli.operation_commands import new_password
 from quorate.cli.qm_command import own_command
-from quorate.guests.qemu import guest_agent
-from quorate.guests.qemu.agent_protocol import AgentError, AgentUnreachableError
+from quorate.guests.qemu.agent import guest_agent
+from quorate.guests.qemu.agent.protocol import AgentError, AgentUnreachableError
 from quorate.node.host import Host
 from quorate.schema import Array, Boolean, Integer, String
 
 if TYPE_CHECKING:
-    from quorate.guests.qemu.agent_channel import AgentChannel
+    from quorate.guests.qemu.agent.channel import AgentChannel
 
 MAX_STDIN: Final = 1 << 20
 """The agent gets a program's input in a single message."""

@@ -20,12 +20,12 @@ from quorate.cli.qm_command import own_command
 from quorate.cli.qm_status import status_command
 from quorate.cli.snapshot_tree import print_snapshot_tree
 from quorate.doctor.checks.passthrough import preview_devices
-from quorate.guests.qemu.command import build, pretty
-from quorate.guests.qemu.configuration import read_config
-from quorate.guests.qemu.launch import machine_of
-from quorate.guests.qemu.runtime import running_pid
-from quorate.guests.qemu.saved_state import SavedState
-from quorate.guests.shown_config import snapshots
+from quorate.guests.core.config.api_view import snapshots
+from quorate.guests.qemu.config.configuration import read_config
+from quorate.guests.qemu.run.command import build, pretty
+from quorate.guests.qemu.run.launch import machine_of
+from quorate.guests.qemu.run.runtime import running_pid
+from quorate.guests.qemu.state.saved_state import SavedState
 from quorate.node.host import Host
 from quorate.schema import Boolean, String
 from quorate.tasks import local_node

@@ -7,8 +7,8 @@ from typing import Any
 from quorate.base.settings import Settings
 from quorate.cli.commandtree import Command
 from quorate.cli.qm_command import own_command
-from quorate.guests.qemu.configuration import read_config
-from quorate.guests.qemu.runtime import running_pid
+from quorate.guests.qemu.config.configuration import read_config
+from quorate.guests.qemu.run.runtime import running_pid
 from quorate.node.host import Host
 from quorate.schema import Boolean
 
@@ -30,7 +30,7 @@ def _status(settings: Settings, params: dict[str, Any]) -> int:
 
 
 def _run_state(settings: Settings, vmid: int) -> str:
-    from quorate.guests.qemu.monitor import MonitorError, state_of
+    from quorate.guests.qemu.qmp.monitor import MonitorError, state_of
 
     try:
         return state_of(settings, vmid)

@@ -16,9 +16,9 @@ from typing import Any, Final
 from quorate.base.settings import Settings
 from quorate.cli.commandtree import Command, CommandFailed
 from quorate.cli.qm_command import own_command
-from quorate.guests.qemu.configuration import read_config
-from quorate.guests.qemu.monitor import Monitor, MonitorError, RefusedError, human_command
-from quorate.guests.qemu.runtime import RuntimeFiles, running_pid
+from quorate.guests.qemu.config.configuration import read_config
+from quorate.guests.qemu.qmp.monitor import Monitor, MonitorError, RefusedError, human_command
+from quorate.guests.qemu.run.runtime import RuntimeFiles, running_pid
 from quorate.node.host import Host
 from quorate.schema import String
 

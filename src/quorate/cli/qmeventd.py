@@ -12,7 +12,7 @@ from typing import NoReturn
 
 from quorate.base.settings import Settings
 from quorate.cli.program import run_command_line
-from quorate.guests.qemu.events import EventServer
+from quorate.guests.qemu.run.events import EventServer
 from quorate.tasks import local_node
 
 

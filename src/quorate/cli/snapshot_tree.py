@@ -7,7 +7,7 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from quorate.guests.shown_config import CURRENT
+from quorate.guests.core.config.api_view import CURRENT
 
 
 def print_snapshot_tree(rows: Sequence[Mapping[str, Any]]) -> None:

@@ -1,1 +1,1 @@
-"""Which guests are started and stopped, in which order and when."""
+"""VMs and containers. The layers, from the bottom: core, the two types, replication, migration, workflows."""

@@ -15,7 +15,7 @@ from quorate.config.ha import HaError
 from quorate.config.ha_files import build_rule
 from quorate.config.ha_model import Group, Problem, Rule
 from quorate.config.ha_sections import Format, HaFile
-from quorate.guests.config import current_section
+from quorate.guests.core.config.sizing import current_section
 from quorate.ha.engine.rules import check_node_names, check_rules
 from quorate.ha.store import HaStore
 from quorate.schema import parse_boolean

@@ -19,13 +19,13 @@ from quorate.config.ha import resource_id
 from quorate.config.lines import decode
 from quorate.config.mappings import Kind, MappingFile, Mappings
 from quorate.config.storage import FILE as STORAGE_FILE, Storage, parse_storages
-from quorate.guests.config import container, virtual_machine
-from quorate.guests.migration.blockers import node_blockers
-from quorate.guests.qemu import node_support
-from quorate.guests.replication.entries import local_entries
-from quorate.guests.replication.replicas import read_replicas, replicas_of
-from quorate.guests.replication.risk import read_risk
-from quorate.guests.startup import MAX_SECONDS, StartupError, parse_startup
+from quorate.guests.core.config.sizing import container, virtual_machine
+from quorate.guests.core.replicas.entries import local_entries
+from quorate.guests.core.replicas.records import read_replicas, replicas_of
+from quorate.guests.core.replicas.risk import read_risk
+from quorate.guests.core.startup import MAX_SECONDS, StartupError, parse_startup
+from quorate.guests.migration.vm.blockers import node_blockers
+from quorate.guests.qemu.host import node_support
 from quorate.ha.engine.effects import StartupOrder
 from quorate.ha.engine.view import GuestLoad, Load, NodeLoad
 from quorate.ipc.shared import Changes
@@ -107,7 +107,7 @@ class GuestFacts:
 
     def lacks_snapshots(self, sid: str, node: str) -> bool:
         """Return whether a recovery from the replica on ``node`` would lose snapshots of the guest."""
-        from quorate.guests.replication.failover import lacks_snapshots
+        from quorate.guests.core.replicas.failover import lacks_snapshots
 
         if sid not in self._guests:
             return False

@@ -15,10 +15,10 @@ from quorate.config.ha_commands import command_lines, pending_commands, subject
 from quorate.config.ha_model import HaConfig, HaSettings
 from quorate.config.ha_state import AgentStatus, ManagerStatus, parse_manager_status
 from quorate.config.lines import decode
+from quorate.guests.core.replicas.entries import exclusion_warning, local_entries
+from quorate.guests.core.replicas.jobs import read_jobs
+from quorate.guests.core.replicas.recent_losses import recent_losses
 from quorate.guests.migration.disks import storages_of
-from quorate.guests.replication.entries import exclusion_warning, local_entries
-from quorate.guests.replication.jobs import read_jobs
-from quorate.guests.replication.recent_losses import recent_losses
 from quorate.ha.engine.effects import MANAGER_LOCK, agent_lock
 from quorate.ha.explanations import Facts, LocalWatchdog, PowerFencing
 from quorate.ha.fencing.confirmations import recorded_nodes

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Final
 
 from quorate.config.ha import RESOURCES_FILE
-from quorate.guests.replication.plan import age_text
+from quorate.guests.core.replicas.plan import age_text
 from quorate.ha.engine.what_if import Forecast
 from quorate.ha.preview import MAX_NAMES, Preview, list_names
 from quorate.ha.watchdog.state import read_status

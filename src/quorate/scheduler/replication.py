@@ -9,11 +9,11 @@ from typing import Final
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
 from quorate.guests.core.errors import GuestError
-from quorate.guests.replication import plan
-from quorate.guests.replication.errors import ReplicationError
-from quorate.guests.replication.lost_expiry import delete_expired, expired_volumes
-from quorate.guests.replication.snapshots.marker import marked_guests
-from quorate.guests.replication.state import States
+from quorate.guests.core.replicas import plan
+from quorate.guests.core.replicas.errors import ReplicationError
+from quorate.guests.core.replicas.lost_expiry import delete_expired, expired_volumes
+from quorate.guests.core.replicas.snapshots.marker import marked_guests
+from quorate.guests.core.replicas.state import States
 from quorate.guests.replication.status import JobStatus, read_status
 from quorate.node.host import Host
 from quorate.scheduler.planner import Spawner
@@ -84,7 +84,7 @@ def _expire(host: Host) -> None:
 
 
 def _work(host: Host, job: str | None) -> None:
-    from quorate.guests.replication.service import run_round, run_worker
+    from quorate.guests.workflows.replication import run_round, run_worker
 
     try:
         if job is None:

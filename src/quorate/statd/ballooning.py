@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from quorate.config import node as node_config
-from quorate.guests.config import MIB, current_section, virtual_machine
-from quorate.guests.qemu.balloon import DEFAULT_SHARES, DEFAULT_TARGET_PERCENT, BalloonRange, plan_targets
-from quorate.guests.qemu.monitors import Monitors
+from quorate.guests.core.config.sizing import MIB, current_section, virtual_machine
+from quorate.guests.qemu.qmp.monitors import Monitors
+from quorate.guests.qemu.run.balloon import DEFAULT_SHARES, DEFAULT_TARGET_PERCENT, BalloonRange, plan_targets
 from quorate.node.usage import Space
 
 

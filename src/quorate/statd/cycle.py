@@ -21,12 +21,13 @@ from quorate.cfs.state import VERSION_KEY
 from quorate.config import node as node_config, storage as storage_config
 from quorate.config.lines import decode
 from quorate.config.storage import Storage
-from quorate.guests.lxc.cgroups import rebalance
-from quorate.guests.lxc.reports import KEY as CONTAINERS_KEY
-from quorate.guests.lxc.runtime import running_containers
-from quorate.guests.qemu import node_support, whereabouts
-from quorate.guests.qemu.monitors import Monitors
-from quorate.guests.qemu.runtime import running_machines, running_pid
+from quorate.guests.lxc.run.cgroups import rebalance
+from quorate.guests.lxc.run.reports import KEY as CONTAINERS_KEY
+from quorate.guests.lxc.run.runtime import running_containers
+from quorate.guests.qemu.host import node_support
+from quorate.guests.qemu.qmp.monitors import Monitors
+from quorate.guests.qemu.run import running_guests
+from quorate.guests.qemu.run.runtime import running_machines, running_pid
 from quorate.node.usage import NodeUsage, Space, node_value
 from quorate.statd.activation import needs_activation
 from quorate.statd.ballooning import adjust_balloons, spare_memory
@@ -156,15 +157,15 @@ class Cycle:
     def _tell_running(self) -> None:
         """Only changes: VMs tell it themselves when they start and end."""
         running = [vmid for vmid, _ in running_machines(self._settings)]
-        value = whereabouts.to_value(whereabouts.active_vms(self._settings))
-        if self._status.status_get(whereabouts.KEY) != value:
-            self._status.status_set(whereabouts.KEY, value)
+        value = running_guests.to_value(running_guests.active_vms(self._settings))
+        if self._status.status_get(running_guests.KEY) != value:
+            self._status.status_set(running_guests.KEY, value)
         self._strays.look(running)
 
     def _publish_running_containers(self) -> None:
         running = sorted(running_containers(self._settings))
-        value = whereabouts.to_value(running)
-        if (self._status.status_get(CONTAINERS_KEY) or whereabouts.to_value([])) != value:
+        value = running_guests.to_value(running)
+        if (self._status.status_get(CONTAINERS_KEY) or running_guests.to_value([])) != value:
             self._status.status_set(CONTAINERS_KEY, value)
 
     def _balance_cpus(self) -> None:

@@ -17,7 +17,7 @@ from quorate.base.pidfile import only_one
 from quorate.base.process.prober import Prober
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
-from quorate.guests.qemu.monitors import Monitors
+from quorate.guests.qemu.qmp.monitors import Monitors
 from quorate.ipc.client import Client
 from quorate.ipc.shared import SharedClient
 from quorate.node.usage_reader import HostReader

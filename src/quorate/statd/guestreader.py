@@ -9,12 +9,12 @@ from typing import Final, TypeVar
 
 from quorate.base.process.prober import Prober
 from quorate.base.settings import Settings
-from quorate.guests import usage as guest_usage
-from quorate.guests.lxc.runtime import control_group, first_process
-from quorate.guests.qemu.monitor_protocol import MonitorUsage
-from quorate.guests.qemu.monitors import Monitors
-from quorate.guests.qemu.runtime import running_pid
-from quorate.guests.usage import DiskTraffic, GuestUse, Process
+from quorate.guests.core import usage as guest_usage
+from quorate.guests.core.usage import DiskTraffic, GuestUse, Process
+from quorate.guests.lxc.run.runtime import control_group, first_process
+from quorate.guests.qemu.qmp.monitor_protocol import MonitorUsage
+from quorate.guests.qemu.qmp.monitors import Monitors
+from quorate.guests.qemu.run.runtime import running_pid
 from quorate.node import usage as node_usage
 from quorate.node.usage import Pressure, Space, Traffic
 from quorate.storage import space

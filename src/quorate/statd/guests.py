@@ -9,10 +9,11 @@ from typing import Protocol
 from quorate.cfs.client import Guest
 from quorate.config.guest import DIRECTORIES, path_of
 from quorate.config.lines import decode
-from quorate.guests import config as guestconf, usage as guest_usage
-from quorate.guests.config import GuestConf
-from quorate.guests.qemu.balloon import BalloonRange
-from quorate.guests.usage import GuestUse
+from quorate.guests.core import usage as guest_usage
+from quorate.guests.core.config import sizing as guestconf
+from quorate.guests.core.config.sizing import GuestConf
+from quorate.guests.core.usage import GuestUse
+from quorate.guests.qemu.run.balloon import BalloonRange
 from quorate.ipc.shared import Changes
 from quorate.statd.ballooning import parse_range
 

@@ -10,15 +10,16 @@ from quorate.config.firewall_model import Level
 from quorate.config.guest import DIRECTORIES, GuestFile, path_of
 from quorate.doctor.checks.containers import config_findings
 from quorate.guests.core.errors import GuestError
-from quorate.guests.lxc import options as container_options
-from quorate.guests.lxc.prerequisites import static_busybox
-from quorate.guests.qemu import cloud_init, tpm
-from quorate.guests.qemu.changes import coming
-from quorate.guests.qemu.command import build
-from quorate.guests.qemu.drives import UNUSED, drives, nics, volumes
-from quorate.guests.qemu.firmware import firmware_of, missing_file_error
+from quorate.guests.lxc.config import options as container_options
+from quorate.guests.lxc.run.prerequisites import static_busybox
+from quorate.guests.qemu.cloudinit import cloud_init
+from quorate.guests.qemu.config.changes import coming
+from quorate.guests.qemu.config.drives import UNUSED, drives, nics, volumes
+from quorate.guests.qemu.disks import tpm
+from quorate.guests.qemu.disks.firmware import firmware_of, missing_file_error
 from quorate.guests.qemu.hardware.context import MAX_COUNT, CommandLineError, NodeFacts
 from quorate.guests.qemu.hardware.machine_type import check_installed, parse_machine
+from quorate.guests.qemu.run.command import build
 from quorate.storage.drivers.table import DRIVERS
 from quorate.takeover.services import firewall_faults, is_firewall_enabled, unsupported_bridges
 from quorate.takeover.subject import Finding, Subject, blocker, warning

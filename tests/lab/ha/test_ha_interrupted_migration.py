@@ -19,8 +19,8 @@ SLOW = ("--bwlimit", "3000")
 """KiB/s: the memory takes some seconds, and the guest does not dirty it faster than that."""
 RECOVER = """
 import time
-from quorate.guests import actions, recovery
-from quorate.guests.node_actions import TaskJob
+from quorate.guests.workflows import actions, ha_recovery as recovery
+from quorate.guests.workflows.node_actions import TaskJob
 from quorate.node.host import Host
 from quorate.tasks import TaskStore
 

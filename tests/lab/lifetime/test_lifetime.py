@@ -11,8 +11,8 @@ STEPS = 30
 """A number instead of a time, so that a seed does the same on a busy machine."""
 BY_NAME = {
     "backup/origin.py": ("origin.owns(archive, stamp := stamps[archive.name])", "True"),
-    "guests/replication/snapshots/receiver.py": ("recorded.get(volume) == place and ", ""),
-    "guests/replication/snapshots/target.py": (" if name in own]", "]"),
+    "guests/core/replicas/snapshots/receiver.py": ("recorded.get(volume) == place and ", ""),
+    "guests/core/replicas/snapshots/target.py": (" if name in own]", "]"),
 }
 """By module: a check of a record, and what a mutant has in its place."""
 STEPS_WITH_BYSTANDERS = """

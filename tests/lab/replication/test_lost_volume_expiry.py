@@ -6,7 +6,7 @@ from tests.lab.support_replication import sh
 
 SET_ASIDE = """
 import time
-from quorate.guests.replication.lost_writes import keep_lost_writes
+from quorate.guests.core.replicas.lost_writes import keep_lost_writes
 from quorate.node.host import Host
 from quorate.storage.storages import Storages
 

@@ -13,7 +13,7 @@ LEASE_SECONDS = 90
 PROBE = """
 import sys
 from pathlib import Path
-from quorate.guests.qemu.image_locks import _is_locked
+from quorate.guests.qemu.disks.image_locks import _is_locked
 print(*(_is_locked(Path(path)) for path in sys.argv[1:]))
 """
 HOLD = """

@@ -10,10 +10,10 @@ from quorate.api.operations.nodes import vzdump
 from quorate.backup import report, run
 from quorate.backup.container_archive import write_head
 from quorate.backup.guest_backup import GuestBackup
-from quorate.guests.config_store import ConfigStore
-from quorate.guests.container import Container
+from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
-from quorate.guests.replication.replicas import Replica, record_replica, replicas_of
+from quorate.guests.core.replicas.records import Replica, record_replica, replicas_of
+from quorate.guests.workflows.container import Container
 from quorate.schema import ApiError
 from tests.real.support_templates import BASE, tar
 from tests.real.support_volumes import DESCRIBE, SAMPLES, api as api, node as node

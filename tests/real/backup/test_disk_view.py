@@ -12,7 +12,7 @@ from quorate.guests.qemu.disk_view import disk as disk_module, guardian
 from quorate.guests.qemu.disk_view.disk import BATCH, CLUSTER
 from quorate.guests.qemu.disk_view.locks import Purpose, ViewError, open_purposes
 from quorate.guests.qemu.disk_view.view import open_view
-from quorate.guests.qemu.monitor import ask
+from quorate.guests.qemu.qmp.monitor import ask
 from tests.real.support_qemu10 import qemu_release as qemu_release, qemu_suite as qemu_suite
 from tests.real.support_view import DISKS, MIB, add_disks, content, only_child, stored, view_remains
 from tests.real.support_vm import VMID, api as api, vm as vm

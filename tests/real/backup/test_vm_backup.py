@@ -15,12 +15,12 @@ from lab.waiting import wait_for
 from quorate.backup import vm_run_state
 from quorate.backup.source import BackupError
 from quorate.backup.vm_source import VmSource
-from quorate.guests.qemu import control
 from quorate.guests.qemu.disk_view import disk as disk_module
 from quorate.guests.qemu.disk_view.locks import ViewError, open_purposes
 from quorate.guests.qemu.disk_view.running import RunningView
-from quorate.guests.qemu.events import EventServer
-from quorate.guests.qemu.monitor import ask
+from quorate.guests.qemu.qmp.monitor import ask
+from quorate.guests.qemu.run import control
+from quorate.guests.qemu.run.events import EventServer
 from tests.real.support_backup import Session, back_up, kill_self, run_until_killed, unpack
 from tests.real.support_qemu10 import qemu_release as qemu_release, qemu_suite as qemu_suite
 from tests.real.support_view import DISKS, add_disks, children, stored, view_remains

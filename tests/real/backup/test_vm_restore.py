@@ -11,9 +11,9 @@ from quorate.backup.vm_config import device_name
 from quorate.backup.vma.layout import Device, Header
 from quorate.backup.vma.writer import VmaWriter
 from quorate.cli import vma
-from quorate.guests.qemu.configuration import is_locked, read_config
-from quorate.guests.replication.replicas import Replica, record_replica, replicas_of
-from quorate.guests.replication.state import States, set_guest_state
+from quorate.guests.core.replicas.records import Replica, record_replica, replicas_of
+from quorate.guests.core.replicas.state import States, set_guest_state
+from quorate.guests.qemu.config.configuration import is_locked, read_config
 from quorate.node.host import Host
 from quorate.schema import ApiError
 from quorate.storage.storages import Storages

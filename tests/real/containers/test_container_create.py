@@ -14,7 +14,9 @@ from lab.debian_container import ensure_busybox_template
 from quorate.access.crypt import check_password
 from quorate.config.guest import GuestFile
 from quorate.guests.core.errors import GuestError
-from quorate.guests.lxc import create, credentials, destroy, options, unpack
+from quorate.guests.lxc import create, credentials, destroy
+from quorate.guests.lxc.config import options
+from quorate.guests.lxc.jail import unpack
 from quorate.storage import stall
 from tests.real.support_templates import (
     BASE,

@@ -8,10 +8,10 @@ from functools import partial
 
 import pytest
 
-from quorate.guests.lxc import tree_changes
-from quorate.guests.lxc.options import mount_points
-from quorate.guests.lxc.sandbox import sandbox
-from quorate.guests.lxc.tree_copy import SOURCE, TARGET, TreeCopy, opened_volume
+from quorate.guests.lxc.config.options import mount_points
+from quorate.guests.lxc.disks import tree_changes
+from quorate.guests.lxc.disks.tree_copy import SOURCE, TARGET, TreeCopy, opened_volume
+from quorate.guests.lxc.jail.sandbox import sandbox
 from tests.real.support_volumes import (
     DESCRIBE,
     SAMPLES,

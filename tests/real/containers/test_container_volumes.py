@@ -6,9 +6,9 @@ import pytest
 
 from quorate.cli.pct.main import main
 from quorate.guests.core.errors import GuestError
-from quorate.guests.lxc import file_systems, tree_copy
-from quorate.guests.lxc.freezing import frozen_file_systems
-from quorate.guests.lxc.snapshots import snapshot_volumes
+from quorate.guests.lxc.disks import file_systems, tree_copy
+from quorate.guests.lxc.disks.snapshots import snapshot_volumes
+from quorate.guests.lxc.run.freezing import frozen_file_systems
 from quorate.schema import ApiError
 from tests.real.support_volumes import (
     DESCRIBE,

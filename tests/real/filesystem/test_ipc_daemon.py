@@ -19,7 +19,7 @@ import pytest
 from quorate.base.process.prober import Prober
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
-from quorate.guests.qemu.monitors import Monitors
+from quorate.guests.qemu.qmp.monitors import Monitors
 from quorate.ipc import codec, operations
 from quorate.ipc.client import Client, IpcError
 from quorate.ipc.operations import Op

@@ -20,9 +20,9 @@ import pytest
 from lab.waiting import wait_for
 from quorate.base.process.prober import Prober
 from quorate.base.settings import Settings
-from quorate.guests.qemu.monitor_protocol import POLLING_SECONDS
-from quorate.guests.qemu.monitors import Monitors
-from quorate.guests.usage import DiskTraffic, GuestUse
+from quorate.guests.core.usage import DiskTraffic, GuestUse
+from quorate.guests.qemu.qmp.monitor_protocol import POLLING_SECONDS
+from quorate.guests.qemu.qmp.monitors import Monitors
 from quorate.statd.guestreader import GuestReader
 
 QEMU = shutil.which("qemu-system-x86_64")

@@ -8,13 +8,13 @@ import subprocess
 
 import pytest
 
-from quorate.guests.qemu import control
-from quorate.guests.qemu.monitor import ask
+from quorate.guests.core.replicas.lost_writes import list_lost
+from quorate.guests.core.replicas.method import ReplicationError
+from quorate.guests.qemu.qmp.monitor import ask
+from quorate.guests.qemu.run import control
 from quorate.guests.replication.bitmaps import method
 from quorate.guests.replication.bitmaps.remote import RemoteTarget
 from quorate.guests.replication.bitmaps.sender import Offer
-from quorate.guests.replication.lost_writes import list_lost
-from quorate.guests.replication.method import ReplicationError
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 from tests.real.support_replica import JOB, ReplicaNode

@@ -15,9 +15,9 @@ import pytest
 
 from lab.waiting import wait_for
 from quorate.guests.core.errors import GuestError
+from quorate.guests.core.replicas.method import ReplicationError
 from quorate.guests.qemu.disk_view.locks import open_purposes
 from quorate.guests.replication.bitmaps.remote import RemoteTarget
-from quorate.guests.replication.method import ReplicationError
 from quorate.storage.names import StorageError
 from tests.real.support_qemu10 import qemu_release as qemu_release, qemu_suite as qemu_suite
 from tests.real.support_replica import ReplicaNode

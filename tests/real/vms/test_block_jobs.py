@@ -24,15 +24,16 @@ from lab.checking_guest import (
     qemu_arguments,
 )
 from quorate.base.process import commands
-from quorate.guests.migration import move_disk
-from quorate.guests.qemu import block_jobs, control
-from quorate.guests.qemu.block_jobs import BlockJobs, inserted_image
-from quorate.guests.qemu.configuration import config_lock, read_config
-from quorate.guests.qemu.drives import volumes
-from quorate.guests.qemu.kept_monitor import KeptMonitor
-from quorate.guests.qemu.mirror_target import local_target
-from quorate.guests.qemu.monitor import ask, human_command, state_of
-from quorate.guests.qemu.runtime import running_pid, send_signal, wait_for_end
+from quorate.guests.qemu.config.configuration import config_lock, read_config
+from quorate.guests.qemu.config.drives import volumes
+from quorate.guests.qemu.disks import block_jobs
+from quorate.guests.qemu.disks.block_jobs import BlockJobs, inserted_image
+from quorate.guests.qemu.disks.mirror_target import local_target
+from quorate.guests.qemu.qmp.kept_monitor import KeptMonitor
+from quorate.guests.qemu.qmp.monitor import ask, human_command, state_of
+from quorate.guests.qemu.run import control
+from quorate.guests.qemu.run.runtime import running_pid, send_signal, wait_for_end
+from quorate.guests.workflows import move_disk
 from quorate.node.host import Host
 from quorate.storage.storages import Storages
 from tests.support.faulty_storage import faulty_storage

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from quorate.guests.qemu.monitor import human_command
+from quorate.guests.qemu.qmp.monitor import human_command
 from tests.real import support_vm
 
 pytestmark = pytest.mark.real

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from quorate.guests.qemu.cloud_init import Surroundings, disc, instance_id
+from quorate.guests.qemu.cloudinit.cloud_init import Surroundings, disc, instance_id
 from tests.support.guests.cloud_init import AROUND, CONF
 
 pytestmark = [pytest.mark.real, pytest.mark.long]

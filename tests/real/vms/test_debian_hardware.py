@@ -12,7 +12,7 @@ import pytest
 from lab.debian_guest import ROOT_OFFSET, ensure_debian_guest
 from lab.hardware_guest import HARDWARE_GUEST
 from lab.waiting import wait_for
-from quorate.guests.qemu.configuration import write_config
+from quorate.guests.qemu.config.configuration import write_config
 from quorate.schema import ApiError
 from tests.real.support_backup import back_up, unpack
 from tests.real.support_vm import VMID, api as api, vm as vm

@@ -3,7 +3,7 @@
 import pytest
 
 from quorate.guests.core.errors import GuestError
-from quorate.guests.qemu.configuration import write_config
+from quorate.guests.qemu.config.configuration import write_config
 from quorate.schema import ApiError
 from tests.real.support_vm import VMID, api as api, vm as vm
 

@@ -19,9 +19,10 @@ import pytest
 
 from lab.waiting import wait_for
 from quorate.base.settings import Settings
-from quorate.guests.qemu import run_control, snapshots
-from quorate.guests.qemu.monitor import Monitor, MonitorTimeoutError
-from quorate.guests.qemu.runtime import RuntimeFiles
+from quorate.guests.qemu.qmp.monitor import Monitor, MonitorTimeoutError
+from quorate.guests.qemu.run import run_control
+from quorate.guests.qemu.run.runtime import RuntimeFiles
+from quorate.guests.qemu.state import snapshots
 from quorate.node.host import Host
 
 pytestmark = pytest.mark.real

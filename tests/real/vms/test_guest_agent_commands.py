@@ -15,8 +15,8 @@ from lab.waiting import wait_for
 from quorate.api.pvedaemon.executor import MAX_MESSAGE
 from quorate.base.settings import Settings
 from quorate.cli import qm as qm_program
-from quorate.guests.qemu import guest_agent
-from quorate.guests.qemu.runtime import RuntimeFiles
+from quorate.guests.qemu.agent import guest_agent
+from quorate.guests.qemu.run.runtime import RuntimeFiles
 from quorate.schema import ApiError
 from tests.real.support_agent import sandboxed_agent
 from tests.support.guests.agent_vm import running_vm

@@ -11,10 +11,10 @@ import pytest
 from lab.base import ensure_base
 from lab.machine_qemu import ensure_debian_kernel
 from lab.waiting import wait_for
-from quorate.guests.qemu import control
-from quorate.guests.qemu.monitor import human_command
 from quorate.guests.qemu.passthrough.virtiofs import C_DAEMON, RUST_DAEMON
-from quorate.guests.qemu.release import vms_with_records
+from quorate.guests.qemu.qmp.monitor import human_command
+from quorate.guests.qemu.run import control
+from quorate.guests.qemu.run.release import vms_with_records
 from quorate.schema import ApiError
 from tests.real.support_vm import SECONDS, VMID, api as api, vm as vm
 from tests.support.fake_sysfs import FakeSysfs

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from quorate.base.process.prober import Prober
 from quorate.cfs.client import Guest
-from quorate.guests.qemu.monitor import ask, human_command
-from quorate.guests.qemu.monitors import Monitors
+from quorate.guests.qemu.qmp.monitor import ask, human_command
+from quorate.guests.qemu.qmp.monitors import Monitors
 from quorate.node.usage import Memory, NodeUsage, Space
 from quorate.statd.cycle import Cycle, Readers
 from quorate.statd.guestreader import GuestReader

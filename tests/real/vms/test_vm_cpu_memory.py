@@ -9,14 +9,15 @@ import pytest
 
 from quorate.doctor.checks.vms import review_requirements
 from quorate.guests.core.errors import GuestError
-from quorate.guests.migration import task
 from quorate.guests.migration.protocol import MigrationError
-from quorate.guests.qemu import capabilities, control
+from quorate.guests.migration.vm import task
 from quorate.guests.qemu.hardware.cpu_models import COMMON_FLAGS, MODELS, NO_VENDOR
-from quorate.guests.qemu.launch import launch
-from quorate.guests.qemu.monitor import Monitor, ask, human_command
-from quorate.guests.qemu.release import release_node, vms_with_records
-from quorate.guests.qemu.runtime import wait_for_end
+from quorate.guests.qemu.host import capabilities
+from quorate.guests.qemu.qmp.monitor import Monitor, ask, human_command
+from quorate.guests.qemu.run import control
+from quorate.guests.qemu.run.launch import launch
+from quorate.guests.qemu.run.release import release_node, vms_with_records
+from quorate.guests.qemu.run.runtime import wait_for_end
 from quorate.schema import ApiError
 from tests.real.support_vm import VMID, api as api, vm as vm
 from tests.support.guests.qemu_arguments import values

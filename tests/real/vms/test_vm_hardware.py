@@ -15,12 +15,15 @@ import pytest
 from bench.compare import clone_of
 from lab.waiting import wait_for
 from quorate.guests.core.errors import GuestError
-from quorate.guests.qemu import control, creation, disk_snapshots, saved_state, tpm_export
-from quorate.guests.qemu.command import NodeFacts, command_line
-from quorate.guests.qemu.drives import volumes
-from quorate.guests.qemu.launch import launch
-from quorate.guests.qemu.monitor import ask, human_command, state_of
-from quorate.guests.qemu.runtime import RuntimeFiles, running_pid
+from quorate.guests.qemu import creation
+from quorate.guests.qemu.config.drives import volumes
+from quorate.guests.qemu.disks import disk_snapshots, tpm_export
+from quorate.guests.qemu.qmp.monitor import ask, human_command, state_of
+from quorate.guests.qemu.run import control
+from quorate.guests.qemu.run.command import NodeFacts, command_line
+from quorate.guests.qemu.run.launch import launch
+from quorate.guests.qemu.run.runtime import RuntimeFiles, running_pid
+from quorate.guests.qemu.state import saved_state
 from quorate.storage.storages import Storages
 from tests.support.guests.qemu_host import VMID, host as host, pytestmark as pytestmark
 from tests.support.private_network import private_network
@@ -34,7 +37,7 @@ Q35["scsi0"] = "none,media=cdrom"
 ORIGINAL_META = "creation-qemu=7.2.0,ctime=1700000000"
 RELEASED_BUILDER = """
 import json, sys
-from quorate.guests.qemu import command
+from quorate.guests.qemu.run import command
 assert command.__file__.startswith(sys.argv[1])
 def argv(conf, kvm):
     node = command.Machine(kvm=kvm, processors=4, path_of="/{}".format, vhost=kvm)

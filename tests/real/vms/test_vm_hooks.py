@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from quorate.guests import hook_scripts
-from quorate.guests.qemu import control, exit_watch
-from quorate.guests.qemu.configuration import write_config
-from quorate.guests.qemu.events import EventServer
-from quorate.guests.qemu.release import vms_with_records
-from quorate.guests.qemu.runtime import wait_for_end
+from quorate.guests.core import hook_scripts
+from quorate.guests.qemu.config.configuration import write_config
+from quorate.guests.qemu.run import control, exit_watch
+from quorate.guests.qemu.run.events import EventServer
+from quorate.guests.qemu.run.release import vms_with_records
+from quorate.guests.qemu.run.runtime import wait_for_end
 from quorate.schema import ApiError
 from tests.real.support_vm import VMID, api as api, vm as vm
 from tests.support.guests.qemu_host import pytestmark as pytestmark

@@ -9,10 +9,12 @@ from pathlib import Path
 import pytest
 
 from quorate.guests.core.errors import GuestError
-from quorate.guests.qemu import control, creation, saved_state
-from quorate.guests.qemu.launch import launch
-from quorate.guests.qemu.monitor import ask, human_command, state_of
-from quorate.guests.qemu.runtime import RuntimeFiles, running_pid
+from quorate.guests.qemu import creation
+from quorate.guests.qemu.qmp.monitor import ask, human_command, state_of
+from quorate.guests.qemu.run import control
+from quorate.guests.qemu.run.launch import launch
+from quorate.guests.qemu.run.runtime import RuntimeFiles, running_pid
+from quorate.guests.qemu.state import saved_state
 from quorate.node.host import Host
 from quorate.storage.storages import Storages
 from tests.support.guests.qemu_host import CONF, VMID, host as host, pytestmark as pytestmark

@@ -10,8 +10,8 @@ import threading
 import pytest
 
 from lab.waiting import wait_for
-from quorate.guests.qemu.launch import launch
-from quorate.guests.qemu.monitor import Monitor, MonitorError, MonitorTimeoutError, ask, state_of
+from quorate.guests.qemu.qmp.monitor import Monitor, MonitorError, MonitorTimeoutError, ask, state_of
+from quorate.guests.qemu.run.launch import launch
 from tests.support.guests.qemu_host import CONF, VMID, host as host, pytestmark as pytestmark
 from tests.support.guests.stalled_qemu import stalled
 

@@ -10,10 +10,10 @@ import pytest
 
 from lab.waiting import wait_for
 from quorate.guests.core.errors import GuestError
-from quorate.guests.migration.target import Destination
-from quorate.guests.qemu.launch import launch
-from quorate.guests.qemu.monitor import Monitor, MonitorError, ask, state_of
-from quorate.guests.qemu.run_state import reactivate_disks
+from quorate.guests.migration.vm.target import Destination
+from quorate.guests.qemu.qmp.monitor import Monitor, MonitorError, ask, state_of
+from quorate.guests.qemu.run.launch import launch
+from quorate.guests.qemu.run.run_state import reactivate_disks
 from quorate.storage.storages import Storages
 from tests.real.support_qemu10 import qemu_release as qemu_release, qemu_suite as qemu_suite
 from tests.real.support_vm import api as api, vm as vm

@@ -12,19 +12,20 @@ import pytest
 
 from lab.waiting import wait_for
 from quorate.cfs.client import Cfs, Member, Members
-from quorate.guests import actions
 from quorate.guests.core.errors import GuestError
-from quorate.guests.migration import source
 from quorate.guests.migration.incoming import Stage
 from quorate.guests.migration.records import Arriving, Outgoing
-from quorate.guests.qemu import control, image_locks
-from quorate.guests.qemu.configuration import write_config
-from quorate.guests.qemu.launch import launch
-from quorate.guests.qemu.monitor import ask
-from quorate.guests.qemu.runtime import RuntimeFiles
-from quorate.guests.qemu.whereabouts import active_vms
-from quorate.guests.recovery import take_over
-from quorate.guests.registry import load_guest
+from quorate.guests.migration.vm import source
+from quorate.guests.qemu.config.configuration import write_config
+from quorate.guests.qemu.disks import image_locks
+from quorate.guests.qemu.qmp.monitor import ask
+from quorate.guests.qemu.run import control
+from quorate.guests.qemu.run.launch import launch
+from quorate.guests.qemu.run.running_guests import active_vms
+from quorate.guests.qemu.run.runtime import RuntimeFiles
+from quorate.guests.workflows import actions
+from quorate.guests.workflows.ha_recovery import take_over
+from quorate.guests.workflows.registry import load_guest
 from quorate.storage.storages import Storages
 from tests.real.support_vm import SECONDS, VMID, api as api, vm as vm
 

@@ -10,11 +10,13 @@ from functools import partial
 import pytest
 
 from lab.waiting import wait_for
-from quorate.guests.config_store import ConfigStore
-from quorate.guests.node_actions import LocalPower
-from quorate.guests.qemu import control, monitor, saved_state
-from quorate.guests.qemu.configuration import config_lock
-from quorate.guests.startup import LocalGuest
+from quorate.guests.core.config.store import ConfigStore
+from quorate.guests.core.startup import LocalGuest
+from quorate.guests.qemu.config.configuration import config_lock
+from quorate.guests.qemu.qmp import monitor
+from quorate.guests.qemu.run import control
+from quorate.guests.qemu.state import saved_state
+from quorate.guests.workflows.node_actions import LocalPower
 from quorate.schema import ApiError
 from tests.real.support_vm import SECONDS, TRACE, VMID, api as api, vm as vm
 from tests.support.faulty_storage import faulty_storage

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from quorate.guests.qemu.command import CPU_MODELS
-from quorate.guests.qemu.configuration import write_config
-from quorate.guests.qemu.launch import launch
-from quorate.guests.qemu.monitor import ask, human_command
+from quorate.guests.qemu.config.configuration import write_config
+from quorate.guests.qemu.qmp.monitor import ask, human_command
+from quorate.guests.qemu.run.command import CPU_MODELS
+from quorate.guests.qemu.run.launch import launch
 from quorate.schema import ApiError
 from quorate.storage.storages import Storages
 from tests.real.support_vm import VMID, api as api, vm as vm

@@ -8,7 +8,7 @@ import pytest
 
 from quorate.api.operations.nodes import guest_status
 from quorate.cfs.state import ClusterState
-from quorate.guests.qemu.monitor import Monitor
+from quorate.guests.qemu.qmp.monitor import Monitor
 from tests.real.support_vm import VMID, api as api, vm as vm
 from tests.unit.api.cluster_world import World
 

@@ -3,8 +3,8 @@
 from functools import partial
 
 from quorate.cfs.client import Cfs
-from quorate.guests.qemu import guest_agent
-from quorate.guests.qemu.runtime import RuntimeFiles
+from quorate.guests.qemu.agent import guest_agent
+from quorate.guests.qemu.run.runtime import RuntimeFiles
 
 
 def running_vm(settings, monkeypatch):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorate.guests.qemu.cloud_init import Surroundings
+from quorate.guests.qemu.cloudinit.cloud_init import Surroundings
 
 CONF = {
     "name": "web.example.org",

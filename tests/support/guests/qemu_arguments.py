@@ -5,8 +5,8 @@ from __future__ import annotations
 from itertools import pairwise
 
 from quorate.config.cpu_models import parse_cpu_models
-from quorate.guests.qemu.command import build
 from quorate.guests.qemu.hardware.context import NodeFacts
+from quorate.guests.qemu.run.command import build
 
 MODELS = "cpu-model: db\n\treported-model Haswell\n\tflags -hle;+aes\n\thidden 1\n\tphys-bits 39\n"
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from quorate.base.settings import Settings
-from quorate.guests.qemu import control
+from quorate.guests.qemu.run import control
 from quorate.node.host import Host
 from tests.support.private_mounts import mount, private_mounts
 

@@ -10,7 +10,7 @@ import socket
 import threading
 
 from lab.waiting import wait_for
-from quorate.guests.qemu.runtime import RuntimeFiles
+from quorate.guests.qemu.run.runtime import RuntimeFiles
 from tests.support.guests.qemu_host import VMID
 
 

@@ -10,7 +10,7 @@ import pytest
 from quorate.api.operations.nodes.qemu import common
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, Guest
-from quorate.guests import actions
+from quorate.guests.workflows import actions
 from quorate.schema import ApiError
 from tests.unit.api.cluster_world import Api
 

@@ -11,7 +11,7 @@ from quorate.base.lock import file_lock
 from quorate.base.process.commands import Result
 from quorate.cfs.state import ClusterState, State
 from quorate.doctor.checks.backup import check_backups
-from quorate.guests.replication.replicas import Replica, record_replica
+from quorate.guests.core.replicas.records import Replica, record_replica
 from quorate.node.host import Host
 from quorate.schema import Context
 from tests.unit.backup.backup_world import api as api, world as world

@@ -122,7 +122,7 @@ def test_scheduler_unlocks_the_guest_and_records_the_failure_after_a_long_loss_o
         raise BackupError("disk is gone")
 
     world.during = lose_quorum
-    monkeypatch.setattr("quorate.guests.config_store.QUORUM_SECONDS", 0)
+    monkeypatch.setattr("quorate.guests.core.config.store.QUORUM_SECONDS", 0)
     with monkeypatch.context() as outage, pytest.raises(ApiError, match="job errors"):
         world.back_up(vmid=100)
     assert "lock: backup" in world.config().read_text()

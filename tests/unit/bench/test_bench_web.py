@@ -13,7 +13,7 @@ from bench.measure import Figures
 from bench.node_guests import MadeUp, file_of
 from bench.table import render
 from bench.web import resources, shares
-from quorate.guests import config as guestconf
+from quorate.guests.core.config import sizing as guestconf
 
 
 def test_the_guests_are_spread_over_all_nodes() -> None:

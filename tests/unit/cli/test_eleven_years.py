@@ -31,12 +31,12 @@ from quorate.cfs.client import Cfs
 from quorate.cli import pveupdate
 from quorate.cluster import certificates as certs, join_tokens, nodefiles, ssh
 from quorate.configdb import asides, backups
-from quorate.guests import free_ids
-from quorate.guests.migration import tls
+from quorate.guests.core import free_ids
 from quorate.guests.migration.created import announce_volume
 from quorate.guests.migration.incoming import Stage
 from quorate.guests.migration.records import Arriving, recorded
 from quorate.guests.migration.recovery import settle_interrupted
+from quorate.guests.migration.vm import tls
 from quorate.node import graph
 from quorate.node.history import of_storage
 from quorate.node.host import Host

@@ -10,7 +10,7 @@ from quorate.api.pveproxy.proxyconfig import parse_proxy_config
 from quorate.config import backup_jobs, datacenter, guest, ha, node, replication, storage
 from quorate.config.lines import decode
 from quorate.corosync import conf
-from quorate.guests.config import mistakes, virtual_machine
+from quorate.guests.core.config.sizing import mistakes, virtual_machine
 from quorate.node.interfaces import parse_interfaces
 
 

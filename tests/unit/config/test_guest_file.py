@@ -4,9 +4,9 @@ import pytest
 from hypothesis import given, strategies as st
 
 from quorate.config.guest import GuestFile, path_of
-from quorate.guests.config import boot_devices, container, mistakes, virtual_machine
-from quorate.guests.local import without_backup_lock
-from quorate.guests.qemu.drives import volumes
+from quorate.guests.core.config.sizing import boot_devices, container, mistakes, virtual_machine
+from quorate.guests.core.local import without_backup_lock
+from quorate.guests.qemu.config.drives import volumes
 
 TEXT = """\
 #Web server%3A do not delete

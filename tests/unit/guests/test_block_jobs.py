@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from quorate.guests.qemu.block_jobs import (
+from quorate.guests.qemu.disks.block_jobs import (
     BUFFER_BYTES,
     FLUSH_SECONDS,
     STALL_SECONDS,
     BlockJobError,
     BlockJobs,
 )
-from quorate.guests.qemu.mirror_target import nbd_target
+from quorate.guests.qemu.disks.mirror_target import nbd_target
 from tests.support.simulated_qemu import FULL, TICK, SimulatedQemu
 
 

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from quorate.guests.qemu.cloud_init import Surroundings, disc, documents, instance_id
-from quorate.guests.qemu.disc_image import disc_image
+from quorate.guests.qemu.cloudinit.cloud_init import Surroundings, disc, documents, instance_id
+from quorate.guests.qemu.cloudinit.disc_image import disc_image
 from tests.support.guests.cloud_init import AROUND, CONF
 
 SECTOR = 2048

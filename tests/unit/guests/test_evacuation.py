@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from quorate.base.clock import Clock
 from quorate.guests.core.errors import GuestError
+from quorate.guests.core.startup import LocalGuest
 from quorate.guests.migration.evacuation import Stayed, evacuate
-from quorate.guests.startup import LocalGuest
 
 
 class Job:

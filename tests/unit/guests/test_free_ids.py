@@ -10,8 +10,8 @@ import pytest
 from quorate.base.clock import Clock
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
-from quorate.guests import free_ids
-from quorate.guests.free_ids import RESERVED_SECONDS, free_id, reserve_id
+from quorate.guests.core import free_ids
+from quorate.guests.core.free_ids import RESERVED_SECONDS, free_id, reserve_id
 
 
 @pytest.fixture

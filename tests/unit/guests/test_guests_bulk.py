@@ -8,7 +8,10 @@ from dataclasses import dataclass, field
 import pytest
 
 from quorate.base.clock import Clock
-from quorate.guests.bulk import (
+from quorate.guests.core.errors import GuestError
+from quorate.guests.core.power import Job
+from quorate.guests.core.startup import Group, LocalGuest, parse_startup, to_start, to_stop
+from quorate.guests.workflows.bulk import (
     START_SECONDS,
     STORAGE_SECONDS,
     BulkError,
@@ -18,9 +21,6 @@ from quorate.guests.bulk import (
     stop_all,
     wait_for_quorum,
 )
-from quorate.guests.core.errors import GuestError
-from quorate.guests.power import Job
-from quorate.guests.startup import Group, LocalGuest, parse_startup, to_start, to_stop
 
 
 @dataclass

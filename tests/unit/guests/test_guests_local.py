@@ -10,17 +10,17 @@ import pytest
 
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
-from quorate.guests import local
+from quorate.guests.core import local
 from quorate.guests.core.errors import GuestError
-from quorate.guests.local import (
+from quorate.guests.core.local import (
     guests_on_storage,
     local_guests,
     managed_guests,
     remove_backup_locks,
     without_backup_lock,
 )
-from quorate.guests.power import NoGuests
-from quorate.guests.startup import LocalGuest, Startup
+from quorate.guests.core.power import NoGuests
+from quorate.guests.core.startup import LocalGuest, Startup
 
 GUESTS = {
     "100": ("n1", "qemu", "onboot: 1\nstartup: order=2,up=5\n[snap]\ntemplate: 1\n"),

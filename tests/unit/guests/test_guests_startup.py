@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from quorate.config.guest import is_true
-from quorate.guests.startup import (
+from quorate.guests.core.startup import (
     LocalGuest,
     Startup,
     StartupError,

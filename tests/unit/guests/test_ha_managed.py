@@ -4,11 +4,11 @@ import pytest
 
 from quorate.base.settings import Settings
 from quorate.config import ha
-from quorate.guests import references
+from quorate.guests.core import references
 from quorate.guests.core.errors import GuestError
-from quorate.guests.local import managed_guests
+from quorate.guests.core.local import managed_guests
 from quorate.guests.migration.protocol import MigrationError
-from quorate.guests.migration.situation import check_unmanaged
+from quorate.guests.migration.vm.preconditions import check_unmanaged
 from quorate.node.host import Host
 
 MANAGED_STATES = [state for state in ha.STATES if state != "ignored"]

@@ -8,9 +8,9 @@ from dataclasses import replace
 import pytest
 
 from quorate.config.guest import GuestFile
-from quorate.guests.lxc import catalog, idmap, options
-from quorate.guests.lxc.cpusets import Claim, balance, cpus_text, parse_cpus
-from quorate.guests.lxc.lxc_config import NO_KEYCTL, DeviceNode, NodeFacts, generate
+from quorate.guests.lxc.config import catalog, idmap, options
+from quorate.guests.lxc.config.lxc_config import NO_KEYCTL, DeviceNode, NodeFacts, generate
+from quorate.guests.lxc.run.cpusets import Claim, balance, cpus_text, parse_cpus
 
 NODE = NodeFacts(
     directory="/var/lib/lxc/100",

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.guests import volume_stream
+from quorate.guests.core.volumes import stream as volume_stream
 from quorate.guests.migration import copy
 from quorate.guests.migration.protocol import MigrationError
 from quorate.node.host import Host

@@ -7,13 +7,13 @@ from types import SimpleNamespace
 
 import pytest
 
-from quorate.guests.migration import source
-from quorate.guests.migration.hardware import Hardware, check_hardware, running_hardware
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.records import Outgoing
-from quorate.guests.migration.source import Journey, There, Way
-from quorate.guests.migration.target import EXTENSIONS
-from quorate.guests.qemu import running
+from quorate.guests.migration.vm import source
+from quorate.guests.migration.vm.hardware import Hardware, check_hardware, running_hardware
+from quorate.guests.migration.vm.source import Journey, There, Way
+from quorate.guests.migration.vm.target import EXTENSIONS
+from quorate.guests.qemu.run import running
 from quorate.node.host import Host
 from tests.support.guests.vm_api import api as api
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from quorate.guests.migration.memory import (
+from quorate.guests.migration.vm.memory import (
     PATIENCE,
     Limits,
     Progress,

@@ -10,8 +10,10 @@ import pytest
 
 from quorate.base.process.commands import Result
 from quorate.base.settings import Settings
-from quorate.guests.migration import source
-from quorate.guests.migration.processors import (
+from quorate.guests.migration.protocol import MigrationError
+from quorate.guests.migration.records import Outgoing
+from quorate.guests.migration.vm import source
+from quorate.guests.migration.vm.processors import (
     common_model,
     missing,
     model_of,
@@ -19,8 +21,6 @@ from quorate.guests.migration.processors import (
     running_model,
     with_flags,
 )
-from quorate.guests.migration.protocol import MigrationError
-from quorate.guests.migration.records import Outgoing
 from quorate.node.host import Host
 
 V2 = ["cx16", "lahf_lm", "popcnt", "pni", "sse4_1", "sse4_2", "ssse3"]

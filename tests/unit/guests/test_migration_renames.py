@@ -8,11 +8,11 @@ from types import SimpleNamespace
 import pytest
 
 from quorate.config.guest import GuestFile
-from quorate.guests.migration import source
 from quorate.guests.migration.disks import disks_of, plan
 from quorate.guests.migration.records import Outgoing
-from quorate.guests.migration.source import Here, Journey, Way
-from quorate.guests.qemu.drives import volumes
+from quorate.guests.migration.vm import source
+from quorate.guests.migration.vm.source import Here, Journey, Way
+from quorate.guests.qemu.config.drives import volumes
 from quorate.node.host import Host
 from tests.support.guests.vm_api import api as api, text_of
 

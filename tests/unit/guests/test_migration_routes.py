@@ -8,10 +8,10 @@ import pytest
 
 from quorate.config.guest import GuestFile
 from quorate.config.storage import parse_storages
-from quorate.guests.migration.blockers import node_blockers
 from quorate.guests.migration.disks import rename_volumes
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.routes import find_route
+from quorate.guests.migration.vm.blockers import node_blockers
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages

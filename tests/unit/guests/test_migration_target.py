@@ -11,11 +11,11 @@ import pytest
 from quorate.base.clock import Clock
 from quorate.base.settings import Settings
 from quorate.config.guest import GuestFile
-from quorate.guests.migration import target
-from quorate.guests.migration.edges import KeptMonitor
 from quorate.guests.migration.incoming import Incoming
 from quorate.guests.migration.protocol import Answer, Place
-from quorate.guests.migration.target import Destination
+from quorate.guests.migration.sockets import KeptMonitor
+from quorate.guests.migration.vm import target
+from quorate.guests.migration.vm.target import Destination
 from quorate.node.host import Host
 
 

@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from quorate.base.clock import Clock
-from quorate.guests.migration.memory import Limits
 from quorate.guests.migration.protocol import MigrationError, UnreachableError
-from quorate.guests.migration.transfer import send_memory
+from quorate.guests.migration.vm.memory import Limits
+from quorate.guests.migration.vm.transfer import send_memory
 
 GIB = 1 << 30
 

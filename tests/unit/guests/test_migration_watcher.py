@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from quorate.base.settings import Settings
-from quorate.guests.migration import task
 from quorate.guests.migration.protocol import MigrationError
+from quorate.guests.migration.vm import task
 from quorate.node.host import Host
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from hypothesis import given, strategies as st
 
-from quorate.guests.qemu.balloon import MIB, TOLERANCE, BalloonRange, plan_targets
+from quorate.guests.qemu.run.balloon import MIB, TOLERANCE, BalloonRange, plan_targets
 from quorate.node.usage import Space
 from quorate.statd.ballooning import parse_range, spare_memory
 

@@ -5,7 +5,13 @@ from __future__ import annotations
 import pytest
 
 from quorate.config.guest import GuestFile
-from quorate.guests.qemu.changes import apply_pending, check_keys, new_media, pending_entries, put_pending
+from quorate.guests.qemu.config.changes import (
+    apply_pending,
+    check_keys,
+    new_media,
+    pending_entries,
+    put_pending,
+)
 from quorate.schema import ApiError
 
 TEXT = """#Web server

@@ -7,9 +7,9 @@ from itertools import pairwise
 import pytest
 
 from quorate.config.guest import GuestFile
-from quorate.guests.config import virtual_machine
-from quorate.guests.qemu.command import CommandLineError, Machine, command_line, pretty, without_effect
-from quorate.guests.qemu.launch import processor_share
+from quorate.guests.core.config.sizing import virtual_machine
+from quorate.guests.qemu.run.command import CommandLineError, Machine, command_line, pretty, without_effect
+from quorate.guests.qemu.run.launch import processor_share
 
 VM = {
     "name": "web",

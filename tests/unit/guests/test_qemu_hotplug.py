@@ -9,14 +9,14 @@ from functools import cache
 import pytest
 
 from quorate.config.guest import GuestFile
-from quorate.guests.qemu.changes import coming, put_pending
-from quorate.guests.qemu.command import describe
-from quorate.guests.qemu.drives import Drive
+from quorate.guests.qemu.config.changes import coming, put_pending
+from quorate.guests.qemu.config.drives import Drive
 from quorate.guests.qemu.hardware.context import NodeFacts
 from quorate.guests.qemu.hotplug.describing import hardware_of
 from quorate.guests.qemu.hotplug.engine import Engine, Journal, StepError, may_be_outdated, pending_keys
 from quorate.guests.qemu.hotplug.parts import BOOT_INDEX, NO_BOOT, Kind
 from quorate.guests.qemu.hotplug.plan import Action, DeferredError, next_step
+from quorate.guests.qemu.run.command import describe
 
 NODE = NodeFacts(kvm=True, processors=8, path_of=lambda volume: f"/{volume}", qemu=(10, 0, 0))
 NIC = "virtio=BC:24:11:00:00:01,bridge=lan"

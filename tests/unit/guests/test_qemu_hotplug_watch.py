@@ -6,11 +6,11 @@ import asyncio
 
 import pytest
 
-from quorate.guests.qemu.configuration import config_lock
+from quorate.guests.qemu.config.configuration import config_lock
 from quorate.guests.qemu.hotplug import watch
 from quorate.guests.qemu.hotplug.engine import Journal
 from quorate.guests.qemu.hotplug.journal import write_journal
-from quorate.guests.qemu.runtime import DIRECTORY
+from quorate.guests.qemu.run.runtime import DIRECTORY
 from quorate.node.host import Host
 from tests.support.guests.vm_api import api as api
 

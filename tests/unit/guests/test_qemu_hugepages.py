@@ -6,9 +6,9 @@ import pytest
 
 from quorate.base.settings import Settings
 from quorate.guests.core.errors import GuestError
-from quorate.guests.qemu import hugepages
 from quorate.guests.qemu.hardware.memory import Backend
-from quorate.guests.qemu.release import vms_with_records
+from quorate.guests.qemu.host import hugepages
+from quorate.guests.qemu.run.release import vms_with_records
 from quorate.node.host import Host
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.guests.qemu.kvm import kvm_works, runs_kernels
+from quorate.guests.qemu.host.kvm import kvm_works, runs_kernels
 
 
 def cpuid(*entries: tuple[int, int]) -> bytes:

@@ -5,20 +5,21 @@ import pytest
 from quorate.cfs.client import Cfs, Member, Members
 from quorate.config.guest import GuestFile
 from quorate.config.storage import parse_storages
-from quorate.guests import recovery_notes
+from quorate.guests.core import recovery_notes
 from quorate.guests.core.errors import GuestError
-from quorate.guests.migration import leftovers, server, source
+from quorate.guests.migration import leftovers, server
 from quorate.guests.migration.agent import Agent
-from quorate.guests.migration.blockers import node_blockers
 from quorate.guests.migration.created import announce_volume
 from quorate.guests.migration.incoming import Incoming, Stage
 from quorate.guests.migration.protocol import Answer, Place
 from quorate.guests.migration.records import Arriving, Outgoing
 from quorate.guests.migration.recovery import settle_interrupted, settle_owned
-from quorate.guests.migration.source import Here, Journey, Way
-from quorate.guests.migration.target import Destination
-from quorate.guests.qemu import whereabouts
-from quorate.guests.recovery import take_over
+from quorate.guests.migration.vm import source
+from quorate.guests.migration.vm.blockers import node_blockers
+from quorate.guests.migration.vm.source import Here, Journey, Way
+from quorate.guests.migration.vm.target import Destination
+from quorate.guests.qemu.run import running_guests
+from quorate.guests.workflows.ha_recovery import take_over
 from quorate.node.host import Host
 from tests.support.guests.passing_time import passing
 from tests.support.guests.vm_api import api as api, text_of
@@ -193,15 +194,15 @@ def test_permission_to_ignore_locks_follows_a_second_recovery(host):
 def test_report_of_a_rebooted_fenced_node_counts_only_if_it_is_current(host, monkeypatch, is_current):
     put(host, "n2", "")
     take_over(host, 100, "n2", "n1")
-    monkeypatch.setattr(Cfs, "status_of_all", lambda *_: {"n2": whereabouts.to_value([100])})
+    monkeypatch.setattr(Cfs, "status_of_all", lambda *_: {"n2": running_guests.to_value([100])})
     monkeypatch.setattr(
         Cfs, "rrd_dump", lambda _: {"pve-node-9.0/n2": [str(host.clock.monotonic() * is_current)]}
     )
     if is_current:
         with pytest.raises(GuestError, match="still runs on node 'n2'"):
-            whereabouts.require_stopped_elsewhere(host, 100)
+            running_guests.require_stopped_elsewhere(host, 100)
     else:
-        whereabouts.require_stopped_elsewhere(host, 100)
+        running_guests.require_stopped_elsewhere(host, 100)
 
 
 @pytest.mark.parametrize(

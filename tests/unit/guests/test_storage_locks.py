@@ -6,8 +6,8 @@ import pytest
 
 from quorate.cfs.client import Cfs, Member, Members
 from quorate.guests.core.errors import GuestError
-from quorate.guests.qemu.image_locks import excused_locks
-from quorate.guests.recovery_notes import Note, Role, write_note
+from quorate.guests.core.recovery_notes import Note, Role, write_note
+from quorate.guests.qemu.disks.image_locks import excused_locks
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages

@@ -6,7 +6,7 @@ import pytest
 
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
-from quorate.guests.volume_use import may_be_in_use
+from quorate.guests.core.volumes.in_use import may_be_in_use
 from quorate.node.host import Host
 
 VOLUME = "share:106/vm-106-disk-0.raw"

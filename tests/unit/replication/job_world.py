@@ -7,8 +7,9 @@ import pytest
 from quorate.base.clock import Clock
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
-from quorate.guests.replication import run, service
-from quorate.guests.replication.errors import ReplicationError
+from quorate.guests.core.replicas.errors import ReplicationError
+from quorate.guests.replication import run
+from quorate.guests.workflows import replication as service
 from quorate.node.host import Host
 from tests.unit.api.cluster_world import Api
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
 
-from quorate.guests.replication.errors import ReplicationError
+from quorate.guests.core.replicas.errors import ReplicationError
+from quorate.guests.core.replicas.snapshots.model import Snapshot, snapshot_name
+from quorate.guests.core.replicas.snapshots.receiver import Receiver
 from quorate.guests.replication.snapshots import sender
-from quorate.guests.replication.snapshots.model import Snapshot, snapshot_name
-from quorate.guests.replication.snapshots.receiver import Receiver
 
 
 class Died(BaseException):

@@ -4,9 +4,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from quorate.guests.replication.lost_expiry import delete_expired, expired_volumes
-from quorate.guests.replication.lost_writes import keep_lost_writes, list_lost
-from quorate.guests.replication.plan import DAY
+from quorate.guests.core.replicas.lost_expiry import delete_expired, expired_volumes
+from quorate.guests.core.replicas.lost_writes import keep_lost_writes, list_lost
+from quorate.guests.core.replicas.plan import DAY
 from quorate.scheduler.replication import ReplicationPlanner
 from quorate.schema import ApiError
 from quorate.storage.storages import Storages

@@ -7,14 +7,14 @@ import pytest
 from quorate.doctor.checks.orphans import check_orphans
 from quorate.doctor.checks.replication import check_lost_writes, check_replication
 from quorate.doctor.problems import Kind
-from quorate.guests.recovery import take_over
-from quorate.guests.registry import load_guest
-from quorate.guests.replication.marks import Mark, mark_change
-from quorate.guests.replication.purge import purge_replicas
-from quorate.guests.replication.recent_losses import recent_losses, record_loss
-from quorate.guests.replication.replicas import Replica, record_replica
-from quorate.guests.replication.risk import assess
-from quorate.guests.replication.starting import before_start
+from quorate.guests.core.replicas.marks import Mark, mark_change
+from quorate.guests.core.replicas.recent_losses import recent_losses, record_loss
+from quorate.guests.core.replicas.records import Replica, record_replica
+from quorate.guests.core.replicas.risk import assess
+from quorate.guests.core.replicas.starting import before_start
+from quorate.guests.workflows.ha_recovery import take_over
+from quorate.guests.workflows.registry import load_guest
+from quorate.guests.workflows.replica_purge import purge_replicas
 from quorate.ha.daemons import crm
 from quorate.ha.engine.effects import TakeOverGuest
 from quorate.schema import ApiError

@@ -13,17 +13,18 @@ from quorate.cli import pvesr
 from quorate.doctor.checks.replication import check_replication
 from quorate.doctor.problems import Kind
 from quorate.guests.core.errors import GuestError
-from quorate.guests.lxc import volumes as lxc_volumes
-from quorate.guests.qemu import volumes as qemu_volumes
-from quorate.guests.replication import handover, service
-from quorate.guests.replication.errors import ReplicationError
-from quorate.guests.replication.lock import guest_lock
-from quorate.guests.replication.method import Peer
-from quorate.guests.replication.replicas import replicas_of
-from quorate.guests.replication.snapshots import target
-from quorate.guests.replication.state import STATE_FILE
-from quorate.guests.replication.volume_changes import check_new_volumes
-from quorate.guests.replication.volumes import replicated_volumes
+from quorate.guests.core.replicas.errors import ReplicationError
+from quorate.guests.core.replicas.lock import guest_lock
+from quorate.guests.core.replicas.method import Peer
+from quorate.guests.core.replicas.records import replicas_of
+from quorate.guests.core.replicas.snapshots import target
+from quorate.guests.core.replicas.state import STATE_FILE
+from quorate.guests.core.replicas.volume_changes import check_new_volumes
+from quorate.guests.core.replicas.volumes import replicated_volumes
+from quorate.guests.lxc.disks import volumes as lxc_volumes
+from quorate.guests.qemu.disks import volumes as qemu_volumes
+from quorate.guests.replication import handover
+from quorate.guests.workflows import replication as service
 from quorate.scheduler.replication import ReplicationPlanner
 from quorate.schema import ApiError
 from quorate.storage.storages import Storages

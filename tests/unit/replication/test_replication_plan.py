@@ -8,9 +8,9 @@ import pytest
 
 from quorate.config.replication import Job, load_jobs, parse_jobs, set_job
 from quorate.config.sections import SectionFile
-from quorate.guests.replication import plan
-from quorate.guests.replication.plan import JobState
-from quorate.guests.replication.snapshots.model import Snapshot, common_base, snapshot_name, stale_snapshots
+from quorate.guests.core.replicas import plan
+from quorate.guests.core.replicas.plan import JobState
+from quorate.guests.core.replicas.snapshots.model import Snapshot, common_base, snapshot_name, stale_snapshots
 
 VECTORS = json.loads((Path(__file__).parents[2] / "vectors/replication.json").read_text())
 

@@ -7,8 +7,8 @@ from random import Random
 
 import pytest
 
-from quorate.guests.replication.errors import ReplicationError
-from quorate.guests.replication.snapshots.receiver import Marker, Receiver
+from quorate.guests.core.replicas.errors import ReplicationError
+from quorate.guests.core.replicas.snapshots.receiver import Marker, Receiver
 from tests.unit.replication.snapshot_world import Died, Volume, World
 
 both_storages = pytest.mark.parametrize("linear", [True, False], ids=["zfs", "btrfs"])

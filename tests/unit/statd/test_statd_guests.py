@@ -12,11 +12,12 @@ import pytest
 from quorate.base.process.prober import Answer, Prober, Question
 from quorate.base.settings import Settings
 from quorate.cfs.client import Guest
-from quorate.guests import config as guestconf, usage as guest_usage
-from quorate.guests.config import GIB, MIB, GuestConf
-from quorate.guests.qemu.monitor_protocol import GuestMemory, MonitorUsage
-from quorate.guests.qemu.monitors import Monitors
-from quorate.guests.usage import DiskTraffic, GuestUse, Process
+from quorate.guests.core import usage as guest_usage
+from quorate.guests.core.config import sizing as guestconf
+from quorate.guests.core.config.sizing import GIB, MIB, GuestConf
+from quorate.guests.core.usage import DiskTraffic, GuestUse, Process
+from quorate.guests.qemu.qmp.monitor_protocol import GuestMemory, MonitorUsage
+from quorate.guests.qemu.qmp.monitors import Monitors
 from quorate.ipc.shared import Changes
 from quorate.node.usage import Pressure, Space, Traffic
 from quorate.rrd import layout as rrd

@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 
 from quorate.base.settings import Settings
-from quorate.guests.qemu.monitor_protocol import MAX_BYTES
-from quorate.guests.qemu.monitors import LEFT_ALONE_SECONDS, MAX_AT_ONCE, Monitors
-from quorate.guests.usage import DiskTraffic
+from quorate.guests.core.usage import DiskTraffic
+from quorate.guests.qemu.qmp.monitor_protocol import MAX_BYTES
+from quorate.guests.qemu.qmp.monitors import LEFT_ALONE_SECONDS, MAX_AT_ONCE, Monitors
 
 ANSWERS: dict[str, object] = {
     "query-status": {"status": "running"},

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 from hypothesis import given, strategies as st
 
-from quorate.guests.qemu import monitor_protocol
-from quorate.guests.qemu.monitor_protocol import Conversation, GuestMemory, MonitorUsage, QmpError
-from quorate.guests.usage import DiskTraffic
+from quorate.guests.core.usage import DiskTraffic
+from quorate.guests.qemu.qmp import monitor_protocol
+from quorate.guests.qemu.qmp.monitor_protocol import Conversation, GuestMemory, MonitorUsage, QmpError
 
 GREETING = b'{"QMP": {"version": {}, "capabilities": ["oob"]}}\r\n'
 UNKNOWN = (1 << 64) - 1

@@ -21,7 +21,7 @@ from quorate.config.storage_changes import (
     remove_storage,
 )
 from quorate.firewall.temporary import allow_servers
-from quorate.guests.local import guests_on_storage
+from quorate.guests.core.local import guests_on_storage
 from quorate.node.files import digest_of
 from quorate.node.host import Host
 from quorate.schema import (

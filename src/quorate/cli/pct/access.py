@@ -13,8 +13,8 @@ from quorate.base.settings import Settings
 from quorate.cli.commandtree import Command, CommandFailed
 from quorate.cli.pct.declare import own_command
 from quorate.config.guest import GuestFile, is_true
-from quorate.guests.config_store import ConfigStore
-from quorate.guests.lxc.runtime import RunFiles, is_running
+from quorate.guests.core.config.store import ConfigStore
+from quorate.guests.lxc.run.runtime import RunFiles, is_running
 from quorate.node.host import Host
 from quorate.schema import Array, Boolean, Parameter, String
 
@@ -97,7 +97,7 @@ def _enter(settings: Settings, params: dict[str, Any]) -> NoReturn:
     command = params.get("extra-args") or []
     # Not through lxc-attach: its arguments are public, and its environment acts on the node
     if RunFiles(settings, int(params["vmid"])).has_environment.exists():
-        from quorate.guests.lxc.lxc_config import EXEC_WRAPPER
+        from quorate.guests.lxc.config.lxc_config import EXEC_WRAPPER
 
         command = [*EXEC_WRAPPER, *command]
     _become("lxc-attach", [*argv, *(["--", *command] if command else [])])
@@ -110,7 +110,7 @@ def _exec(settings: Settings, params: dict[str, Any]) -> NoReturn:
 
 
 def _transfer(direction: str, settings: Settings, params: dict[str, Any]) -> int:
-    from quorate.guests.lxc.file_transfer import Attributes, pull, push
+    from quorate.guests.lxc.run.file_transfer import Attributes, pull, push
 
     _running_config(settings, params)
     host, vmid = Host(settings=settings), int(params["vmid"])

@@ -12,7 +12,7 @@ from quorate.cli.commandtree import Command
 from quorate.cli.guest_output import one_line, print_pending
 from quorate.cli.operation_commands import Entry, by_name, call
 from quorate.cli.pct.declare import CT, api_commands, own_command
-from quorate.guests.lxc.options import ENVIRONMENT
+from quorate.guests.lxc.config.options import ENVIRONMENT
 from quorate.schema import Boolean, String
 from quorate.tasks import local_node
 

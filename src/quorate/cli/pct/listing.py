@@ -10,10 +10,10 @@ from quorate.cli.commandtree import Command
 from quorate.cli.pct.declare import CT, own_command
 from quorate.config.guest import path_of
 from quorate.config.lines import decode
-from quorate.guests.config import current_section
-from quorate.guests.config_store import ConfigStore
-from quorate.guests.lxc import cgroups
-from quorate.guests.lxc.runtime import is_running, running_containers
+from quorate.guests.core.config.sizing import current_section
+from quorate.guests.core.config.store import ConfigStore
+from quorate.guests.lxc.run import cgroups
+from quorate.guests.lxc.run.runtime import is_running, running_containers
 from quorate.node.host import Host
 from quorate.schema import Boolean
 

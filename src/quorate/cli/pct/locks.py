@@ -9,7 +9,7 @@ from typing import Any
 from quorate.base.settings import Settings
 from quorate.cli.commandtree import Command, CommandFailed
 from quorate.cli.pct.declare import own_command
-from quorate.guests.config_store import ConfigStore
+from quorate.guests.core.config.store import ConfigStore
 from quorate.node.host import Host
 
 

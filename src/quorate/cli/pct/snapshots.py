@@ -14,9 +14,9 @@ from quorate.cli.commandtree import Command
 from quorate.cli.operation_commands import Entry
 from quorate.cli.pct.declare import CT, api_commands, own_command
 from quorate.cli.snapshot_tree import print_snapshot_tree
-from quorate.guests.config_store import ConfigStore
-from quorate.guests.lxc.runtime import is_running
-from quorate.guests.shown_config import snapshot_entries
+from quorate.guests.core.config.api_view import snapshot_entries
+from quorate.guests.core.config.store import ConfigStore
+from quorate.guests.lxc.run.runtime import is_running
 from quorate.node.host import Host
 
 _ENTRIES: Final = {

@@ -11,8 +11,8 @@ from quorate.cli.commandtree import FAILED, Command
 from quorate.cli.operation_commands import Entry
 from quorate.cli.pct.declare import CT, api_commands, own_command
 from quorate.guests.core.errors import GuestError
-from quorate.guests.lxc import maintenance
-from quorate.guests.lxc.options import MOUNT_POINTS, ROOTFS
+from quorate.guests.lxc.config.options import MOUNT_POINTS, ROOTFS
+from quorate.guests.lxc.disks import maintenance
 from quorate.node.host import Host
 from quorate.schema import Boolean, String
 

@@ -19,8 +19,8 @@ from quorate.cfs.state import cluster_state_of
 from quorate.config.backup_jobs import Job
 from quorate.config.backup_options import DEFAULTS_FILE, selection_problems
 from quorate.doctor.problems import Kind, Trouble
-from quorate.guests.config_store import TOOLS
-from quorate.guests.local import BACKUP_LOCK
+from quorate.guests.core.config.store import TOOLS
+from quorate.guests.core.local import BACKUP_LOCK
 from quorate.node.host import Host
 
 

@@ -10,9 +10,9 @@ from pathlib import Path
 
 from quorate.doctor.checks.containers import local_configs
 from quorate.doctor.problems import Kind, Trouble
-from quorate.guests.lxc.options import MountPoint, MountType, mount_points
-from quorate.guests.lxc.tree_walk import open_directory
-from quorate.guests.lxc.volumes import CONTENT
+from quorate.guests.lxc.config.options import MountPoint, MountType, mount_points
+from quorate.guests.lxc.disks.volumes import CONTENT
+from quorate.guests.lxc.jail.tree_walk import open_directory
 from quorate.node.host import Host
 from quorate.storage.location import Directory, File
 from quorate.storage.names import StorageError, parse_volume_id

@@ -15,10 +15,11 @@ from quorate.config.keyvalue import KeyValues
 from quorate.config.lines import decode, encode
 from quorate.doctor.problems import Kind, Trouble
 from quorate.guests.core.errors import GuestError
-from quorate.guests.lxc import cgroups, network, options, prerequisites, stage
-from quorate.guests.lxc.idmap import RAW_KEYS as ID_MAP_KEYS, IdMap, id_map
-from quorate.guests.lxc.lxc_config import NodeFacts, generate, raw_lines
-from quorate.guests.lxc.runtime import running_containers
+from quorate.guests.lxc.config import options
+from quorate.guests.lxc.config.idmap import RAW_KEYS as ID_MAP_KEYS, IdMap, id_map
+from quorate.guests.lxc.config.lxc_config import NodeFacts, generate, raw_lines
+from quorate.guests.lxc.run import cgroups, network, prerequisites, stage
+from quorate.guests.lxc.run.runtime import running_containers
 from quorate.node.host import Host
 
 _LXC_INFO: Final = "/usr/bin/lxc-info"

@@ -11,9 +11,9 @@ from quorate.cfs.client import Guest
 from quorate.config.guest import path_of
 from quorate.config.lines import decode
 from quorate.doctor.problems import Kind, Trouble
-from quorate.guests.replication.jobs import read_jobs
-from quorate.guests.replication.lost_writes import find_left
-from quorate.guests.replication.replicas import read_replica
+from quorate.guests.core.replicas.jobs import read_jobs
+from quorate.guests.core.replicas.lost_writes import find_left
+from quorate.guests.core.replicas.records import read_replica
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
 from quorate.storage.places import Places

@@ -8,12 +8,12 @@ from typing import Final
 
 from quorate.config.replication import FILE, file_problems
 from quorate.doctor.problems import Kind, Trouble
-from quorate.guests.replication import plan
-from quorate.guests.replication.jobs import read_file, read_jobs
-from quorate.guests.replication.lost_expiry import expiry_of
-from quorate.guests.replication.lost_writes import list_lost
-from quorate.guests.replication.replicas import read_replica
-from quorate.guests.replication.risk import read_risk
+from quorate.guests.core.replicas import plan
+from quorate.guests.core.replicas.jobs import read_file, read_jobs
+from quorate.guests.core.replicas.lost_expiry import expiry_of
+from quorate.guests.core.replicas.lost_writes import list_lost
+from quorate.guests.core.replicas.records import read_replica
+from quorate.guests.core.replicas.risk import read_risk
 from quorate.guests.replication.status import JobStatus, read_status
 from quorate.node.host import Host
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from contextlib import suppress
 
 from quorate.guests.core.errors import GuestError
-from quorate.guests.qemu.configuration import is_locked, read_config
+from quorate.guests.qemu.config.configuration import is_locked, read_config
 from quorate.guests.qemu.hotplug.live import disagreement
-from quorate.guests.qemu.run_state import BUSY_SECONDS
-from quorate.guests.qemu.runtime import running_machines
+from quorate.guests.qemu.run.run_state import BUSY_SECONDS
+from quorate.guests.qemu.run.runtime import running_machines
 from quorate.node.host import Host
 
 

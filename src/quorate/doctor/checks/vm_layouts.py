@@ -8,13 +8,13 @@ from contextlib import suppress
 from quorate.doctor.checks.vms import local_configs
 from quorate.doctor.problems import Kind, Trouble
 from quorate.guests.core.errors import GuestError
-from quorate.guests.qemu.changes import SECTION
-from quorate.guests.qemu.command import build, needing_standard_layout
+from quorate.guests.qemu.config.changes import SECTION
 from quorate.guests.qemu.hardware.context import MAX_COUNT, Layout, NodeFacts
 from quorate.guests.qemu.hardware.layout import KEY, is_legacy_machine, wants_legacy
 from quorate.guests.qemu.hardware.machine_type import machine_suffix, parse_machine, windows_level
-from quorate.guests.qemu.installed import qemu_version
-from quorate.guests.qemu.running import running_argv
+from quorate.guests.qemu.host.installed import qemu_version
+from quorate.guests.qemu.run.command import build, needing_standard_layout
+from quorate.guests.qemu.run.running import running_argv
 from quorate.node.host import Host
 
 

@@ -11,8 +11,8 @@ from quorate.config.guest import DIRECTORIES, GuestFile
 from quorate.config.lines import decode
 from quorate.doctor.facts import ACCEPTED_VOLUMES, VmFinding
 from quorate.doctor.problems import Kind, Trouble
-from quorate.guests.qemu.audit import Finding, audit_config, stored_drives
-from quorate.guests.qemu.node_checks import node_problems
+from quorate.guests.qemu.config.audit import Finding, audit_config, stored_drives
+from quorate.guests.qemu.host.node_checks import node_problems
 from quorate.node.host import Host
 from quorate.storage.images import HEAD_SIZE, reference_in_header
 from quorate.storage.names import StorageError

@@ -10,20 +10,27 @@ from typing import Final
 from quorate.config.guest import PENDING, GuestFile, is_true, path_of
 from quorate.config.keyvalue import KeyValues
 from quorate.firewall.files import copy_guest_rules
-from quorate.guests import lifecycle
-from quorate.guests.bandwidth import Limit, copy_speed
-from quorate.guests.cluster_defaults import new_mac
-from quorate.guests.config_store import ConfigStore
+from quorate.guests.core import lifecycle
+from quorate.guests.core.bandwidth import Limit, copy_speed
+from quorate.guests.core.config.api_view import snapshots
+from quorate.guests.core.config.cluster_defaults import new_mac
+from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
-from quorate.guests.lxc import mounts, setup
-from quorate.guests.lxc.idmap import id_map
-from quorate.guests.lxc.options import UNUSED, MountPoint, mount_points, nics
-from quorate.guests.lxc.runtime import is_running
-from quorate.guests.lxc.snapshots import mark_unmounted, snapshot_blocker
-from quorate.guests.lxc.tree_copy import copy_volume
-from quorate.guests.lxc.volumes import attached_volumes, check_storage, failing, free_volumes, volume_name
-from quorate.guests.shown_config import snapshots
-from quorate.guests.snapshots import BOOKKEEPING, copy_raw_lines
+from quorate.guests.core.snapshots import BOOKKEEPING, copy_raw_lines
+from quorate.guests.lxc import setup
+from quorate.guests.lxc.config.idmap import id_map
+from quorate.guests.lxc.config.options import UNUSED, MountPoint, mount_points, nics
+from quorate.guests.lxc.disks import mounts
+from quorate.guests.lxc.disks.snapshots import mark_unmounted, snapshot_blocker
+from quorate.guests.lxc.disks.tree_copy import copy_volume
+from quorate.guests.lxc.disks.volumes import (
+    attached_volumes,
+    check_storage,
+    failing,
+    free_volumes,
+    volume_name,
+)
+from quorate.guests.lxc.run.runtime import is_running
 from quorate.node.host import Host
 from quorate.storage.driver import Feature
 from quorate.storage.location import File

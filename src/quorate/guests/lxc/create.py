@@ -16,20 +16,23 @@ from typing import Final
 from quorate.base.packages import install_advice, missing_programs
 from quorate.config.guest import GuestFile, is_true
 from quorate.config.keyvalue import KeyValues
-from quorate.guests import lifecycle
-from quorate.guests.config_store import ConfigStore, taken
+from quorate.guests.core import lifecycle
+from quorate.guests.core.config.store import ConfigStore, taken
 from quorate.guests.core.errors import GuestError
-from quorate.guests.lxc import destroy, options, output_log, setup, volumes
-from quorate.guests.lxc.confined import run_confined
+from quorate.guests.lxc import destroy, setup
+from quorate.guests.lxc.config import options
+from quorate.guests.lxc.config.idmap import id_map
+from quorate.guests.lxc.config.options import ROOTFS, MountPoint
+from quorate.guests.lxc.config.preparation import prepare_values
 from quorate.guests.lxc.credentials import Logins, preparing_identity
-from quorate.guests.lxc.idmap import id_map
-from quorate.guests.lxc.mounts import mounted
-from quorate.guests.lxc.options import ROOTFS, MountPoint
-from quorate.guests.lxc.preparation import prepare_values
-from quorate.guests.lxc.runtime import is_running
+from quorate.guests.lxc.disks import volumes
+from quorate.guests.lxc.disks.mounts import mounted
+from quorate.guests.lxc.jail.confined import run_confined
+from quorate.guests.lxc.jail.unpack import MAX_TEMPLATE, Destination, detect_compression, unpack_tar
+from quorate.guests.lxc.run import output_log
+from quorate.guests.lxc.run.runtime import is_running
 from quorate.guests.lxc.setup.inputs import Identity
 from quorate.guests.lxc.setup.steps import Occasion
-from quorate.guests.lxc.unpack import MAX_TEMPLATE, Destination, detect_compression, unpack_tar
 from quorate.node.host import Host
 from quorate.storage.location import Directory
 from quorate.storage.names import parse_any_name, parse_volume_id

@@ -14,9 +14,9 @@ from typing import Final
 
 from quorate.access.crypt import CryptError, hash_password
 from quorate.base.process.commands import CommandError, start
+from quorate.guests.core.config.ssh_keys import check_public_keys
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc.setup.inputs import Identity
-from quorate.guests.ssh_keys import check_public_keys
 from quorate.node.host import Host
 from quorate.storage.stall import has_exited, kill_process
 

@@ -7,12 +7,13 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from quorate.config.guest import GuestFile
-from quorate.guests import lifecycle
-from quorate.guests.config_store import ConfigStore
+from quorate.guests.core import lifecycle
+from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
-from quorate.guests.lxc import output_log, paths, volumes
-from quorate.guests.lxc.mounts import unmount_all
-from quorate.guests.lxc.runtime import is_running
+from quorate.guests.lxc.disks import volumes
+from quorate.guests.lxc.disks.mounts import unmount_all
+from quorate.guests.lxc.run import output_log, paths
+from quorate.guests.lxc.run.runtime import is_running
 from quorate.node.host import Host
 from quorate.storage.names import guest_of
 

@@ -10,15 +10,15 @@ from typing import Any, Final
 from quorate.base.durable import write_file
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.cfs.client import CfsError
-from quorate.guests import recovery_notes
+from quorate.guests.core import recovery_notes
 from quorate.guests.core.config.reader import LABELS
 from quorate.guests.migration.arrival import TargetNode
-from quorate.guests.migration.edges import failing
 from quorate.guests.migration.incoming import Incoming
 from quorate.guests.migration.leftovers import discard_outdated, discard_outgoing
 from quorate.guests.migration.protocol import CleanupError, MigrationError
 from quorate.guests.migration.records import Outgoing
-from quorate.guests.migration.task import migration_lock
+from quorate.guests.migration.sockets import failing
+from quorate.guests.migration.vm.task import migration_lock
 from quorate.node.host import Host
 
 LOCK: Final = "/var/lock/pve-manager/pve-migrate-incoming-{}"

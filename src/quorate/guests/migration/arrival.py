@@ -8,15 +8,15 @@ from typing import ClassVar
 
 from quorate.cfs.client import CfsError
 from quorate.config.guest import path_of
-from quorate.guests.config_store import ConfigStore
+from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
-from quorate.guests.deletion import delete_volume
+from quorate.guests.core.volumes.deletion import delete_volume
 from quorate.guests.migration.created import forget_created, key_of, read_created
 from quorate.guests.migration.disks import local_storages
-from quorate.guests.migration.edges import failing
 from quorate.guests.migration.incoming import Node, Stage
 from quorate.guests.migration.protocol import MigrationError, Place
 from quorate.guests.migration.records import Arriving
+from quorate.guests.migration.sockets import failing
 from quorate.node.host import Host
 from quorate.storage.names import LOST_COPY, StorageError
 from quorate.storage.storages import Storages

@@ -9,11 +9,11 @@ from typing import Final
 
 from quorate.base.process.commands import CommandError, own_command
 from quorate.cluster.ssh import member_command
+from quorate.guests.core.volumes.stream import Meter, StreamError, pipe
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.routes import Route, file_route
 from quorate.guests.migration.tunnel import ALIVE
-from quorate.guests.qemu.drives import Drive
-from quorate.guests.volume_stream import Meter, StreamError, pipe
+from quorate.guests.qemu.config.drives import Drive
 from quorate.node.host import Host
 from quorate.storage.stall import StalledError
 

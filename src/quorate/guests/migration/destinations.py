@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from quorate.guests.migration.arrival import TargetNode
 from quorate.guests.migration.records import Arriving
-from quorate.guests.migration.target import Destination
+from quorate.guests.migration.vm.target import Destination
 from quorate.node.host import Host
 
 

@@ -11,8 +11,8 @@ from typing import Final, Protocol
 
 from quorate.base.clock import Clock
 from quorate.guests.core.errors import GuestError
-from quorate.guests.power import Job
-from quorate.guests.startup import LocalGuest
+from quorate.guests.core.power import Job
+from quorate.guests.core.startup import LocalGuest
 
 POLL_SECONDS: Final = 0.5
 

@@ -13,11 +13,11 @@ from typing import Final
 
 from quorate.base.lock import try_lock
 from quorate.base.settings import Settings
-from quorate.guests import recovery_notes
-from quorate.guests.migration.edges import failing
+from quorate.guests.core import recovery_notes
 from quorate.guests.migration.records import Arriving, Outgoing
-from quorate.guests.migration.target import Destination
-from quorate.guests.qemu.whereabouts import tell
+from quorate.guests.migration.sockets import failing
+from quorate.guests.migration.vm.target import Destination
+from quorate.guests.qemu.run.running_guests import tell
 from quorate.node.host import Host
 
 AGENT_LOCK: Final = "/var/lock/pve-manager/pve-migrate-agent-{}"

@@ -9,9 +9,8 @@ from typing import Any, Final
 
 from quorate.cfs.client import CfsError
 from quorate.config.guest import path_of
-from quorate.guests import recovery_notes
-from quorate.guests.config_store import TOOLS, ConfigStore
-from quorate.guests.migration.edges import failing
+from quorate.guests.core import recovery_notes
+from quorate.guests.core.config.store import TOOLS, ConfigStore
 from quorate.guests.migration.protocol import (
     Answer,
     CleanupError,
@@ -21,6 +20,7 @@ from quorate.guests.migration.protocol import (
     UnreachableError,
 )
 from quorate.guests.migration.records import Outgoing
+from quorate.guests.migration.sockets import failing
 from quorate.guests.migration.tunnel import ANSWER_SECONDS, Tunnel
 from quorate.node.host import Host
 

@@ -6,15 +6,15 @@ from collections.abc import Iterable, Mapping
 from contextlib import closing
 from dataclasses import dataclass, field, replace
 
-from quorate.guests.config import MIB
+from quorate.guests.core.config.sizing import MIB
 from quorate.guests.migration.disks import Disk, Plan, check, target_of
-from quorate.guests.migration.edges import KeptMonitor, failing
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.routes import Route, find_route, stored_snapshots, warn_of_lost_snapshots
-from quorate.guests.migration.situation import Situation
-from quorate.guests.qemu import firmware
-from quorate.guests.qemu.drives import DISKS, DRIVES, Drive
-from quorate.guests.qemu.mirror_target import size_limit
+from quorate.guests.migration.sockets import KeptMonitor, failing
+from quorate.guests.migration.vm.preconditions import Situation
+from quorate.guests.qemu.config.drives import DISKS, DRIVES, Drive
+from quorate.guests.qemu.disks import firmware
+from quorate.guests.qemu.disks.mirror_target import size_limit
 from quorate.node.host import Host
 from quorate.storage.location import File
 from quorate.storage.names import StorageError, VolumeInUseError, parse_volume_id

@@ -8,17 +8,17 @@ from typing import Final
 
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
-from quorate.guests import recovery_notes
-from quorate.guests.config_store import ConfigStore
+from quorate.guests.core import recovery_notes
+from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.migration.destinations import recorded_destination
-from quorate.guests.migration.edges import failing
 from quorate.guests.migration.incoming import Incoming
 from quorate.guests.migration.leftovers import discard_outdated, is_held, is_served
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.records import Arriving, Outgoing, recorded
-from quorate.guests.migration.task import LOCK, migration_lock, settle_record
+from quorate.guests.migration.sockets import failing
 from quorate.guests.migration.tunnel import SILENCE_SECONDS
-from quorate.guests.qemu.runtime import RuntimeFiles
+from quorate.guests.migration.vm.task import LOCK, migration_lock, settle_record
+from quorate.guests.qemu.run.runtime import RuntimeFiles
 from quorate.node.host import Host
 
 PATIENCE: Final = 20.0

@@ -18,18 +18,18 @@ from typing import Any, Final
 
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.guests.migration.agent import LOCK, LOCK_SECONDS, Agent
-from quorate.guests.migration.connections import receive_connections
 from quorate.guests.migration.destinations import recorded_destination
-from quorate.guests.migration.edges import failing
-from quorate.guests.migration.hardware import offered_hardware
 from quorate.guests.migration.incoming import Incoming
 from quorate.guests.migration.leftovers import serving
-from quorate.guests.migration.processors import missing, own_flags
 from quorate.guests.migration.protocol import MigrationError
-from quorate.guests.migration.replica_target import FEATURE as REPLICAS
-from quorate.guests.migration.target import EXTENSIONS, Destination, Start
+from quorate.guests.migration.sockets import failing
 from quorate.guests.migration.tunnel import GREETING, SILENCE_SECONDS
-from quorate.guests.qemu.control import resume
+from quorate.guests.migration.vm.connections import receive_connections
+from quorate.guests.migration.vm.hardware import offered_hardware
+from quorate.guests.migration.vm.processors import missing, own_flags
+from quorate.guests.migration.vm.replica_target import FEATURE as REPLICAS
+from quorate.guests.migration.vm.target import EXTENSIONS, Destination, Start
+from quorate.guests.qemu.run.control import resume
 from quorate.node.host import Host
 
 UNDECIDED_SECONDS: Final = 3600.0

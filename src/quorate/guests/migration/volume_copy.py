@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from contextlib import ExitStack
 
-from quorate.guests.bandwidth import copy_speed
-from quorate.guests.local import user_of_disk
+from quorate.guests.core.bandwidth import copy_speed
+from quorate.guests.core.local import user_of_disk
+from quorate.guests.core.volumes.in_use import may_be_in_use
 from quorate.guests.migration.addresses import target_address
 from quorate.guests.migration.copy import copy_disk
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.routes import Route
-from quorate.guests.qemu.configuration import config_lock
-from quorate.guests.volume_use import may_be_in_use
+from quorate.guests.qemu.config.configuration import config_lock
 from quorate.node.host import Host
 from quorate.storage.driver import Transfer
 from quorate.storage.storages import Storages

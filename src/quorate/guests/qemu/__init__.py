@@ -1,0 +1,1 @@
+"""VMs that run on this node."""

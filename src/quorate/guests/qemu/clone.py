@@ -14,24 +14,25 @@ from typing import Final
 from quorate.config.firewall_model import guest_file
 from quorate.config.guest import GuestFile, is_true, path_of
 from quorate.firewall.files import copy_guest_rules
-from quorate.guests.bandwidth import Limit, copy_speed
+from quorate.guests.core.bandwidth import Limit, copy_speed
+from quorate.guests.core.config.api_view import snapshots
+from quorate.guests.core.config.sizes import size_text
 from quorate.guests.core.errors import GuestError
-from quorate.guests.lifecycle import check_convertible_volume
-from quorate.guests.qemu import cloud_drive, firmware, tpm
-from quorate.guests.qemu.configuration import check_lock, config_lock, read_config, write_config
-from quorate.guests.qemu.control import free_volumes, with_pending
+from quorate.guests.core.lifecycle import check_convertible_volume
+from quorate.guests.qemu.cloudinit import cloud_drive
+from quorate.guests.qemu.config.configuration import check_lock, config_lock, read_config, write_config
+from quorate.guests.qemu.config.drives import DRIVES, UNUSED, Drive, Nic, drive_of, drives, nics
+from quorate.guests.qemu.config.reconfigure import opened
 from quorate.guests.qemu.creation import copy_format, identity, new_mac, take_number
 from quorate.guests.qemu.disk_view.leftovers import without_views
-from quorate.guests.qemu.drives import DRIVES, UNUSED, Drive, Nic, drive_of, drives, nics
-from quorate.guests.qemu.live_copy import copy_running, open_disks
-from quorate.guests.qemu.reconfigure import opened
-from quorate.guests.qemu.runtime import running_pid
-from quorate.guests.qemu.saved_state import KEYS as STATE
-from quorate.guests.qemu.snapshots import disks_of, failing
-from quorate.guests.qemu.tpm_export import allocate_clusters
-from quorate.guests.qemu.volumes import activated_template
-from quorate.guests.shown_config import snapshots
-from quorate.guests.sizes import size_text
+from quorate.guests.qemu.disks import firmware, tpm
+from quorate.guests.qemu.disks.live_copy import copy_running, open_disks
+from quorate.guests.qemu.disks.tpm_export import allocate_clusters
+from quorate.guests.qemu.disks.volumes import activated_template
+from quorate.guests.qemu.run.control import free_volumes, with_pending
+from quorate.guests.qemu.run.runtime import running_pid
+from quorate.guests.qemu.state.saved_state import KEYS as STATE
+from quorate.guests.qemu.state.snapshots import disks_of, failing
 from quorate.node.host import Host
 from quorate.storage.driver import Feature
 from quorate.storage.names import parse_any_name, parse_volume_id

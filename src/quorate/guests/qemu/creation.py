@@ -13,13 +13,14 @@ from contextlib import AbstractContextManager, ExitStack, nullcontext
 from typing import Final
 
 from quorate.config.guest import GuestFile, path_of
-from quorate.guests import lifecycle
-from quorate.guests.cluster_defaults import new_mac as new_mac
-from quorate.guests.config_store import ConfigStore
+from quorate.guests.core import lifecycle
+from quorate.guests.core.config.cluster_defaults import new_mac as new_mac
+from quorate.guests.core.config.sizes import size_text
+from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
-from quorate.guests.qemu import cloud_drive, tpm
-from quorate.guests.qemu.configuration import check_lock, config_lock, read_config, write_config
-from quorate.guests.qemu.drives import (
+from quorate.guests.qemu.cloudinit import cloud_drive
+from quorate.guests.qemu.config.configuration import check_lock, config_lock, read_config, write_config
+from quorate.guests.qemu.config.drives import (
     DISKS,
     DRIVES,
     NICS,
@@ -29,12 +30,12 @@ from quorate.guests.qemu.drives import (
     is_own_disk,
     volumes,
 )
-from quorate.guests.qemu.firmware import KEY as EFI_DISK, firmware_of, missing_file_error
-from quorate.guests.qemu.installed import qemu_version
-from quorate.guests.qemu.preparation import prepare_new, warn_about_start
-from quorate.guests.qemu.runtime import RuntimeFiles, running_pid
-from quorate.guests.qemu.volumes import deactivate_volumes, free_volumes
-from quorate.guests.sizes import size_text
+from quorate.guests.qemu.config.preparation import prepare_new, warn_about_start
+from quorate.guests.qemu.disks import tpm
+from quorate.guests.qemu.disks.firmware import KEY as EFI_DISK, firmware_of, missing_file_error
+from quorate.guests.qemu.disks.volumes import deactivate_volumes, free_volumes
+from quorate.guests.qemu.host.installed import qemu_version
+from quorate.guests.qemu.run.runtime import RuntimeFiles, running_pid
 from quorate.node.host import Host
 from quorate.schema.properties import properties
 from quorate.storage.names import StorageError

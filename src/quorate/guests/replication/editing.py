@@ -10,15 +10,15 @@ from typing import Final
 from quorate.config.lines import encode
 from quorate.config.replication import Job, has_section, load_jobs, remove_job, set_job
 from quorate.config.sections import SectionFile
-from quorate.guests.replication import plan
-from quorate.guests.replication.errors import ReplicationError
-from quorate.guests.replication.jobs import editing
-from quorate.guests.replication.marks import clear_marks
-from quorate.guests.replication.recent_losses import forget_loss
-from quorate.guests.replication.replicas import forget_replica
-from quorate.guests.replication.state import update_state
+from quorate.guests.core.replicas import plan
+from quorate.guests.core.replicas.errors import ReplicationError
+from quorate.guests.core.replicas.jobs import editing
+from quorate.guests.core.replicas.marks import clear_marks
+from quorate.guests.core.replicas.recent_losses import forget_loss
+from quorate.guests.core.replicas.records import forget_replica
+from quorate.guests.core.replicas.state import update_state
+from quorate.guests.core.replicas.volumes import check_sendable, replicated_volumes
 from quorate.guests.replication.status import read_status
-from quorate.guests.replication.volumes import check_sendable, replicated_volumes
 from quorate.node.files import check_digest
 from quorate.node.host import Host
 from quorate.storage.names import StorageError

@@ -10,18 +10,18 @@ from typing import Final
 from quorate.base.process.commands import CommandError
 from quorate.cfs.client import CfsError
 from quorate.config.replication import Job, load_jobs, set_job
-from quorate.guests.replication import plan
-from quorate.guests.replication.errors import ReplicationError
-from quorate.guests.replication.jobs import editing, jobs_of
-from quorate.guests.replication.method import Peer
-from quorate.guests.replication.replicas import (
+from quorate.guests.core.replicas import plan
+from quorate.guests.core.replicas.errors import ReplicationError
+from quorate.guests.core.replicas.jobs import editing, jobs_of
+from quorate.guests.core.replicas.method import Peer
+from quorate.guests.core.replicas.records import (
     Replica,
     forget_replica,
     read_replica,
     record_replica,
     withdraw_volumes,
 )
-from quorate.guests.replication.state import States, key_of, set_guest_state
+from quorate.guests.core.replicas.state import States, key_of, set_guest_state
 from quorate.node.host import Host
 
 SET_STATE_TIMEOUT: Final = 60.0

@@ -9,8 +9,8 @@ from quorate.base.process.commands import CommandError
 from quorate.cluster.tunnel import migration_ip, parse_ip
 from quorate.config import datacenter
 from quorate.config.lines import decode
-from quorate.guests.replication.errors import ReplicationError
-from quorate.guests.replication.method import Peer
+from quorate.guests.core.replicas.errors import ReplicationError
+from quorate.guests.core.replicas.method import Peer
 from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 

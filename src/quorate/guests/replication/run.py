@@ -12,26 +12,26 @@ from quorate.base.process.commands import CommandError
 from quorate.cfs.client import CfsError
 from quorate.config.replication import Job, remove_job
 from quorate.guests.core.errors import GuestError
+from quorate.guests.core.guest import Guest
+from quorate.guests.core.replicas import plan
+from quorate.guests.core.replicas.errors import BusyError, ReplicationError
+from quorate.guests.core.replicas.jobs import editing, find_job, jobs_of
+from quorate.guests.core.replicas.left_snapshots import forget_left
+from quorate.guests.core.replicas.marks import STOPS, Mark, clear_marks, last_change, read_marks
+from quorate.guests.core.replicas.method import Method, MethodName, Peer, Run
+from quorate.guests.core.replicas.plan import JobState
+from quorate.guests.core.replicas.records import Replica, forget_replica, read_replica, record_replica
 from quorate.guests.core.replicas.recovery import recover_replica
-from quorate.guests.guest import Guest
-from quorate.guests.qemu.monitor import MonitorError
-from quorate.guests.replication import plan
-from quorate.guests.replication.errors import BusyError, ReplicationError
+from quorate.guests.core.replicas.risk import is_online
+from quorate.guests.core.replicas.snapshots.marker import marker_path
+from quorate.guests.core.replicas.snapshots.target import after_direct_writes
+from quorate.guests.core.replicas.state import States, forget_job, update_state
+from quorate.guests.core.replicas.volumes import Selection, select_volumes
+from quorate.guests.qemu.qmp.monitor import MonitorError
 from quorate.guests.replication.job_log import JobLog, log_path
-from quorate.guests.replication.jobs import editing, find_job, jobs_of
-from quorate.guests.replication.left_snapshots import forget_left
-from quorate.guests.replication.marks import STOPS, Mark, clear_marks, last_change, read_marks
-from quorate.guests.replication.method import Method, MethodName, Peer, Run
 from quorate.guests.replication.network import find_peer, replication_network
-from quorate.guests.replication.plan import JobState
-from quorate.guests.replication.replicas import Replica, forget_replica, read_replica, record_replica
-from quorate.guests.replication.risk import is_online
-from quorate.guests.replication.snapshots.marker import marker_path
 from quorate.guests.replication.snapshots.source import SnapshotMethod
-from quorate.guests.replication.snapshots.target import after_direct_writes
-from quorate.guests.replication.state import States, forget_job, update_state
 from quorate.guests.replication.status import read_layout
-from quorate.guests.replication.volumes import Selection, select_volumes
 from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from quorate.storage.names import StorageError

@@ -7,12 +7,12 @@ from dataclasses import dataclass, replace
 
 from quorate.config.guest import path_of
 from quorate.config.replication import Job
-from quorate.guests.replication import plan
-from quorate.guests.replication.entries import layout_of
-from quorate.guests.replication.jobs import local_jobs
-from quorate.guests.replication.marks import last_change
-from quorate.guests.replication.plan import JobState
-from quorate.guests.replication.state import States
+from quorate.guests.core.replicas import plan
+from quorate.guests.core.replicas.entries import layout_of
+from quorate.guests.core.replicas.jobs import local_jobs
+from quorate.guests.core.replicas.marks import last_change
+from quorate.guests.core.replicas.plan import JobState
+from quorate.guests.core.replicas.state import States
 from quorate.node.host import Host
 
 

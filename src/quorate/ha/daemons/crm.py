@@ -10,7 +10,7 @@ from quorate.base.settings import Settings
 from quorate.config.ha import COMMANDS_FILE, MANAGER_FILE
 from quorate.config.ha_state import dump_manager_status
 from quorate.guests.core.errors import GuestError
-from quorate.guests.recovery import take_over
+from quorate.guests.workflows.ha_recovery import take_over
 from quorate.ha.daemons.executor import Executor, Handlers
 from quorate.ha.daemons.fence_notice import fencing_event, replica_event
 from quorate.ha.daemons.loop import file_versions, run_loop

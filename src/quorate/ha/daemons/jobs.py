@@ -11,11 +11,11 @@ from typing import Final
 from quorate.base.process.commands import CommandError, own_command
 from quorate.cfs.client import CfsError
 from quorate.config.ha_state import ExitCode
-from quorate.guests import actions
 from quorate.guests.core.errors import GuestError
-from quorate.guests.registry import load_guest
-from quorate.guests.replication.marks import Mark, mark_change, needs_last_run
-from quorate.guests.replication.replicas import replicas_of
+from quorate.guests.core.replicas.marks import Mark, mark_change, needs_last_run
+from quorate.guests.core.replicas.records import replicas_of
+from quorate.guests.workflows import actions
+from quorate.guests.workflows.registry import load_guest
 from quorate.ha.daemons.storage_wait import reason_to_wait
 from quorate.ha.engine.effects import FinishedJob, Job
 from quorate.node.host import Host

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.cfs import inactive_storages
-from quorate.guests.storage_outages import outages_of
+from quorate.guests.workflows.storage_outages import outages_of
 from quorate.node.host import Host
 from quorate.storage.readiness import Outage
 from quorate.storage.storages import Storages

@@ -9,7 +9,7 @@ from typing import Final
 
 from quorate.config.ha_model import HaConfig, Rule
 from quorate.config.ha_state import ManagerStatus
-from quorate.guests.replication.plan import age_text
+from quorate.guests.core.replicas.plan import age_text
 from quorate.ha.engine.balance import Balancer, Move
 from quorate.ha.engine.effects import EffectError, ReadBlockers, ReadLoad, Report, Steps
 from quorate.ha.engine.nodes import Nodes

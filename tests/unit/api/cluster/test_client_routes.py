@@ -8,8 +8,8 @@ from quorate.api.operations.cluster import bulk_actions, metrics_export
 from quorate.base.settings import Settings
 from quorate.cfs.state import ClusterState
 from quorate.config.guest import GuestFile
-from quorate.guests.config import boot_devices, current_section
-from quorate.guests.startup import LocalGuest, Startup
+from quorate.guests.core.config.sizing import boot_devices, current_section
+from quorate.guests.core.startup import LocalGuest, Startup
 from quorate.schema import ApiError
 from tests.unit.api.cluster_world import Api, World
 

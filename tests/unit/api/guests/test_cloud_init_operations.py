@@ -13,9 +13,9 @@ from pycdlib import PyCdlib
 
 from quorate.cli import operation_commands, qm
 from quorate.config.guest import GuestFile
-from quorate.guests.qemu.audit import audit_config
-from quorate.guests.qemu.cloud_init import Surroundings, disc
-from quorate.guests.qemu.disc_image import disc_image
+from quorate.guests.qemu.cloudinit.cloud_init import Surroundings, disc
+from quorate.guests.qemu.cloudinit.disc_image import disc_image
+from quorate.guests.qemu.config.audit import audit_config
 from quorate.schema import ApiError
 from tests.support.guests import vm_api
 from tests.support.guests.vm_api import PUBLIC_KEY, text_of

@@ -12,10 +12,10 @@ import pytest
 
 from quorate.api.operations.nodes.qemu import agent as operations
 from quorate.base.settings import Settings
-from quorate.guests.qemu import guest_agent
-from quorate.guests.qemu.agent_channel import AgentChannel
-from quorate.guests.qemu.agent_protocol import AgentSilentError, AgentUnreachableError
-from quorate.guests.qemu.runtime import RuntimeFiles
+from quorate.guests.qemu.agent import guest_agent
+from quorate.guests.qemu.agent.channel import AgentChannel
+from quorate.guests.qemu.agent.protocol import AgentSilentError, AgentUnreachableError
+from quorate.guests.qemu.run.runtime import RuntimeFiles
 from quorate.schema import ApiError
 from tests.support.guests.agent_vm import running_vm
 from tests.unit.api.cluster_world import Api

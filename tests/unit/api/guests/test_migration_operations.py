@@ -10,14 +10,14 @@ import pytest
 from quorate.api.operations.nodes.qemu import migration
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, Guest, Member, Members
-from quorate.guests import actions
-from quorate.guests.migration import source
+from quorate.guests.core.startup import LocalGuest
 from quorate.guests.migration.evacuation import Stayed
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.records import Outgoing
-from quorate.guests.migration.situation import Situation
-from quorate.guests.migration.source import Here, Journey, Way
-from quorate.guests.startup import LocalGuest
+from quorate.guests.migration.vm import source
+from quorate.guests.migration.vm.preconditions import Situation
+from quorate.guests.migration.vm.source import Here, Journey, Way
+from quorate.guests.workflows import actions
 from quorate.node.host import Host
 from quorate.schema import ApiError
 from quorate.tasks import Upid

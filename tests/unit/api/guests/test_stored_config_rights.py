@@ -4,8 +4,8 @@ import pytest
 
 from quorate.api.operations.nodes.lxc import rights as container_rights
 from quorate.config.guest import GuestFile
-from quorate.guests.lxc.compared_config import compared_values, set_compared
-from quorate.guests.qemu import control
+from quorate.guests.lxc.config.compared_config import compared_values, set_compared
+from quorate.guests.qemu.run import control
 from quorate.schema import ApiError, Context
 from quorate.storage.storages import Storages
 from tests.support.guests import vm_api

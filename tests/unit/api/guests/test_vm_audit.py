@@ -8,8 +8,8 @@ from quorate.config.guest import GuestFile
 from quorate.doctor import gather
 from quorate.doctor.facts import Facts
 from quorate.guests.core.errors import GuestError
-from quorate.guests.qemu.audit import audit_config
-from quorate.guests.qemu.disk_import import import_disk
+from quorate.guests.qemu.config.audit import audit_config
+from quorate.guests.qemu.disks.disk_import import import_disk
 from quorate.node.host import Host
 from quorate.storage.upload import UploadError, receive
 from tests.support.guests import vm_api

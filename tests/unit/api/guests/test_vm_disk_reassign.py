@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from quorate.cfs.client import Cfs
-from quorate.guests.config_store import ConfigStore
-from quorate.guests.qemu.configuration import read_config
-from quorate.guests.qemu.drives import volumes
-from quorate.guests.volume_handover import Handover
+from quorate.guests.core.config.store import ConfigStore
+from quorate.guests.core.volumes.handover import Handover
+from quorate.guests.qemu.config.configuration import read_config
+from quorate.guests.qemu.config.drives import volumes
 from quorate.schema import ApiError
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from quorate.guests.migration import move_disk
+from quorate.guests.workflows import move_disk
 from quorate.node.host import Host
 from quorate.storage.storages import Storages
 from tests.support.guests.vm_api import api as api, create, refusal, text_of

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from quorate.cfs.client import Cfs, CfsError
-from quorate.guests.qemu import saved_state
-from quorate.guests.qemu.disk_import import import_disk, rescan
+from quorate.guests.qemu.disks.disk_import import import_disk, rescan
+from quorate.guests.qemu.state import saved_state
 from quorate.node.host import Host
 from quorate.storage import qemu_img
 from quorate.storage.names import StorageError

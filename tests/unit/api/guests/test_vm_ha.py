@@ -5,13 +5,13 @@ import pytest
 from quorate.base.clock import Clock
 from quorate.cfs.client import Cfs, Member, Members
 from quorate.config.ha_state import CommandOutcome, Disarm, ManagerStatus, Service, dump_manager_status
-from quorate.guests import actions
 from quorate.guests.core.errors import GuestError
-from quorate.guests.node_actions import LocalPower, stop_guests
-from quorate.guests.power import NoGuests
-from quorate.guests.qemu import control
-from quorate.guests.registry import load_guest
-from quorate.guests.virtual_machine import VirtualMachine
+from quorate.guests.core.power import NoGuests
+from quorate.guests.qemu.run import control
+from quorate.guests.workflows import actions
+from quorate.guests.workflows.node_actions import LocalPower, stop_guests
+from quorate.guests.workflows.registry import load_guest
+from quorate.guests.workflows.virtual_machine import VirtualMachine
 from quorate.node.host import Host
 from quorate.schema import ApiError
 from tests.support.guests.vm_api import ONE, api as api, create, refusal, text_of
@@ -291,7 +291,7 @@ def test_evacuation_waits_for_the_result_of_an_ha_migration(cluster, succeeds):
 )
 def test_stopall_leaves_a_managed_vm_to_ha_until_the_last_pass(cluster, monkeypatch, only, ignore_ha, tasks):
     monkeypatch.setattr(NoGuests, "is_running", lambda *_: not cluster.tasks)
-    monkeypatch.setattr("quorate.guests.node_actions.TaskJob.status", lambda _: "OK")
+    monkeypatch.setattr("quorate.guests.workflows.node_actions.TaskJob.status", lambda _: "OK")
     power = LocalPower(cluster.host, "root@pam", ignore_ha=ignore_ha)
     stop_guests(cluster.host, power, only=only, ignore_ha=ignore_ha, workers=1, timeout=9, force=True)
     assert [kind for kind, _ in cluster.tasks] == tasks

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
+from quorate.guests.core.config.sizes import parse_size
 from quorate.guests.core.errors import GuestError
-from quorate.guests.qemu.disk_import import import_disk
-from quorate.guests.qemu.drives import Drive
-from quorate.guests.sizes import parse_size
+from quorate.guests.qemu.config.drives import Drive
+from quorate.guests.qemu.disks.disk_import import import_disk
 from quorate.schema import ApiError
 from quorate.storage.storages import Storages
 from tests.support.guests.disk_import import (

@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 from quorate.cfs.client import Cfs, CfsError
-from quorate.guests import references
+from quorate.guests.core import references
 from quorate.guests.core.errors import GuestError
-from quorate.guests.qemu import control
-from quorate.guests.qemu.configuration import config_lock
+from quorate.guests.qemu.config.configuration import config_lock
+from quorate.guests.qemu.run import control
 from quorate.node.host import Host
 from quorate.schema import ApiError
 from quorate.storage.names import StorageError

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from quorate.config.guest import GuestFile
-from quorate.guests.qemu import reconfigure
+from quorate.guests.qemu.config import reconfigure
 from quorate.node.host import Host
 from quorate.storage.storages import Storages
 from tests.support.guests.vm_api import api as api, create, text_of

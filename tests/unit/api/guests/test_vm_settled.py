@@ -9,8 +9,8 @@ from quorate.guests.migration.incoming import Incoming, Stage
 from quorate.guests.migration.protocol import Answer, MigrationError, Place
 from quorate.guests.migration.records import Arriving, Outgoing
 from quorate.guests.migration.recovery import settle_interrupted
-from quorate.guests.migration.target import Destination
-from quorate.guests.migration.task import settle_record
+from quorate.guests.migration.vm.target import Destination
+from quorate.guests.migration.vm.task import settle_record
 from quorate.node.host import Host
 from quorate.storage.storages import Storages
 from tests.support.guests.vm_api import api as api, create

@@ -10,10 +10,11 @@ import pytest
 
 from quorate.cfs.client import Cfs, CfsError
 from quorate.config.guest import GuestFile
-from quorate.guests.migration import move_disk
-from quorate.guests.qemu import reconfigure, snapshots
-from quorate.guests.replication.left_snapshots import record_left
-from quorate.guests.shown_config import snapshot_entries
+from quorate.guests.core.config.api_view import snapshot_entries
+from quorate.guests.core.replicas.left_snapshots import record_left
+from quorate.guests.qemu.config import reconfigure
+from quorate.guests.qemu.state import snapshots
+from quorate.guests.workflows import move_disk
 from quorate.node.host import Host
 from quorate.storage.storages import Storages
 from tests.support.guests.vm_api import api as api, create, refusal, text_of

@@ -11,8 +11,10 @@ import pytest
 
 from quorate.cfs.client import Cfs, CfsError
 from quorate.guests.core.errors import GuestError
-from quorate.guests.qemu import control, reconfigure, running, saved_state
-from quorate.guests.qemu.saved_state import SavedState
+from quorate.guests.qemu.config import reconfigure
+from quorate.guests.qemu.run import control, running
+from quorate.guests.qemu.state import saved_state
+from quorate.guests.qemu.state.saved_state import SavedState
 from quorate.node.host import Host
 from quorate.storage.storages import Storages
 from tests.support.guests.vm_api import api as api, create, refusal, text_of

@@ -12,9 +12,9 @@ import pytest
 from quorate.api.operations.all import all_operations
 from quorate.api.operations.nodes import storage_access
 from quorate.api.operations.nodes.qemu import config, rights
-from quorate.guests.lxc import catalog
+from quorate.guests.lxc.config import catalog
 from quorate.guests.qemu import options
-from quorate.guests.qemu.drives import MODELS
+from quorate.guests.qemu.config.drives import MODELS
 from quorate.schema import ROOT_ONLY, ApiError, Boolean, Integer, Number, PropertyString, String
 from tests.support.guests import vm_api
 from tests.unit.api import tenant_world

@@ -6,7 +6,7 @@ import pytest
 
 from quorate.config.guest import GuestFile
 from quorate.guests.core.errors import GuestError
-from quorate.guests.lxc.volumes import create_volumes
+from quorate.guests.lxc.disks.volumes import create_volumes
 from quorate.node.host import Host
 from tests.support.guests import vm_api
 from tests.support.guests.vm_api import create, refusal, text_of

@@ -9,7 +9,7 @@ from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc.clone import make_template
 from quorate.guests.lxc.destroy import destroy as destroy_container
 from quorate.guests.qemu.creation import destroy
-from quorate.guests.qemu.disk_import import rescan
+from quorate.guests.qemu.disks.disk_import import rescan
 from quorate.node.host import Host
 from quorate.schema import ApiError
 from quorate.storage.drivers.directory import DirectoryDriver

@@ -14,13 +14,13 @@ import pytest
 from quorate.api.operations.nodes import guests as node_guests
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, CfsError
-from quorate.guests import actions
 from quorate.guests.core.errors import GuestError
-from quorate.guests.local import managed_guests
-from quorate.guests.node_actions import LocalPower
-from quorate.guests.power import Job, NoGuests
-from quorate.guests.qemu import control
-from quorate.guests.startup import LocalGuest
+from quorate.guests.core.local import managed_guests
+from quorate.guests.core.power import Job, NoGuests
+from quorate.guests.core.startup import LocalGuest
+from quorate.guests.qemu.run import control
+from quorate.guests.workflows import actions
+from quorate.guests.workflows.node_actions import LocalPower
 from quorate.node.host import Host
 from quorate.schema import ApiError
 from tests.unit.api.cluster_world import Api
@@ -113,7 +113,7 @@ def test_startall_outlasts_a_crash_of_pmxcfs(settings, started, monkeypatch, cap
         return read(cfs, path)
 
     monkeypatch.setattr(Cfs, "read", read_during_crash)
-    monkeypatch.setattr("quorate.guests.node_actions.POLL_SECONDS", 0)
+    monkeypatch.setattr("quorate.guests.workflows.node_actions.POLL_SECONDS", 0)
     monkeypatch.setattr(Refusing, "begin", lambda _: managed_guests(Cfs(settings)))
     Api(settings)("POST", "/nodes/n1/startall")
     output = capsys.readouterr().err

@@ -8,8 +8,8 @@ from typing import Any, Final
 from quorate.api.operations.nodes.bulk_access import on_all_guests
 from quorate.api.operations.nodes.guests import DEFAULT_TIMEOUT, MAX_WORKERS
 from quorate.cfs.state import is_online
-from quorate.guests.cluster_actions import Action, Options, run_action
-from quorate.guests.startup import stop_limit
+from quorate.guests.core.startup import stop_limit
+from quorate.guests.workflows.cluster_actions import Action, Options, run_action
 from quorate.node.host import Host
 from quorate.schema import (
     VERIFICATION_FAILED,

@@ -8,7 +8,7 @@ from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.cluster.options import options_of
 from quorate.cfs.client import Cfs
 from quorate.config.datacenter import id_range
-from quorate.guests.free_ids import free_id, reserve_id
+from quorate.guests.core.free_ids import free_id, reserve_id
 from quorate.schema import ALL, VERIFICATION_FAILED, ApiError, Context, Operation, String
 
 

@@ -11,8 +11,8 @@ from quorate.api.operations.files import read_content
 from quorate.cfs.client import Cfs
 from quorate.config.lines import decode
 from quorate.config.replication import DEFAULT_SCHEDULE, FILE, load_jobs, normalize_id, parse_jobs
-from quorate.guests.replication.replicas import read_replica
-from quorate.guests.replication.risk import read_risk
+from quorate.guests.core.replicas.records import read_replica
+from quorate.guests.core.replicas.risk import read_risk
 from quorate.node.files import digest_of
 from quorate.node.host import Host
 from quorate.schema import (
@@ -129,7 +129,7 @@ def _delete(ctx: Context, id: str, keep: bool = False, force: bool = False) -> N
 
 
 def _accept_loss(ctx: Context, id: str, without_missing_disks: bool = False) -> str:  # noqa: A002
-    from quorate.guests.replication.failover import accept_loss
+    from quorate.guests.core.replicas.failover import accept_loss
 
     for privilege in ("VM.Replicate", "VM.PowerMgmt", *(["VM.Config.Disk"] if without_missing_disks else [])):
         job_id = checked_id(ctx, id, privilege)

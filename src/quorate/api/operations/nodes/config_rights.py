@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping
 
 from quorate.config.guest import is_true
-from quorate.guests.config_comparison import Refusal, differences, settings_only
+from quorate.guests.core.config.comparison import Refusal, differences, settings_only
 from quorate.schema import ApiError
 
 OptionRule = Callable[[str, str | None, str | None], None]

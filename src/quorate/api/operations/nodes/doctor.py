@@ -33,7 +33,7 @@ def _doctor(ctx: Context, node: str, timeout: int | None = None) -> dict[str, ob
     from quorate.doctor.checks.vms import review_configs, review_images, review_requirements
     from quorate.doctor.gather import LOCAL_SECONDS, gather
     from quorate.doctor.rules import by_urgency, troubles
-    from quorate.guests.qemu.run_state import paused_by_io_error
+    from quorate.guests.qemu.run.run_state import paused_by_io_error
     from quorate.node.background_call import Look
 
     # Started here because `doctor` may not import `guests` or `ha`. Separately, because a storage may hang.

@@ -6,7 +6,7 @@ from typing import Final
 
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.base.process.commands import CommandError, run_command
-from quorate.guests.lxc.runtime import (
+from quorate.guests.lxc.run.runtime import (
     control_group,
     first_process,
     init_pid,

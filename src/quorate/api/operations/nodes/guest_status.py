@@ -16,11 +16,11 @@ from quorate.cfs.state import State, cluster_state_of, number
 from quorate.config.guest import GuestFile, path_of
 from quorate.config.ha import is_managed, resource_id
 from quorate.config.lines import decode
-from quorate.guests.config import GuestConf, container, virtual_machine
-from quorate.guests.qemu.command import agent_enabled
-from quorate.guests.qemu.runtime import running_pid
-from quorate.guests.shown_config import shown_config, shown_snapshot, snapshot_entries
-from quorate.guests.usage import guest_processors
+from quorate.guests.core.config.api_view import shown_config, shown_snapshot, snapshot_entries
+from quorate.guests.core.config.sizing import GuestConf, container, virtual_machine
+from quorate.guests.core.usage import guest_processors
+from quorate.guests.qemu.run.command import agent_enabled
+from quorate.guests.qemu.run.runtime import running_pid
 from quorate.node.files import digest_of
 from quorate.rrd.layout import GUEST
 from quorate.schema import (
@@ -101,7 +101,7 @@ def _sizes(conf: GuestConf) -> dict[str, object]:
 
 def _local_container_status(ctx: Context, vmid: int, config_text: str) -> dict[str, object]:
     """Return the fields of a container of this node that are newer than its last report."""
-    from quorate.guests.lxc.runtime import is_running, swap_usage
+    from quorate.guests.lxc.run.runtime import is_running, swap_usage
 
     conf = container(vmid, config_text)
     if is_running(ctx.settings, vmid):
@@ -111,7 +111,7 @@ def _local_container_status(ctx: Context, vmid: int, config_text: str) -> dict[s
 
 def _local_status(ctx: Context, vmid: int, config_text: str) -> dict[str, object]:
     """Return the fields of a VM of this node that are newer than its last report."""
-    from quorate.guests.qemu.live_status import live_status
+    from quorate.guests.qemu.run.live_status import live_status
 
     conf = virtual_machine(vmid, config_text)
     sizes = {**_sizes(conf), "maxdisk": conf.maxdisk or 0}

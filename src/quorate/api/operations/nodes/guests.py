@@ -11,9 +11,9 @@ from typing import Final
 from quorate.api.operations.cluster.options import options_of
 from quorate.api.operations.nodes.bulk_access import on_all_guests
 from quorate.api.operations.nodes.nodes import NODE
-from quorate.guests.cluster_actions import Action, run_action
-from quorate.guests.node_actions import LocalPower, StartSteps, start_guests, stop_guests
-from quorate.guests.startup import LocalGuest, worker_count
+from quorate.guests.core.startup import LocalGuest, worker_count
+from quorate.guests.workflows.cluster_actions import Action, run_action
+from quorate.guests.workflows.node_actions import LocalPower, StartSteps, start_guests, stop_guests
 from quorate.node.host import Host
 from quorate.schema import Boolean, Context, Integer, Operation, Parameter, String
 from quorate.tasks import start_worker, warn

@@ -12,8 +12,8 @@ from quorate.schema import All, ApiError, Array, Context, Integer, Object, Opera
 
 
 def _list(ctx: Context, node: str) -> dict[str, object]:
-    from quorate.guests.replication.lost_expiry import expiry_of
-    from quorate.guests.replication.lost_writes import list_lost
+    from quorate.guests.core.replicas.lost_expiry import expiry_of
+    from quorate.guests.core.replicas.lost_writes import list_lost
 
     caller, (disks, errors) = Caller.of(ctx), list_lost(host_of(ctx))
     if errors and not caller.may(f"/nodes/{node}", "Sys.Audit"):
@@ -26,8 +26,8 @@ def _list(ctx: Context, node: str) -> dict[str, object]:
 
 
 def _rescue(ctx: Context, node: str, volume: str, vmid: str | None = None) -> str:
-    from quorate.guests.replication.lost_writes import find_left, owner_of_lost
-    from quorate.guests.replication.rescue import rescue
+    from quorate.guests.core.replicas.lost_writes import find_left, owner_of_lost
+    from quorate.guests.workflows.rescue import rescue
 
     left = find_left(host_of(ctx), volume)
     caller, owner = Caller.of(ctx), left[0] if left else owner_of_lost(volume)

@@ -16,8 +16,8 @@ from quorate.api.operations.cluster.replication import (
 from quorate.api.operations.files import read_text
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.config.replication import FILE, normalize_id, parse_jobs
+from quorate.guests.core.replicas.records import read_replica
 from quorate.guests.replication.job_log import log_path
-from quorate.guests.replication.replicas import read_replica
 from quorate.guests.replication.status import read_status
 from quorate.schema import All, ApiError, Array, Context, Integer, Number, Object, Operation, String
 

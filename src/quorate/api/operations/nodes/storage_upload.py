@@ -72,7 +72,7 @@ def _upload(
 
 def _check_replaceable(host: Host, volid: str) -> None:
     """A guest may have an image as a disk, and has then written to it. Raises StorageError."""
-    from quorate.guests.deletion import all_references, refuse_references
+    from quorate.guests.core.volumes.deletion import all_references, refuse_references
 
     refuse_references(volid, (each for each in all_references(host, volid) if each.is_attached))
 

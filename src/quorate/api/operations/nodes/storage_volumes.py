@@ -119,7 +119,7 @@ def _remove(
     _check_unneeded(ctx, volid, force=force)
 
     def work(_upid: object) -> None:
-        from quorate.guests.replication.volume_changes import release_volume_name
+        from quorate.guests.core.replicas.volume_changes import release_volume_name
 
         release_volume_name(Host(settings=ctx.settings, node=ctx.node), volid)
         if not storages.free(volid):
@@ -143,7 +143,7 @@ def _remove(
 
 def _check_unneeded(ctx: Context, volid: str, *, force: bool) -> None:
     """Guests that are off need their disks too, and so do snapshots. A CD can be had again."""
-    from quorate.guests.deletion import all_references
+    from quorate.guests.core.volumes.deletion import all_references
 
     for each in all_references(Host(settings=ctx.settings, node=ctx.node), volid):
         text = f"volume '{volid}' {each.describe(volid)}"

@@ -10,7 +10,8 @@ from dataclasses import dataclass
 from functools import partial
 
 from quorate.guests.core.errors import GuestError
-from quorate.guests.lxc.confined import KILL_TIMEOUT, TIMEOUT, jailed, printable, run_confined
+from quorate.guests.lxc.jail.confined import KILL_TIMEOUT, TIMEOUT, jailed, printable, run_confined
+from quorate.guests.lxc.jail.unpack import Destination, Guard, decompressor, detect_compression
 from quorate.guests.lxc.oci.image_config import (
     ImageSettings,
     adopt_settings as adopt_settings,
@@ -20,7 +21,6 @@ from quorate.guests.lxc.oci.layers import LayerError, apply_layer
 from quorate.guests.lxc.oci.layout import Blob, LayoutError, read_image
 from quorate.guests.lxc.setup.files import SetupError, Tree
 from quorate.guests.lxc.setup.root_files import RootFiles
-from quorate.guests.lxc.unpack import Destination, Guard, decompressor, detect_compression
 from quorate.node.host import Output
 
 

@@ -9,8 +9,8 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from quorate.config.keyvalue import KeyValues
-from quorate.guests.lxc import options
-from quorate.guests.lxc.options import DEFAULT_ENTRYPOINT
+from quorate.guests.lxc.config import options
+from quorate.guests.lxc.config.options import DEFAULT_ENTRYPOINT
 
 MAX_TEXT: Final = 1 << 16
 """Characters that an image may add to the container's config."""

@@ -15,7 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import IO, Final, cast
 
-from quorate.guests.lxc.unpack import MAX_MESSAGES, no_space_error
+from quorate.guests.lxc.jail.unpack import MAX_MESSAGES, no_space_error
 
 _WHITEOUT: Final = ".wh."
 _OPAQUE: Final = ".wh..wh..opq"

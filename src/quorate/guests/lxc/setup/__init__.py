@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import Final
 
 from quorate.guests.core.errors import GuestError
-from quorate.guests.lxc import options
-from quorate.guests.lxc.confined import printable, run_confined
-from quorate.guests.lxc.idmap import IdMap
+from quorate.guests.lxc.config import options
+from quorate.guests.lxc.config.idmap import IdMap
+from quorate.guests.lxc.jail.confined import printable, run_confined
 from quorate.guests.lxc.setup.detect import Detected, UnknownDistributionError, architecture, detect
 from quorate.guests.lxc.setup.files import SetupError, Tree
 from quorate.guests.lxc.setup.inputs import Addressing, Identity, Inputs, Nic

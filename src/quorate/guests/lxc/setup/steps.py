@@ -6,7 +6,7 @@ from collections.abc import Callable
 from enum import Enum, auto
 from functools import partial
 
-from quorate.guests.lxc.options import tty_directory
+from quorate.guests.lxc.config.options import tty_directory
 from quorate.guests.lxc.setup import gettys, identity, names, network
 from quorate.guests.lxc.setup.detect import Detected
 from quorate.guests.lxc.setup.distributions import DISTRIBUTIONS, Distribution

@@ -12,8 +12,8 @@ from typing import Final
 
 from quorate.config.guest import PENDING, GuestFile
 from quorate.guests.core.errors import GuestError
-from quorate.guests.lxc.options import UNUSED, MountPoint, mount_points
-from quorate.guests.lxc.volumes import CONTENT, volume_name, volume_size_text
+from quorate.guests.lxc.config.options import UNUSED, MountPoint, mount_points
+from quorate.guests.lxc.disks.volumes import CONTENT, volume_name, volume_size_text
 from quorate.guests.migration.disks import target_of
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.routes import Route, find_route

@@ -13,17 +13,18 @@ from typing import Final
 
 from quorate.config.guest import GuestFile
 from quorate.guests.core.errors import GuestError
-from quorate.guests.lxc import control, mounts, output_log
-from quorate.guests.lxc.runtime import is_running
-from quorate.guests.lxc.volumes import free_volumes
-from quorate.guests.managed import find_managed
+from quorate.guests.core.managed import find_managed
+from quorate.guests.core.replicas.method import Peer
+from quorate.guests.lxc.disks import mounts
+from quorate.guests.lxc.disks.volumes import free_volumes
+from quorate.guests.lxc.run import control, output_log
+from quorate.guests.lxc.run.runtime import is_running
 from quorate.guests.migration.container.plan import Method, rename_volumes
 from quorate.guests.migration.container.transfers import VolumeTransfer, ask, delete_temporary_snapshots
-from quorate.guests.migration.edges import failing
 from quorate.guests.migration.outgoing import OutgoingMigration, RemoteTarget, SourceNode
 from quorate.guests.migration.protocol import MigrationError, Place, UnreachableError
+from quorate.guests.migration.sockets import failing
 from quorate.guests.replication.handover import after_migration
-from quorate.guests.replication.method import Peer
 from quorate.storage.names import StorageError, parse_volume_id
 from quorate.storage.storages import Storages
 

@@ -8,23 +8,25 @@ from dataclasses import asdict
 from typing import Final
 
 from quorate.config.guest import GuestFile
-from quorate.guests import recovery_notes
+from quorate.guests.core import recovery_notes
 from quorate.guests.core.errors import GuestError
-from quorate.guests.lxc import changes, cleanup, control, mounts, tree_copy, volumes
-from quorate.guests.lxc.idmap import id_map
-from quorate.guests.lxc.options import MountPoint, MountType, devices, mount_points, nics
-from quorate.guests.lxc.prerequisites import node_problems
-from quorate.guests.lxc.runtime import is_running
-from quorate.guests.lxc.sandbox import sandbox
-from quorate.guests.managed import find_managed
+from quorate.guests.core.managed import find_managed
+from quorate.guests.core.replicas.snapshots.target import after_direct_writes
+from quorate.guests.lxc.config import changes
+from quorate.guests.lxc.config.idmap import id_map
+from quorate.guests.lxc.config.options import MountPoint, MountType, devices, mount_points, nics
+from quorate.guests.lxc.disks import mounts, tree_copy, volumes
+from quorate.guests.lxc.jail.sandbox import sandbox
+from quorate.guests.lxc.run import cleanup, control
+from quorate.guests.lxc.run.prerequisites import node_problems
+from quorate.guests.lxc.run.runtime import is_running
 from quorate.guests.migration.arrival import TargetNode
 from quorate.guests.migration.container.transfers import delete_temporary_snapshots
 from quorate.guests.migration.created import announce_volume
-from quorate.guests.migration.edges import failing
 from quorate.guests.migration.incoming import Stage
 from quorate.guests.migration.protocol import MigrationError, QuorumLostError
 from quorate.guests.migration.records import Arriving, Outgoing
-from quorate.guests.replication.snapshots.target import after_direct_writes
+from quorate.guests.migration.sockets import failing
 from quorate.node.host import Host
 from quorate.storage.driver import Feature
 from quorate.storage.names import StorageError, guest_of, parse_volume_id

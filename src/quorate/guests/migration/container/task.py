@@ -7,25 +7,25 @@ from contextlib import closing
 from typing import Final
 
 from quorate.config.guest import GuestFile
-from quorate.guests.bandwidth import Limit, copy_speed
-from quorate.guests.config_store import ConfigStore
-from quorate.guests.guest import Guest, MigrationOptions
-from quorate.guests.lxc.options import MountType, mount_points
-from quorate.guests.lxc.runtime import is_running
+from quorate.guests.core.bandwidth import Limit, copy_speed
+from quorate.guests.core.config.store import ConfigStore
+from quorate.guests.core.guest import Guest, MigrationOptions
+from quorate.guests.core.replicas import jobs
+from quorate.guests.core.replicas.method import ReplicationError
+from quorate.guests.core.replicas.volumes import replicated_volumes
+from quorate.guests.lxc.config.options import MountType, mount_points
+from quorate.guests.lxc.run.runtime import is_running
 from quorate.guests.migration.addresses import Usual, target_address
 from quorate.guests.migration.container.plan import Method, Plan, plan_migration
 from quorate.guests.migration.container.source import ContainerSource, ContainerTarget, Work
 from quorate.guests.migration.container.transfers import VolumeTransfer
-from quorate.guests.migration.edges import failing
 from quorate.guests.migration.outgoing import OutgoingMigration, Say
 from quorate.guests.migration.protocol import MigrationError, migrate
 from quorate.guests.migration.records import Outgoing
 from quorate.guests.migration.routes import stored_snapshots, warn_of_lost_snapshots
-from quorate.guests.migration.task import Begin, logged, supervised
-from quorate.guests.replication import jobs
-from quorate.guests.replication.method import ReplicationError
+from quorate.guests.migration.sockets import failing
+from quorate.guests.migration.vm.task import Begin, logged, supervised
 from quorate.guests.replication.run import run_locked
-from quorate.guests.replication.volumes import replicated_volumes
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages

@@ -10,17 +10,17 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from quorate.cluster.ssh import member_command
-from quorate.guests.lxc import volumes
-from quorate.guests.lxc.sandbox import Sandbox, sandbox
-from quorate.guests.lxc.tree_copy import SOURCE, Remote, TreeCopy, opened_volume
-from quorate.guests.lxc.volumes import volume_name
+from quorate.guests.core.config.sizes import render_bytes
+from quorate.guests.lxc.disks import volumes
+from quorate.guests.lxc.disks.tree_copy import SOURCE, Remote, TreeCopy, opened_volume
+from quorate.guests.lxc.disks.volumes import volume_name
+from quorate.guests.lxc.jail.sandbox import Sandbox, sandbox
 from quorate.guests.migration.container.plan import INCREMENT, Method, Move
 from quorate.guests.migration.copy import copy_disk
-from quorate.guests.migration.edges import failing
 from quorate.guests.migration.outgoing import STORAGE_SECONDS, OutgoingMigration
 from quorate.guests.migration.protocol import UnreachableError
+from quorate.guests.migration.sockets import failing
 from quorate.guests.migration.tunnel import ALIVE
-from quorate.guests.sizes import render_bytes
 from quorate.node.host import Host
 from quorate.storage.storages import Storages
 

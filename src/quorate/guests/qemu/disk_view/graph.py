@@ -19,11 +19,11 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from quorate.guests.qemu.block_jobs import inserted_image
 from quorate.guests.qemu.disk_view.locks import NODE_PREFIX, Purpose, ViewError
+from quorate.guests.qemu.disks.block_jobs import inserted_image
 from quorate.guests.qemu.hardware.disks import SAFE_IOTHREADS
-from quorate.guests.qemu.kept_monitor import KeptMonitor
-from quorate.guests.qemu.monitor import FLUSH_SECONDS, RefusedError
+from quorate.guests.qemu.qmp.kept_monitor import KeptMonitor
+from quorate.guests.qemu.qmp.monitor import FLUSH_SECONDS, RefusedError
 from quorate.storage.libnbd import NbdClient, NbdError, short_path
 
 EXPORT_TIMEOUT: Final = 60.0

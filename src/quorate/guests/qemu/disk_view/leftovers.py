@@ -15,9 +15,9 @@ from quorate.guests.qemu.disk_view.locks import (
     purpose_lock,
     socket_path,
 )
-from quorate.guests.qemu.kept_monitor import KeptMonitor
-from quorate.guests.qemu.monitor import MonitorError
-from quorate.guests.qemu.runtime import running_pid, wait_for_end
+from quorate.guests.qemu.qmp.kept_monitor import KeptMonitor
+from quorate.guests.qemu.qmp.monitor import MonitorError
+from quorate.guests.qemu.run.runtime import running_pid, wait_for_end
 from quorate.node.host import Host
 
 WAIT_TIMEOUT: Final = 30.0

@@ -12,7 +12,7 @@ from typing import Final
 from quorate.base.lock import lock_within, try_lock
 from quorate.base.settings import Settings
 from quorate.guests.core.errors import GuestError
-from quorate.guests.qemu.runtime import RuntimeFiles, running_machines
+from quorate.guests.qemu.run.runtime import RuntimeFiles, running_machines
 
 NODE_PREFIX: Final = "view-"
 """Of every block node, export and temporary bitmap that a view adds to QEMU."""

@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
-from quorate.guests.qemu import tpm
+from quorate.guests.qemu.config.drives import Drive
 from quorate.guests.qemu.disk_view import graph
 from quorate.guests.qemu.disk_view.disk import CLUSTER, Disk, MemoryDisk, NbdDisk, Range
 from quorate.guests.qemu.disk_view.graph import DriveNode, Role, name_of
@@ -17,11 +17,11 @@ from quorate.guests.qemu.disk_view.guardian import guarded
 from quorate.guests.qemu.disk_view.leftovers import EXIT_TIMEOUT, remove_views
 from quorate.guests.qemu.disk_view.locks import Purpose, ViewError, graph_lock, socket_path
 from quorate.guests.qemu.disk_view.tpm_state import read_tpm_state
-from quorate.guests.qemu.drives import Drive
-from quorate.guests.qemu.kept_monitor import KeptMonitor
-from quorate.guests.qemu.monitor import MonitorError
-from quorate.guests.qemu.run_state import reactivate_disks
-from quorate.guests.qemu.runtime import running_pid, wait_for_end
+from quorate.guests.qemu.disks import tpm
+from quorate.guests.qemu.qmp.kept_monitor import KeptMonitor
+from quorate.guests.qemu.qmp.monitor import MonitorError
+from quorate.guests.qemu.run.run_state import reactivate_disks
+from quorate.guests.qemu.run.runtime import running_pid, wait_for_end
 from quorate.node.host import Host
 from quorate.storage.libnbd import DIRTY, NbdClient, NbdError
 

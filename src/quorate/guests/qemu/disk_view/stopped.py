@@ -6,13 +6,13 @@ from collections.abc import Collection, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 
 from quorate.config.guest import is_true
-from quorate.guests.qemu import firmware
-from quorate.guests.qemu.configuration import is_locked
+from quorate.guests.qemu.config.configuration import is_locked
+from quorate.guests.qemu.config.drives import Drive, drive_of
 from quorate.guests.qemu.disk_view.disk import Disk, NbdDisk
 from quorate.guests.qemu.disk_view.locks import Purpose, ViewError, open_purposes, stopped_marker
-from quorate.guests.qemu.drives import Drive, drive_of
-from quorate.guests.qemu.runtime import running_pid
-from quorate.guests.qemu.volumes import activate_volume, activated_template, deactivate_volumes
+from quorate.guests.qemu.disks import firmware
+from quorate.guests.qemu.disks.volumes import activate_volume, activated_template, deactivate_volumes
+from quorate.guests.qemu.run.runtime import running_pid
 from quorate.node.host import Host
 from quorate.storage.location import BlockDevice, filename
 from quorate.storage.names import StorageError, parse_volume_id

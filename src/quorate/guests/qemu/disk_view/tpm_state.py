@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.guests.qemu import tpm, tpm_export
+from quorate.guests.qemu.config.drives import Drive
 from quorate.guests.qemu.disk_view.locks import ViewError
-from quorate.guests.qemu.drives import Drive
+from quorate.guests.qemu.disks import tpm, tpm_export
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages

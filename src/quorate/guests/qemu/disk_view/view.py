@@ -21,8 +21,8 @@ from quorate.guests.qemu.disk_view.graph import DriveNode
 from quorate.guests.qemu.disk_view.locks import Purpose, ViewError, purpose_lock
 from quorate.guests.qemu.disk_view.running import RunningView
 from quorate.guests.qemu.disk_view.stopped import stopped_disks
-from quorate.guests.qemu.kept_monitor import KeptMonitor
-from quorate.guests.qemu.runtime import running_pid
+from quorate.guests.qemu.qmp.kept_monitor import KeptMonitor
+from quorate.guests.qemu.run.runtime import running_pid
 from quorate.node.host import Host
 from quorate.storage.libnbd import NbdError
 

@@ -6,17 +6,17 @@ from collections.abc import Mapping
 from typing import Final
 
 from quorate.config.guest import is_true
-from quorate.guests.config import MIB
-from quorate.guests.qemu.drives import DISKS, EMPTY, HOST_DRIVE, Drive, drive_of, format_problem
-from quorate.guests.qemu.hardware.context import CommandLineError, NodeFacts
-from quorate.guests.qemu.hardware.items import BlockBackend
-from quorate.guests.qemu.volume_access import (
+from quorate.guests.core.config.sizing import MIB
+from quorate.guests.qemu.config.drives import DISKS, EMPTY, HOST_DRIVE, Drive, drive_of, format_problem
+from quorate.guests.qemu.disks.volume_access import (
     VolumeAccess,
     default_cache,
     escaped,
     fallback_aio,
     protocol_options,
 )
+from quorate.guests.qemu.hardware.context import CommandLineError, NodeFacts
+from quorate.guests.qemu.hardware.items import BlockBackend
 
 _DIRECTIONS: Final = {"": "total", "_rd": "read", "_wr": "write"}
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from quorate.guests.config import boot_devices
-from quorate.guests.qemu.drives import NICS, drives
+from quorate.guests.core.config.sizing import boot_devices
+from quorate.guests.qemu.config.drives import NICS, drives
 from quorate.guests.qemu.hardware.context import Layout, Vm
 from quorate.schema.properties import properties
 

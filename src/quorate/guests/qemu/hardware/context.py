@@ -9,12 +9,12 @@ from typing import Final
 
 from quorate.config.cpu_models import CustomModel
 from quorate.config.guest import is_true
-from quorate.guests.qemu.drives import Drive, Nic, drive_of
+from quorate.guests.qemu.config.drives import Drive, Nic, drive_of
+from quorate.guests.qemu.disks.volume_access import AccessOf, plain_file
 from quorate.guests.qemu.hardware.machine_type import MachineType, QemuVersion, Version
 from quorate.guests.qemu.hardware.usage import Usage
 from quorate.guests.qemu.passthrough.assignment import Assignment
-from quorate.guests.qemu.paths import DIRECTORY
-from quorate.guests.qemu.volume_access import AccessOf, plain_file
+from quorate.guests.qemu.run.paths import DIRECTORY
 from quorate.schema.properties import properties
 
 MAX_COUNT: Final = 1024

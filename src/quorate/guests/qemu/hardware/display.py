@@ -10,12 +10,12 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from quorate.config.guest import is_true
-from quorate.guests.config import MIB
+from quorate.guests.core.config.sizing import MIB
+from quorate.guests.qemu.disks.volume_access import escaped
 from quorate.guests.qemu.hardware.context import CommandLineError, Vm
 from quorate.guests.qemu.hardware.items import Chardev, Device, Item, MachineProperty, Option, Properties
 from quorate.guests.qemu.hardware.pci import address
 from quorate.guests.qemu.hardware.values import number_in
-from quorate.guests.qemu.volume_access import escaped
 from quorate.schema.properties import properties
 
 DISPLAYS: Final = {

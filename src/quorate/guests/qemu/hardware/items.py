@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
-from quorate.guests.qemu.volume_access import escaped
+from quorate.guests.qemu.disks.volume_access import escaped
 
 Value = str | int | bool | None
 Properties = Mapping[str, Value]

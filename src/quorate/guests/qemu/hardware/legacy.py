@@ -12,9 +12,11 @@ from dataclasses import replace
 from typing import Final
 
 from quorate.config.guest import is_true
-from quorate.guests.config import default_value
-from quorate.guests.qemu import firmware
-from quorate.guests.qemu.drives import DRIVES, MODELS, NICS, Drive
+from quorate.guests.core.config.sizing import default_value
+from quorate.guests.qemu.config.drives import DRIVES, MODELS, NICS, Drive
+from quorate.guests.qemu.disks import firmware
+from quorate.guests.qemu.disks.tpm import tpm_device
+from quorate.guests.qemu.disks.volume_access import Protocol, escaped
 from quorate.guests.qemu.hardware.backends import backend
 from quorate.guests.qemu.hardware.context import CommandLineError, NodeFacts, Vm
 from quorate.guests.qemu.hardware.items import (
@@ -29,8 +31,6 @@ from quorate.guests.qemu.hardware.items import (
 from quorate.guests.qemu.hardware.memory import memory_of
 from quorate.guests.qemu.hardware.nics import mac_of, netdev
 from quorate.guests.qemu.hardware.usage import is_device
-from quorate.guests.qemu.tpm import tpm_device
-from quorate.guests.qemu.volume_access import Protocol, escaped
 from quorate.schema.properties import properties
 
 _V2: Final = "+popcnt;+pni;+sse4.1;+sse4.2;+ssse3"

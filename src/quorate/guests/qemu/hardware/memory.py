@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
-from quorate.guests.config import DEFAULT_MEMORY, MIB, default_value
+from quorate.guests.core.config.sizing import DEFAULT_MEMORY, MIB, default_value
 from quorate.guests.qemu.hardware.context import CommandLineError, Vm
 from quorate.guests.qemu.hardware.cpu import cpu_argument
 from quorate.guests.qemu.hardware.items import Device, Item, MachineProperty, Object, Option, Properties

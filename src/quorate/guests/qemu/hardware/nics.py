@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from quorate.guests.qemu.drives import MODELS, NICS, Nic
+from quorate.guests.qemu.config.drives import MODELS, NICS, Nic
 from quorate.guests.qemu.hardware.boot import boot_indexes
 from quorate.guests.qemu.hardware.context import CommandLineError, Vm
 from quorate.guests.qemu.hardware.items import Device, Item, Netdev, Properties, Value

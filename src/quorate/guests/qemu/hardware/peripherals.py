@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Final
 
 from quorate.config.guest import is_true
-from quorate.guests.config import MIB, default_value
+from quorate.guests.core.config.sizing import MIB, default_value
 from quorate.guests.qemu.hardware.context import CommandLineError, Vm
 from quorate.guests.qemu.hardware.items import Chardev, Device, Item, Object, Option, Properties
 from quorate.guests.qemu.hardware.pci import address

@@ -10,8 +10,8 @@ from functools import cache, partial
 from typing import Final, TypeVar
 
 from quorate.guests.core.errors import GuestError
-from quorate.guests.qemu.command import describe, items
-from quorate.guests.qemu.drives import Nic, nics
+from quorate.guests.qemu.config.drives import Nic, nics
+from quorate.guests.qemu.disks.volume_access import plain_file
 from quorate.guests.qemu.hardware.context import NodeFacts, Vm
 from quorate.guests.qemu.hardware.items import (
     BlockBackend,
@@ -24,12 +24,12 @@ from quorate.guests.qemu.hardware.items import (
 from quorate.guests.qemu.hardware.nics import RUNNING_MTUS
 from quorate.guests.qemu.hotplug.parts import Hardware, Kind, Part
 from quorate.guests.qemu.hotplug.plan import Conf, Describe
-from quorate.guests.qemu.launch import is_safe_for_io_uring
-from quorate.guests.qemu.monitor import Monitor
 from quorate.guests.qemu.passthrough.assignment import Assignment, UsbTarget
 from quorate.guests.qemu.passthrough.selection import locate_usb
-from quorate.guests.qemu.running import running_facts, running_mtus
-from quorate.guests.qemu.volume_access import plain_file
+from quorate.guests.qemu.qmp.monitor import Monitor
+from quorate.guests.qemu.run.command import describe, items
+from quorate.guests.qemu.run.launch import is_safe_for_io_uring
+from quorate.guests.qemu.run.running import running_facts, running_mtus
 from quorate.node.host import Host
 from quorate.schema.properties import properties
 from quorate.storage.names import StorageError

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final, Protocol
 
 from quorate.config.guest import GuestFile
-from quorate.guests.qemu.changes import apply_partly, apply_pending, coming
+from quorate.guests.qemu.config.changes import apply_partly, apply_pending, coming
 from quorate.guests.qemu.hotplug.parts import (
     NO_BOOT,
     PLUGGABLE,

@@ -8,7 +8,7 @@ from typing import Final
 from quorate.base.settings import Settings
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.hotplug.engine import Journal
-from quorate.guests.qemu.runtime import DIRECTORY, RuntimeFiles
+from quorate.guests.qemu.run.runtime import DIRECTORY, RuntimeFiles
 
 SUFFIX: Final = "hotplug"
 

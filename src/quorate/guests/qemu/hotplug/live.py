@@ -10,10 +10,10 @@ from contextlib import closing, contextmanager, nullcontext
 
 from quorate.config.guest import GuestFile
 from quorate.guests.core.errors import GuestError
-from quorate.guests.qemu.changes import coming, new_media
-from quorate.guests.qemu.configuration import check_lock, config_lock, read_config
+from quorate.guests.qemu.config.changes import coming, new_media
+from quorate.guests.qemu.config.configuration import check_lock, config_lock, read_config
+from quorate.guests.qemu.config.drives import DRIVES
 from quorate.guests.qemu.disk_view.leftovers import remove_views, without_views
-from quorate.guests.qemu.drives import DRIVES
 from quorate.guests.qemu.hotplug.engine import (
     Disagreement,
     Engine,
@@ -24,9 +24,9 @@ from quorate.guests.qemu.hotplug.engine import (
 from quorate.guests.qemu.hotplug.journal import read_journal
 from quorate.guests.qemu.hotplug.plan import involves_devices
 from quorate.guests.qemu.hotplug.process import Process
-from quorate.guests.qemu.kept_monitor import OTHERS_SECONDS, KeptMonitor
-from quorate.guests.qemu.monitor import MonitorError
-from quorate.guests.qemu.runtime import running_pid
+from quorate.guests.qemu.qmp.kept_monitor import OTHERS_SECONDS, KeptMonitor
+from quorate.guests.qemu.qmp.monitor import MonitorError
+from quorate.guests.qemu.run.runtime import running_pid
 from quorate.node.host import Host
 
 

@@ -14,8 +14,8 @@ from enum import Enum, auto
 from typing import Final
 
 from quorate.config.guest import is_true
-from quorate.guests.config import DEFAULT_MEMORY, MIB, default_value
-from quorate.guests.qemu.drives import DRIVES, Drive, image_id
+from quorate.guests.core.config.sizing import DEFAULT_MEMORY, MIB, default_value
+from quorate.guests.qemu.config.drives import DRIVES, Drive, image_id
 from quorate.guests.qemu.hotplug.parts import (
     BOOT_INDEX,
     PLUGGABLE,

@@ -10,24 +10,24 @@ from typing import Any, Final
 
 from quorate.config.guest import GuestFile, is_true
 from quorate.guests.core.errors import GuestError
-from quorate.guests.qemu import hugepages
-from quorate.guests.qemu.configuration import write_config
-from quorate.guests.qemu.drives import DRIVES, NICS, Drive, Nic, image_id, volumes
+from quorate.guests.core.volumes.in_use import may_be_in_use
+from quorate.guests.qemu.config.configuration import write_config
+from quorate.guests.qemu.config.drives import DRIVES, NICS, Drive, Nic, image_id, volumes
+from quorate.guests.qemu.disks.mirror_target import close_targets
+from quorate.guests.qemu.disks.volume_access import escaped
+from quorate.guests.qemu.disks.volumes import activate_volume, deactivate_unused, free_volumes
 from quorate.guests.qemu.hardware.memory import Backend
+from quorate.guests.qemu.host import hugepages
 from quorate.guests.qemu.hotplug import updates
 from quorate.guests.qemu.hotplug.describing import describer
 from quorate.guests.qemu.hotplug.engine import RUNNING, Journal, StepError
 from quorate.guests.qemu.hotplug.journal import write_journal
 from quorate.guests.qemu.hotplug.parts import BOOT_INDEX, Hardware, Kind, Name, Part
 from quorate.guests.qemu.hotplug.plan import Conf, Describe, Step
-from quorate.guests.qemu.kept_monitor import KeptMonitor
-from quorate.guests.qemu.mirror_target import close_targets
-from quorate.guests.qemu.monitor import FLUSH_SECONDS, RefusedError
 from quorate.guests.qemu.passthrough.selection import select_usb
-from quorate.guests.qemu.taps import check_taps, connect_tap
-from quorate.guests.qemu.volume_access import escaped
-from quorate.guests.qemu.volumes import activate_volume, deactivate_unused, free_volumes
-from quorate.guests.volume_use import may_be_in_use
+from quorate.guests.qemu.qmp.kept_monitor import KeptMonitor
+from quorate.guests.qemu.qmp.monitor import FLUSH_SECONDS, RefusedError
+from quorate.guests.qemu.run.taps import check_taps, connect_tap
 from quorate.node.bridge_ports import BridgeError
 from quorate.node.host import Host
 from quorate.storage.location import filename

@@ -13,11 +13,11 @@ from quorate.base.process.commands import CommandError
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile, path_of
 from quorate.config.lines import decode
-from quorate.guests.qemu.configuration import is_locked
-from quorate.guests.qemu.exit_watch import run_qm
+from quorate.guests.qemu.config.configuration import is_locked
 from quorate.guests.qemu.hotplug.engine import may_be_outdated
 from quorate.guests.qemu.hotplug.journal import journaled_vms, read_journal
-from quorate.guests.qemu.runtime import running_pid
+from quorate.guests.qemu.run.exit_watch import run_qm
+from quorate.guests.qemu.run.runtime import running_pid
 from quorate.node.host import Host
 
 SCAN_INTERVAL: Final = 1.0

@@ -10,11 +10,11 @@ from urllib.parse import unquote
 
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu import creation
-from quorate.guests.qemu.drives import IMPORT_FROM, Drive
+from quorate.guests.qemu.config.drives import IMPORT_FROM, Drive
 from quorate.guests.qemu.importing.disks import imported
 from quorate.guests.qemu.importing.ovf import Appliance, OvfError, parse_ovf
 from quorate.guests.qemu.importing.xml_tree import MAX_BYTES
-from quorate.guests.qemu.snapshots import failing
+from quorate.guests.qemu.state.snapshots import failing
 from quorate.node.host import Host
 from quorate.storage.images import pinned
 from quorate.storage.ova import Member, list_members

@@ -11,9 +11,9 @@ from dataclasses import replace
 
 from quorate.config.guest import GuestFile
 from quorate.guests.core.errors import GuestError
+from quorate.guests.qemu.config.preparation import prepare_change
+from quorate.guests.qemu.config.reconfigure import Change, change, opened
 from quorate.guests.qemu.importing.disks import import_requests, imported
-from quorate.guests.qemu.preparation import prepare_change
-from quorate.guests.qemu.reconfigure import Change, change, opened
 from quorate.node.host import Host
 
 

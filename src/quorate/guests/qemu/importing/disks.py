@@ -10,18 +10,18 @@ from typing import Final
 from quorate.base.process.watcher import watched
 from quorate.cfs.client import CfsError
 from quorate.config.guest import is_true
-from quorate.guests.bandwidth import Limit, copy_speed
+from quorate.guests.core.bandwidth import Limit, copy_speed
+from quorate.guests.core.config.sizes import size_text
 from quorate.guests.core.errors import GuestError
-from quorate.guests.local import user_of_disk
-from quorate.guests.qemu import firmware, tpm
-from quorate.guests.qemu.configuration import check_lock, config_lock, owner_of, read_config
+from quorate.guests.core.local import user_of_disk
+from quorate.guests.core.volumes.in_use import may_be_in_use
+from quorate.guests.qemu.config.configuration import check_lock, config_lock, owner_of, read_config
+from quorate.guests.qemu.config.drives import DISKS, IMPORT_FROM, Drive, image_id, volumes
 from quorate.guests.qemu.creation import copy_format
-from quorate.guests.qemu.drives import DISKS, IMPORT_FROM, Drive, image_id, volumes
-from quorate.guests.qemu.live_copy import copy_running, open_disks
-from quorate.guests.qemu.snapshots import disks_of, failing
-from quorate.guests.qemu.volumes import activated_template, free_volumes
-from quorate.guests.sizes import size_text
-from quorate.guests.volume_use import may_be_in_use
+from quorate.guests.qemu.disks import firmware, tpm
+from quorate.guests.qemu.disks.live_copy import copy_running, open_disks
+from quorate.guests.qemu.disks.volumes import activated_template, free_volumes
+from quorate.guests.qemu.state.snapshots import disks_of, failing
 from quorate.node.host import Host
 from quorate.storage.storages import Storages
 

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from quorate.guests.qemu.drives import DRIVES, NICS
+from quorate.guests.qemu.config.drives import DRIVES, NICS
 from quorate.guests.qemu.importing.ovf_systems import guess_ostype
 from quorate.guests.qemu.importing.xml_tree import Element, XmlError, parse_xml
 

@@ -6,18 +6,18 @@ from contextlib import ExitStack
 
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile, is_true
-from quorate.guests.config_store import ConfigStore
+from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
-from quorate.guests.local import user_of_disk
-from quorate.guests.qemu import firmware, tpm
-from quorate.guests.qemu.boot_order import explicit_order
-from quorate.guests.qemu.changes import SECTION, coming
-from quorate.guests.qemu.drives import UNUSED, Drive, image_id, is_own_disk, volumes
+from quorate.guests.core.local import user_of_disk
+from quorate.guests.core.volumes.handover import Handover, Slot as Slot
+from quorate.guests.qemu.config.boot_order import explicit_order
+from quorate.guests.qemu.config.changes import SECTION, coming
+from quorate.guests.qemu.config.drives import UNUSED, Drive, image_id, is_own_disk, volumes
+from quorate.guests.qemu.config.reconfigure import Change, change, opened
+from quorate.guests.qemu.disks import firmware, tpm
 from quorate.guests.qemu.options import OPTIONS
-from quorate.guests.qemu.reconfigure import Change, change, opened
-from quorate.guests.qemu.runtime import running_pid
-from quorate.guests.qemu.snapshots import failing
-from quorate.guests.volume_handover import Handover, Slot as Slot
+from quorate.guests.qemu.run.runtime import running_pid
+from quorate.guests.qemu.state.snapshots import failing
 from quorate.node.host import Host
 from quorate.schema import PropertyString
 from quorate.storage.storages import Storages

@@ -5,9 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 from quorate.guests.core.errors import GuestError
-from quorate.guests.qemu.drives import Drive
+from quorate.guests.qemu.config.drives import Drive
 from quorate.guests.qemu.importing.disks import Copy, copied
-from quorate.guests.qemu.snapshots import failing
+from quorate.guests.qemu.state.snapshots import failing
 from quorate.node.host import Host
 from quorate.storage.download import reporting
 from quorate.storage.names import VolumeName, parse_volume_id

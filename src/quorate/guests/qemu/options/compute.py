@@ -4,7 +4,16 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.guests.option_fields import RANGES, OptionString, amount, count, keyed, switch, text, word
+from quorate.guests.core.config.option_fields import (
+    RANGES,
+    OptionString,
+    amount,
+    count,
+    keyed,
+    switch,
+    text,
+    word,
+)
 from quorate.schema import Integer, String
 from quorate.schema.parameters import Parameters, indexed
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.guests.option_fields import amount, count, formatted, keyed, switch, text, word
+from quorate.guests.core.config.option_fields import amount, count, formatted, keyed, switch, text, word
 from quorate.schema.parameters import Parameters
 
 HOTPLUG_FEATURES: Final = ("network", "disk", "usb", "cpu", "memory", "cloudinit")

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.guests.option_fields import RANGES, OptionString, amount, count, switch, text, word
-from quorate.guests.qemu.drives import MODELS, NICS
+from quorate.guests.core.config.option_fields import RANGES, OptionString, amount, count, switch, text, word
+from quorate.guests.qemu.config.drives import MODELS, NICS
 from quorate.schema.parameters import Parameters
 
 _MAC: Final = r"[0-9A-Fa-f][02468ACEace](:[0-9A-Fa-f]{2}){5}"

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from quorate.config.mappings import Kind
-from quorate.guests.qemu.drives import DISKS, DRIVES, NICS, UNUSED, Drive
+from quorate.guests.qemu.config.drives import DISKS, DRIVES, NICS, UNUSED, Drive
 from quorate.guests.qemu.options import cloud_init
 from quorate.guests.qemu.passthrough.syntax import kind_of
 

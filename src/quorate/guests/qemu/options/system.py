@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.guests.option_fields import UUID, OptionString, keyed, switch, text, word
+from quorate.guests.core.config.option_fields import UUID, OptionString, keyed, switch, text, word
 from quorate.schema import Number, String
 from quorate.schema.parameters import Parameters
 

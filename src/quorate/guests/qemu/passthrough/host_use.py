@@ -17,7 +17,7 @@ from typing import Final
 
 from quorate.base.mounttable import unescaped
 from quorate.base.process.commands import CommandError
-from quorate.guests.qemu.runtime import running_machines
+from quorate.guests.qemu.run.runtime import running_machines
 from quorate.node.host import Host
 from quorate.node.sysfs import DeviceError, link_name, read_attribute
 

@@ -18,7 +18,7 @@ from quorate.guests.qemu.passthrough.reservations import (
 )
 from quorate.guests.qemu.passthrough.selection import option_errors, select_directory, select_pci, select_usb
 from quorate.guests.qemu.passthrough.syntax import RECORD, device_options, parse_hostpci, parse_virtiofs
-from quorate.guests.qemu.runtime import RuntimeFiles, running_pid
+from quorate.guests.qemu.run.runtime import RuntimeFiles, running_pid
 from quorate.node import pci
 from quorate.node.host import Host
 from quorate.node.sysfs import DeviceError

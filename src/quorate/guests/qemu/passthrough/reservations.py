@@ -16,10 +16,10 @@ from quorate.base.durable import write_file
 from quorate.base.lock import LockTimeoutError, file_lock, try_lock
 from quorate.base.settings import Settings
 from quorate.guests.core.errors import GuestError
-from quorate.guests.qemu.configuration import lock_path
+from quorate.guests.qemu.config.configuration import lock_path
 from quorate.guests.qemu.passthrough.assignment import PciTarget
 from quorate.guests.qemu.passthrough.syntax import RECORD
-from quorate.guests.qemu.runtime import DIRECTORY, RuntimeFiles, running_pid
+from quorate.guests.qemu.run.runtime import DIRECTORY, RuntimeFiles, running_pid
 from quorate.node.host import Host
 
 LOCK_TIMEOUT: Final = 120.0

@@ -13,7 +13,7 @@ from typing import Final
 
 from quorate.base.process.commands import command_environment
 from quorate.guests.qemu.passthrough.syntax import VIRTIOFS_COUNT, Virtiofs
-from quorate.guests.qemu.runtime import RuntimeFiles
+from quorate.guests.qemu.run.runtime import RuntimeFiles
 from quorate.node.host import Host
 from quorate.node.sysfs import DeviceError
 

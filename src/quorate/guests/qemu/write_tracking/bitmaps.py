@@ -10,8 +10,8 @@ from typing import Final
 from quorate.guests.qemu.disk_view import graph
 from quorate.guests.qemu.disk_view.graph import Role, name_of
 from quorate.guests.qemu.disk_view.locks import Purpose, graph_lock, socket_path
-from quorate.guests.qemu.kept_monitor import KeptMonitor
-from quorate.guests.qemu.runtime import running_pid
+from quorate.guests.qemu.qmp.kept_monitor import KeptMonitor
+from quorate.guests.qemu.run.runtime import running_pid
 from quorate.guests.qemu.write_tracking.tracker import Tracker
 from quorate.node.host import Host
 from quorate.storage.libnbd import ALLOCATION, DIRTY, READS_AS_ZERO, NbdClient
@@ -29,7 +29,10 @@ _COPY: Final = name_of(Purpose.REPLICATION, "tracking", Role.BITMAP)
 
 def store_of(host: Host, vmid: int, lock_timeout: float = LOCK_TIMEOUT) -> Store:
     def check_unneeded(volid: str) -> None:
-        from quorate.guests.deletion import other_references, refuse_references  # a start does not need it
+        from quorate.guests.core.volumes.deletion import (  # a start does not need it
+            other_references,
+            refuse_references,
+        )
 
         refuse_references(volid, other_references(host, volid))
 

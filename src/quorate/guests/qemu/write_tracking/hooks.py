@@ -7,8 +7,8 @@ from contextlib import contextmanager
 
 from quorate.config.guest import is_true
 from quorate.guests.core.errors import GuestError
-from quorate.guests.qemu.monitor import MonitorError, ask
-from quorate.guests.qemu.runtime import running_pid
+from quorate.guests.qemu.qmp.monitor import MonitorError, ask
+from quorate.guests.qemu.run.runtime import running_pid
 from quorate.node.host import Host
 from quorate.storage.replicas.paths import has_record, is_tracked
 

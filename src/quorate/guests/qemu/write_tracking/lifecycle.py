@@ -11,10 +11,10 @@ from dataclasses import replace
 from typing import Final
 
 from quorate.guests.core.errors import GuestError
-from quorate.guests.qemu import tpm
-from quorate.guests.qemu.drives import DISKS, volumes
-from quorate.guests.qemu.monitor import MonitorError, MonitorTimeoutError, RefusedError
-from quorate.guests.qemu.runtime import running_pid, wait_for_end
+from quorate.guests.qemu.config.drives import DISKS, volumes
+from quorate.guests.qemu.disks import tpm
+from quorate.guests.qemu.qmp.monitor import MonitorError, MonitorTimeoutError, RefusedError
+from quorate.guests.qemu.run.runtime import running_pid, wait_for_end
 from quorate.guests.qemu.write_tracking.bitmaps import runtime_of, store_of, tracking
 from quorate.node.host import Host
 from quorate.storage.names import StorageError

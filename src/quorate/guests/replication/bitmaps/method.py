@@ -7,18 +7,18 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Final
 
-from quorate.guests.qemu import drives
-from quorate.guests.qemu.configuration import read_config
-from quorate.guests.qemu.monitor import MonitorError
+from quorate.guests.core.config.sizes import render_bytes
+from quorate.guests.core.replicas.method import Peer, ReplicationError, Run
+from quorate.guests.core.replicas.records import withdraw_volumes
+from quorate.guests.qemu.config import drives
+from quorate.guests.qemu.config.configuration import read_config
+from quorate.guests.qemu.qmp.monitor import MonitorError
 from quorate.guests.qemu.write_tracking.bitmaps import store_of, tracking
 from quorate.guests.replication.bitmaps import sender
 from quorate.guests.replication.bitmaps.receiver import free_replicas
 from quorate.guests.replication.bitmaps.remote import RESPONSE_TIMEOUT, RemoteTarget
 from quorate.guests.replication.bitmaps.source import VmSource
-from quorate.guests.replication.method import Peer, ReplicationError, Run
-from quorate.guests.replication.replicas import withdraw_volumes
 from quorate.guests.replication.throttle import Throttle
-from quorate.guests.sizes import render_bytes
 from quorate.node.host import Host
 from quorate.storage.replicas.paths import has_record
 from quorate.storage.replicas.record import job_of, state_name

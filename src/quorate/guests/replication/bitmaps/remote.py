@@ -9,10 +9,10 @@ from contextlib import ExitStack, contextmanager, suppress
 from typing import Any, Final
 
 from quorate.base.process.commands import CommandError, start
+from quorate.guests.core.replicas.method import Peer, ReplicationError
 from quorate.guests.replication.bitmaps import wire
 from quorate.guests.replication.bitmaps.channel import Channel
 from quorate.guests.replication.bitmaps.sender import Offer, Outcome
-from quorate.guests.replication.method import Peer, ReplicationError
 from quorate.node.host import Host
 from quorate.storage.replicas.clusters import Ranges, decode_ranges, encode_ranges
 from quorate.storage.replicas.record import States, decode_states, encode_states

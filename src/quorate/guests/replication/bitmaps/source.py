@@ -10,19 +10,19 @@ from typing import Final
 
 from quorate.config.guest import is_true
 from quorate.guests.core.errors import GuestError
-from quorate.guests.qemu import tpm
-from quorate.guests.qemu.configuration import config_lock, read_config
+from quorate.guests.core.replicas.errors import BusyError
+from quorate.guests.core.replicas.method import ReplicationError
+from quorate.guests.qemu.config.configuration import config_lock, read_config
+from quorate.guests.qemu.config.drives import DISKS, Drive, volumes
 from quorate.guests.qemu.disk_view.disk import Disk
 from quorate.guests.qemu.disk_view.locks import Purpose
 from quorate.guests.qemu.disk_view.tpm_state import SECTOR
 from quorate.guests.qemu.disk_view.view import open_view
-from quorate.guests.qemu.drives import DISKS, Drive, volumes
-from quorate.guests.qemu.runtime import running_pid
+from quorate.guests.qemu.disks import tpm
+from quorate.guests.qemu.run.runtime import running_pid
 from quorate.guests.qemu.write_tracking.bitmaps import QemuBitmaps, store_of, tracking
 from quorate.guests.qemu.write_tracking.tracker import Tracker
 from quorate.guests.replication.bitmaps.sender import View
-from quorate.guests.replication.errors import BusyError
-from quorate.guests.replication.method import ReplicationError
 from quorate.node.host import Host
 from quorate.storage.replicas import clusters
 from quorate.storage.replicas.clusters import CLUSTER, ZEROS, Ranges

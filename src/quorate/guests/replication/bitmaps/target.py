@@ -14,17 +14,17 @@ from typing import Any, Final
 from quorate.base.lock import lock_within, try_lock
 from quorate.cfs.client import CfsError
 from quorate.guests.core.errors import GuestError
-from quorate.guests.qemu.configuration import owner_of
-from quorate.guests.qemu.runtime import RuntimeFiles, running_pid
+from quorate.guests.core.replicas.left_snapshots import delete_obsolete
+from quorate.guests.core.replicas.lost_writes import keep_lost_writes, set_aside
+from quorate.guests.core.replicas.records import forget_replica
+from quorate.guests.core.volumes.references import check_replicas_unattached
+from quorate.guests.qemu.config.configuration import owner_of
+from quorate.guests.qemu.run.runtime import RuntimeFiles, running_pid
 from quorate.guests.qemu.write_tracking.bitmaps import store_of
 from quorate.guests.replication.bitmaps import wire
 from quorate.guests.replication.bitmaps.channel import Channel
 from quorate.guests.replication.bitmaps.receiver import Patcher, Receiver, free_replicas
 from quorate.guests.replication.bitmaps.sender import Offer, Outcome
-from quorate.guests.replication.left_snapshots import delete_obsolete
-from quorate.guests.replication.lost_writes import keep_lost_writes, set_aside
-from quorate.guests.replication.replicas import forget_replica
-from quorate.guests.volume_references import check_replicas_unattached
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
 from quorate.storage.replicas.clusters import decode_ranges, encode_ranges

@@ -6,8 +6,8 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from quorate.guests.replication.errors import ReplicationError
-from quorate.guests.replication.snapshots.model import (
+from quorate.guests.core.replicas.errors import ReplicationError
+from quorate.guests.core.replicas.snapshots.model import (
     LOST_PREFIX,
     REPLICATION_PREFIX,
     Snapshots,

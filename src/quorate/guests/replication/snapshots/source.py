@@ -12,19 +12,19 @@ from typing import Final
 from quorate.base.process.commands import CommandError, own_command
 from quorate.config.guest import PENDING
 from quorate.guests.core.errors import GuestError
-from quorate.guests.guest import Guest
-from quorate.guests.replication.errors import BusyError, ReplicationError
-from quorate.guests.replication.jobs import find_job, jobs_of
-from quorate.guests.replication.marks import Mark, read_marks
-from quorate.guests.replication.method import Peer, Run
-from quorate.guests.replication.replicas import forget_replica, replicas_of
+from quorate.guests.core.guest import Guest
+from quorate.guests.core.replicas.errors import BusyError, ReplicationError
+from quorate.guests.core.replicas.jobs import find_job, jobs_of
+from quorate.guests.core.replicas.marks import Mark, read_marks
+from quorate.guests.core.replicas.method import Peer, Run
+from quorate.guests.core.replicas.records import forget_replica, replicas_of
+from quorate.guests.core.replicas.snapshots.ledger import LedgerFile
+from quorate.guests.core.replicas.snapshots.local_volumes import LocalVolumes
+from quorate.guests.core.replicas.snapshots.model import DELETE_ALL, KEEP_ALL, Snapshot, Snapshots, of_job
+from quorate.guests.core.replicas.state import States, update_state
+from quorate.guests.core.replicas.volumes import check_sendable, select_volumes
+from quorate.guests.core.volumes.stream import Meter, StreamError, pipe
 from quorate.guests.replication.snapshots import sender
-from quorate.guests.replication.snapshots.ledger import LedgerFile
-from quorate.guests.replication.snapshots.local_volumes import LocalVolumes
-from quorate.guests.replication.snapshots.model import DELETE_ALL, KEEP_ALL, Snapshot, Snapshots, of_job
-from quorate.guests.replication.state import States, update_state
-from quorate.guests.replication.volumes import check_sendable, select_volumes
-from quorate.guests.volume_stream import Meter, StreamError, pipe
 from quorate.node.host import Host
 from quorate.storage.stall import StalledError
 from quorate.storage.storages import Storages

@@ -18,13 +18,13 @@ from quorate.api.operations.nodes.qemu.common import (
     refusing,
     require_pool,
 )
-from quorate.guests.config_store import ConfigStore, taken
+from quorate.guests.core.config.api_view import snapshots
+from quorate.guests.core.config.store import ConfigStore, taken
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import clone
-from quorate.guests.lxc.catalog import OPTIONS
-from quorate.guests.lxc.compared_config import compared_values
-from quorate.guests.lxc.volumes import attached_volumes, failing
-from quorate.guests.shown_config import snapshots
+from quorate.guests.lxc.config.catalog import OPTIONS
+from quorate.guests.lxc.config.compared_config import compared_values
+from quorate.guests.lxc.disks.volumes import attached_volumes, failing
 from quorate.node.host import Host
 from quorate.schema import ApiError, Boolean, Check, Context, Object, Operation, String
 

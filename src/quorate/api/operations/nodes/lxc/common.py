@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING, Final
 
 from quorate.api.operations.nodes.parameters import NODE
 from quorate.api.operations.nodes.qemu.common import host_of, refusing
-from quorate.guests.config_store import ConfigStore
-from quorate.guests.managed import find_managed
+from quorate.guests.core.config.store import ConfigStore
+from quorate.guests.core.managed import find_managed
 from quorate.node.host import Host
 from quorate.schema import Context, Parameter, String
 from quorate.tasks import Steps, start_worker
 
 if TYPE_CHECKING:
-    from quorate.guests.ha_requests import ManagedGuest
+    from quorate.guests.core.ha_requests import ManagedGuest
 
 PATH: Final = "/nodes/{node}/lxc/{vmid}"
 VMID: Final = String(description="ID of the container.", format="pve-vmid")

@@ -13,11 +13,11 @@ from quorate.api.operations.nodes.lxc.rights import CONFIG_PRIVILEGES, OptionRig
 from quorate.api.operations.nodes.qemu.common import DIGEST, host_of, refusing
 from quorate.config.guest import GuestFile, is_true
 from quorate.config.lines import decode
-from quorate.guests.config_store import ConfigStore
-from quorate.guests.lxc import changes
-from quorate.guests.lxc.catalog import OPTIONS, config_values
-from quorate.guests.lxc.options import is_unprivileged, section_values
-from quorate.guests.pending import check_keys, pending_entries
+from quorate.guests.core.config.pending import check_keys, pending_entries
+from quorate.guests.core.config.store import ConfigStore
+from quorate.guests.lxc.config import changes
+from quorate.guests.lxc.config.catalog import OPTIONS, config_values
+from quorate.guests.lxc.config.options import is_unprivileged, section_values
 from quorate.schema import (
     VERIFICATION_FAILED,
     AnyValue,
@@ -47,7 +47,7 @@ def _set(
     digest: str | None = None,
     **options: object,
 ) -> None:
-    from quorate.guests.lxc.reconfigure import Change, HotplugError, change  # keeps `pct config` cheap
+    from quorate.guests.lxc.config.reconfigure import Change, HotplugError, change  # keeps `pct config` cheap
 
     given, deleted, reverted = config_values(options), delete or [], revert or []
     if not (given or deleted or reverted):

@@ -12,7 +12,7 @@ from quorate.api.operations.nodes.qemu.console import PRIVILEGE, TASK, WEBSOCKET
 from quorate.base.process.commands import own_command
 from quorate.console.command import member_terminal
 from quorate.console.session import open_console
-from quorate.guests.config_store import ConfigStore
+from quorate.guests.core.config.store import ConfigStore
 from quorate.schema import ApiError, Boolean, Check, Context, Integer, Object, Operation, String
 
 

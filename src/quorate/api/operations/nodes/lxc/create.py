@@ -12,13 +12,13 @@ from quorate.api.operations.nodes.lxc.rights import require_new
 from quorate.api.operations.nodes.parameters import NODE
 from quorate.api.operations.nodes.qemu.common import UPID, add_to_pool, bandwidth_limit, refusing
 from quorate.api.operations.nodes.storage_access import authorize, may_allocate_space
-from quorate.guests import actions
-from quorate.guests.config_store import ConfigStore, taken
+from quorate.guests.core.config.store import ConfigStore, taken
 from quorate.guests.lxc import create, credentials, destroy
-from quorate.guests.lxc.catalog import OPTIONS, config_values
-from quorate.guests.lxc.options import MOUNT_POINTS, ROOTFS, UNUSED
-from quorate.guests.lxc.runtime import is_running
-from quorate.guests.registry import load_guest
+from quorate.guests.lxc.config.catalog import OPTIONS, config_values
+from quorate.guests.lxc.config.options import MOUNT_POINTS, ROOTFS, UNUSED
+from quorate.guests.lxc.run.runtime import is_running
+from quorate.guests.workflows import actions
+from quorate.guests.workflows.registry import load_guest
 from quorate.node.host import Host
 from quorate.schema import (
     VERIFICATION_FAILED,
@@ -70,7 +70,7 @@ def _create(
         if pool is not None:
             add_to_pool(ctx, pool, vmid)
         if ha_managed:
-            from quorate.guests.ha_requests import add_to_ha  # slow to import
+            from quorate.guests.core.ha_requests import add_to_ha  # slow to import
 
             add_to_ha(host, "lxc", number)
         if start:
@@ -135,7 +135,7 @@ def _destroy(
     purge: bool = False,
     destroy_unreferenced_disks: bool = False,
 ) -> str:
-    from quorate.guests import references  # slow to import, and creating does not need it
+    from quorate.guests.core import references  # slow to import, and creating does not need it
 
     config = ConfigStore(checked_host(ctx, vmid, quorum=True), int(vmid), "lxc")
 
@@ -150,7 +150,7 @@ def _destroy(
     def work(host: Host, number: int) -> None:
         def forget() -> None:
             if purge:
-                from quorate.guests.replication.purge import purge_replicas  # slow to import
+                from quorate.guests.workflows.replica_purge import purge_replicas  # slow to import
 
                 purge_replicas(host, number)
                 references.purge(host, number, config.label)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.api.operations.nodes.lxc.common import ONE, PATH, checked_host
-from quorate.guests.lxc import output_log
+from quorate.guests.lxc.run import output_log
 from quorate.schema import ApiError, Array, Check, Context, Integer, Operation, String
 
 DEFAULT_LINES: Final = 500

@@ -8,11 +8,11 @@ from quorate.api.operations.nodes.lxc.common import ONE, PATH, checked_host
 from quorate.api.operations.nodes.lxc.volumes import BWLIMIT
 from quorate.api.operations.nodes.migration_targets import ha_blockers, ha_previews, storage_map
 from quorate.api.operations.nodes.qemu.common import UPID, bandwidth_limit, refusing
-from quorate.guests import actions
-from quorate.guests.guest import MigrationOptions
-from quorate.guests.lxc.runtime import is_running
+from quorate.guests.core.guest import MigrationOptions
+from quorate.guests.lxc.run.runtime import is_running
 from quorate.guests.migration.container.task import SHUTDOWN_TIMEOUT, blockers
-from quorate.guests.migration.situation import check_target
+from quorate.guests.migration.vm.preconditions import check_target
+from quorate.guests.workflows import actions
 from quorate.schema import (
     VERIFICATION_FAILED,
     AnyValue,

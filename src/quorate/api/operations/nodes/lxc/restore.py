@@ -16,12 +16,12 @@ from quorate.api.operations.nodes.lxc.rights import OptionRights, require_privil
 from quorate.api.operations.nodes.storage_access import authorize
 from quorate.backup.container_restore import RestoreOptions, restore_container
 from quorate.backup.source import BackupError
-from quorate.guests.config_comparison import Refusal, with_fallbacks
-from quorate.guests.config_store import ConfigStore, taken
+from quorate.guests.core.config.comparison import Refusal, with_fallbacks
+from quorate.guests.core.config.store import ConfigStore, taken
 from quorate.guests.lxc import create
-from quorate.guests.lxc.catalog import checked_text
-from quorate.guests.lxc.compared_config import IMAGE_KEYS, RAW
-from quorate.guests.lxc.options import MOUNT_POINTS, MountPoint, is_unprivileged
+from quorate.guests.lxc.config.catalog import checked_text
+from quorate.guests.lxc.config.compared_config import IMAGE_KEYS, RAW
+from quorate.guests.lxc.config.options import MOUNT_POINTS, MountPoint, is_unprivileged
 from quorate.node.host import Host
 from quorate.schema import ApiError, Context
 from quorate.schema.permissions import ROOT

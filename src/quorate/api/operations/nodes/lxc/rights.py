@@ -15,10 +15,10 @@ from quorate.api.operations.cluster.options import require_tags
 from quorate.api.operations.nodes.config_rights import refused_in_rollback, require_differences
 from quorate.api.operations.nodes.qemu.common import host_of, refusing, require_privilege
 from quorate.api.operations.nodes.storage_access import authorize
-from quorate.guests.config_comparison import Refusal, settings_only
-from quorate.guests.lxc.catalog import OPTIONS
-from quorate.guests.lxc.compared_config import IMAGE_KEYS, RAW, changed_raw_keys
-from quorate.guests.lxc.options import (
+from quorate.guests.core.config.comparison import Refusal, settings_only
+from quorate.guests.lxc.config.catalog import OPTIONS
+from quorate.guests.lxc.config.compared_config import IMAGE_KEYS, RAW, changed_raw_keys
+from quorate.guests.lxc.config.options import (
     MOUNT_POINTS,
     NICS,
     VOLUMES,

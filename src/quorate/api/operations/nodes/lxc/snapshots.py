@@ -8,11 +8,12 @@ from typing import Final
 from quorate.api.operations.nodes.lxc.common import ONE, PATH, checked_host, run_task
 from quorate.api.operations.nodes.lxc.rights import review_rollback
 from quorate.api.operations.nodes.qemu.common import UPID, refusing, require_privilege
-from quorate.guests import actions
-from quorate.guests.lxc import control, snapshots
-from quorate.guests.lxc.runtime import is_running
-from quorate.guests.managed import find_managed
-from quorate.guests.snapshots import MAX_NAME
+from quorate.guests.core.managed import find_managed
+from quorate.guests.core.snapshots import MAX_NAME
+from quorate.guests.lxc.disks import snapshots
+from quorate.guests.lxc.run import control
+from quorate.guests.lxc.run.runtime import is_running
+from quorate.guests.workflows import actions
 from quorate.node.host import Host
 from quorate.schema import Boolean, Check, Context, Operation, Parameter, String
 

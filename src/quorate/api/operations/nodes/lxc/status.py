@@ -8,10 +8,10 @@ from typing import Final, NoReturn
 
 from quorate.api.operations.nodes.lxc.common import ONE, PATH, checked_host, ha_resource, run_task
 from quorate.api.operations.nodes.qemu.common import SKIPLOCK, UPID, refusing
-from quorate.guests import actions
-from quorate.guests.guest import StartOptions
-from quorate.guests.lxc import control
-from quorate.guests.lxc.runtime import is_running
+from quorate.guests.core.guest import StartOptions
+from quorate.guests.lxc.run import control
+from quorate.guests.lxc.run.runtime import is_running
+from quorate.guests.workflows import actions
 from quorate.schema import (
     VERIFICATION_FAILED,
     ApiError,

@@ -15,12 +15,12 @@ from quorate.api.operations.nodes.qemu.common import (
     require_privilege,
 )
 from quorate.api.operations.nodes.storage_access import authorize
-from quorate.guests.config_store import ConfigStore
-from quorate.guests.lxc import move_volume
-from quorate.guests.lxc.options import MOUNT_POINTS, UNUSED, MountPoint
-from quorate.guests.lxc.resize import resize
-from quorate.guests.lxc.volumes import volume_at
-from quorate.guests.volume_handover import Slot
+from quorate.guests.core.config.store import ConfigStore
+from quorate.guests.core.volumes.handover import Slot
+from quorate.guests.lxc.config.options import MOUNT_POINTS, UNUSED, MountPoint
+from quorate.guests.lxc.disks import move_volume
+from quorate.guests.lxc.disks.resize import resize
+from quorate.guests.lxc.disks.volumes import volume_at
 from quorate.node.host import Host
 from quorate.schema import VERIFICATION_FAILED, ApiError, Boolean, Check, Context, Number, Operation, String
 from quorate.schema.permissions import ROOT

@@ -9,10 +9,10 @@ from functools import partial
 from typing import Final
 
 from quorate.api.operations.nodes.qemu.common import ONE, PATH, host_of, refusing
-from quorate.guests.qemu import guest_agent
-from quorate.guests.qemu.agent_channel import AgentChannel
-from quorate.guests.qemu.agent_protocol import AgentError
-from quorate.guests.qemu.guest_agent import PASSWORD_LENGTHS, Content
+from quorate.guests.qemu.agent import guest_agent
+from quorate.guests.qemu.agent.channel import AgentChannel
+from quorate.guests.qemu.agent.guest_agent import PASSWORD_LENGTHS, Content
+from quorate.guests.qemu.agent.protocol import AgentError
 from quorate.schema import (
     VERIFICATION_FAILED,
     AnyValue,

@@ -20,14 +20,14 @@ from quorate.api.operations.nodes.qemu.common import (
 )
 from quorate.api.operations.nodes.qemu.rights import require_clone, require_disks
 from quorate.cfs.client import CfsError
+from quorate.guests.core.config.api_view import snapshots
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu import clone
-from quorate.guests.qemu.configuration import read_config, taken
-from quorate.guests.qemu.drives import DISKS
-from quorate.guests.qemu.features import FEATURES, has_feature, nodes_with_storages
+from quorate.guests.qemu.config.configuration import read_config, taken
+from quorate.guests.qemu.config.drives import DISKS
+from quorate.guests.qemu.config.features import FEATURES, has_feature, nodes_with_storages
 from quorate.guests.qemu.options import OPTIONS
-from quorate.guests.qemu.runtime import running_pid
-from quorate.guests.shown_config import snapshots
+from quorate.guests.qemu.run.runtime import running_pid
 from quorate.node.host import Host
 from quorate.schema import (
     ApiError,

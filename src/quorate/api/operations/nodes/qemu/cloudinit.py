@@ -10,15 +10,15 @@ from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.nodes.qemu.common import ONE, PATH, host_of, refusing
 from quorate.api.operations.nodes.storage_access import authorize
 from quorate.cfs.client import CfsError
+from quorate.guests.core.config.api_view import HIDDEN
 from quorate.guests.core.errors import GuestError
-from quorate.guests.qemu.changes import coming
-from quorate.guests.qemu.cloud_drive import differences, dump
-from quorate.guests.qemu.cloud_init import PASSWORD_HASH, is_windows
-from quorate.guests.qemu.cloud_options import check_plain_password
-from quorate.guests.qemu.configuration import config_lock, read_config
+from quorate.guests.qemu.cloudinit.cloud_drive import differences, dump
+from quorate.guests.qemu.cloudinit.cloud_init import PASSWORD_HASH, is_windows
+from quorate.guests.qemu.cloudinit.cloud_options import check_plain_password
+from quorate.guests.qemu.config.changes import coming
+from quorate.guests.qemu.config.configuration import config_lock, read_config
+from quorate.guests.qemu.config.reconfigure import update_cloud_init
 from quorate.guests.qemu.options import config_values
-from quorate.guests.qemu.reconfigure import update_cloud_init
-from quorate.guests.shown_config import HIDDEN
 from quorate.schema import (
     VERIFICATION_FAILED,
     ApiError,

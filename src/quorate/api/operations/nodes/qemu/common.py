@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, Final
 
 from quorate.api.operations.nodes.parameters import NODE
 from quorate.cfs.client import CfsError
-from quorate.guests.bandwidth import Limit
+from quorate.guests.core.bandwidth import Limit
 from quorate.guests.core.errors import GuestError
-from quorate.guests.managed import find_managed
+from quorate.guests.core.managed import find_managed
 from quorate.guests.migration.protocol import MigrationError
-from quorate.guests.qemu.configuration import read_content
+from quorate.guests.qemu.config.configuration import read_content
 from quorate.node.host import Host
 from quorate.schema import (
     VERIFICATION_FAILED,
@@ -32,7 +32,7 @@ from quorate.schema.permissions import ROOT, Rights, Values
 from quorate.tasks import Steps, start_worker
 
 if TYPE_CHECKING:
-    from quorate.guests.ha_requests import ManagedGuest
+    from quorate.guests.core.ha_requests import ManagedGuest
 
 PATH: Final = "/nodes/{node}/qemu/{vmid}"
 VMID: Final = String(description="ID of the VM.", format="pve-vmid")

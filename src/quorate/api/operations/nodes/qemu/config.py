@@ -26,15 +26,15 @@ from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile, is_true
 from quorate.config.lines import decode
 from quorate.guests.core.errors import GuestError
-from quorate.guests.qemu.changes import FORCED, check_keys, coming, pending_entries, stored_keys
 from quorate.guests.qemu.clone import check_convertible, make_template
-from quorate.guests.qemu.configuration import read_config, read_content
-from quorate.guests.qemu.drives import DISKS, DRIVES
+from quorate.guests.qemu.config.changes import FORCED, check_keys, coming, pending_entries, stored_keys
+from quorate.guests.qemu.config.configuration import read_config, read_content
+from quorate.guests.qemu.config.drives import DISKS, DRIVES
+from quorate.guests.qemu.config.reconfigure import Change, resize
 from quorate.guests.qemu.hotplug.live import HotplugError
 from quorate.guests.qemu.importing.attach import change_with_imports
 from quorate.guests.qemu.options import OPTIONS
 from quorate.guests.qemu.options.text import OLDER_NAMES
-from quorate.guests.qemu.reconfigure import Change, resize
 from quorate.node.host import Host
 from quorate.schema import (
     AnyValue,

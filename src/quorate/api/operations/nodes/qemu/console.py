@@ -15,10 +15,10 @@ from quorate.api.operations.nodes.qemu.common import ONE, PATH, SKIPLOCK, host_o
 from quorate.console.command import member_terminal
 from quorate.console.display import open_display
 from quorate.console.session import open_console
-from quorate.guests.config import default_value
+from quorate.guests.core.config.sizing import default_value
 from quorate.guests.core.errors import GuestError
-from quorate.guests.qemu.configuration import read_config
-from quorate.guests.qemu.monitor import MonitorError, human_command
+from quorate.guests.qemu.config.configuration import read_config
+from quorate.guests.qemu.qmp.monitor import MonitorError, human_command
 from quorate.node.certificates import CertificateError, certificate_info
 from quorate.schema import And, ApiError, Boolean, Check, Context, Named, Object, Operation, Or, String
 from quorate.schema.permissions import ROOT, Rights, Values

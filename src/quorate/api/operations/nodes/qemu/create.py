@@ -25,16 +25,17 @@ from quorate.api.operations.nodes.qemu.values import refuse_bad_values
 from quorate.api.operations.nodes.storage_access import may_allocate_space
 from quorate.cfs.client import CfsError
 from quorate.config.guest import is_true
-from quorate.guests import actions, references
+from quorate.guests.core import references
 from quorate.guests.core.errors import GuestError
-from quorate.guests.ha_requests import add_to_ha
-from quorate.guests.managed import find_managed
+from quorate.guests.core.ha_requests import add_to_ha
+from quorate.guests.core.managed import find_managed
 from quorate.guests.qemu import creation
 from quorate.guests.qemu.clone import make_template
-from quorate.guests.qemu.configuration import read_config, taken
+from quorate.guests.qemu.config.configuration import read_config, taken
 from quorate.guests.qemu.importing.disks import imported
 from quorate.guests.qemu.importing.grow import grow_imported
 from quorate.guests.qemu.options import OPTIONS
+from quorate.guests.workflows import actions
 from quorate.node.host import Host
 from quorate.schema import ApiError, Boolean, Check, Context, Integer, Named, Operation, String
 from quorate.schema.permissions import Rights, Values
@@ -137,7 +138,7 @@ def _destroy(
     def work(host: Host, number: int) -> None:
         def forget() -> None:
             if purge:
-                from quorate.guests.replication.purge import purge_replicas  # slow to import
+                from quorate.guests.workflows.replica_purge import purge_replicas  # slow to import
 
                 purge_replicas(host, number)
                 references.purge(host, number)

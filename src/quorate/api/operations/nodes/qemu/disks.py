@@ -19,9 +19,9 @@ from quorate.api.operations.nodes.qemu.common import (
 )
 from quorate.api.operations.nodes.qemu.rights import require_disks
 from quorate.api.operations.nodes.storage_access import authorize
-from quorate.guests.migration.move_disk import move_disk
-from quorate.guests.qemu.drives import DISKS, UNUSED
+from quorate.guests.qemu.config.drives import DISKS, UNUSED
 from quorate.guests.qemu.importing.reassign import Slot, reassign_disk
+from quorate.guests.workflows.move_disk import move_disk
 from quorate.schema import VERIFICATION_FAILED, ApiError, Boolean, Check, Context, Integer, Operation, String
 from quorate.storage.access import Access
 

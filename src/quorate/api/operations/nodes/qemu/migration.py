@@ -19,23 +19,23 @@ from quorate.api.operations.nodes.qemu.common import (
 )
 from quorate.base.clock import Clock
 from quorate.cfs.client import Cfs
-from quorate.guests import actions
-from quorate.guests.guest import MigrationOptions
-from quorate.guests.local import local_guests
+from quorate.guests.core.config.sizes import parse_size
+from quorate.guests.core.guest import MigrationOptions
+from quorate.guests.core.local import local_guests
 from quorate.guests.migration import disks
 from quorate.guests.migration.addresses import TYPES
-from quorate.guests.migration.edges import failing
 from quorate.guests.migration.evacuation import evacuate
 from quorate.guests.migration.protocol import MigrationError
-from quorate.guests.migration.situation import Situation, check_target
-from quorate.guests.node_actions import LocalMover
+from quorate.guests.migration.sockets import failing
+from quorate.guests.migration.vm.preconditions import Situation, check_target
 from quorate.guests.qemu.passthrough.mobility import (
     live_blockers,
     mapped_resources,
     offline_only_resources,
     unavailable_resources,
 )
-from quorate.guests.sizes import parse_size
+from quorate.guests.workflows import actions
+from quorate.guests.workflows.node_actions import LocalMover
 from quorate.ha.moves import MovePreview
 from quorate.node.host import Host
 from quorate.schema import (

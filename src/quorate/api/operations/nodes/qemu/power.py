@@ -19,11 +19,11 @@ from quorate.api.operations.nodes.qemu.common import (
     require_privilege,
     run_task,
 )
-from quorate.guests import actions
-from quorate.guests.guest import StartOptions
-from quorate.guests.qemu import control
-from quorate.guests.qemu.configuration import read_config
+from quorate.guests.core.guest import StartOptions
+from quorate.guests.qemu.config.configuration import read_config
 from quorate.guests.qemu.options import MACHINE
+from quorate.guests.qemu.run import control
+from quorate.guests.workflows import actions
 from quorate.schema import ApiError, Boolean, Check, Context, Integer, Operation, Parameter, String
 
 MAX_SECONDS: Final = 24 * 3600

@@ -17,10 +17,10 @@ from quorate.api.operations.nodes.storage_access import authorize
 from quorate.backup.source import BackupError
 from quorate.backup.vm_replacement import replaceable_config
 from quorate.backup.vm_restore import RestoreOptions, restore_vm
-from quorate.guests.config_comparison import Refusal, settings_only, with_fallbacks
-from quorate.guests.qemu.drives import DISKS, VOLUMES, Drive
+from quorate.guests.core.config.comparison import Refusal, settings_only, with_fallbacks
+from quorate.guests.qemu.config.drives import DISKS, VOLUMES, Drive
+from quorate.guests.qemu.config.validation import value_problems
 from quorate.guests.qemu.options import OPTIONS
-from quorate.guests.qemu.validation import value_problems
 from quorate.node.host import Host
 from quorate.schema import ApiError, Context
 from quorate.schema.parameters import VERIFICATION_FAILED, verify

@@ -15,19 +15,19 @@ from quorate.api.operations.nodes.config_rights import refused_in_rollback, requ
 from quorate.api.operations.nodes.qemu.common import host_of, require_privilege
 from quorate.api.operations.nodes.storage_access import authorize
 from quorate.config.guest import GuestFile
-from quorate.guests.config import default_value
-from quorate.guests.config_comparison import Refusal
+from quorate.guests.core.config.comparison import Refusal
+from quorate.guests.core.config.sizing import default_value
 from quorate.guests.core.errors import GuestError
-from quorate.guests.qemu.changes import FORCED, coming
-from quorate.guests.qemu.configuration import read_config
-from quorate.guests.qemu.drives import DISKS, DRIVES, NICS, UNUSED, Drive, Nic, drive_of, is_own_disk
+from quorate.guests.qemu.config.changes import FORCED, coming
+from quorate.guests.qemu.config.configuration import read_config
+from quorate.guests.qemu.config.drives import DISKS, DRIVES, NICS, UNUSED, Drive, Nic, drive_of, is_own_disk
+from quorate.guests.qemu.config.reconfigure import Change
+from quorate.guests.qemu.config.resources import resources_of
 from quorate.guests.qemu.hardware.cpu_models import custom_name
 from quorate.guests.qemu.options import privilege_for
 from quorate.guests.qemu.passthrough.mobility import mapped_resource
 from quorate.guests.qemu.passthrough.syntax import kind_of
-from quorate.guests.qemu.reconfigure import Change
-from quorate.guests.qemu.resources import resources_of
-from quorate.guests.qemu.saved_state import storage_for
+from quorate.guests.qemu.state.saved_state import storage_for
 from quorate.schema import ApiError, Context
 from quorate.schema.formats import split_list
 from quorate.schema.permissions import ROOT

@@ -8,10 +8,11 @@ from typing import Final
 from quorate.api.operations.nodes.qemu.common import ONE, PATH, UPID, host_of, require_privilege, run_task
 from quorate.api.operations.nodes.qemu.rights import require_state_storage, review_rollback
 from quorate.cfs.client import CfsError
-from quorate.guests import actions
 from quorate.guests.core.errors import GuestError
-from quorate.guests.managed import find_managed
-from quorate.guests.qemu import control, snapshots
+from quorate.guests.core.managed import find_managed
+from quorate.guests.qemu.run import control
+from quorate.guests.qemu.state import snapshots
+from quorate.guests.workflows import actions
 from quorate.node.host import Host
 from quorate.schema import ApiError, Boolean, Check, Context, Operation, Parameter, String
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from quorate.guests.qemu.validation import value_problems
+from quorate.guests.qemu.config.validation import value_problems
 from quorate.schema import ApiError
 from quorate.schema.parameters import VERIFICATION_FAILED
 

@@ -1,0 +1,144 @@
+"""The first and last steps in the life of any guest: reserving its VMID, and removing it with its volumes.
+
+Hold the guest's `ConfigStore.lock` for those that write. All raise GuestError.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Final
+
+from quorate.cfs.client import CfsError
+from quorate.config.guest import GuestFile, is_true, path_of
+from quorate.guests.core.config.store import ConfigStore, taken
+from quorate.guests.core.errors import GuestError
+from quorate.guests.core.volumes.in_use import may_be_in_use
+from quorate.node.host import Host
+from quorate.storage.driver import Feature
+from quorate.storage.names import StorageError, VolumeInUseError, parse_any_name, parse_volume_id
+from quorate.storage.storages import Storages
+
+VMID_TIMEOUT: Final = 5.0
+"""Seconds to wait for the lock of a new VMID; who holds it is about to use that VMID."""
+INTERRUPTED: Final = ("create", "clone", "destroyed")
+"""Locks of guests that are incomplete, and can only be destroyed."""
+
+_UNUSED: Final = tuple(f"unused{number}" for number in range(256))
+_FORCE: Final = "pass '--force 1' to leave such volumes behind"
+
+
+def reserve_vmid(config: ConfigStore, lock: str = "create") -> None:
+    """Write a config that has only ``lock``. Of several creations in the cluster, one succeeds."""
+    try:
+        config.host.cfs.require_quorate()
+        if (why := taken(config.host, config.vmid)) is not None:
+            raise GuestError(why)
+        config.write(GuestFile(f"lock: {lock}\n"))
+    except (CfsError, GuestError) as err:
+        raise GuestError(f"unable to create {config.label} {config.vmid} - {err}") from err
+
+
+def write_placeholder(config: ConfigStore, lock: str, volids: Iterable[str]) -> None:
+    """Write the config of an incomplete guest, with the volumes that a destroy has to free."""
+    file = GuestFile(f"lock: {lock}\n")
+    file.current.values.update(zip(_UNUSED, volids, strict=False))
+    config.write(file)
+
+
+def remove_config(config: ConfigStore) -> None:
+    """Release the VMID."""
+    config.host.cfs.remove(path_of(config.host.node, config.kind, config.vmid))
+
+
+def remove_guest(
+    config: ConfigStore, owned: list[str], *, free: Callable[[], None], forget: Callable[[], None]
+) -> None:
+    """``free`` deletes the ``owned`` volumes; ``forget`` removes the guest from other config files.
+
+    The config is shrunk first and removed last, so an interrupted run can be repeated, and no other guest
+    gets the VMID while something of this one is left.
+    """
+    write_placeholder(config, "destroyed", owned)
+    free()
+    config.host.cfs.remove(f"firewall/{config.vmid}.fw")
+    forget()
+    remove_config(config)
+
+
+def check_unneeded(
+    config: ConfigStore, file: GuestFile, owned: Iterable[str], *, is_strict: bool = False
+) -> None:
+    """Refuse a protected guest, and one whose volumes a linked clone or a running guest needs.
+
+    ``is_strict``: also if a volume would remain, as another guest has it or its storage does not respond.
+    """
+    host, refusal = config.host, f"can't remove {config.label} {config.vmid}"
+    if is_true(file.current.values.get("protection")):
+        raise GuestError(f"{refusal} - protection mode enabled")
+    for volume in owned:
+        from quorate.guests.core.volumes import deletion  # creating a guest does not need it
+
+        if not deletion.is_configured(host, volume):
+            continue  # which is reported when the volume is freed
+        try:
+            Storages(host).check_unused(volume)
+            if may_be_in_use(host, volume):
+                raise GuestError(f"{refusal} - another VM or program uses its volume '{volume}'")
+            references = deletion.other_references(host, volume) if is_strict else []
+        except VolumeInUseError as err:
+            raise GuestError(f"{refusal} - {err}") from err
+        except StorageError as err:
+            if is_strict:
+                raise GuestError(f"{refusal} - {err}. Try again later, or {_FORCE}") from err
+            continue
+        for other in (each for each in references if each.vmid != config.vmid):
+            text = f"its volume '{volume}' {other.describe(volume)}"
+            raise GuestError(f"{refusal} - {text}. Remove that entry first, or {_FORCE}")
+
+
+def check_convertible_volume(host: Host, vmid: int, volid: str) -> None:
+    """A template's volume is renamed, so no other guest may have it. Raises StorageError."""
+    from quorate.guests.core.volumes.deletion import check_unshared
+
+    is_base = parse_any_name(parse_volume_id(volid).name).is_base
+    if not is_base and Feature.TEMPLATE in Storages(host).features(volid):
+        check_unshared(host, vmid, volid, "make a template of")
+
+
+def require_freed(config: ConfigStore, remaining: Iterable[str]) -> None:
+    """Keep the VMID while volumes of the guest remain: they would be taken for the next guest's."""
+    from quorate.guests.core.volumes.deletion import is_configured
+
+    if volids := [volid for volid in remaining if is_configured(config.host, volid)]:
+        write_placeholder(config, "destroyed", volids)
+        raise GuestError(
+            f"{config.label} {config.vmid} is not removed completely, since {', '.join(volids)} could not be"
+            f" deleted. Remove the cause and repeat the command, or {_FORCE}"
+        )
+
+
+def with_unreferenced(
+    config: ConfigStore, content: str, owned: list[str], may_use: Callable[[str], bool] = lambda _: True
+) -> list[str]:
+    """Add the other volumes with the guest's VMID that nothing else needs, from storages of this content.
+
+    ``may_use``: whether the caller has access to a storage. The others are not searched.
+    """
+    from quorate.guests.core.volumes.deletion import check_droppable
+
+    storages, volids = Storages(config.host), list(owned)
+    for name in filter(may_use, storages.names()):
+        try:
+            entries = storages.volumes(name, content=content, vmid=config.vmid)
+        except StorageError as err:
+            config.host.out.warning(str(err))
+            continue
+        for volid in (volid for entry in entries if (volid := str(entry["volid"])) not in volids):
+            try:
+                check_droppable(config.host, config.vmid, [volid])
+            except GuestError as err:
+                config.host.out.warning(str(err))
+            else:
+                config.host.out.line(f"deleting unreferenced volume '{volid}'")
+                volids.append(volid)
+    return volids

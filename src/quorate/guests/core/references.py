@@ -1,0 +1,109 @@
+"""What other files say of a guest: replication, backup jobs, HA. Found, and taken out with the guest."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from quorate.cfs.client import file_lock_id
+from quorate.cfs.ha_store import ResourceStore
+from quorate.config import backup_jobs, ha, replication
+from quorate.config.lines import decode, encode
+from quorate.config.sections import SectionFile
+from quorate.guests.core.errors import GuestError
+from quorate.guests.core.replicas.jobs import jobs_of
+from quorate.guests.core.replicas.left_snapshots import forget_left
+from quorate.guests.core.replicas.marks import clear_marks
+from quorate.guests.core.replicas.recent_losses import forget_loss
+from quorate.guests.core.replicas.records import forget_replica
+from quorate.node.host import Host
+from quorate.schema.formats import split_list
+
+_HA_TYPES: Final = ("vm", "ct")
+
+
+def check_unreferenced(host: Host, vmid: int, label: str = "VM") -> None:
+    """Raises GuestError for what would go on looking for the guest."""
+    for section in _sections(host, replication.FILE):
+        if section.partition("-")[0] == str(vmid):
+            raise GuestError(
+                f"There is a replication job '{section}' for guest '{vmid}' - Please remove that first."
+            )
+    if _is_managed(host, vmid):
+        raise GuestError(
+            f"unable to remove {label} {vmid} - used in HA resources and purge parameter not set."
+        )
+
+
+def purge(host: Host, vmid: int, label: str = "VM") -> None:
+    """Take the guest out of all of them. Its replicas stay. Raises CfsError or HaError."""
+    host.out.line(f"purging {label} {vmid} from related configurations..")
+    unmanage(host, vmid)
+    for job in jobs_of(host.cfs, vmid):
+        forget_replica(host.cfs, vmid, job.target)
+        for node in (host.node, job.target):
+            forget_left(host.cfs, vmid, node)
+    _change(host, replication.FILE, lambda file: _remove_jobs(file, vmid))
+    clear_marks(host.cfs, vmid)
+    forget_loss(host.cfs, vmid)
+    _change(host, backup_jobs.FILE, lambda file: _leave_backups(file, vmid))
+
+
+def unmanage(host: Host, vmid: int) -> None:
+    """Take the guest out of HA's resources and rules. Raises CfsError or HaError."""
+    if host.cfs.exists(ha.RESOURCES_FILE) or host.cfs.exists(ha.RULES_FILE):
+        for kind in _HA_TYPES:
+            ResourceStore(host.cfs, host.out.error).remove_resource(ha.resource_id(kind, vmid))
+
+
+def _is_managed(host: Host, vmid: int) -> bool:
+    managed = ha.managed_resources(_text(host, ha.RESOURCES_FILE))
+    return any(ha.resource_id(kind, vmid) in managed for kind in _HA_TYPES)
+
+
+def _sections(host: Host, path: str) -> Iterator[str]:
+    return (section.name for section in SectionFile(_text(host, path)))
+
+
+def _change(host: Host, path: str, change: Callable[[SectionFile], None]) -> None:
+    if not host.cfs.exists(path):
+        return
+    with host.cfs.lock(file_lock_id(path), waiting=host.out.error):
+        before = _text(host, path)
+        file = SectionFile(before)
+        change(file)
+        if file.to_text() != before:
+            host.cfs.write(path, encode(file.to_text()))
+
+
+def _remove_jobs(file: SectionFile, vmid: int) -> None:
+    for name in [section.name for section in file if section.name.partition("-")[0] == str(vmid)]:
+        file.remove(name)
+
+
+def _leave_backups(file: SectionFile, vmid: int) -> None:
+    """A job that names guests loses this one; one that has no other left goes. A job that leaves it out would
+    leave out the next guest of its number."""
+    for section in list(file):
+        excluded = split_list(section.values.get("exclude", ""))
+        if str(vmid) in excluded:
+            excluded.remove(str(vmid))
+            if excluded:
+                section.values["exclude"] = ",".join(excluded)
+            else:
+                del section.values["exclude"]
+        named = split_list(section.values.get("vmid", ""))
+        if str(vmid) not in named:
+            continue
+        named.remove(str(vmid))
+        if named:
+            section.values["vmid"] = ",".join(named)
+        else:
+            file.remove(section.name)
+
+
+def _text(host: Host, path: str) -> str:
+    try:
+        return decode(host.cfs.read(path), errors="surrogateescape")
+    except FileNotFoundError:
+        return ""

@@ -1,0 +1,84 @@
+"""Which nodes hold a complete replica of a guest, and from when: ``/etc/pve/nodes/NODE/replicas/VMID``.
+
+The guest's node writes the record after each successful run, so a replica is never older than its record.
+Any node can read it, also when the guest's node is dead. Everything raises CfsError.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass, replace
+from typing import Final
+
+from quorate.cfs.client import Cfs
+from quorate.config.replication import Job
+from quorate.guests.core.replicas.jobs import jobs_of, read_jobs
+from quorate.guests.core.replicas.left_disks import forget_left_disks
+
+VERSION: Final = 1
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Replica:
+    node: str
+    job: str
+    time: int
+    """The Unix time at which its run started; it has all that the guest had flushed by then."""
+    volumes: tuple[str, ...]
+
+
+def read_replicas(cfs: Cfs) -> dict[int, list[Replica]]:
+    """Return the replicas of all guests that have one, newest first. Costs one cached read per job."""
+    by_guest: dict[int, list[Job]] = {}
+    for job in read_jobs(cfs):
+        by_guest.setdefault(job.guest, []).append(job)
+    return {vmid: replicas for vmid, jobs in by_guest.items() if (replicas := _read_all(cfs, jobs))}
+
+
+def replicas_of(cfs: Cfs, vmid: int) -> list[Replica]:
+    """Return the replicas of one guest, newest first."""
+    return _read_all(cfs, jobs_of(cfs, vmid))
+
+
+def read_replica(cfs: Cfs, job: Job) -> Replica | None:
+    """Return the job's replica. A record that is damaged or of a later version counts as none."""
+    try:
+        values = json.loads(cfs.read(_path(job.target, job.guest)))
+        if (values["version"], values["job"]) != (VERSION, job.id) or job.remove_job:
+            return None
+        volumes = tuple(map(str, values["volumes"]))
+        return Replica(node=job.target, job=job.id, time=int(values["time"]), volumes=volumes)
+    except (FileNotFoundError, ValueError, TypeError, KeyError, OverflowError):
+        return None
+
+
+def record_replica(cfs: Cfs, vmid: int, replica: Replica) -> None:
+    path = _path(replica.node, vmid)
+    cfs.make_directory(path.rpartition("/")[0])
+    values = {"version": VERSION, "job": replica.job, "time": replica.time, "volumes": replica.volumes}
+    cfs.write(path, json.dumps(values).encode() + b"\n")
+    forget_left_disks(cfs, vmid, replica.node, replica.volumes)
+
+
+def forget_replica(cfs: Cfs, vmid: int, node: str) -> None:
+    """Withdraw a record. Do this before the volumes on ``node`` stop being a complete replica."""
+    if cfs.exists(_path(node, vmid)):
+        cfs.remove(_path(node, vmid))
+
+
+def withdraw_volumes(cfs: Cfs, vmid: int, volumes: Collection[str], node: str | None = None) -> None:
+    """Take volumes out of the record of a guest's replica on ``node``, or out of all its records."""
+    for replica in replicas_of(cfs, vmid):
+        kept = tuple(volume for volume in replica.volumes if volume not in volumes)
+        if kept != replica.volumes and node in (None, replica.node):
+            record_replica(cfs, vmid, replace(replica, volumes=kept))
+
+
+def _read_all(cfs: Cfs, jobs: Iterable[Job]) -> list[Replica]:
+    replicas = (read_replica(cfs, job) for job in jobs)
+    return sorted((replica for replica in replicas if replica), key=lambda replica: -replica.time)
+
+
+def _path(node: str, vmid: int) -> str:
+    return f"nodes/{node}/replicas/{vmid}"

@@ -1,0 +1,89 @@
+"""What a recovery from a replica would lose, and whether HA may do it unasked. Reads only /etc/pve."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from quorate.cfs.client import Cfs
+from quorate.config import ha
+from quorate.config.lines import decode
+from quorate.guests.core.replicas.jobs import find_job
+from quorate.guests.core.replicas.marks import CHANGES, Mark, read_marks
+from quorate.guests.core.replicas.plan import age_text
+from quorate.guests.core.replicas.records import Replica
+
+REPORT_INTERVAL: Final = 10
+"""Seconds between an LRM's reports: its node may have run for this long after the last one."""
+_EVENTS: Final = {
+    Mark.SHUTDOWN: "its node's shutdown",
+    Mark.ROLLBACK: "its last rollback",
+    Mark.STOP: "its last stop",
+}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Risk:
+    loss: int
+    """Seconds between the replica and the last moment at which the guest is known to have run."""
+    hold: str | None = None
+    """Why HA must not use the replica."""
+    may_lack_disks: bool = False
+    is_idle: bool = False
+    """The guest is stopped, and nobody has asked for its start or its recovery."""
+
+    @property
+    def loss_text(self) -> str:
+        return (
+            f"the writes of the last {age_text(self.loss)} are missing"
+            if self.loss
+            else "no write is missing"
+        )
+
+
+def assess(
+    replica: Replica, marks: Mapping[Mark, int], *, alive_at: int, max_loss: int | None, is_wanted: bool
+) -> Risk:
+    """``alive_at``: when the guest's node last ran. ``is_wanted``: HA has been asked to start the guest."""
+    stopped_at = max(marks.get(Mark.STOP, 0), marks.get(Mark.SHUTDOWN, 0))
+    missed = [mark for mark in CHANGES if marks.get(mark, -1) >= replica.time]
+    loss = 0 if stopped_at and not missed else max(1, (stopped_at or alive_at) - replica.time)
+    if replica.time in (marks.get(Mark.ACCEPTED), marks.get(Mark.PARTIAL)):
+        return Risk(loss=loss, may_lack_disks=marks.get(Mark.PARTIAL) == replica.time)
+    if missed and not (is_wanted and missed == [Mark.STOP]):
+        reason = f"its replica is older than {_EVENTS[missed[0]]}"
+    elif max_loss is not None and loss > max_loss:
+        reason = f"its replica is behind by more than the job's limit of {age_text(max_loss)}"
+    else:
+        return Risk(loss=loss, is_idle=bool(stopped_at) and not is_wanted)
+    return Risk(loss=loss, hold=f"{reason}; 'pvesr accept-loss {replica.job}' uses it anyway")
+
+
+def read_risk(cfs: Cfs, vmid: int, replica: Replica, now: float) -> Risk:
+    """Raises CfsError."""
+    guest, job, marks = cfs.guests().get(vmid), find_job(cfs, replica.job), read_marks(cfs, vmid)
+    is_wanted = False
+    if guest is not None and marks:
+        resources = ha.parse_resources(decode(_read(cfs, ha.RESOURCES_FILE)))
+        is_wanted = resources.get(ha.resource_id(guest.kind, vmid), {}).get("state") == "started"
+    alive_at = int(now)
+    if guest is not None and not is_online(cfs, guest.node):
+        reported = ha.parse_state(_read(cfs, f"nodes/{guest.node}/lrm_status")).get("timestamp")
+        if isinstance(reported, int) and reported + REPORT_INTERVAL >= replica.time:  # else it had stopped
+            alive_at = min(alive_at, reported + REPORT_INTERVAL)
+    return assess(
+        replica, marks, alive_at=alive_at, max_loss=job.max_loss if job else None, is_wanted=is_wanted
+    )
+
+
+def is_online(cfs: Cfs, node: str) -> bool:
+    member = cfs.members().nodes.get(node)
+    return member is not None and member.online
+
+
+def _read(cfs: Cfs, path: str) -> bytes:
+    try:
+        return cfs.read(path)
+    except FileNotFoundError:
+        return b""

@@ -1,0 +1,36 @@
+"""What replication does before a stopped guest's disks change. Cheap to import: every start calls it."""
+
+from __future__ import annotations
+
+from quorate.cfs.client import CfsError
+from quorate.config.guest import GuestFile
+from quorate.config.replication import FILE
+from quorate.guests.core.errors import GuestError
+from quorate.node.host import Host
+
+
+def before_start(host: Host, vmid: int, kind: str, file: GuestFile) -> None:
+    """Complete a recovery, and drop the marks that hold only while the guest is down. Raises GuestError."""
+    if not host.cfs.exists(FILE) or file.current.values.get("lock") == "backup":  # that does not run it
+        return
+    from quorate.guests.core.replicas.marks import Mark, clear_marks, read_marks
+
+    try:
+        if (recovered := read_marks(host.cfs, vmid).get(Mark.RECOVERED)) is not None:
+            from quorate.guests.core.replicas.failover import finish_recovery
+
+            finish_recovery(host, kind, file, recovered)
+        clear_marks(host.cfs, vmid, keep=Mark.ROLLBACK)
+    except CfsError as err:
+        raise GuestError(str(err)) from err
+
+
+def before_offline_writes(host: Host, vmid: int) -> None:
+    """The run after a guest's stop no longer has all its data. Raises GuestError."""
+    from quorate.guests.core.replicas.marks import STOPS, Mark, mark_change, read_marks
+
+    try:
+        if read_marks(host.cfs, vmid, STOPS):
+            mark_change(host, vmid, Mark.STOP)
+    except CfsError as err:
+        raise GuestError(str(err)) from err

@@ -1,0 +1,74 @@
+"""What replication needs when a guest gets or loses a volume. Cheap for a guest without a job."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from quorate.cfs.client import CfsError
+from quorate.config.guest import GuestFile
+from quorate.guests.core.errors import GuestError
+from quorate.guests.core.replicas.entries import exclusion_warning
+from quorate.guests.core.replicas.errors import ReplicationError
+from quorate.guests.core.replicas.jobs import jobs_of
+from quorate.guests.core.replicas.records import replicas_of, withdraw_volumes
+from quorate.node.host import Host
+from quorate.storage.names import StorageError, guest_of, parse_volume_id
+from quorate.storage.storages import Storages
+
+
+def check_new_volumes(host: Host, vmid: int, kind: str, values: Mapping[str, str]) -> None:
+    """Refuse config values whose volumes a job of this node's guest could not copy. Raises GuestError."""
+    try:
+        jobs = [job for job in jobs_of(host.cfs, vmid) if not job.remove_job]
+    except CfsError as err:
+        raise GuestError(str(err)) from err
+    if not jobs:
+        return
+    from quorate.guests.core.replicas.volumes import EXCLUDE, select_volumes
+
+    for key, value in values.items():
+        file, storages = GuestFile("", vmid), Storages(host)
+        file.current.values[key] = value
+        what = f"{key}: cannot add non-replicatable volume to a replicated {'VM' if kind == 'qemu' else 'CT'}"
+        try:
+            selection = select_volumes(storages, file, kind, host.node)
+        except (ReplicationError, StorageError) as err:
+            raise GuestError(f"{what}: {err}") from err
+        if selection.excluded:
+            host.out.warning(exclusion_warning([key], vmid, jobs[0].id))
+        for volume in selection.volumes:
+            for job in jobs:
+                try:
+                    storages.storage(parse_volume_id(volume).storage, job.target)
+                except StorageError as err:
+                    raise GuestError(f"{what}: {err}; use another storage, or {EXCLUDE}") from err
+
+
+def warn_if_not_replicable(host: Host, vmid: int) -> None:
+    """Call after a restore or a move, which an admin may need even if it ends the guest's replication."""
+    try:
+        for job in jobs_of(host.cfs, vmid):
+            if not job.remove_job:
+                from quorate.guests.core.replicas.volumes import replicated_volumes
+
+                for volume in replicated_volumes(host, vmid).volumes:
+                    Storages(host).storage(parse_volume_id(volume).storage, job.target)
+    except (CfsError, GuestError, ReplicationError, StorageError) as err:
+        host.out.warning(f"the replication of guest {vmid} will fail: {err}")
+
+
+def release_volume_name(host: Host, volid: str) -> None:
+    """Call before a volume is deleted or renamed, so that HA does not count on the wrong one.
+
+    On the guest's node, a later disk may get the name, and all replicas stop counting for it. On another
+    node, the volume is that node's replica. A failure is a warning.
+    """
+    if (vmid := guest_of(volid)) is None:
+        return
+    try:
+        if replicas_of(host.cfs, vmid):
+            guest = host.cfs.guests_fresh().get(vmid)
+            is_local = guest is not None and guest.node == host.node
+            withdraw_volumes(host.cfs, vmid, [volid], None if is_local else host.node)
+    except CfsError as err:
+        host.out.warning(f"the replicas of guest {vmid} list '{volid}' until their next run: {err}")

@@ -1,0 +1,1 @@
+"""The rules for finding, handing over and deleting a guest's volumes."""

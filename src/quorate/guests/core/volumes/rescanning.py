@@ -1,0 +1,39 @@
+"""Finds the volumes that carry a guest's ID but are not in its config."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+
+from quorate.guests.core.volumes.deletion import all_references
+from quorate.node.host import Host
+from quorate.storage.driver import Volume
+from quorate.storage.names import LOST_COPY, StorageError
+from quorate.storage.places import Places
+from quorate.storage.storages import Storages
+
+
+def unreferenced_volumes(
+    host: Host, vmid: int, content: str, named: set[str], fits: Callable[[Volume], bool]
+) -> Iterator[str]:
+    """Yield each once, even if several storages list it. ``named``: the IDs in the guest's config.
+
+    A storage that does not respond is a warning. Raises StorageError.
+    """
+    storages, found = Storages(host), list[str]()
+    # Of two storages on one place, the one that is meant for this type of guest is chosen
+    for name in sorted(storages.names(), key=lambda name: content not in storages.storage(name).contents):
+        if content == "rootdir" and content not in storages.storage(name).contents:
+            continue
+        try:
+            entries = storages.volumes(name, vmid=vmid)
+        except StorageError as err:
+            host.out.warning(str(err))
+            continue
+        for volid in sorted(str(entry["volid"]) for entry in entries if fits(entry)):
+            if volid in named or LOST_COPY.search(volid) or Places(host, found).matching(volid):
+                continue
+            if not (references := all_references(host, volid)):
+                found.append(volid)
+                yield volid
+            elif all(each.doubt or each.vmid != vmid for each in references):
+                host.out.line(f"skipping '{volid}', which {references[0].describe(volid)}")

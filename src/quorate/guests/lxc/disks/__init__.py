@@ -1,0 +1,1 @@
+"""A container's volumes: allocation, mounts, copies and snapshots."""

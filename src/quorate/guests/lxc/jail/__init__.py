@@ -1,0 +1,1 @@
+"""Works on a container's files without trusting them."""

@@ -1,0 +1,120 @@
+"""Brings a running container's volumes into a consistent state for a snapshot. Raises GuestError.
+
+Whatever is frozen here is thawed again even if this process is killed.
+"""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import os
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+from quorate.base.process.watcher import watched
+from quorate.guests.core.config.store import ConfigStore
+from quorate.guests.core.errors import GuestError
+from quorate.guests.lxc.config.options import MountPoint, mount_points
+from quorate.guests.lxc.disks import activation, mounts
+from quorate.guests.lxc.disks.volumes import failing, is_tree
+from quorate.guests.lxc.jail.tree_walk import reopen
+from quorate.guests.lxc.run.runtime import control_group
+from quorate.node.host import Host
+
+FREEZE_TIMEOUT: Final = 60.0
+"""Seconds for every process to leave its system call."""
+POLL_INTERVAL: Final = 0.005
+
+_FREEZE, _THAW = 0xC0045877, 0xC0045878
+
+
+@contextmanager
+def frozen(host: Host, vmid: int) -> Iterator[None]:
+    """Suspend all processes of a running container and flush its volumes. It may be nested."""
+    group = control_group(host.settings, vmid)
+    switch = host.settings.at(f"{group}/cgroup.freeze")
+    with ExitStack() as stack:
+        with failing():
+            if group is not None and switch.read_text().strip() == "0":
+                points = mount_points(ConfigStore(host, vmid, "lxc").read().current.values)
+                roots = stack.enter_context(_writable_roots(host, vmid, points))
+                _flush(roots)  # most of it, while the container still runs
+                stack.enter_context(watched(lambda: _resume(switch), handled=(), log=host.out.line))
+                stack.callback(_resume, switch)
+                switch.write_text("1")
+                _wait_until_frozen(host, vmid, switch.with_name("cgroup.events"))
+                _flush(roots)
+        yield
+
+
+@contextmanager
+def frozen_file_systems(host: Host, vmid: int, volids: Iterable[str]) -> Iterator[None]:
+    """Empty the journals of those raw volumes that are mounted, so that their snapshots can be read.
+
+    Device-mapper does that itself for a snapshot, and fails on a file system that is already frozen.
+    """
+    with ExitStack() as stack:
+        with failing():
+            devices = {volid: activation.mounted_device(host, volid) for volid in volids}
+            volids = [volid for volid, device in devices.items() if device and not _is_mapped(device)]
+            if volids:
+                points = mount_points(ConfigStore(host, vmid, "lxc").read().current.values)
+                chosen = (point for point in points if point.volid in volids)
+                roots = stack.enter_context(_writable_roots(host, vmid, chosen))
+                stack.enter_context(watched(lambda: _thaw(roots), handled=(), log=host.out.line))
+                stack.callback(_thaw, roots)
+                for root in roots:
+                    fcntl.ioctl(root, _FREEZE, 0)
+        yield
+
+
+@contextmanager
+def _writable_roots(host: Host, vmid: int, points: Iterable[MountPoint]) -> Iterator[dict[int, MountPoint]]:
+    """Second mounts of the volumes reach their file systems without entering the container."""
+    with ExitStack() as stack:
+        roots = {}
+        for point in points:
+            if point.volid is None or point.read_only:
+                continue
+            if is_tree(host, point.volid) or activation.mounted_device(host, point.volid) is not None:
+                mount = stack.enter_context(mounts.open_mount(host, vmid, point.plain(), None))
+                stack.callback(os.close, root := reopen(mount.fd))
+                roots[root] = point
+        yield roots
+
+
+def _flush(roots: dict[int, MountPoint]) -> None:
+    for root, point in roots.items():
+        mounts.flush(root, point)
+
+
+def _wait_until_frozen(host: Host, vmid: int, events: Path) -> None:
+    deadline = host.clock.monotonic() + FREEZE_TIMEOUT
+    while "frozen 1" not in events.read_text():
+        if host.clock.monotonic() > deadline:
+            raise GuestError(
+                f"unable to freeze CT {vmid} within {FREEZE_TIMEOUT:g} s: one of its processes is blocked,"
+                " usually on a network or FUSE mount"
+            )
+        host.clock.sleep(POLL_INTERVAL)
+
+
+def _resume(switch: Path) -> None:
+    with suppress(FileNotFoundError):  # the container was killed meanwhile
+        switch.write_text("0")
+
+
+def _thaw(roots: Iterable[int]) -> None:
+    for root in roots:
+        try:
+            fcntl.ioctl(root, _THAW, 0)
+        except OSError as err:
+            if err.errno != errno.EINVAL:  # it is not frozen
+                raise GuestError(f"unable to thaw a file system of the container: {err.strerror}") from err
+
+
+def _is_mapped(device: Path) -> bool:
+    number = device.stat().st_rdev
+    return Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}/dm").exists()

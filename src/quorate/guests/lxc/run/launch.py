@@ -1,0 +1,158 @@
+"""Prepares one boot of a container and becomes its ``lxc-start``. Runs in ``pve-container@ID.service``.
+
+The volumes are mounted in a mount namespace of this process, so they are unmounted however LXC exits.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final, NoReturn
+
+from quorate.base.durable import write_file
+from quorate.base.process.commands import COMMAND_PATH
+from quorate.config.guest import is_true
+from quorate.config.keyvalue import KeyValues
+from quorate.guests.core.errors import GuestError
+from quorate.guests.lxc import setup
+from quorate.guests.lxc.config import limits, options
+from quorate.guests.lxc.config.idmap import FIRST_HOST_ID, IdMap, id_map
+from quorate.guests.lxc.config.lxc_config import INCLUDES, LxcConfig, NodeFacts, check_section, generate
+from quorate.guests.lxc.config.options import Device
+from quorate.guests.lxc.disks import mounts
+from quorate.guests.lxc.disks.volumes import failing, is_tree
+from quorate.guests.lxc.jail import namespaces
+from quorate.guests.lxc.run import cgroups, network, output_log, paths, stage
+from quorate.guests.lxc.run.prerequisites import apparmor_version, has_lxcfs, node_problems
+from quorate.guests.lxc.run.runtime import RunFiles
+from quorate.node.host import Host
+from quorate.storage.names import parse_volume_id
+from quorate.storage.storages import Storages
+
+LXC_START: Final = "/usr/bin/lxc-start"
+
+
+def launch(host: Host, vmid: int, section: KeyValues, helper: str, *, debug: bool = False) -> NoReturn:
+    """Boot the container with this config section. Raises GuestError; the unit then cleans up.
+
+    ``helper``: the path of the script ``pve-container``.
+    """
+    files = RunFiles(host.settings, vmid)
+    with failing():
+        config = _prepare(host, vmid, section, helper)
+        for warning in config.warnings:
+            host.out.warning(warning)
+        # The script pve-container needs the exit status of init, which LXC logs as INFO
+        level = "DEBUG" if debug or is_true(section.values.get("debug")) else "INFO"
+        files.lxc_log.unlink(missing_ok=True)
+        argv = [LXC_START, "--foreground", "--name", str(vmid), "--logpriority", level]
+        argv += ["--logfile", str(files.lxc_log), *(["--", *config.argv] if config.argv else [])]
+        # Without a console, init inherits these and could fill what is behind them.
+        null = os.open(os.devnull, os.O_RDWR)
+        files.launched.touch()
+        for fd in range(3):
+            os.dup2(null, fd)
+        os.execve(LXC_START, argv, {"PATH": COMMAND_PATH, "PVE_CONTAINER": str(vmid)})
+
+
+def _prepare(host: Host, vmid: int, section: KeyValues, helper: str) -> LxcConfig:
+    settings, conf, ids = host.settings, options.section_values(section), id_map(section)
+    staging = RunFiles(settings, vmid).stage
+    check_section(section)
+    if problems := list(node_problems(settings, ids)):
+        raise GuestError("; ".join(problems))
+    controllers = cgroups.controllers(settings)
+    nics, wanted_devices = list(options.nics(conf)), list(options.devices(conf))
+    for nic in nics:
+        network.check_nic(host, vmid, nic)
+    cgroups.remove_leftovers(host, vmid)
+    network.delete_veths(host, vmid)
+    _activate_storages(host, conf)
+    directory = _make_directory(host, vmid, ids)
+
+    namespaces.unshare_mounts()
+    stage.mount_stage(staging, ids)
+    block_devices = mounts.mount_all(host, vmid, section)
+    if not ids and "unprivileged" not in conf:
+        _check_meant_to_be_privileged(paths.rootfs(settings, vmid))
+    wanted_devices += (  # the quota tools look for the device of each mount
+        Device(key=point.key, path=str(block_devices[point.key]), mode=0o600, deny_write=True)
+        for point in options.mount_points(conf)
+        if point.quota and not ids and point.key in block_devices
+    )
+    devices = [stage.create_device(settings, staging, device, ids) for device in wanted_devices]
+    detected = setup.prepare_start(host, vmid, conf, paths.rootfs(settings, vmid), ids)
+    cores = limits.number(conf, "cores", 0)
+    facts = NodeFacts(
+        directory=str(directory),
+        stage=str(staging),
+        helper=helper,
+        includes=frozenset(path.name for path in settings.at(INCLUDES).iterdir()),
+        controllers=controllers,
+        has_swap_limit=settings.at(f"{cgroups.ROOT}/init.scope/memory.swap.max").exists(),
+        apparmor=apparmor_version(settings),
+        cpus=cgroups.choose_cpus(settings, vmid, cores) if cores else "",
+        systemd=detected.systemd if detected else None,
+        links={nic.key: network.create_veth(host, vmid, nic) for nic in nics},
+        devices=devices,
+        console_log=_start_log(host, vmid),
+        console_log_size=output_log.MAX_BYTES,
+    )
+    config = generate(vmid, section, facts)
+    if not has_lxcfs(settings):
+        host.out.warning("lxcfs is not running: the container sees the node's memory, CPUs and uptime")
+    _write(host, vmid, section, config, ids)
+    return config
+
+
+def _start_log(host: Host, vmid: int) -> str | None:
+    try:
+        return str(output_log.record_start(host.settings, vmid))
+    except OSError as err:
+        host.out.warning(f"the container starts without a log: {output_log.DIRECTORY}: {err.strerror}")
+        return None
+
+
+def _check_meant_to_be_privileged(root: Path) -> None:
+    """Without ``unprivileged`` a container is privileged, so a misspelled key would grant the node's root."""
+    if (owner := root.stat().st_uid) >= FIRST_HOST_ID:
+        raise GuestError(
+            f"its files belong to user {owner}, as in an unprivileged container, but its config has no line"
+            " 'unprivileged: 1': correct the file, or add 'unprivileged: 0' to run it with root's privileges"
+        )
+
+
+def _activate_storages(host: Host, conf: Mapping[str, str]) -> None:
+    """A storage's own mounts belong in the node's namespace, so they come before the private one."""
+    storages = Storages(host)
+    for volid in filter(None, (point.volid for point in options.mount_points(conf))):
+        storages.activate(parse_volume_id(volid).storage)
+        if is_tree(host, volid):
+            storages.map_volume(volid)
+
+
+def _make_directory(host: Host, vmid: int, ids: IdMap) -> Path:
+    """LXC reaches the root file system as the container's root, and nobody else may."""
+    directory = paths.directory(host.settings, vmid)
+    directory.mkdir(mode=0o710, exist_ok=True)
+    os.chown(directory, 0, ids.root[1])
+    directory.chmod(0o710)
+    return directory
+
+
+def _write(host: Host, vmid: int, section: KeyValues, config: LxcConfig, ids: IdMap) -> None:
+    settings, files = host.settings, RunFiles(host.settings, vmid)
+    if config.seccomp_rules:
+        policy = [settings.at(f"{INCLUDES}/common.seccomp").read_text().rstrip(), *config.seccomp_rules, ""]
+        rules = paths.directory(settings, vmid) / "rules.seccomp"
+        write_file(rules, "\n".join(policy).encode(), mode=0o600, durable=False)
+    if config.init_script is not None:
+        owner = ids.host_id("u", limits.number(dict(options.raw_entries(section)), "lxc.init.uid", 0))
+        stage.write_init(settings, files.stage, config.init_script, owner)
+    files.has_environment.unlink(missing_ok=True)
+    if config.exec_script is not None:
+        stage.write_script(files.stage, "exec", config.exec_script, ids.root[0])
+        files.has_environment.touch()
+    text = config.text.encode(errors="surrogateescape")
+    write_file(paths.lxc_config(settings, vmid), text, mode=0o600, durable=False)

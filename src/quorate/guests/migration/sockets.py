@@ -1,0 +1,48 @@
+"""What both nodes share: the sockets between them, and how errors of other rooms become a migration's."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from pathlib import Path
+
+from quorate.cfs.client import CfsError
+from quorate.guests.core.errors import GuestError
+from quorate.guests.migration.protocol import MigrationError
+from quorate.guests.qemu.config.configuration import config_lock
+from quorate.guests.qemu.disks.volumes import deactivate_volumes, recorded_volumes
+from quorate.guests.qemu.qmp.kept_monitor import OTHERS_SECONDS as OTHERS_SECONDS, KeptMonitor as KeptMonitor
+from quorate.guests.qemu.qmp.monitor import MonitorError
+from quorate.guests.qemu.run.runtime import RuntimeFiles
+from quorate.node.host import Host
+from quorate.storage.names import StorageError
+
+
+def nbd_socket(host: Host, vmid: int) -> Path:
+    """Where disks are mirrored to: the target listens there, and SSH leads to it from the same path here."""
+    return host.settings.at(f"/run/qemu-server/{vmid}_nbd.migrate")
+
+
+def remove_sockets(host: Host, vmid: int) -> None:
+    """SSH and QEMU leave them behind."""
+    for path in (RuntimeFiles(host.settings, vmid).migration, nbd_socket(host, vmid)):
+        path.unlink(missing_ok=True)
+
+
+def release_volumes(host: Host, vmid: int) -> None:
+    """Deactivate the volumes of a VM whose process has exited. A failure is a warning."""
+    if recorded_volumes(host.settings, vmid):
+        try:
+            with config_lock(host, vmid):
+                deactivate_volumes(host, vmid, {})
+        except GuestError as err:
+            host.out.warning(f"the volumes of VM {vmid} are still active on node '{host.node}': {err}")
+
+
+@contextlib.contextmanager
+def failing() -> Iterator[None]:
+    """Errors of the rooms below, as a migration's."""
+    try:
+        yield
+    except (GuestError, MonitorError, StorageError, CfsError) as err:
+        raise MigrationError(str(err)) from err

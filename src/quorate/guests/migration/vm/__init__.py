@@ -1,0 +1,1 @@
+"""The source and the target of a VM's migration."""

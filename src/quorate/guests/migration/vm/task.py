@@ -1,0 +1,317 @@
+"""One migration from its checks to its last line in the log (guests 10.3).
+
+A second process watches the one that migrates. If that is killed, the watcher puts both nodes in order from
+the record on disk.
+"""
+
+from __future__ import annotations
+
+import signal
+import time
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
+from dataclasses import replace
+from types import FrameType
+from typing import Final
+
+from quorate.base.lock import LockTimeoutError, file_lock
+from quorate.base.process.watcher import watched
+from quorate.cfs.client import CfsError
+from quorate.guests.core.config.reader import LABELS
+from quorate.guests.core.guest import Guest, MigrationOptions
+from quorate.guests.core.replicas.state import await_runs
+from quorate.guests.migration import disks
+from quorate.guests.migration.addresses import Usual, check_connection, target_address
+from quorate.guests.migration.leftovers import discard_outdated
+from quorate.guests.migration.outgoing import OutgoingMigration, Say
+from quorate.guests.migration.preflight import plan_volumes
+from quorate.guests.migration.protocol import MigrationError, Phase, Place, migrate, settle
+from quorate.guests.migration.records import Outgoing
+from quorate.guests.migration.sockets import failing
+from quorate.guests.migration.vm.hardware import running_hardware
+from quorate.guests.migration.vm.memory import allowed_speed, limits
+from quorate.guests.migration.vm.preconditions import Situation
+from quorate.guests.migration.vm.processors import running_model
+from quorate.guests.migration.vm.replica_source import ReplicaTransfer, choose_replica
+from quorate.guests.migration.vm.source import DECISION_SECONDS, Here, Journey, There, Way
+from quorate.guests.qemu.agent.guest_agent import trims_copied_disks
+from quorate.guests.qemu.config.configuration import read_config
+from quorate.guests.qemu.disks.tpm_export import allocate_clusters
+from quorate.guests.qemu.disks.trim import trim_there
+from quorate.guests.qemu.host import node_support
+from quorate.guests.qemu.hotplug.live import prepare_migration
+from quorate.guests.qemu.qmp.monitor import Monitor
+from quorate.guests.qemu.run.run_state import require_sendable
+from quorate.guests.qemu.run.running import running_machine, running_mtus
+from quorate.node.host import Host
+
+LOCK: Final = "/var/lock/pve-manager/pve-migrate-{}"
+"""Held by a migration, and by a replication of the same guest."""
+LOCK_SECONDS: Final = 10.0
+SLICE: Final = 0.5
+"""A request to stop is heard after this at the latest."""
+
+Begin = Callable[[Phase], None]
+Supervise = Callable[[OutgoingMigration], AbstractContextManager[None]]
+
+
+Wishes = MigrationOptions
+"""Its released name."""
+
+
+def run(host: Host, vmid: int, wishes: Wishes, begin: Begin, guest: Guest | None = None) -> None:
+    """Migrate a VM, and log how it went. Raises MigrationError with the task's last line.
+
+    ``guest``: the VM, to run its replication job; without it a replica on the target is not used.
+    """
+    with logged(host) as say:
+        with supervised(host, vmid, say) as (host, supervise):
+            journey = _prepare(host, vmid, wishes, say, guest)
+            with failing():
+                trim = journey.way.plan.mirrored and trims_copied_disks(
+                    read_config(host, vmid).current.values
+                )
+            with supervise(journey):
+                _go(journey, begin)
+        if trim:
+            record = journey.record
+            trim_there(host, vmid, record.target, record.address, paused=record.was_paused, log=say)
+
+
+@contextmanager
+def logged(host: Host) -> Iterator[Say]:
+    """Yield the function that logs a migration's lines, and end the log with its result and duration."""
+    started, say = host.clock.monotonic(), _Log(host).line
+    try:
+        yield say
+    except MigrationError as err:
+        for text in str(err).splitlines():
+            say(f"ERROR: {text}")
+        lasted = _duration(host.clock.monotonic() - started)
+        say(f"ERROR: migration aborted (duration {lasted}): {str(err).splitlines()[-1]}")
+        raise MigrationError(f"migration aborted: {str(err).splitlines()[0]}") from err
+    say(f"migration finished successfully (duration {_duration(host.clock.monotonic() - started)})")
+
+
+@contextmanager
+def supervised(host: Host, vmid: int, say: Say) -> Iterator[tuple[Host, Supervise]]:
+    """Hold the migration lock, and resolve an earlier migration of the guest first.
+
+    Yields a host whose waits notice a request to stop, and the context in which to run the protocol.
+    """
+    interrupts = _Interrupts()
+    host = replace(host, clock=replace(host.clock, sleep=interrupts.sleeper(host.clock.sleep)))
+
+    def supervise(journey: OutgoingMigration) -> AbstractContextManager[None]:
+        interrupts.journey = journey
+        return _watched(host, vmid, say)
+
+    await_runs(host, vmid)
+    with migration_lock(host, vmid), interrupts.heard():
+        settle_record(host, vmid, say)
+        yield host, supervise
+
+
+def settle_record(
+    host: Host, vmid: int, say: Callable[[str], None], patience: float = DECISION_SECONDS
+) -> Place | None:
+    """Put both nodes in order after a migration of this guest that was interrupted; None: there was none."""
+    discard_outdated(host, vmid)
+    record = Outgoing.load(host.settings, vmid)
+    if record is None:
+        return None
+    label = LABELS[record.kind]
+    say(f"settling an interrupted migration of {label} {vmid} to node '{record.target}'")
+    journey = Journey(host, record, Way(), say, patience)
+    if record.kind == "qemu":
+        with closing(There(journey)) as there:
+            place = settle(Here(journey), there)
+    else:
+        from quorate.guests.migration.container.source import ContainerSource, ContainerTarget  # not for VMs
+
+        with closing(ContainerTarget(journey)) as target:
+            place = settle(ContainerSource(journey), target)
+    where = {Place.TARGET: f"on node '{record.target}'", Place.SOURCE: "on this node"}
+    say(f"{label} {vmid} is {where.get(place, 'on neither of the two nodes')}")
+    return place
+
+
+def _prepare(
+    host: Host, vmid: int, wishes: Wishes, say: Callable[[str], None], guest: Guest | None
+) -> Journey:
+    """All that can be known before anything is changed."""
+    usual = Usual.of(host)
+    kind, network = wishes.type or usual.type, wishes.network or usual.network
+    if wishes.online:
+        with failing():
+            prepare_migration(host, vmid)
+    situation = Situation.of(host, vmid)
+    conf, running = situation.file.current.values, situation.running
+    if running and not wishes.online:
+        raise MigrationError("can't migrate running VM without --online")
+    if resources := situation.resources:
+        if running or not wishes.force:
+            raise MigrationError(f"can't migrate VM which uses local devices: {', '.join(resources)}")
+        say("migrating VM which uses local devices")
+    if blockers := situation.mapping_blockers(wishes.target):
+        if running or not wishes.force:
+            raise MigrationError(f"can't migrate VM: {'; '.join(blockers)}")
+        say(f"the VM will not start on the target: {'; '.join(blockers)}")
+    if not running:
+        with suppress(CfsError):  # the next step needs the cluster file system too, and reports it
+            published = host.cfs.status_of_all(node_support.KEY)
+            if reason := node_support.unsupported(conf, published).get(wishes.target):
+                host.out.warning(f"the VM will not start on node '{wishes.target}': {reason}")
+    replica = None
+    if guest is not None and wishes.target in situation.replicas:
+        address = target_address(host, wishes.target, network)
+        replica = choose_replica(host, situation, wishes.target, address, wishes.mapping, say)
+    plan = situation.plan(with_local_disks=wishes.with_local_disks, replica=replica)
+    disks.check(plan.refused)
+    lacking = disks.missing(situation.disks, situation.storages, host.node, wishes.target, wishes.mapping)
+    disks.check(lacking)
+    plan, volumes = plan_volumes(host, situation, plan, wishes.target, wishes.mapping)
+    address = target_address(host, wishes.target, network)
+    if network is not None:
+        say(f"use dedicated network address for sending migration traffic ({address})")
+    check_connection(host, wishes.target, address)
+    say(f"starting migration of VM {vmid} to node '{wishes.target}' ({address})")
+    for disk in plan.local:
+        say(f"found local disk '{disk.file}' ({disk.why})")
+    was_paused, machine, kvm, mtus = _state(host, vmid) if running else (False, None, False, "")
+    hardware = running_hardware(host, vmid, machine, mtus) if machine is not None else None
+    with failing():
+        allocate_clusters(host, vmid)
+    record = Outgoing(
+        vmid=vmid,
+        target=wishes.target,
+        address=address,
+        running=running,
+        was_paused=was_paused,
+        local=[disk.file for disk in plan.local],
+    )
+    way = Way(
+        type=kind,
+        plan=plan,
+        volumes=volumes,
+        mapping=dict(wishes.mapping),
+        with_connections=wishes.with_connections,
+        limits=limits(conf, allowed_speed(wishes.bwlimit, [], usual.speeds, free=wishes.free)),
+        copy_speed=1024
+        * allowed_speed(wishes.bwlimit, _speeds(plan, situation, wishes), usual.speeds, free=wishes.free),
+        machine=machine,
+        processor=running_model(conf, hardware.cpu) if kvm and hardware is not None else None,
+        hardware=hardware,
+    )
+    journey = Journey(host, record, way, say)
+    if guest is not None and replica is not None:
+        record.replicated = [*replica.selection.volumes]
+        record.replica_job, record.replica_method = replica.job.id, replica.selection.method
+        journey.replica = ReplicaTransfer(journey, guest, replica, way.copy_speed)
+    return journey
+
+
+def _speeds(plan: disks.Plan, situation: Situation, wishes: Wishes) -> list[dict[str, float]]:
+    """Limits of the storages between which disks travel."""
+    sources = {disk.storage for disk in plan.local}
+    names = sources | {disks.target_of(name, wishes.mapping) for name in sources}
+    found = [situation.storages[name].options.get("bwlimit") for name in sorted(names)]
+    return [each if isinstance(each, dict) else {} for each in found]
+
+
+def _state(host: Host, vmid: int) -> tuple[bool, str, bool, str]:
+    """Return whether the guest is paused, its machine type, whether it runs on KVM, and its MTUs."""
+    with failing(), Monitor(host.settings, vmid) as monitor:
+        state = monitor.execute("query-status")["status"]
+        require_sendable(vmid, state)
+        if reasons := monitor.execute("query-migrate").get("blocked-reasons"):
+            hint = " (remove 'clipboard=vnc' from 'vga')" if "vdagent" in str(reasons) else ""
+            raise MigrationError(
+                f"QEMU cannot migrate VM {vmid} while it runs: {'; '.join(reasons)}{hint}."
+                " Shut it down and migrate it offline"
+            )
+        machine = running_machine(host, vmid, monitor)
+        kvm = monitor.execute("query-kvm")["enabled"]
+        return state != "running", machine, bool(kvm), running_mtus(machine, monitor)
+
+
+def _go(journey: Journey, begin: Begin) -> None:
+    here, there = Here(journey), There(journey)
+    try:
+        migrate(here, there, running=journey.record.running, begin=begin)
+    finally:
+        here.close()  # whoever settles what is left has to talk to QEMU
+        there.close()
+        if journey.replica is not None:
+            journey.replica.close()
+
+
+@contextmanager
+def migration_lock(host: Host, vmid: int) -> Iterator[None]:
+    with ExitStack() as stack:
+        try:
+            stack.enter_context(
+                file_lock(host.settings.at(LOCK.format(vmid)), LOCK_SECONDS, clock=host.clock)
+            )
+        except LockTimeoutError as err:
+            raise MigrationError(
+                f"another migration or replication of guest {vmid} is under way: {err}"
+            ) from err
+        yield
+
+
+def _watched(host: Host, vmid: int, say: Callable[[str], None]) -> AbstractContextManager[None]:
+    """Have a second process settle the migration if this one is killed or fails unexpectedly."""
+    return watched(lambda: settle_record(host, vmid, say), handled=MigrationError, log=say)
+
+
+class _Interrupts:
+    """Requests to stop, which are heard where we wait, until it is too late for them."""
+
+    def __init__(self) -> None:
+        self.journey: OutgoingMigration | None = None
+        self._came = False
+
+    @contextmanager
+    def heard(self) -> Iterator[None]:
+        def came(number: int, frame: FrameType | None) -> None:
+            self._came = True
+
+        before = {number: signal.signal(number, came) for number in (signal.SIGTERM, signal.SIGINT)}
+        try:
+            yield
+        finally:
+            for number, handler in before.items():
+                signal.signal(number, handler)
+
+    def sleeper(self, sleep: Callable[[float], None]) -> Callable[[float], None]:
+        def patient(seconds: float) -> None:
+            self._check()
+            while seconds > 0:
+                sleep(min(seconds, SLICE))
+                self._check()
+                seconds -= SLICE
+
+        return patient
+
+    def _check(self) -> None:
+        if self._came and not (self.journey is not None and self.journey.shielded):
+            self._came = False
+            raise MigrationError("interrupted by signal")
+
+
+class _Log:
+    """Lines with the time in front, as those of the original."""
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+
+    def line(self, text: str) -> None:
+        now = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(self._host.clock.now()))
+        for part in text.splitlines():
+            self._host.out.line(f"{now} {part}")
+
+
+def _duration(seconds: float) -> str:
+    whole = int(seconds)
+    return f"{whole // 3600:02}:{whole // 60 % 60:02}:{whole % 60:02}"

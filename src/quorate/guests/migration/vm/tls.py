@@ -1,0 +1,65 @@
+"""Migration through QEMU's own TLS: each node shows the certificate that the cluster's authority gave it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final, Literal
+
+from quorate.base.durable import write_link
+from quorate.guests.migration.protocol import MigrationError
+from quorate.guests.migration.sockets import KeptMonitor
+from quorate.guests.migration.vm.memory import TLS_OBJECT, TLS_PRIORITY
+from quorate.guests.qemu.qmp.monitor import RefusedError
+from quorate.node.host import Host
+
+DIRECTORY: Final = "/run/qemu-server/tls"
+
+
+def add_credentials(host: Host, monitor: KeptMonitor, endpoint: Literal["server", "client"]) -> None:
+    """Tell QEMU with what to identify itself, and that the other side must show a certificate as well."""
+    directory = _directory(host, endpoint)
+    values = {
+        "qom-type": "tls-creds-x509",
+        "id": TLS_OBJECT,
+        "dir": str(directory),
+        "endpoint": endpoint,
+        "verify-peer": True,
+        "priority": TLS_PRIORITY,
+    }
+    remove_credentials(monitor)
+    try:
+        monitor.execute("object-add", values)
+    except RefusedError as err:
+        raise MigrationError(
+            f"unable to use this node's certificate for the migration: {err.reason}"
+        ) from err
+
+
+def client_options(node: str) -> dict[str, str]:
+    """Return the options with which QEMU's NBD client uses these credentials and verifies ``node``."""
+    return {"tls-creds": TLS_OBJECT, "tls-hostname": node}
+
+
+def remove_credentials(monitor: KeptMonitor) -> None:
+    """Harmless if there are none."""
+    try:
+        monitor.execute("object-del", {"id": TLS_OBJECT})
+    except RefusedError:
+        pass
+
+
+def _directory(host: Host, endpoint: str) -> Path:
+    """The node's certificate and the authority's under the names that QEMU looks for."""
+    directory = host.settings.at(DIRECTORY)
+    own = host.settings.mountpoint / "nodes" / host.node
+    links = {
+        "ca-cert.pem": host.settings.mountpoint / "pve-root-ca.pem",
+        f"{endpoint}-cert.pem": own / "pve-ssl.pem",
+        f"{endpoint}-key.pem": own / "pve-ssl.key",
+    }
+    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    for name, goal in links.items():
+        if not goal.exists():
+            raise MigrationError(f"'{goal}' is missing: run 'pvecm updatecerts' on node '{host.node}'")
+        write_link(directory / name, goal)
+    return directory

@@ -1,0 +1,1 @@
+"""Generates a VM's cloud-init data, and the drive that holds it."""

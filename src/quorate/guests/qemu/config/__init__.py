@@ -1,0 +1,1 @@
+"""Parses, checks and changes a VM's config."""

@@ -1,0 +1,199 @@
+"""Changes of a VM's configuration: what applies at once, and what waits for the next start (guests 1.4).
+
+Each change goes to the pending section first. Volumes that no drive uses any more become ``unusedN``; those
+that are to be removed for good are returned, for who holds the storages.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from urllib.parse import unquote
+
+from quorate.config.guest import PENDING, GuestFile
+from quorate.config.keyvalue import KeyValues
+from quorate.guests.core.config import pending as shared
+from quorate.guests.core.config.pending import FORCED as FORCED, deleted_keys, set_deleted_keys
+from quorate.guests.qemu.config.drives import (
+    DRIVES,
+    UNUSED,
+    VOLUMES,
+    Drive,
+    free_unused,
+    image_id,
+    is_own_disk,
+    volumes,
+)
+from quorate.guests.qemu.options import FAST, OPTIONS
+from quorate.schema.properties import properties
+
+SECTION = PENDING["qemu"]
+
+
+def check_keys(
+    given: Collection[str], delete: Iterable[str], revert: Iterable[str], stored: Collection[str] = ()
+) -> None:
+    """Raise ApiError for keys that are changed in two ways, or that are neither options nor ``stored``."""
+    shared.check_keys(given, delete, revert, {*OPTIONS, *stored})
+
+
+def pending_entries(file: GuestFile) -> list[dict[str, object]]:
+    """List every option with its current value and its pending change."""
+    return shared.pending_entries(file, "qemu")
+
+
+def stored_keys(file: GuestFile) -> set[str]:
+    """Return the keys that the config has now or from the next start, also unknown ones."""
+    return {*file.current.values, *waiting(file)}
+
+
+def put_pending(
+    file: GuestFile, values: Mapping[str, str], delete: Iterable[str] = (), revert: Iterable[str] = ()
+) -> None:
+    """Note changes as pending. ``delete``: with `FORCED` before a key its volume goes for good."""
+    pending = file.section(SECTION)
+    removed = deleted_keys(pending)
+    for key in revert:
+        pending.values.pop(key, None)
+        removed.pop(key, None)
+    for key in delete:
+        name = key.removeprefix(FORCED)
+        removed[name] = key.startswith(FORCED)
+        pending.values.pop(name, None)
+    for key, value in values.items():
+        removed.pop(key, None)
+        if key == "description":  # waits for nothing, and may have any text
+            file.current.notes = value
+            pending.values.pop(key, None)
+        else:
+            pending.values[key] = value
+    set_deleted_keys(pending, removed)
+    _clean(file)
+
+
+def apply_pending(file: GuestFile, vmid: int, *, running: bool, done: Collection[str] = ()) -> list[str]:
+    """Make pending changes the current configuration: all, or those that a ``running`` VM can take, and
+    those that it was told already (``done``). Returns volumes to remove, which belong to VM ``vmid``."""
+    if SECTION not in file:
+        return []
+    pending, current = file[SECTION], file.current
+    removed, doomed = deleted_keys(pending), []
+    for key in [key for key in removed if not running or key in FAST or key in UNUSED or key in done]:
+        forced = removed.pop(key)
+        if key == "description":
+            current.notes = None
+        old = current.values.pop(key, None)
+        doomed += _released(file, vmid, key, old, forced=forced)
+    for key in [
+        key for key in pending.values if key != "delete" and (not running or key in FAST or key in done)
+    ]:
+        value = pending.values.pop(key)
+        if key == "description":
+            current.notes = unquote(value)
+            continue
+        old = current.values.get(key)
+        current.values[key] = value
+        doomed += _released(file, vmid, key, old, forced=False)
+    _drop_attached_from_unused(current)
+    set_deleted_keys(pending, removed)
+    _clean(file)
+    return doomed
+
+
+def apply_partly(file: GuestFile, vmid: int, key: str, value: str | None) -> list[str]:
+    """Record a value (None: deleted) that a running VM has reached on the way to the option's pending one.
+
+    Returns volumes to remove, like `apply_pending`.
+    """
+    old = file.current.values.get(key)
+    if value is None:
+        del file.current.values[key]
+    else:
+        file.current.values[key] = value
+    return _released(file, vmid, key, old, forced=False)
+
+
+def waiting(file: GuestFile) -> dict[str, str]:
+    """The changes that wait for the next start, by option; without those to delete."""
+    pending = file[SECTION].values if SECTION in file else {}
+    return {key: value for key, value in pending.items() if key != "delete"}
+
+
+def release_waiting(
+    file: GuestFile, vmid: int, before: Mapping[str, str], delete: Iterable[str] = ()
+) -> list[str]:
+    """What becomes of volumes that were only named by changes that waited, and no longer do. ``before``: what
+    `waiting` said; ``delete``: as for `put_pending`. Returns volumes to remove."""
+    forced = {key.removeprefix(FORCED) for key in delete if key.startswith(FORCED)}
+    doomed = []
+    for key, value in before.items():
+        doomed += _released(file, vmid, key, value, forced=key in forced)
+    return doomed
+
+
+def new_media(file: GuestFile) -> dict[str, Drive]:
+    """The CD drives of which nothing but the medium changes, and what comes into them: no start is needed."""
+    pending = file[SECTION].values if SECTION in file else {}
+    found = {}
+    for key in DRIVES:
+        if key in pending and key in file.current.values:
+            old, new = Drive.parse(file.current.values[key]), Drive.parse(pending[key])
+            if old.is_cdrom and new.is_cdrom and not new.is_cloud_init:
+                found[key] = new
+    return found
+
+
+def coming(file: GuestFile) -> dict[str, str]:
+    """The configuration as it will be from the next start."""
+    pending = file[SECTION] if SECTION in file else KeyValues([])
+    merged = {**file.current.values, **pending.values}
+    return {key: value for key, value in merged.items() if key not in ("delete", *deleted_keys(pending))}
+
+
+def _released(file: GuestFile, vmid: int, key: str, old: str | None, *, forced: bool) -> list[str]:
+    """What becomes of the volume of a drive that was deleted or replaced. Another guest's stays with it."""
+    if old is None or key not in VOLUMES:
+        return []
+    drive = Drive.parse(old)
+    if drive.volume is None or image_id(drive.volume) in {image_id(volume) for _, volume in _all(file)}:
+        return []
+    if not is_own_disk(vmid, drive.volume) or (drive.is_cdrom and not drive.is_cloud_init):
+        return []
+    if forced or drive.is_cloud_init or key in UNUSED:
+        return [drive.volume]
+    file.current.values[free_unused(file.current.values)] = drive.volume
+    return []
+
+
+def _drop_attached_from_unused(current: KeyValues) -> None:
+    """Remove the ``unusedN`` entries of volumes that are disks again."""
+    named = dict(volumes(current.values))
+    attached = {
+        image_id(volume)
+        for key, volume in named.items()
+        if key not in UNUSED and properties(current.values[key], "file").get("media") != "cdrom"
+    }
+    for key, volume in named.items():
+        if key in UNUSED and image_id(volume) in attached:
+            del current.values[key]
+
+
+def _all(file: GuestFile) -> Iterable[tuple[str, str]]:
+    """Every reference to a volume, snapshots included."""
+    for section in (file.current, *(file[name] for name in file)):
+        yield from volumes(section.values)
+
+
+def _clean(file: GuestFile) -> None:
+    """Drop what would change nothing, and the section when it is empty."""
+    pending, current = file[SECTION], file.current
+    for key, value in list(pending.values.items()):
+        if key != "delete" and current.values.get(key) == value:
+            del pending.values[key]
+    there = {key: forced for key, forced in deleted_keys(pending).items() if _is_set(current, key)}
+    set_deleted_keys(pending, there)
+    if not pending.values:
+        file.remove_section(SECTION)
+
+
+def _is_set(current: KeyValues, key: str) -> bool:
+    return key in current.values or (key == "description" and current.notes is not None)

@@ -1,0 +1,1 @@
+"""A VM's volumes, including those for UEFI and the TPM: activation, copies and snapshots."""

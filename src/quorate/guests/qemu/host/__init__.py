@@ -1,0 +1,1 @@
+"""What this node and its QEMU offer to VMs."""

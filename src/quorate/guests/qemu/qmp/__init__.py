@@ -1,0 +1,1 @@
+"""Connections to QEMU's monitor."""

@@ -1,0 +1,227 @@
+"""Commands to a running VM over its QMP monitor, one after the other. The protocol is qemu.qmp's.
+
+    with Monitor(settings, 106) as monitor:
+        monitor.execute("query-status")["status"]
+
+A monitor serves one client at a time: others, such as the status daemon, wait until it is closed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import secrets
+import socket
+from collections.abc import Coroutine, Iterator, Mapping
+from types import TracebackType
+from typing import Any, Final, Self, TypeVar
+
+from qemu.qmp import ExecuteError, QMPClient, QMPError
+
+from quorate.base.settings import Settings
+from quorate.guests.qemu.agent.channel import AgentChannel
+from quorate.guests.qemu.agent.protocol import AgentError, AgentRefusedError
+from quorate.guests.qemu.run.runtime import RuntimeFiles
+
+CONNECT_SECONDS: Final = 10.0
+"""Another client may have the monitor: the status daemon holds it for 2 s at most."""
+ANSWER_SECONDS: Final = 60.0
+"""Commands that flush disks take their time."""
+HUMAN_SECONDS: Final = 30.0
+RETRY_SECONDS: Final = 0.05
+"""Between attempts to connect while the socket's queue is full."""
+FLUSH_SECONDS: Final = 600.0
+"""For commands that wait for all pending writes of a disk."""
+REWRITE_SECONDS: Final = 3600.0
+"""For commands that walk all metadata of an image. They report no progress and cannot be cancelled."""
+SLOW_COMMANDS: Final = {
+    **dict.fromkeys(
+        ("stop", "drive-mirror", "blockdev-mirror", "block-job-cancel", "block-job-complete"), FLUSH_SECONDS
+    ),
+    **dict.fromkeys(
+        ("transaction", "blockdev-snapshot-delete-internal-sync", "block_resize"), REWRITE_SECONDS
+    ),
+}
+"""Default timeouts other than `ANSWER_SECONDS`."""
+
+T = TypeVar("T")
+
+
+class MonitorError(Exception):
+    """A VM's monitor could not be reached, or did not answer; the text says what was tried."""
+
+
+class MonitorTimeoutError(MonitorError):
+    """QEMU is busy or stalled, not gone. A command that was sent may still take effect."""
+
+
+class RefusedError(MonitorError):
+    """QEMU refused a command; ``reason`` is its own text."""
+
+    def __init__(self, vmid: int, command: str, reason: str) -> None:
+        super().__init__(f"VM {vmid} qmp command '{command}' failed - {reason}")
+        self.reason = reason
+
+
+class _Client(QMPClient):
+    """A client whose command IDs differ from those of earlier connections.
+
+    QEMU sends a late response to whichever client is connected by then; the library drops unknown IDs.
+    """
+
+    def _get_exec_id(self) -> str:
+        return f"quorate-{secrets.token_hex(8)}"
+
+
+class Monitor:
+    """A connection, open inside a ``with`` block. Raises MonitorError."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        vmid: int,
+        *,
+        agent: bool = False,
+        connect_seconds: float = CONNECT_SECONDS,
+        socket: str = "qmp",
+    ) -> None:
+        """``agent``: connect to the guest agent instead. New code uses `AgentChannel` for that.
+
+        ``connect_seconds``: how long to wait for a busy monitor, or for the agent. ``socket``: the suffix of
+        the runtime file, for the monitor of a helper process.
+        """
+        self._vmid = vmid
+        self._agent = AgentChannel(settings, vmid, connect_seconds=connect_seconds) if agent else None
+        self._path = RuntimeFiles(settings, vmid).path(socket)
+        self._connect_seconds = connect_seconds
+        self._runner = asyncio.Runner()
+        self._client = _Client(f"VM {vmid}")
+        self._client.negotiate = False  # the library would take a late response for that of its handshake
+        # It logs what it raises as well.
+        logging.getLogger("qemu.qmp").setLevel(logging.CRITICAL)
+
+    def __enter__(self) -> Self:
+        if self._agent is not None:
+            with _as_monitor_error(self._vmid, "connect"):
+                self._agent.__enter__()
+            return self
+        try:
+            self._run("connect", self._connect(), self._connect_seconds)
+        except BaseException:
+            self.__exit__(None, None, None)
+            raise
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        if self._agent is not None:
+            self._agent.__exit__()
+            return
+        # After 'quit' the other side is gone: its end of the conversation is no error.
+        with contextlib.suppress(QMPError, OSError, EOFError, TimeoutError):
+            self._runner.run(asyncio.wait_for(self._client.disconnect(), ANSWER_SECONDS))
+        self._runner.close()
+
+    def execute(
+        self,
+        command: str,
+        arguments: Mapping[str, object] | None = None,
+        *,
+        seconds: float | None = None,
+        oob: bool = False,
+    ) -> Any:
+        """Run a command and return its result. ``seconds``: the timeout, by default that of the command.
+
+        ``oob``: run it out of band, which QEMU allows for a few commands even while its main loop hangs.
+        Raises RefusedError for an error from QEMU, MonitorTimeoutError without a response, else MonitorError.
+        """
+        if seconds is None:
+            seconds = SLOW_COMMANDS.get(command, ANSWER_SECONDS)
+        if self._agent is not None:
+            with _as_monitor_error(self._vmid, command):
+                return self._agent.execute(command, arguments, seconds=seconds)
+        given = dict(arguments) if arguments is not None else None
+        return self._run(command, self._client.execute(command, given, oob=oob), seconds)
+
+    def pass_fd(self, name: str, fd: int) -> None:
+        """Give QEMU a copy of a file descriptor, for a later command that refers to ``name``."""
+        try:
+            self._client.send_fd_scm(fd)
+        except (QMPError, OSError) as err:
+            raise MonitorError(f"VM {self._vmid} qmp command 'getfd' failed - {err}") from err
+        self.execute("getfd", {"fdname": name})
+
+    def wait_for_event(self, seconds: float) -> None:
+        """Return once QEMU has sent any event since the last call, or after ``seconds``."""
+        with contextlib.suppress(TimeoutError):
+            self._runner.run(_within(self._client.events.get(), seconds))
+        self._client.events.clear()
+
+    async def _connect(self) -> None:
+        with contextlib.ExitStack() as undo:
+            connection = undo.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_STREAM))
+            connection.setblocking(False)
+            await _connect_when_free(connection, str(self._path))
+            await self._client.connect(connection)
+            undo.pop_all()
+        if (greeting := self._client.greeting) is not None:
+            enable = [name for name in greeting.QMP.capabilities if name == "oob"]
+            await self._client.execute("qmp_capabilities", {"enable": enable})
+
+    def _run(self, command: str, work: Coroutine[Any, Any, T], seconds: float) -> T:
+        try:
+            return self._runner.run(_within(work, seconds))
+        except ExecuteError as err:
+            raise RefusedError(self._vmid, command, str(err)) from err
+        except TimeoutError as err:
+            text = f"VM {self._vmid} qmp command '{command}' failed - got timeout ({seconds:g} s)"
+            raise MonitorTimeoutError(text) from err
+        except (QMPError, OSError, EOFError) as err:
+            reason = str(err) or type(err).__name__
+            raise MonitorError(f"VM {self._vmid} qmp command '{command}' failed - {reason}") from err
+
+
+async def _connect_when_free(connection: socket.socket, path: str) -> None:
+    """Retry while the socket's queue is full. asyncio mistakes that EAGAIN for a connection in progress."""
+    while True:
+        try:
+            connection.connect(path)
+            return
+        except BlockingIOError:
+            await asyncio.sleep(RETRY_SECONDS)
+
+
+@contextlib.contextmanager
+def _as_monitor_error(vmid: int, command: str) -> Iterator[None]:
+    try:
+        yield
+    except AgentRefusedError as err:
+        raise RefusedError(vmid, command, err.reason) from err
+    except AgentError as err:
+        kind = MonitorTimeoutError if isinstance(err.__cause__, TimeoutError) else MonitorError
+        raise kind(str(err)) from err
+
+
+async def _within(work: Coroutine[Any, Any, T], seconds: float) -> T:
+    async with asyncio.timeout(seconds):
+        return await work
+
+
+def ask(settings: Settings, vmid: int, command: str, arguments: Mapping[str, object] | None = None) -> Any:
+    """One command over a connection of its own. Raises MonitorError."""
+    with Monitor(settings, vmid) as monitor:
+        return monitor.execute(command, arguments)
+
+
+def human_command(settings: Settings, vmid: int, line: str) -> str:
+    """What QEMU answers to a command as people type it. Raises MonitorError."""
+    with Monitor(settings, vmid) as monitor:
+        answer = monitor.execute("human-monitor-command", {"command-line": line}, seconds=HUMAN_SECONDS)
+    return str(answer).replace("\r\n", "\n")
+
+
+def state_of(settings: Settings, vmid: int) -> str:
+    """QEMU's word for the VM's state: running, paused, prelaunch, inmigrate, postmigrate, shutdown ..."""
+    return str(ask(settings, vmid, "query-status")["status"])

@@ -1,0 +1,1 @@
+"""Starts, watches and stops a VM's QEMU process."""

@@ -1,0 +1,401 @@
+"""Starts, hibernates, resumes, shuts down and stops the VMs of this node (guests 1.9).
+
+Everything raises GuestError, whose text says what to do. A VM is started by the node that owns its
+configuration, and only once the whole cluster has agreed that it does.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import syslog
+import time
+import uuid
+from collections.abc import Callable, Mapping
+from typing import Final, TypeVar
+
+from quorate.cfs.client import CfsError
+from quorate.config.guest import GuestFile, is_true
+from quorate.guests.core import recovery_notes
+from quorate.guests.core.errors import GuestError
+from quorate.guests.core.managed import find_managed
+from quorate.guests.core.replicas.starting import before_start
+from quorate.guests.core.startup import StartupError, parse_startup
+from quorate.guests.qemu.cloudinit import cloud_drive
+from quorate.guests.qemu.config.configuration import (
+    check_lock,
+    config_lock,
+    confirmed_config as confirmed_config,
+    read_config,
+    write_config,
+)
+from quorate.guests.qemu.config.drives import drives
+from quorate.guests.qemu.disks.volumes import free_volumes as free_volumes
+from quorate.guests.qemu.qmp.monitor import Monitor, MonitorError, MonitorTimeoutError, ask, state_of
+from quorate.guests.qemu.run import hooks
+from quorate.guests.qemu.run.announce import announce
+from quorate.guests.qemu.run.command import agent_enabled
+from quorate.guests.qemu.run.launch import launch
+from quorate.guests.qemu.run.release import release_node
+from quorate.guests.qemu.run.run_control import (
+    AGENT_SECONDS as AGENT_SECONDS,
+    NOT_RUNNING as NOT_RUNNING,
+    agent_shuts_down,
+    apply_runtime_options,
+    not_running,
+    reset as reset,
+    resume_guest,
+    suspend as suspend,
+)
+from quorate.guests.qemu.run.running_guests import active_vms, require_stopped_elsewhere
+from quorate.guests.qemu.run.runtime import RuntimeFiles, running_pid, wait_for_end
+from quorate.guests.qemu.run.termination import (
+    CLEAN_UP_SECONDS as CLEAN_UP_SECONDS,
+    SHUTDOWN_SECONDS as SHUTDOWN_SECONDS,
+    SUSPENDED as SUSPENDED,
+    TERM_SECONDS as TERM_SECONDS,
+    after_exit,
+    clean_up as clean_up,
+    end_process as end_process,
+    kill_process,
+    with_pending as with_pending,
+)
+from quorate.guests.qemu.run.unattended import can_apply_pending, without_missing_isos
+from quorate.guests.qemu.state.saved_state import KEYS as STATE, SavedState, load, restore_run_state, save
+from quorate.node.host import Host
+from quorate.storage.names import StorageError, VolumeMissingError
+from quorate.storage.storages import Storages
+
+POLL_SECONDS: Final = 1.0
+
+T = TypeVar("T")
+
+
+class ShutdownPendingError(GuestError):
+    """The guest was asked to shut down and has not done so in time; it still may."""
+
+
+def start(
+    host: Host,
+    vmid: int,
+    *,
+    skiplock: bool = False,
+    seconds: float | None = None,
+    machine: str | None = None,
+    cpu: str | None = None,
+    state: SavedState | None = None,
+    unattended: bool = False,
+    paused: bool = False,
+) -> None:
+    """Start a VM with the changes that wait for it, or let it go on where it was suspended to disk.
+
+    ``seconds``: how long QEMU may take; ``machine``, ``cpu``: others than its configuration says, this time;
+    ``state``: with this memory, which a snapshot has; ``unattended``: for HA, which accepts a VM that is
+    running already, and prefers a start without ISO images or pending changes to none;
+    ``paused``: the guest boots only after `resume`.
+    """
+    with config_lock(host, vmid):
+        if unattended and vmid in active_vms(host.settings):
+            return
+        file = confirmed_config(host, vmid)
+        suspended = file.current.values.get("lock") == SUSPENDED
+        if not (skiplock or suspended):
+            check_lock(file)
+        if is_true(file.current.values.get("template")):
+            raise GuestError("you can't start a vm if it's a template")
+        if running_pid(host.settings, vmid) is not None:
+            raise GuestError(f"VM {vmid} already running")
+        require_stopped_elsewhere(host, vmid)
+        before_start(host, vmid, "qemu", file)
+        if suspended:
+            state = SavedState.of(file.current.values)
+        if state is None:
+            if not unattended or can_apply_pending(host, file):
+                file = with_pending(host, vmid, file)
+            if file.current.values.get("vmgenid") == "1":  # "generate one", as older versions stored it
+                file.current.values["vmgenid"] = str(uuid.uuid4())
+                write_config(host, vmid, file)
+        conf: Mapping[str, str] = {**file.current.values, **({"freeze": "1"} if paused else {})}
+        with hooks.starting(host, vmid, conf):
+            if unattended and state is None:
+                conf = without_missing_isos(host, conf)
+            activate_volumes(host, conf)
+            if state is None:
+                cloud_drive.write(host, vmid, conf)
+                pid = launch(host, vmid, conf, machine=machine, cpu=cpu, seconds=seconds)
+                apply_runtime_options(host, vmid, conf)
+                free_volumes(host, _forget_state(host, vmid, file))
+            else:
+                cloud_drive.write_if_missing(host, vmid, conf)
+                pid = _load(host, vmid, file, state)
+            announce(host, vmid, conf, "prelaunch" if paused else "running")
+    syslog.syslog(syslog.LOG_INFO, f"VM {vmid} started with PID {pid}.")
+
+
+def suspend_to_disk(host: Host, vmid: int, *, storage: str | None = None, skiplock: bool = False) -> None:
+    """Save the guest's memory and end the VM. Its next start goes on from there."""
+    from quorate.guests.qemu.disk_view.leftovers import without_views  # keeps them out of a start's imports
+    from quorate.guests.qemu.hotplug.live import require_agreement
+
+    with config_lock(host, vmid), contextlib.ExitStack() as stack:
+        host.cfs.require_quorate()
+        file = read_config(host, vmid)
+        if not skiplock:
+            check_lock(file)
+        _require_running(host, vmid)
+        stack.enter_context(without_views(host, vmid))
+        require_agreement(host, vmid, file)
+        conf, was_running = file.current.values, _known_state(host, vmid) == "running"
+        conf["lock"] = "suspending"
+        write_config(host, vmid, file)
+        try:
+            name = time.strftime("suspend-%Y-%m-%d", time.localtime(host.clock.now()))
+            state = save(host, vmid, conf, name, storage=storage)
+            try:
+                conf.update({**state.values(), "lock": SUSPENDED})
+                write_config(host, vmid, file)
+            except BaseException:
+                restore_run_state(host, vmid, was_running=was_running)
+                free_volumes(host, [state.volume])
+                raise
+        except BaseException:
+            for key in (*STATE, "lock"):
+                conf.pop(key, None)
+            try:
+                write_config(host, vmid, file)
+            except GuestError as err:
+                host.out.warning(f"VM {vmid} goes on, but stays locked (suspending), see 'qm unlock': {err}")
+            raise
+        end_process(host, vmid)
+        announce(host, vmid, conf, None)
+
+
+def hibernate_from(host: Host, vmid: int, state: SavedState) -> None:
+    """Make the next start of a stopped VM resume from a snapshot's memory."""
+    with config_lock(host, vmid):
+        file = read_config(host, vmid)
+        check_lock(file)
+        if running_pid(host.settings, vmid) is not None:
+            raise GuestError(f"VM {vmid} already running")
+        file.current.values.update({**state.values(), "lock": SUSPENDED})
+        write_config(host, vmid, file)
+
+
+def _load(host: Host, vmid: int, file: GuestFile, state: SavedState) -> int:
+    past: list[str] = []
+    text = " - to start the VM without it, run 'qm unlock' first" if "lock" in file.current.values else ""
+    try:
+        conf = dict(file.current.values)
+        pid = load(host, vmid, conf, state, lambda: past.extend(_forget_state(host, vmid, file)))
+    except GuestError as err:
+        end_process(host, vmid)
+        raise GuestError(f"{err}{text}") from err
+    free_volumes(host, past)
+    return pid
+
+
+def _forget_state(host: Host, vmid: int, file: GuestFile) -> list[str]:
+    """The memory that it was suspended with is past: loaded a second time, it would destroy what the guest
+    has written since. Returns the volume that had it, unless it is a snapshot's."""
+    conf = file.current.values
+    if "vmstate" not in conf:
+        return []
+    volume = conf["vmstate"]
+    for key in (*STATE, *(["lock"] if conf.get("lock") == SUSPENDED else [])):
+        conf.pop(key, None)
+    write_config(host, vmid, file)
+    return [] if any(file[name].values.get("vmstate") == volume for name in file) else [volume]
+
+
+def activate_volumes(host: Host, conf: Mapping[str, str]) -> None:
+    """Check that every disk exists; `launch` activates them. A cloud-init volume is created if missing."""
+    storages = Storages(host)
+    try:
+        for key, drive in drives(conf):
+            if drive.volume is not None and not drive.is_cloud_init:
+                try:
+                    storages.info(drive.volume)
+                except VolumeMissingError as err:
+                    advice = f": upload it, or empty the drive with 'qm set VMID --{key} none,media=cdrom'"
+                    raise GuestError(f"'{key}': {err}{advice if drive.content == 'iso' else ''}") from err
+    except (StorageError, ValueError) as err:
+        raise GuestError(str(err)) from err
+
+
+def stop(
+    host: Host,
+    vmid: int,
+    *,
+    skiplock: bool = False,
+    seconds: float = SHUTDOWN_SECONDS,
+    owner: str | None = None,
+) -> None:
+    """End a VM at once, as if its power failed. One that does not run is stopped already. ``owner``: the node
+    that has its configuration, if that is not this one."""
+    with config_lock(host, vmid):
+        if running_pid(host.settings, vmid) is None:
+            release_node(host, vmid)  # of one that has just crashed
+            return
+        if not skiplock:
+            check_lock(read_config(host, vmid, owner))
+        if owner in (None, host.node):
+            with contextlib.suppress(GuestError):  # with ``skiplock`` the config need not be readable
+                hooks.pre_stop(host, vmid, read_config(host, vmid).current.values)
+        end_process(host, vmid, seconds)
+        after_exit(host, vmid)
+
+
+def shut_down(
+    host: Host, vmid: int, *, seconds: int | None = None, force: bool = False, skiplock: bool = False
+) -> None:
+    """Ask the guest to end. ``seconds``: how long it may take, else what its ``startup`` says. ``force``: end
+    it then."""
+    with config_lock(host, vmid):
+        pid = running_pid(host.settings, vmid)
+        if pid is None:
+            return
+        file = read_config(host, vmid)
+        if not skiplock:
+            check_lock(file)
+        hooks.pre_stop(host, vmid, file.current.values)
+        _power_down(host, vmid, pid, file, seconds if seconds is not None else _limit(file), force=force)
+        after_exit(host, vmid)
+
+
+def shut_down_with_node(host: Host, vmid: int, *, seconds: int | None) -> None:
+    """Shut the guest down even if another task holds the VM: the node's shutdown would cut its power.
+
+    It is stopped after ``seconds``; None means what its ``startup`` says.
+    """
+    with contextlib.ExitStack() as stack:
+        try:
+            stack.enter_context(config_lock(host, vmid))
+            is_exclusive = True
+        except GuestError:
+            host.out.warning(f"another task of VM {vmid} is running: shutting the guest down nevertheless")
+            is_exclusive = False
+        if (pid := running_pid(host.settings, vmid)) is not None:
+            with contextlib.suppress(GuestError):
+                hooks.pre_stop(host, vmid, read_config(host, vmid).current.values)
+            if seconds == 0:
+                end_process(host, vmid)
+            else:
+                file = read_config(host, vmid)
+                _power_down(host, vmid, pid, file, seconds or _limit(file), force=True)
+            if is_exclusive:  # else that task may still write the config
+                after_exit(host, vmid)
+
+
+def reboot(host: Host, vmid: int, *, seconds: int | None = None) -> None:
+    """Shut the guest down and start it again, with the changes that wait for its next start."""
+    _require_running(host, vmid)
+    try:
+        shut_down(host, vmid, seconds=seconds)
+    except ShutdownPendingError as err:
+        managed = find_managed(host, "qemu", vmid)
+        is_restarted = managed is not None and managed.state == "started" and managed.problem is None
+        sequel = "HA starts it again" if is_restarted else "it stays off: start it then"
+        raise GuestError(f"{err}. If the guest still shuts down, {sequel}") from err
+    start(host, vmid)
+
+
+def resume(host: Host, vmid: int, *, skiplock: bool = False, nocheck: bool = False) -> None:
+    """Let the guest go on. ``nocheck``: also while its configuration is on its way to this node."""
+    if not nocheck and read_config(host, vmid).current.values.get("lock") == SUSPENDED:
+        start(host, vmid)
+        return
+    with config_lock(host, vmid):
+        file = None if nocheck else read_config(host, vmid)
+        if file is not None and not skiplock:
+            check_lock(file)
+        _require_running(host, vmid)
+        standby = RuntimeFiles(host.settings, vmid).standby
+        try:
+            if standby.exists() and recovery_notes.is_outdated(host.cfs, vmid, host.node):
+                raise GuestError(
+                    f"VM {vmid} cannot be resumed: its process holds outdated memory from a migration"
+                    " that was interrupted before HA recovered the VM. Start the VM instead"
+                )
+            with Monitor(host.settings, vmid) as monitor:
+                resume_guest(monitor)
+        except (MonitorError, CfsError) as err:
+            raise GuestError(str(err)) from err
+        standby.unlink(missing_ok=True)
+        if file is not None:
+            announce(host, vmid, file.current.values, "running")
+
+
+def _require_running(host: Host, vmid: int) -> None:
+    if running_pid(host.settings, vmid) is None:
+        raise not_running(host, vmid)
+
+
+def _power_down(host: Host, vmid: int, pid: int, file: GuestFile, seconds: float, *, force: bool) -> None:
+    """Ask the guest to shut down and wait for QEMU to exit. A busy monitor may take the whole timeout."""
+    deadline = host.clock.monotonic() + seconds
+    try:
+        state = _retry_while_busy(host, deadline, lambda: state_of(host.settings, vmid))
+        if state != "running":
+            _stop_paused(host, vmid, state, force=force)
+            return
+        if not (agent_enabled(file.current.values) and agent_shuts_down(host, vmid)):
+            _retry_while_busy(host, deadline, lambda: ask(host.settings, vmid, "system_powerdown"))
+    except MonitorError as err:
+        if wait_for_end(pid, POLL_SECONDS):  # the guest had just powered off
+            return
+        if not force:
+            raise GuestError(f"VM quit/powerdown failed: {err}") from err
+        host.out.warning(f"VM quit/powerdown failed - terminating now with SIGTERM: {err}")
+        kill_process(host, vmid, pid)
+        return
+    while not wait_for_end(pid, min(POLL_SECONDS, max(0.0, deadline - host.clock.monotonic()))):
+        if _state(host, vmid) == "shutdown":
+            end_process(host, vmid)
+            return
+        if host.clock.monotonic() >= deadline:
+            if not force:
+                raise ShutdownPendingError("VM quit/powerdown failed - got timeout")
+            host.out.warning("VM still running - terminating now with SIGTERM")
+            kill_process(host, vmid, pid)
+            return
+
+
+def _stop_paused(host: Host, vmid: int, state: str, *, force: bool) -> None:
+    """Stop a VM whose guest cannot react to its power button, if it has powered off or ``force`` is set."""
+    if state != "shutdown":
+        if not force:
+            detail = "" if state == "paused" else f" (state '{state}'): resume or stop it"
+            raise GuestError(f"VM is paused - cannot shutdown{detail}")
+        host.out.warning("VM is paused - stop instead of shutdown")
+    end_process(host, vmid)
+
+
+def _retry_while_busy(host: Host, deadline: float, request: Callable[[], T]) -> T:
+    while True:
+        try:
+            return request()
+        except MonitorTimeoutError:
+            if host.clock.monotonic() >= deadline:
+                raise
+
+
+def _limit(file: GuestFile) -> int:
+    with contextlib.suppress(StartupError):
+        down = parse_startup(file.current.values.get("startup", "")).down
+        if down is not None:
+            return down
+    return SHUTDOWN_SECONDS
+
+
+def _known_state(host: Host, vmid: int) -> str:
+    try:
+        return state_of(host.settings, vmid)
+    except MonitorError as err:
+        raise GuestError(str(err)) from err
+
+
+def _state(host: Host, vmid: int) -> str | None:
+    """None: it cannot be asked, for example because it has just ended."""
+    try:
+        return state_of(host.settings, vmid)
+    except MonitorError:
+        return None

@@ -1,0 +1,55 @@
+"""Which VMs have a process on which node, whoever owns their configuration.
+
+Each node tells the others. So a VM whose configuration was moved by hand while it ran is not started a second
+time: only a lock on a shared disk would stand against it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from typing import Final
+
+from quorate.base.settings import Settings
+from quorate.cfs.client import CfsError
+from quorate.guests.core.errors import GuestError
+from quorate.guests.core.running_reports import (
+    REPORT_SECONDS as REPORT_SECONDS,
+    reporting_nodes,
+    to_value as to_value,
+    wait_for_reports,
+)
+from quorate.guests.qemu.run.runtime import RuntimeFiles, running_machines
+from quorate.node.host import Host
+
+KEY: Final = "running-vms"
+
+
+def active_vms(settings: Settings) -> list[int]:
+    """List the VMs to report. A migration's paused copy is left out: it cannot run without the config."""
+    return [
+        vmid for vmid, _ in running_machines(settings) if not RuntimeFiles(settings, vmid).standby.exists()
+    ]
+
+
+def tell(host: Host) -> None:
+    """Tell it now. What does not get through, the status daemon tells in its next round."""
+    with contextlib.suppress(CfsError):
+        host.cfs.status_set(KEY, to_value(active_vms(host.settings)))
+
+
+def node_running(host: Host, vmid: int) -> str | None:
+    """Another node that can be reached and runs the VM. Raises CfsError."""
+    return next(iter(reporting_nodes(host, vmid, KEY)), None)
+
+
+def require_stopped_elsewhere(host: Host, vmid: int) -> None:
+    """Raises GuestError if the VM runs on another node."""
+    try:
+        nodes = wait_for_reports(host, vmid, KEY, "VM")
+    except CfsError as err:
+        raise GuestError(str(err)) from err
+    if nodes:
+        raise GuestError(
+            f"VM {vmid} still runs on node '{nodes[0]}', although its configuration is on this one. Shut down"
+            f" the guest, or stop it on '{nodes[0]}' with: qm stop {vmid} --migratedfrom {host.node}"
+        )

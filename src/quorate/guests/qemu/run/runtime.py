@@ -1,0 +1,121 @@
+"""A running VM on this node: where its files lie, which process it is, and its end (guests 1.9)."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from quorate.base.process.waiting import wait_for_end as wait_for_end
+from quorate.base.settings import Settings
+from quorate.guests.core.usage import is_machine
+from quorate.guests.qemu.run.paths import DIRECTORY as DIRECTORY
+
+MAX_COMMAND_LINE: Final = 1 << 22
+_ENDED: Final = (
+    "mon",
+    "qmp",
+    "pid",
+    "vnc",
+    "qga",
+    "migrate",
+    "swtpm",
+    "activate",
+    "saved",
+    "standby",
+    "hotplug",
+    "view-nbd",
+)
+"""What is left in the directory after a kill."""
+
+
+@dataclass(frozen=True, slots=True)
+class RuntimeFiles:
+    """Paths below `DIRECTORY`, all of the form ``ID.WORD``. A file alone does not mean that the VM runs."""
+
+    settings: Settings
+    vmid: int
+
+    def path(self, word: str) -> Path:
+        return self.settings.at(f"{DIRECTORY}/{self.vmid}.{word}")
+
+    @property
+    def pid(self) -> Path:
+        return self.path("pid")
+
+    @property
+    def monitor(self) -> Path:
+        """Socket of the QMP monitor, which serves one client at a time."""
+        return self.path("qmp")
+
+    @property
+    def display(self) -> Path:
+        """Socket of the VNC server."""
+        return self.path("vnc")
+
+    @property
+    def agent(self) -> Path:
+        """Socket of the guest agent's channel."""
+        return self.path("qga")
+
+    def serial(self, number: int) -> Path:
+        """Socket of a serial port."""
+        return self.path(f"serial{number}")
+
+    @property
+    def migration(self) -> Path:
+        """Socket on which an incoming migration is awaited, as both nodes name it."""
+        return self.settings.at(f"/run/qemu-server/{self.vmid}.migrate")
+
+    @property
+    def standby(self) -> Path:
+        """Exists while the process is a migration's paused copy, which only that migration may resume."""
+        return self.path("standby")
+
+    def write(self, word: str, text: str) -> None:
+        """Replace a file atomically. Raises OSError."""
+        path = self.path(word)
+        path.parent.mkdir(parents=True, exist_ok=True)
+        draft = path.with_name(f"{path.name}.{os.getpid()}")
+        draft.write_text(text)
+        draft.replace(path)
+
+    def remove(self) -> None:
+        """Remove what a process that is gone left behind."""
+        for word in (*_ENDED, *(f"serial{number}" for number in range(4))):
+            with contextlib.suppress(FileNotFoundError):
+                self.path(word).unlink()
+
+
+def running_pid(settings: Settings, vmid: int) -> int | None:
+    """The process of this VM on this node, whatever its state; None: it does not run.
+
+    A PID file stays behind after a kill, and its number may be another process's. QEMU was told the file's
+    path as it is on this host, below whatever root this node has.
+    """
+    with contextlib.suppress(OSError, ValueError):
+        pid = int(RuntimeFiles(settings, vmid).pid.read_text())
+        with settings.at(f"/proc/{pid}/cmdline").open("rb") as file:
+            if is_machine(file.read(MAX_COMMAND_LINE), vmid):
+                return pid
+    return None
+
+
+def running_machines(settings: Settings) -> Iterator[tuple[int, int]]:
+    """Number and process of each VM that runs on this node, whoever owns its configuration."""
+    with contextlib.suppress(FileNotFoundError):
+        for path in sorted(settings.at(DIRECTORY).glob("*.pid")):
+            if path.stem.isdecimal() and (pid := running_pid(settings, int(path.stem))) is not None:
+                yield int(path.stem), pid
+
+
+def send_signal(settings: Settings, vmid: int, number: signal.Signals) -> None:
+    """Send a signal to the VM's process; nothing happens if it has ended."""
+    pid = running_pid(settings, vmid)
+    if pid is not None:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, number)

@@ -1,0 +1,45 @@
+"""Connects the taps of a VM's network cards to their bridges. Everything raises GuestError."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from quorate.firewall.port_protection import protect_port
+from quorate.guests.core.errors import GuestError
+from quorate.guests.qemu.config.drives import Nic, nics
+from quorate.guests.qemu.hardware.nics import tap_name
+from quorate.node.bridge_ports import BridgeError, Port, attach, check_port, set_rate
+from quorate.node.host import Host
+
+
+def check_taps(host: Host, vmid: int, conf: Mapping[str, str]) -> None:
+    """Refuse cards that could not be connected, before QEMU creates their taps."""
+    for number, nic in nics(conf):
+        try:
+            if nic.bridge is not None:
+                check_port(host, Port.of(tap_name(vmid, number), nic.options))
+        except BridgeError as err:
+            raise GuestError(f"'net{number}': {err}") from err
+
+
+def connect_taps(host: Host, vmid: int, conf: Mapping[str, str]) -> None:
+    """Connect all cards of a VM whose QEMU has just started."""
+    for number, nic in nics(conf):
+        connect_tap(host, vmid, number, nic)
+
+
+def connect_tap(host: Host, vmid: int, number: int, nic: Nic) -> None:
+    """Connect a new tap. A rate limit that the kernel cannot enforce is a warning."""
+    if nic.bridge is None:
+        return
+    try:
+        port = Port.of(tap_name(vmid, number), nic.options)
+        protect_port(host, port.name, nic.options, nic.mac)
+        attach(host, port)
+    except BridgeError as err:
+        raise GuestError(f"'net{number}': {err}") from err
+    try:
+        if port.rate:
+            set_rate(host, port.name, port.rate)
+    except BridgeError as err:
+        host.out.warning(f"'rate' of net{number} is not enforced: {err}")

@@ -1,0 +1,112 @@
+"""Terminates a VM's QEMU process, and cleans up after it has exited in whatever way (guests 1.9).
+
+Hold the VM's lock, except for `clean_up`. Everything raises GuestError.
+"""
+
+from __future__ import annotations
+
+import signal
+from contextlib import suppress
+from typing import Final
+
+from quorate.cfs.client import CfsError
+from quorate.config.guest import GuestFile
+from quorate.guests.core.errors import GuestError
+from quorate.guests.qemu.config.changes import apply_pending
+from quorate.guests.qemu.config.configuration import config_lock, owner_of, read_config, write_config
+from quorate.guests.qemu.disks.volumes import free_volumes
+from quorate.guests.qemu.qmp.monitor import MonitorError, ask, state_of
+from quorate.guests.qemu.run.announce import announce
+from quorate.guests.qemu.run.release import release_node
+from quorate.guests.qemu.run.running_guests import tell
+from quorate.guests.qemu.run.runtime import RuntimeFiles, running_pid, send_signal, wait_for_end
+from quorate.guests.qemu.write_tracking.hooks import quit_tracked
+from quorate.node.host import Host
+from quorate.storage.replicas.paths import is_tracked
+
+SHUTDOWN_SECONDS: Final = 60
+TERM_SECONDS: Final = 10.0
+CLEAN_UP_SECONDS: Final = 30.0
+SUSPENDED: Final = "suspended"
+"""The lock of a hibernated VM."""
+
+
+def end_process(host: Host, vmid: int, seconds: float = SHUTDOWN_SECONDS) -> None:
+    """End the VM's QEMU, whoever owns its configuration: by its monitor, then by signals."""
+    pid = running_pid(host.settings, vmid)
+    if pid is None:
+        RuntimeFiles(host.settings, vmid).remove()  # of one that was killed
+        release_node(host, vmid)
+        return
+    deadline = host.clock.monotonic() + seconds
+    try:
+        if not quit_tracked(host, vmid, seconds):
+            ask(host.settings, vmid, "quit")
+        if not wait_for_end(pid, max(0.0, deadline - host.clock.monotonic())):
+            host.out.warning("VM still running - terminating now with SIGTERM")
+    except MonitorError as err:
+        if running_pid(host.settings, vmid) is not None:
+            host.out.warning(f"VM quit/powerdown failed - terminating now with SIGTERM: {err}")
+    # A busy QEMU keeps the rest of its timeout: SIGTERM, like 'quit', lets it flush its disks.
+    kill_process(host, vmid, pid, max(TERM_SECONDS, deadline - host.clock.monotonic()))
+    RuntimeFiles(host.settings, vmid).remove()
+    tell(host)
+    release_node(host, vmid)
+
+
+def clean_up(host: Host, vmid: int) -> None:
+    """Wait for the VM's process to exit, then release its resources and apply its pending changes."""
+    if is_tracked(host.settings, vmid):
+        _end_if_powered_off(host, vmid)
+    if (pid := running_pid(host.settings, vmid)) is not None:
+        wait_for_end(pid, CLEAN_UP_SECONDS)  # without the lock: this may be the process of a new start
+    with config_lock(host, vmid):
+        if running_pid(host.settings, vmid) is not None:
+            raise GuestError(f"VM {vmid} still running")
+        after_exit(host, vmid)
+
+
+def _end_if_powered_off(host: Host, vmid: int) -> None:
+    """qmeventd leaves the QEMU of a replicated VM to us, since its dirty bitmaps must be saved first."""
+    with config_lock(host, vmid), suppress(MonitorError):
+        if running_pid(host.settings, vmid) is not None and state_of(host.settings, vmid) == "shutdown":
+            end_process(host, vmid)
+
+
+def kill_process(host: Host, vmid: int, pid: int, term_timeout: float = TERM_SECONDS) -> None:
+    """Send SIGTERM, then SIGKILL; return when the process is gone."""
+    for number, timeout in ((signal.SIGTERM, term_timeout), (signal.SIGKILL, TERM_SECONDS)):
+        if wait_for_end(pid, 0):
+            return
+        if number == signal.SIGKILL:
+            host.out.warning("VM still running - terminating now with SIGKILL")
+        send_signal(host.settings, vmid, number)
+        if wait_for_end(pid, timeout):
+            return
+    raise GuestError(f"VM {vmid} does not end: its process {pid} hangs in the kernel")
+
+
+def after_exit(host: Host, vmid: int) -> None:
+    """Release the VM's resources and apply pending changes; without quorum, at the next start."""
+    RuntimeFiles(host.settings, vmid).remove()
+    tell(host)
+    release_node(host, vmid)
+    try:
+        if owner_of(host, vmid) != host.node:
+            return
+        file = read_config(host, vmid)
+        announce(host, vmid, file.current.values, None)
+        if host.cfs.quorate() and file.current.values.get("lock") not in (SUSPENDED, "migrate"):
+            with_pending(host, vmid, file)
+    except (CfsError, GuestError) as err:
+        host.out.warning(f"VM {vmid} has ended, but its pending changes were not applied: {err}")
+
+
+def with_pending(host: Host, vmid: int, file: GuestFile) -> GuestFile:
+    """The configuration with all pending changes, which are written down."""
+    before = file.to_text()
+    doomed = apply_pending(file, vmid, running=False)
+    if file.to_text() != before:
+        write_config(host, vmid, file)
+    free_volumes(host, doomed)
+    return file

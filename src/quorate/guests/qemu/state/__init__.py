@@ -1,0 +1,1 @@
+"""Snapshots and hibernation, with a VM's saved RAM."""

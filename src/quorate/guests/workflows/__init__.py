@@ -1,0 +1,1 @@
+"""The two `Guest` classes, and the operations that are written once for both."""

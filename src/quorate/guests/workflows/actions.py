@@ -1,0 +1,236 @@
+"""Starts, stops and migrates one guest as a task, for the API, bulk actions and HA.
+
+A guest that HA manages gets a request to HA instead, unless ``from_ha`` is set. With ``from_ha`` nothing is
+checked before the task, so the call cannot block. The ``_task`` functions raise GuestError or TaskError.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from quorate.config.guest import GuestFile, is_true, path_of
+from quorate.config.lines import decode
+from quorate.guests.core.config.store import check_lock
+from quorate.guests.core.errors import GuestError
+from quorate.guests.core.guest import Guest, MigrationOptions, StartOptions
+from quorate.guests.core.managed import find_managed
+from quorate.guests.core.startup import StartupError, parse_startup
+from quorate.guests.workflows.registry import load_guest
+from quorate.node.host import Host
+from quorate.schema.permissions import ROOT
+from quorate.tasks import Steps, TaskError, TaskStore, Upid, start_worker, stop_task as abort_task
+
+if TYPE_CHECKING:
+    from quorate.guests.core.ha_requests import ManagedGuest
+
+SHUTDOWN_SECONDS: Final = 60
+OTHER_TASK_SECONDS: Final = 240.0
+"""How long an HA start waits for a rollback or reboot of its guest; less than the LRM's limit for a start."""
+POLL_SECONDS: Final = 0.5
+_GUEST_TASKS: Final = ("qm", "vz")
+"""Prefixes of the task types that change a guest."""
+
+
+def start_task(
+    host: Host, vmid: int, *, options: StartOptions | None = None, user: str = ROOT, from_ha: bool = False
+) -> Upid:
+    """Start the guest. For HA, a guest that is already running counts as started."""
+    guest, options = load_guest(host, vmid), options or StartOptions()
+    if from_ha:
+        return _run(host, guest, guest.task_types["start"], user, partial(_start_for_ha, host, guest))
+    if (managed := find_managed(host, guest.kind, vmid)) is None:
+        return _run(host, guest, guest.task_types["start"], user, partial(guest.start, options))
+    managed.check_ready()
+    file = _read_config(host, guest)
+    if is_true(file.current.values.get("template")):
+        raise GuestError(f"you can't start a {'vm' if guest.kind == 'qemu' else 'CT'} if it's a template")
+    if file.current.values.get("lock") not in ("suspended", "migrate"):  # HA's start resolves these
+        check_lock(guest.kind, file)
+    unused = {"timeout": options.timeout, "machine": options.machine, "force-cpu": options.cpu}
+    return _request(host, guest, "hastart", user, managed.request_start, unused)
+
+
+def shutdown_task(
+    host: Host,
+    vmid: int,
+    *,
+    timeout: int | None = None,
+    force: bool = False,
+    skiplock: bool = False,
+    user: str = ROOT,
+    from_ha: bool = False,
+) -> Upid:
+    """Shut the guest down. ``timeout``: None for its ``startup`` option; ``force``: then stop it.
+
+    With ``from_ha`` and ``force`` neither a lock nor another task holds it up.
+    """
+    guest = load_guest(host, vmid)
+    if not from_ha and (managed := _stoppable_by_ha(host, guest, skiplock=skiplock)) is not None:
+        limit = _shutdown_timeout(host, guest) if timeout is None else timeout
+        return _run(host, guest, "hastop", user, partial(managed.request_stop, limit))
+    work = partial(guest.shutdown, timeout=timeout, force=force, skiplock=skiplock)
+    if from_ha and force:
+        work = partial(guest.ensure_stopped, timeout=timeout)
+    return _run(host, guest, guest.task_types["shutdown"], user, work)
+
+
+def stop_task(
+    host: Host,
+    vmid: int,
+    *,
+    timeout: int | None = None,
+    skiplock: bool = False,
+    owner: str | None = None,
+    user: str = ROOT,
+    from_ha: bool = False,
+) -> Upid:
+    """Stop the guest at once. ``owner``: the node that has its config, if that is another one."""
+    guest = load_guest(host, vmid)
+    work = partial(guest.stop, timeout=timeout, skiplock=skiplock, owner=owner)
+    if from_ha:
+        work = partial(guest.ensure_stopped, timeout=0)
+    elif owner is None and (managed := _stoppable_by_ha(host, guest, skiplock=skiplock)) is not None:
+        return _request(host, guest, "hastop", user, partial(managed.request_stop, 0), {"timeout": timeout})
+    return _run(host, guest, guest.task_types["stop"], user, work)
+
+
+def migrate_task(
+    host: Host,
+    vmid: int,
+    target: str,
+    *,
+    online: bool,
+    options: MigrationOptions | None = None,
+    wait: bool = False,
+    user: str = ROOT,
+    from_ha: bool = False,
+) -> Upid:
+    """Migrate the guest. ``wait``: the task of a request to HA lasts until the guest has moved.
+
+    HA also moves local disks, and shuts a running guest down first unless the migration is ``online``.
+    """
+    guest = load_guest(host, vmid)
+    options = replace(options or MigrationOptions(target=target), target=target, online=online)
+    work = partial(guest.migrate, options)
+    if from_ha:
+        work = partial(
+            _migrate_for_ha, host, guest, replace(options, force=True, with_local_disks=True, free=True)
+        )
+    elif (managed := find_managed(host, guest.kind, vmid)) is not None:
+        managed.check_ready()
+        if options.mapping:
+            raise GuestError(
+                f"HA cannot move {managed.label} to another storage: move its disks first, or take it out of"
+                f" HA for the migration with 'ha-manager set {managed.sid} --state ignored'"
+            )
+        unused = {
+            "migration_type": options.type,
+            "migration_network": options.network,
+            "bwlimit": options.bwlimit,
+            "timeout": options.timeout,
+        }
+        return _request(
+            host, guest, "hamigrate", user, partial(_request_migration, managed, target, wait=wait), unused
+        )
+    return _run(host, guest, guest.task_types["migrate"], user, work, guest.migration_steps)
+
+
+def start_in_task(host: Host, vmid: int) -> None:
+    """Start the guest from within another task, or request that from HA. Raises GuestError."""
+    guest = load_guest(host, vmid)
+    if (managed := find_managed(host, guest.kind, vmid)) is None:
+        guest.start(StartOptions())
+    else:
+        managed.check_ready()
+        managed.request_start()
+
+
+def abort_shutdowns(host: Host, vmid: int, user: str | None) -> None:
+    """Abort the guest's shutdown tasks, which hold its lock. ``user``: only that user's tasks."""
+    kind = load_guest(host, vmid).task_types["shutdown"]
+    for upid in _running_tasks(host, vmid):
+        if upid.type == kind and user in (None, upid.user):
+            with suppress(TaskError):  # it has just ended
+                abort_task(upid, host.settings)
+
+
+def _start_for_ha(host: Host, guest: Guest) -> None:
+    """A guest that is down for a rollback or a reboot has not failed: wait for that task first."""
+    deadline = host.clock.monotonic() + OTHER_TASK_SECONDS
+    for upid in _running_tasks(host, guest.vmid):
+        if upid.type.startswith(_GUEST_TASKS) and upid.type != guest.task_types["start"]:
+            host.out.line(f"waiting for task {upid}")
+            while upid.is_running() and host.clock.monotonic() < deadline:
+                host.clock.sleep(POLL_SECONDS)
+    guest.ensure_running()
+
+
+def _migrate_for_ha(host: Host, guest: Guest, options: MigrationOptions) -> None:
+    if guest.kind == "lxc":  # its migration is a restart anyway, and copies local volumes before the shutdown
+        options = replace(options, online=True)
+    elif not options.online and not guest.is_stopped():
+        if blocker := guest.relocation_blocker(options.target):
+            raise GuestError(f"cannot relocate guest {guest.vmid} to node '{options.target}': {blocker}")
+        host.out.line(f"shutting down guest {guest.vmid} to relocate it")
+        guest.shutdown(timeout=None, force=True, skiplock=False)
+    guest.migrate(options)
+
+
+def _request_migration(managed: ManagedGuest, target: str, *, wait: bool) -> None:
+    managed.request_migration(target)
+    if wait:
+        managed.wait_until_moved()
+
+
+def _stoppable_by_ha(host: Host, guest: Guest, *, skiplock: bool) -> ManagedGuest | None:
+    """A resource that is set aside is stopped directly: HA would neither stop nor restart it."""
+    managed = find_managed(host, guest.kind, guest.vmid)
+    if managed is None or managed.problem is not None:
+        return None
+    managed.check_ready()
+    if not skiplock and not guest.is_stopped():
+        check_lock(guest.kind, _read_config(host, guest))
+    return managed
+
+
+def _shutdown_timeout(host: Host, guest: Guest) -> int:
+    with suppress(StartupError):
+        down = parse_startup(_read_config(host, guest).current.values.get("startup", "")).down
+        if down is not None:
+            return down
+    return SHUTDOWN_SECONDS
+
+
+def _read_config(host: Host, guest: Guest) -> GuestFile:
+    try:
+        return GuestFile(decode(host.cfs.read(path_of(host.node, guest.kind, guest.vmid))))
+    except FileNotFoundError as err:
+        raise GuestError(f"guest {guest.vmid} is not on node '{host.node}'") from err
+
+
+def _running_tasks(host: Host, vmid: int) -> list[Upid]:
+    records = TaskStore(host.settings).active()
+    return [record.upid for record in records if record.running and record.upid.id == str(vmid)]
+
+
+def _request(
+    host: Host, guest: Guest, kind: str, user: str, request: Callable[[], None], unused: Mapping[str, object]
+) -> Upid:
+    """Run a request to HA as a task, which warns about the options that a request cannot carry."""
+
+    def work() -> None:
+        if names := [name for name, value in unused.items() if value is not None]:
+            host.out.warning(f"without effect for a guest that HA manages: {', '.join(names)}")
+        request()
+
+    return _run(host, guest, kind, user, work)
+
+
+def _run(
+    host: Host, guest: Guest, kind: str, user: str, work: Callable[[], None], steps: type[Steps] | None = None
+) -> Upid:
+    return start_worker(kind, str(guest.vmid), user, lambda _: work(), host.settings, steps=steps)

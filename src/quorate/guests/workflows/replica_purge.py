@@ -1,0 +1,51 @@
+"""Deletes the replicas of a guest that is being destroyed."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from typing import Final
+
+from quorate.config.replication import Job
+from quorate.guests.core.replicas.errors import ReplicationError
+from quorate.guests.core.replicas.jobs import jobs_of
+from quorate.guests.core.replicas.lock import guest_lock
+from quorate.guests.core.replicas.records import forget_replica
+from quorate.guests.core.replicas.risk import is_online
+from quorate.guests.replication.handover import repair_direction
+from quorate.guests.replication.network import find_peer, replication_network
+from quorate.guests.replication.run import FAILURES, Runner
+from quorate.guests.workflows.registry import load_guest
+from quorate.node.host import Host
+
+RUN_TIMEOUT: Final = 60.0
+"""Seconds to wait for a running job. One that waits for the config lock gives way."""
+
+
+def purge_replicas(host: Host, vmid: int) -> None:
+    """Call once the guest's own volumes are gone. A replica that cannot be deleted is a warning."""
+    try:
+        if not jobs_of(host.cfs, vmid):
+            return
+        with guest_lock(host, vmid, RUN_TIMEOUT):
+            for job in repair_direction(host, vmid):
+                _purge(host, job)
+    except FAILURES as err:
+        host.out.warning(f"the replicas of guest {vmid} stay ({err}): delete them with 'pvesm free'")
+
+
+def _purge(host: Host, job: Job) -> None:
+    try:
+        if job.remove_job == "local":
+            raise ReplicationError("the job was deleted with --keep")
+        if not is_online(host.cfs, job.target):
+            raise ReplicationError("the node is offline")
+        forget_replica(host.cfs, job.guest, job.target)
+        guest = load_guest(host, job.guest)
+        with closing(Runner(host, guest)) as runner:
+            peer = find_peer(host, job.target, replication_network(host))
+            runner.remove_data(host, job.id, "bitmap" if guest.kind == "qemu" else None, peer)
+    except FAILURES as err:
+        host.out.warning(
+            f"the replica of job {job.id} stays on node '{job.target}' ({err}): delete it there with"
+            " 'pvesm free'"
+        )

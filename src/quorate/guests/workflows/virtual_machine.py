@@ -1,0 +1,133 @@
+"""`Guest` for QEMU VMs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from typing import Final
+
+from quorate.guests.core.config.store import ConfigStore
+from quorate.guests.core.errors import GuestError
+from quorate.guests.core.guest import Action, GuestVolume, MigrationOptions, StartOptions
+from quorate.guests.migration import recovery
+from quorate.guests.migration.disks import storages_of
+from quorate.guests.migration.protocol import MigrationError, Phase
+from quorate.guests.migration.vm import task
+from quorate.guests.migration.vm.blockers import node_blockers
+from quorate.guests.migration.vm.preconditions import Situation
+from quorate.guests.qemu.config.configuration import read_config
+from quorate.guests.qemu.config.drives import guest_volumes
+from quorate.guests.qemu.run import control
+from quorate.guests.qemu.run.runtime import running_pid
+from quorate.guests.qemu.state import snapshots
+from quorate.node.host import Host
+from quorate.tasks import Steps
+
+TASK_TYPES: Final[Mapping[Action, str]] = {
+    "start": "qmstart",
+    "shutdown": "qmshutdown",
+    "stop": "qmstop",
+    "migrate": "qmigrate",
+}
+
+
+class MigrationSteps(Steps):
+    """One step for each `Phase`."""
+
+    LOCK = Phase.LOCK.value
+    COPY = Phase.COPY.value
+    START = Phase.START.value
+    MIRROR = Phase.MIRROR.value
+    MEMORY = Phase.MEMORY.value
+    SWITCH = Phase.SWITCH.value
+    FINISH = Phase.FINISH.value
+
+
+class VirtualMachine:
+    """A VM on this node; see `Guest` for the methods."""
+
+    kind = "qemu"
+    task_types = TASK_TYPES
+    migration_steps: type[Steps] = MigrationSteps
+
+    def __init__(self, host: Host, vmid: int) -> None:
+        self._host = host
+        self.vmid = vmid
+        self.config = ConfigStore(host, vmid, self.kind)
+
+    def volumes(self, section: Mapping[str, str]) -> list[GuestVolume]:
+        return guest_volumes(section)
+
+    def frozen(self) -> AbstractContextManager[None]:
+        if self.is_stopped():
+            return nullcontext()
+        return snapshots.frozen(self._host, self.vmid, self.config.read().current.values)
+
+    def snapshot_volumes(self, volumes: Mapping[str, str], name: str) -> None:
+        with snapshots.failing():
+            snapshots.snapshot_disks(self._host, self.vmid, self.config.read().current.values, volumes, name)
+
+    def delete_volume_snapshot(self, volid: str, name: str) -> None:
+        with snapshots.failing():
+            snapshots.delete_from_disk(self._host, self.vmid, self.config.read().current.values, volid, name)
+
+    def is_running(self) -> bool:
+        return not (self.is_stopped() or recovery.is_interrupted(self._host.settings, self.vmid))
+
+    def is_stopped(self) -> bool:
+        return running_pid(self._host.settings, self.vmid) is None
+
+    def start(self, options: StartOptions) -> None:
+        with _as_guest_error():
+            recovery.discard_after_recovery(self._host, self.vmid)
+        control.start(
+            self._host,
+            self.vmid,
+            skiplock=options.skiplock,
+            seconds=options.timeout,
+            machine=options.machine,
+            cpu=options.cpu,
+        )
+
+    def ensure_running(self) -> None:
+        with _as_guest_error():
+            recovery.settle_owned(self._host, self.vmid)
+        control.start(self._host, self.vmid, unattended=True)
+
+    def shutdown(self, *, timeout: int | None, force: bool, skiplock: bool) -> None:
+        control.shut_down(self._host, self.vmid, seconds=timeout, force=force, skiplock=skiplock)
+
+    def stop(self, *, timeout: int | None, skiplock: bool, owner: str | None) -> None:
+        seconds = control.SHUTDOWN_SECONDS if timeout is None else timeout
+        control.stop(self._host, self.vmid, skiplock=skiplock, seconds=seconds, owner=owner)
+
+    def ensure_stopped(self, *, timeout: int | None) -> None:
+        if recovery.is_interrupted(self._host.settings, self.vmid):
+            try:
+                recovery.settle_owned(self._host, self.vmid)  # a paused guest could not shut down
+            except MigrationError as err:
+                self._host.out.warning(f"interrupted migration of VM {self.vmid}: {err}")
+        control.shut_down_with_node(self._host, self.vmid, seconds=timeout)
+
+    def migration_blockers(self, target: str, *, with_local_disks: bool) -> list[str]:
+        try:
+            situation = Situation.of(self._host, self.vmid)
+        except MigrationError as err:
+            return [str(err)]
+        return list(situation.obstacles(target, with_local_disks=with_local_disks))
+
+    def relocation_blocker(self, target: str) -> str | None:
+        file, storages = read_config(self._host, self.vmid), storages_of(self._host)
+        blockers = node_blockers(file, storages, [target], owner=self._host.node, recovery=False)
+        return blockers.get(target)
+
+    def migrate(self, options: MigrationOptions) -> None:
+        task.run(self._host, self.vmid, options, lambda phase: MigrationSteps[phase.name].begin(), self)
+
+
+@contextmanager
+def _as_guest_error() -> Iterator[None]:
+    try:
+        yield
+    except MigrationError as err:
+        raise GuestError(str(err)) from err
