@@ -14,7 +14,7 @@ from lab.base import CACHE
 from lab.node import Node
 from lab.progress import run_step
 from lab.releases import node_suite
-from quorate.storage.template_build import PACKAGES
+from quorate.storage.content.template_build import PACKAGES
 
 NODE_PATH = "/srv/debian-mirror"
 BUILD_MIB = 400

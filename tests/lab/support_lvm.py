@@ -74,7 +74,7 @@ def crash_before(tool, action):
 """
 SERVER = """
 import json, linecache, traceback
-import quorate.storage.drivers.lvm, quorate.storage.drivers.lvmthin
+import quorate.storage.backends.lvm.thick, quorate.storage.backends.lvm.thin
 for line in sys.stdin:
     with tempfile.TemporaryFile("w+") as errors:
         if (pid := os.fork()) == 0:

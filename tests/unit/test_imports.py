@@ -77,7 +77,7 @@ tree.send_checks tree.takeover tree.tree tree.vmlist
 PURE = [
     *(f"quorate.pmxcfs.{name}" for name in _RULES.split()),
     "quorate.supervisor.supervision",
-    "quorate.storage.sparse_stream",
+    "quorate.storage.transfer.sparse_stream",
     "quorate.backup.vma.reader",
     "quorate.backup.vma.writer",
     "quorate.storage.replicas.store",

@@ -24,7 +24,7 @@ from quorate.backup.source import BackupError
 from quorate.backup.writing import open_sink
 from quorate.configdb import backups
 from quorate.storage.archive_names import CHECKSUM
-from quorate.storage.flushing import flush_directory
+from quorate.storage.transfer.flushing import flush_directory
 
 DIRECTORY: Final = "cluster-config"
 """In the target's directory; each node has a subdirectory."""

@@ -36,7 +36,7 @@ from quorate.guests.lxc.config.compared_config import compared_values, effective
 from quorate.guests.lxc.config.options import MOUNT_POINTS, NICS, ROOTFS, UNUSED, MountPoint, MountType, Nic
 from quorate.guests.lxc.disks import volumes
 from quorate.node.host import Host
-from quorate.storage.streams import enlarge_pipe, write_all
+from quorate.storage.transfer.streams import enlarge_pipe, write_all
 
 MAX_OPTIONS: Final = 2000
 """Of a stored config; twice as many as there are keys for mount points, NICs and devices."""

@@ -24,7 +24,7 @@ from quorate.guests.lxc.disks import mounts
 from quorate.guests.lxc.jail.confined import TARGET, jailed, printable
 from quorate.guests.lxc.jail.unpack import TAR_FLAGS
 from quorate.storage.stall import Watchdog, process_counters
-from quorate.storage.streams import enlarge_pipe
+from quorate.storage.transfer.streams import enlarge_pipe
 
 REPORT_INTERVAL: Final = 10.0
 MAX_MESSAGES: Final = 20

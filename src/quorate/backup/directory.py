@@ -22,7 +22,7 @@ from quorate.backup.writing import TargetStalledError
 from quorate.base.durable import sync_file
 from quorate.storage import stall
 from quorate.storage.archive_names import CHECKSUM, NOTES, PROTECTED, ArchiveName, parse_archive_name
-from quorate.storage.flushing import flush_directory
+from quorate.storage.transfer.flushing import flush_directory
 
 T = TypeVar("T")
 

@@ -14,7 +14,7 @@ import sys
 from contextlib import suppress
 from typing import Final
 
-from quorate.storage.flushing import WINDOW, limit_dirty_data
+from quorate.storage.transfer.flushing import WINDOW, limit_dirty_data
 
 CHUNK: Final = 1 << 20
 STDOUT: Final = "-"

@@ -22,7 +22,7 @@ from quorate.backup.pipes import Stage, Throttle
 from quorate.backup.source import BackupError
 from quorate.storage import stall
 from quorate.storage.archive_names import CHECKSUM
-from quorate.storage.streams import enlarge_pipe
+from quorate.storage.transfer.streams import enlarge_pipe
 
 if TYPE_CHECKING:
     from _typeshed import WriteableBuffer

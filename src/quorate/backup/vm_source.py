@@ -33,7 +33,7 @@ from quorate.guests.qemu.disks.block_jobs import is_executing
 from quorate.guests.qemu.qmp.monitor import MonitorError
 from quorate.guests.qemu.run.runtime import running_pid
 from quorate.node.host import Host
-from quorate.storage.drivers.directory import DirectoryDriver
+from quorate.storage.backends.files.directory import DirectoryDriver
 from quorate.storage.storages import Storages
 
 REPORT_INTERVAL: Final = 3.0

@@ -12,11 +12,11 @@ from pathlib import Path
 from typing import Final
 
 from quorate.backup.source import BackupError
-from quorate.storage.flushing import flush_open_device, flush_open_file
 from quorate.storage.location import BlockDevice, File, filename
-from quorate.storage.qemu_nbd import served
 from quorate.storage.stall import BackgroundSteps
 from quorate.storage.storages import Storages
+from quorate.storage.transfer.flushing import flush_open_device, flush_open_file
+from quorate.storage.transfer.qemu_nbd import served
 
 DIRECT_BYTES: Final = 512 << 10
 """A piece of this size bypasses the page cache of a local file. That halves the CPU time of writing, and

@@ -19,7 +19,7 @@ from typing import Final
 from quorate.backup.pipes import Stage, Throttle
 from quorate.backup.source import BackupError
 from quorate.storage import stall
-from quorate.storage.streams import enlarge_pipe
+from quorate.storage.transfer.streams import enlarge_pipe
 
 ARCHIVE_MODE: Final = 0o640
 """Like the disks whose content it has."""

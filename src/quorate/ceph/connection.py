@@ -16,8 +16,8 @@ from quorate.config.ceph import FILE, CephConf, CephConfError
 from quorate.config.lines import decode, encode
 from quorate.node.errors import ClusterError
 from quorate.node.host import Host
-from quorate.storage.ceph_client import TIMEOUT, own_cluster, parse_json
-from quorate.storage.lvm_report import read_report
+from quorate.storage.backends.ceph.client import TIMEOUT, own_cluster, parse_json
+from quorate.storage.backends.lvm.report import read_report
 from quorate.storage.names import StorageError
 from quorate.storage.tools import MissingToolError, run_tool
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.config.ceph import CephConf
-from quorate.storage.ceph_client import parse_monitors
+from quorate.storage.backends.ceph.client import parse_monitors
 from quorate.storage.names import StorageError
 
 CLIENT_SECTIONS: Final = ("client.admin", "client", "global")

@@ -21,7 +21,7 @@ from quorate.ceph.inventory import all_daemons, daemon_nodes, data_directory, is
 from quorate.ceph.monitor_addresses import CLIENT_SECTIONS, monitor_address, names_monitors
 from quorate.ceph.setup import USER, addresses_in, connect_node, is_within, new_keyring, require_release
 from quorate.config.ceph import CephConf
-from quorate.storage.ceph_client import ADMIN_KEYRING, V1_PORT, V2_PORT, parse_monitors
+from quorate.storage.backends.ceph.client import ADMIN_KEYRING, V1_PORT, V2_PORT, parse_monitors
 from quorate.storage.tools import require_tool
 
 MON_KEYRING: Final = "priv/ceph.mon.keyring"

@@ -11,7 +11,7 @@ from quorate.ceph.pool_users import ERASURE, describe_content
 from quorate.ceph.services import POLL_SECONDS, READY_TIMEOUT
 from quorate.config.lines import decode
 from quorate.config.storage import FILE as STORAGE_FILE, Storage, parse_storages
-from quorate.storage.ceph_client import DEFAULT_POOL
+from quorate.storage.backends.ceph.client import DEFAULT_POOL
 
 DEFAULT_PG_NUM: Final = 128
 METADATA_PG_NUM: Final = 32

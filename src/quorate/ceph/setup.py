@@ -14,7 +14,7 @@ from quorate.ceph.monitor_addresses import monitor_address, names_monitors
 from quorate.config.ceph import FILE, CephConf
 from quorate.node.addresses import parse_links
 from quorate.node.host import Host
-from quorate.storage.ceph_client import ADMIN_KEYRING
+from quorate.storage.backends.ceph.client import ADMIN_KEYRING
 
 PACKAGES: Final = ("ceph-mon", "ceph-mgr", "ceph-osd", "ceph-mds", "ceph-fuse", "qemu-block-extra")
 DISK_PACKAGES: Final = ("fdisk", "lvm2", "udev")

@@ -21,7 +21,7 @@ from quorate.config import template_sources as sources
 from quorate.config.lines import encode
 from quorate.node.host import Host
 from quorate.schema import String
-from quorate.storage import template_index
+from quorate.storage.content import template_index
 from quorate.storage.names import parse_any_name, parse_volume_id
 from quorate.storage.storages import Storages
 

@@ -33,11 +33,11 @@ from quorate.config.storage import FILE, parse_storages
 from quorate.node.host import Host
 from quorate.node.usage import Space
 from quorate.schema import Boolean, Parameters, String
-from quorate.storage.flushing import flush_open_file
 from quorate.storage.names import StorageError, parse_volume_id
 from quorate.storage.status import measure
 from quorate.storage.storages import Storages
-from quorate.storage.streams import FORMATS, NATIVE_FORMATS
+from quorate.storage.transfer.flushing import flush_open_file
+from quorate.storage.transfer.streams import FORMATS, NATIVE_FORMATS
 from quorate.storage.usage import Status
 from quorate.tasks import local_node
 

@@ -83,7 +83,7 @@ def _remove_container_logs(host: Host) -> None:
 
 
 def _update_templates(host: Host) -> None:
-    from quorate.storage.template_index import update_indexes
+    from quorate.storage.content.template_index import update_indexes
 
     update_indexes(host)
 

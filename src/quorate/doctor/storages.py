@@ -14,12 +14,12 @@ from quorate.doctor.checks import zfs
 from quorate.doctor.facts import Facts, StorageState
 from quorate.node.background_call import Look
 from quorate.node.host import Host
+from quorate.storage.backends.lvm.thin_alerts import Level
 from quorate.storage.disks import smart
 from quorate.storage.disks.devices import read_devices
 from quorate.storage.names import StorageError
 from quorate.storage.space import SpaceError
 from quorate.storage.status import measure, missing_tools
-from quorate.storage.thin_alerts import Level
 from quorate.storage.tools import PACKAGES, MissingToolError, missing_tool_text
 from quorate.storage.usage import Directory, Status
 

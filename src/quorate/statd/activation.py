@@ -16,7 +16,7 @@ from quorate.base.process.unconfined import unconfined
 from quorate.base.settings import Settings
 from quorate.config.storage import Storage
 from quorate.storage.attempts import Attempt, fingerprint
-from quorate.storage.drivers.table import DRIVERS
+from quorate.storage.backends.table import DRIVERS
 from quorate.storage.space import SpaceError
 from quorate.storage.status import missing_tools
 from quorate.storage.usage import Dataset, Directory, IscsiTarget, Status

@@ -9,8 +9,8 @@ from functools import partial
 from quorate.base.settings import Settings
 from quorate.notify.detached import send_detached
 from quorate.notify.event import Event, Severity
+from quorate.storage.backends.lvm.thin_alerts import Gauge, Level, next_level
 from quorate.storage.status import Alerts, read_alerts, write_alerts
-from quorate.storage.thin_alerts import Gauge, Level, next_level
 from quorate.storage.usage import Status, ThinPool
 
 _log = logging.getLogger(__name__)

@@ -17,9 +17,9 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from quorate.base.process.commands import CommandError
-from quorate.storage import qemu_img
+from quorate.storage.content.ova import Member
 from quorate.storage.names import StorageError
-from quorate.storage.ova import Member
+from quorate.storage.transfer import qemu_img
 
 HEAD_SIZE: Final = 1 << 16
 """Covers the headers, and the 10 KiB after the first sector in which QEMU looks for the parent of a vmdk."""

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 from quorate.base.process.prober import Answer, Prober, Question
 from quorate.config.storage import Storage
 from quorate.node.host import Host
-from quorate.storage.drivers.table import load_driver
+from quorate.storage.backends.table import load_driver
 from quorate.storage.location import local_path
 from quorate.storage.names import PLACES, StorageError, VolumeName, parse_volume_id
 from quorate.storage.storages import Storages
@@ -207,7 +207,7 @@ def _area(storage: Storage, content: str) -> tuple[str, ...] | None:
 
 
 def _is_same_ceph(host: Host, pair: Mapping[str, Storage]) -> bool:
-    from quorate.storage.ceph_client import storage_client  # only Ceph's users pay for the import
+    from quorate.storage.backends.ceph.client import storage_client  # only Ceph's users pay for the import
 
     clients = {name: storage_client(name, storage, host.settings) for name, storage in pair.items()}
     first, second = (set(client.monitors) for client in clients.values())

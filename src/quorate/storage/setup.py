@@ -10,7 +10,7 @@ from typing import Final
 from quorate.base.packages import install_advice
 from quorate.config.storage import Storage
 from quorate.node.host import Host
-from quorate.storage.drivers.table import DRIVERS, load_driver
+from quorate.storage.backends.table import DRIVERS, load_driver
 from quorate.storage.names import StorageError
 from quorate.storage.places import overlapping
 from quorate.storage.status import missing_tools

@@ -12,7 +12,7 @@ from typing import Final
 
 from quorate.base.process.prober import Answer, Question
 from quorate.node.usage import Space
-from quorate.storage.lvm_report import SKIP_SUSPENDED, parse_report, report_options
+from quorate.storage.backends.lvm.report import SKIP_SUSPENDED, parse_report, report_options
 
 _STAT: Final = ("/usr/bin/stat", "--file-system", "--format=%b %f %S %a", "--")
 _ASK_METADATA_SERVER: Final = """

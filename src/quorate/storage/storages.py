@@ -18,11 +18,11 @@ from quorate.cfs.client import CfsError
 from quorate.config.lines import decode
 from quorate.config.storage import FILE, Storage, parse_storages, skipped_storages
 from quorate.node.host import Host
-from quorate.storage import qemu_img
+from quorate.storage.backends.block import BlockDriver
+from quorate.storage.backends.files.directory import DirectoryDriver
+from quorate.storage.backends.table import DRIVERS, load_driver
+from quorate.storage.content.ova import find_member, member_format
 from quorate.storage.driver import LOCK_SECONDS as LOCK_SECONDS, Driver, Feature, Transfer, Volume, VolumeInfo
-from quorate.storage.drivers.block import BlockDriver
-from quorate.storage.drivers.directory import DirectoryDriver
-from quorate.storage.drivers.table import DRIVERS, load_driver
 from quorate.storage.images import ImageInfo, check_complete, check_self_contained, image_name, pinned
 from quorate.storage.location import BlockDevice, Location, block_node, filename
 from quorate.storage.names import (
@@ -36,11 +36,11 @@ from quorate.storage.names import (
     parse_volume_id,
     stem_of,
 )
-from quorate.storage.ova import find_member, member_format
 from quorate.storage.own_snapshots import OwnSnapshots
-from quorate.storage.raw_streams import Pieces
 from quorate.storage.replicas.guard import ReplicaGuard
-from quorate.storage.streams import check_import, enlarge_pipe, naming_errors
+from quorate.storage.transfer import qemu_img
+from quorate.storage.transfer.raw_streams import Pieces
+from quorate.storage.transfer.streams import check_import, enlarge_pipe, naming_errors
 from quorate.storage.usage import Directory, local_storages
 from quorate.storage.volumes import KINDS, place_of
 

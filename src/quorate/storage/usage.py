@@ -20,10 +20,11 @@ from quorate.config.storage import Storage
 from quorate.node.usage import Space
 from quorate.rrd.layout import STORAGE, TIME
 from quorate.schema import TRUE_WORDS
-from quorate.storage import ceph_client, space
+from quorate.storage import space
+from quorate.storage.backends.ceph import client as ceph_client
+from quorate.storage.backends.lvm.thin_alerts import Gauge, Level, pool_gauges
 from quorate.storage.names import StorageError
 from quorate.storage.space import SpaceError
-from quorate.storage.thin_alerts import Gauge, Level, pool_gauges
 
 MAX_STORAGES: Final = 256
 """Shown of one node: each is asked for its space every half minute."""

@@ -20,7 +20,7 @@ from quorate.guests.qemu.disks.firmware import firmware_of, missing_file_error
 from quorate.guests.qemu.hardware.context import MAX_COUNT, CommandLineError, NodeFacts
 from quorate.guests.qemu.hardware.machine_type import check_installed, parse_machine
 from quorate.guests.qemu.run.command import build
-from quorate.storage.drivers.table import DRIVERS
+from quorate.storage.backends.table import DRIVERS
 from quorate.takeover.services import firewall_faults, is_firewall_enabled, unsupported_bridges
 from quorate.takeover.subject import Finding, Subject, blocker, warning
 

@@ -16,7 +16,7 @@ from quorate.config.firewall_model import CLUSTER_FILE, Level, host_file
 from quorate.config.sections import Section, SectionFile
 from quorate.node.interfaces import kind_of, parse_interfaces
 from quorate.schema import parse_boolean
-from quorate.storage.drivers.table import DRIVERS
+from quorate.storage.backends.table import DRIVERS
 from quorate.takeover.subject import Finding, Subject, blocker, warning
 
 MAX_FIREWALL_FAULTS: Final = 5

@@ -293,7 +293,7 @@ def test_long_operations_fail_when_ceph_stops_responding(node, ceph, clean):
         result = use_storages(
             node,
             """
-            from quorate.storage import qemu_img
+            from quorate.storage.transfer import qemu_img
             stall.STALL_TIMEOUT = 3
             driver = storages.driver("ext")
             volume = driver.parse_name("vm-150-disk-0")

@@ -240,7 +240,7 @@ def test_large_empty_thin_volume_is_copied_by_its_data(run):
 
 def test_block_map_of_a_full_thin_volume_is_not_read(run):
     run("""
-        from quorate.storage.drivers.lvmthin_map import mapped_ranges
+        from quorate.storage.backends.lvm.thin_map import mapped_ranges
         volid = storages.allocate("thin", 100, 4 * MIB)
         for size, dumps in ((MIB, 1), (4 * MIB, 0)):
             write(volid, b"x" * size)
@@ -281,7 +281,7 @@ def test_notices_of_lvm_do_not_break_its_reports(run):
         # With a large archive and a stale backup, the next report includes advice to prune the archive
         sh("mkdir -p /etc/lvm/archive; truncate -s 50M $(seq -f /etc/lvm/archive/b-vg_%g-1.vg 90001 90020)")
         sh("lvchange -An --addtag stale b-vg/vm-100-disk-0")
-        from quorate.storage.lvm_report import read_report
+        from quorate.storage.backends.lvm.report import read_report
         rows = read_report("vgs", "vg_name", ["b-vg"], "vgs", config="backup/archive=1 backup/backup=1")
         assert rows == [{"vg_name": "b-vg"}]
         sh("rm /etc/lvm/archive/b-vg_9*")
@@ -290,7 +290,7 @@ def test_notices_of_lvm_do_not_break_its_reports(run):
 
 def test_crash_while_zeroing_exposes_nothing(run):
     run("""
-        from quorate.storage.drivers import lvm_zeroing
+        from quorate.storage.backends.lvm import zeroing as lvm_zeroing
         sh("lvcreate -l 100%FREE -n vm-999-disk-0 b-vg")
         write("thick:vm-999-disk-0", b"x" * storages.info("thick:vm-999-disk-0").size)
         storages.free("thick:vm-999-disk-0")
@@ -326,7 +326,7 @@ def test_crash_while_zeroing_exposes_nothing(run):
 
 def test_zeroing_holds_no_lock_and_its_volume_is_left_alone(run):
     errors = run("""
-        from quorate.storage.drivers import lvm_zeroing
+        from quorate.storage.backends.lvm import zeroing as lvm_zeroing
         lvm_zeroing.REPORT_INTERVAL = 0
         zero_out, others = lvm_zeroing._zero_out, []
 
@@ -346,7 +346,7 @@ def test_zeroing_holds_no_lock_and_its_volume_is_left_alone(run):
 def test_saferemove_zeroes_and_keeps_the_volume_until_it_did(run):
     run("""
         import errno
-        from quorate.storage.drivers import lvm_zeroing
+        from quorate.storage.backends.lvm import zeroing as lvm_zeroing
         on_disk = lambda: any(b"secret" * 9 in Path("/dev/mapper/disk" + part).read_bytes() for part in "23")
         volid = storages.allocate("safe", 100, 8 * MIB)
         write(volid, b"secret" * MIB)
@@ -432,7 +432,8 @@ def test_listing_1000_volumes_takes_as_many_tool_calls_as_listing_none(run):
 def test_group_with_a_stuck_command_or_disk_blocks_no_other(run):
     run("""
         import fcntl
-        from quorate.storage import lvm_report, tools
+        from quorate.storage.backends.lvm import report as lvm_report
+        from quorate.storage import tools
         from quorate.storage.stall import StalledError
         # Without hyphens: LVM 2.03.16 reads every disk for a group that has one in its name
         sh("vgcreate slow /dev/mapper/disk4; vgcreate healthy /dev/mapper/disk5; udevadm settle")

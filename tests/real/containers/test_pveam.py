@@ -18,7 +18,7 @@ from quorate.cli import pveam, pveupdate
 from quorate.doctor.checks.templates import check_template_indexes
 from quorate.guests.lxc import create
 from quorate.schema import ApiError
-from quorate.storage import template_index
+from quorate.storage.content import template_index
 from tests.real.support_templates import BASE, index_record, oci_files, publisher, signed_index, tar
 from tests.real.support_volumes import api as api, node as node
 

@@ -15,8 +15,8 @@ import pytest
 from quorate.base.settings import Settings
 from quorate.config.storage import parse_storages
 from quorate.node.host import Host
+from quorate.storage.backends.btrfs.commands import MAGIC
 from quorate.storage.driver import Feature
-from quorate.storage.drivers.btrfs_commands import MAGIC
 from quorate.storage.names import StorageError, VolumeExistsError, VolumeInUseError
 from quorate.storage.storages import Storages
 from tests.lab.support_node_contract import CASES, GUEST, MIB, OTHER, SIZE, Subject, pattern, run_case

@@ -20,7 +20,7 @@ import pytest
 
 from lab.base import ensure_base
 from lab.tiny_guest import archive, load_kernel
-from quorate.storage import shares
+from quorate.storage.backends.files import shares
 from tests.support.samba import SAMBA
 
 PACKAGES = "nfs-ganesha-vfs samba nfs-common cifs-utils qemu-system-x86 qemu-utils"

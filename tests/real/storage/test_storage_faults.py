@@ -12,10 +12,13 @@ from quorate.base.process.prober import Answer
 from quorate.base.settings import Settings
 from quorate.config.storage import parse_storages
 from quorate.node.host import Host
-from quorate.storage import directory, flushing, qemu_img, space, stall, upload
+from quorate.storage import space, stall
+from quorate.storage.backends.files import volume_files
+from quorate.storage.content import upload
 from quorate.storage.names import StorageError
 from quorate.storage.stall import StalledError
 from quorate.storage.storages import Storages
+from quorate.storage.transfer import flushing, qemu_img
 from tests.support.faulty_storage import faulty_storage
 from tests.support.private_mounts import private_mounts
 
@@ -181,7 +184,7 @@ def test_full_preallocation_outlasts_the_stall_timeout_inside_fsync(storages, di
 @pytest.mark.parametrize("killable", [True, False])
 def test_allocation_on_hanging_storage_fails(storages, disk, monkeypatch, capsys, killable):
     storages.activate("full")
-    for module, name in ((stall, "STALL"), (stall, "KILL"), (directory, "ABANDON")):
+    for module, name in ((stall, "STALL"), (stall, "KILL"), (volume_files, "ABANDON")):
         monkeypatch.setattr(module, f"{name}_TIMEOUT", 0.5)
     disk.set(hang="writes", killable=killable)
     with pytest.raises(StalledError, match="unable to create image: 'qemu-img create' made no progress"):
@@ -192,7 +195,7 @@ def test_allocation_on_hanging_storage_fails(storages, disk, monkeypatch, capsys
 
 def test_free_behind_a_hanging_write_fails(storages, disk, monkeypatch):
     volid = storages.allocate("bad", 106, MIB)
-    monkeypatch.setattr(directory, "DELETE_TIMEOUT", 0.3)
+    monkeypatch.setattr(volume_files, "DELETE_TIMEOUT", 0.3)
     disk.set(hang="writes")
     with subprocess.Popen(["dd", "if=/dev/zero", f"of={storages.path(volid)}", "count=1", "status=none"]):
         try:

@@ -11,7 +11,7 @@ import threading
 import pytest
 
 from lab import wait_for
-from quorate.storage.zero_filter import GRANULE, NewDevice, serve
+from quorate.storage.transfer.zero_filter import GRANULE, NewDevice, serve
 
 pytestmark = pytest.mark.real
 SIZE = 64 * GRANULE + 512
@@ -33,7 +33,9 @@ def qemu_io(path, commands):
 
 def run_server(disk, commands):
     path = disk.with_name("socket")
-    with subprocess.Popen([sys.executable, "-m", "quorate.storage.zero_filter", disk, path]) as server:
+    with subprocess.Popen(
+        [sys.executable, "-m", "quorate.storage.transfer.zero_filter", disk, path]
+    ) as server:
         try:
             wait_for(path.exists, timeout=60, what="the server's socket")
             done = qemu_io(path, commands)

@@ -47,7 +47,7 @@ from quorate.pmxcfs.tree.lock_timers import LockTable
 from quorate.pmxcfs.tree.takeover import LostEntry
 from quorate.rrd import writer as rrd_writer
 from quorate.rrd.rewind import last_update
-from quorate.storage import upload
+from quorate.storage.content import upload
 from quorate.tasks import TaskStore, Upid, store
 from tests.simulation.corosync_conf_world import World as CorosyncWorld, conf
 from tests.unit.cluster.joinstand import Node

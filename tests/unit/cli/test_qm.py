@@ -177,5 +177,5 @@ def test_status_loads_neither_the_api_nor_the_storage_drivers() -> None:
     done = subprocess.run(
         [sys.executable, "-c", f"{imports}; print(*sys.modules)"], capture_output=True, check=True
     )
-    heavy = ("quorate.api", "quorate.storage.drivers", "quorate.guests.qemu.hardware", "cryptography")
+    heavy = ("quorate.api", "quorate.storage.backends", "quorate.guests.qemu.hardware", "cryptography")
     assert [name for name in done.stdout.decode().split() if name.startswith(heavy)] == []

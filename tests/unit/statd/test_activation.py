@@ -10,7 +10,7 @@ from quorate.cfs import inactive_storages
 from quorate.config.storage import parse_storages
 from quorate.node.host import Host
 from quorate.statd import activation
-from quorate.storage.drivers import zfs_pool
+from quorate.storage.backends.zfs import pool as zfs_pool
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 from quorate.storage.tools import ToolError

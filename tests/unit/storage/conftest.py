@@ -7,7 +7,7 @@ import pytest
 
 from quorate.base.settings import Settings
 from quorate.node.host import Host
-from quorate.storage import shares
+from quorate.storage.backends.files import shares
 from quorate.storage.storages import Storages
 
 MIB = 1 << 20

@@ -4,7 +4,7 @@ from io import BytesIO
 
 import pytest
 
-from quorate.storage.drivers import btrfs_commands as c
+from quorate.storage.backends.btrfs import commands as c
 from quorate.storage.names import StorageError
 
 HEADER = c.MAGIC + b"\1\0\0\0"

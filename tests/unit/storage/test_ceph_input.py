@@ -8,9 +8,9 @@ import pytest
 
 from quorate.base.process.prober import Answer
 from quorate.node.usage import Space
-from quorate.storage.ceph_client import parse_monitors, pool_space
-from quorate.storage.ceph_keys import parse_key
-from quorate.storage.drivers import rbd_diff
+from quorate.storage.backends.ceph import rbd_diff
+from quorate.storage.backends.ceph.client import parse_monitors, pool_space
+from quorate.storage.backends.ceph.keys import parse_key
 from quorate.storage.names import StorageError
 from quorate.storage.space import SpaceError
 

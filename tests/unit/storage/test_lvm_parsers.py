@@ -4,12 +4,12 @@ import pytest
 
 from quorate.base.settings import Settings
 from quorate.node.host import Host
-from quorate.storage.drivers.iscsi_guests import FILE, guest_luns
-from quorate.storage.drivers.iscsi_target import parse_portal
-from quorate.storage.drivers.lvm_base import snapshots_of
-from quorate.storage.drivers.lvm_group import checked_name
-from quorate.storage.drivers.lvm_scratch import wipe_settings
-from quorate.storage.drivers.lvmthin_map import parse_dump
+from quorate.storage.backends.iscsi.guest_luns import FILE, guest_luns
+from quorate.storage.backends.iscsi.target import parse_portal
+from quorate.storage.backends.lvm.base import snapshots_of
+from quorate.storage.backends.lvm.group import checked_name
+from quorate.storage.backends.lvm.scratch import wipe_settings
+from quorate.storage.backends.lvm.thin_map import parse_dump
 from quorate.storage.names import StorageError
 
 MIB = 1 << 20

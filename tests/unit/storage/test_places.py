@@ -7,7 +7,7 @@ import pytest
 from quorate.base.settings import Settings
 from quorate.config.storage import parse_storages
 from quorate.node.host import Host
-from quorate.storage.ceph_client import CephClient
+from quorate.storage.backends.ceph.client import CephClient
 from quorate.storage.names import StorageError
 from quorate.storage.places import Places, overlapping
 

@@ -31,7 +31,7 @@ def test_storage_that_can_never_work_is_not_added(host, kind, options, shared, m
 
 
 def test_btrfs_storage_on_another_file_system_is_added_with_a_warning(host, capsys, monkeypatch):
-    monkeypatch.setattr("quorate.storage.drivers.btrfs_subvolumes.is_btrfs", lambda path: False)
+    monkeypatch.setattr("quorate.storage.backends.btrfs.subvolumes.is_btrfs", lambda path: False)
     with adding(host, "new", Storage("btrfs", "images", options={"path": "/mnt/new"}), {}):
         assert "is not a btrfs file system" in "".join(capsys.readouterr())
 

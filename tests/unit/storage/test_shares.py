@@ -8,9 +8,9 @@ import pytest
 from quorate.base.process.commands import CommandError, Result
 from quorate.config.storage import parse_storages
 from quorate.node.host import Host
-from quorate.storage import shares
+from quorate.storage.backends.files import shares
+from quorate.storage.backends.files.shares import mount_words
 from quorate.storage.names import StorageError
-from quorate.storage.shares import mount_words
 from quorate.storage.storages import Storages
 from tests.unit.storage.conftest import MIB
 

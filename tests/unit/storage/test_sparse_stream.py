@@ -8,7 +8,7 @@ import zlib
 import pytest
 
 from quorate.storage.names import StorageError
-from quorate.storage.sparse_stream import BLOCK, KEEPALIVE_BYTES, MAX_RECORD, Decoder, encode
+from quorate.storage.transfer.sparse_stream import BLOCK, KEEPALIVE_BYTES, MAX_RECORD, Decoder, encode
 from tests.support.seeds import seed_of_run
 
 END = 0xFFFF_FFFF

@@ -5,7 +5,7 @@ import subprocess
 import pytest
 
 from quorate.base.process.prober import Question
-from quorate.storage import directory
+from quorate.storage.backends.files import volume_files as directory
 from quorate.storage.names import StorageError
 from tests.unit.storage.conftest import MIB, told
 

@@ -11,7 +11,7 @@ import pytest
 
 from quorate.base.process import commands
 from quorate.storage.names import StorageError
-from quorate.storage.nbd import read_image
+from quorate.storage.transfer.nbd import read_image
 from tests.unit.storage.conftest import MIB, told
 
 DATA = 3 * MIB + 4096

@@ -10,8 +10,13 @@ from quorate.base.settings import Settings
 from quorate.config.storage import parse_storages
 from quorate.node.host import Host
 from quorate.storage import tools
+from quorate.storage.backends.zfs import (
+    datasets as zfs_datasets,
+    devices as zfs_devices,
+    pool as zfs_pool,
+    streams as zfs_streams,
+)
 from quorate.storage.driver import Transfer
-from quorate.storage.drivers import zfs_datasets, zfs_devices, zfs_pool, zfs_streams
 from quorate.storage.location import filename
 from quorate.storage.names import StorageError, VolumeExistsError
 from quorate.storage.storages import Storages

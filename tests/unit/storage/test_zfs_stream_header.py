@@ -5,7 +5,7 @@ from contextlib import suppress
 
 from hypothesis import given, strategies as st
 
-from quorate.storage.drivers.zfs_stream_header import Contents, parse_contents
+from quorate.storage.backends.zfs.stream_header import Contents, parse_contents
 
 
 def text(value):

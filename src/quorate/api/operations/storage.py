@@ -34,7 +34,7 @@ from quorate.schema import (
     Operation,
     String,
 )
-from quorate.storage.drivers.table import DRIVERS, load_driver
+from quorate.storage.backends.table import DRIVERS, load_driver
 from quorate.storage.space import file_system_space
 from quorate.storage.status import read_alerts
 from quorate.storage.usage import Directory, local_storages

@@ -36,7 +36,7 @@ from quorate.schema import (
     unsupported,
 )
 from quorate.storage import setup
-from quorate.storage.drivers.table import load_driver
+from quorate.storage.backends.table import load_driver
 from quorate.storage.names import StorageError
 from quorate.tasks import warn
 

@@ -16,14 +16,14 @@ from quorate.config.storage import Storage
 from quorate.doctor.problems import Kind, Trouble
 from quorate.hostsetup.lvm_filter import DEVICE_KINDS, GUEST_LUN_DIRECTORY, find_setting
 from quorate.node.host import Host
-from quorate.storage.drivers.lvm_group import (
+from quorate.storage.backends.lvm.group import (
     KINDS,
     LogicalVolume,
     MissingGroupError,
     VolumeGroup,
     configured_storages,
 )
-from quorate.storage.drivers.lvm_scratch import is_claimed, is_scratch, worker_host
+from quorate.storage.backends.lvm.scratch import is_claimed, is_scratch, worker_host
 from quorate.storage.tools import run_tool
 
 MAX_NAMED: Final = 10

@@ -6,7 +6,7 @@ from typing import Final
 
 from quorate.doctor.problems import Kind, Trouble
 from quorate.node.host import Host
-from quorate.storage.template_index import configured_sources, index_path
+from quorate.storage.content.template_index import configured_sources, index_path
 
 MAX_AGE_DAYS: Final = 7
 """The update runs daily; a server may be down for a few days."""

@@ -10,8 +10,8 @@ from typing import Final
 from quorate.doctor.problems import Kind, Trouble
 from quorate.node import usage
 from quorate.node.host import Host
+from quorate.storage.backends.zfs.pool import usable_pools
 from quorate.storage.disks.zpool_status import parse_status
-from quorate.storage.drivers.zfs_pool import usable_pools
 from quorate.storage.tools import run_tool
 
 QUERY_TIMEOUT: Final = 8.0

@@ -19,8 +19,8 @@ from quorate.guests.qemu.passthrough.mobility import mapped_resource
 from quorate.guests.qemu.passthrough.syntax import kind_of, names_host_resource
 from quorate.node.host import Host
 from quorate.schema.formats import split_list
+from quorate.storage.backends.table import DRIVERS, load_driver
 from quorate.storage.driver import Transfer
-from quorate.storage.drivers.table import DRIVERS, load_driver
 from quorate.storage.names import StorageError, parse_any_name, parse_volume_id
 
 DEFAULT: Final = ""

@@ -9,7 +9,7 @@ from quorate.node.host import Host
 from quorate.storage.driver import REPLICATION_PREFIX, Feature, Transfer
 from quorate.storage.names import StorageError, VolumeName, parse_any_name, parse_volume_id, stem_of
 from quorate.storage.storages import Storages
-from quorate.storage.streams import formats_of
+from quorate.storage.transfer.streams import formats_of
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

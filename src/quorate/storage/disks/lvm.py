@@ -8,9 +8,9 @@ from contextlib import contextmanager
 from typing import Final
 
 from quorate.node.host import Host
+from quorate.storage.backends.lvm.report import SKIP_SUSPENDED, read_report
 from quorate.storage.disks.inventory import disk_lock
 from quorate.storage.disks.setup import Creation, creating, erase_released, refuse_volumes
-from quorate.storage.lvm_report import SKIP_SUSPENDED, read_report
 from quorate.storage.names import StorageError
 from quorate.storage.tools import require_tool, run_tool
 

@@ -9,18 +9,18 @@ from dataclasses import replace
 from typing import Final
 
 from quorate.node.host import Host
+from quorate.storage.backends.block import BlockDriver
 from quorate.storage.driver import Driver, Feature
-from quorate.storage.drivers.block import BlockDriver
-from quorate.storage.flushing import confirm_flushed
-from quorate.storage.libnbd import READS_AS_ZERO, NbdClient
 from quorate.storage.location import BlockDevice, File, block_node
 from quorate.storage.names import StorageError, VolumeName, parse_volume_id
-from quorate.storage.qemu_nbd import served
 from quorate.storage.replicas import clusters
 from quorate.storage.replicas.clusters import CLUSTER, ZEROS, Range, Ranges
 from quorate.storage.replicas.files import LOCK_TIMEOUT, LocalDirectory
 from quorate.storage.replicas.paths import durable_directory, runtime_directory
 from quorate.storage.replicas.store import Store
+from quorate.storage.transfer.flushing import confirm_flushed
+from quorate.storage.transfer.libnbd import READS_AS_ZERO, NbdClient
+from quorate.storage.transfer.qemu_nbd import served
 
 BATCH: Final = 4 << 20
 """Bytes that are read or written at once."""

@@ -11,7 +11,7 @@ from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.config.audit import audit_config
 from quorate.guests.qemu.disks.disk_import import import_disk
 from quorate.node.host import Host
-from quorate.storage.upload import UploadError, receive
+from quorate.storage.content.upload import UploadError, receive
 from tests.support.guests import vm_api
 from tests.unit.api import tenant_world
 from tests.unit.api.tenant_world import (

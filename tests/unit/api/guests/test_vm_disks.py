@@ -12,9 +12,9 @@ from quorate.cfs.client import Cfs, CfsError
 from quorate.guests.qemu.disks.disk_import import import_disk, rescan
 from quorate.guests.qemu.state import saved_state
 from quorate.node.host import Host
-from quorate.storage import qemu_img
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
+from quorate.storage.transfer import qemu_img
 from tests.support.guests.vm_api import (
     api as node_api,  # noqa: F401 - a fixture
     create,

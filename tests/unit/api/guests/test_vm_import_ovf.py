@@ -12,8 +12,8 @@ import pytest
 from quorate.cli import qm_disks
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.importing.appliance import import_appliance
+from quorate.storage.content.ova import list_members
 from quorate.storage.names import StorageError
-from quorate.storage.ova import list_members
 from tests.support.guests import disk_import, vm_api
 from tests.support.guests.disk_import import DATA, NEW, content, disks, host_of, make_image
 from tests.support.guests.ova import DISK, archive

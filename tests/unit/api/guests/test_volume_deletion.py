@@ -12,7 +12,7 @@ from quorate.guests.qemu.creation import destroy
 from quorate.guests.qemu.disks.disk_import import rescan
 from quorate.node.host import Host
 from quorate.schema import ApiError
-from quorate.storage.drivers.directory import DirectoryDriver
+from quorate.storage.backends.files.directory import DirectoryDriver
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 from tests.support.guests.vm_api import ONE, api as api, create, refusal, text_of

@@ -20,7 +20,7 @@ from quorate.api.pvedaemon.privileged import make_work
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, Guest
 from quorate.schema import ApiError
-from quorate.storage import upload
+from quorate.storage.content import upload
 from quorate.tasks import TaskError
 from tests.unit.api.cluster_world import Api
 

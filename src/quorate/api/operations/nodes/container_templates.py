@@ -24,15 +24,15 @@ from quorate.schema import (
 )
 from quorate.schema.formats import split_list
 from quorate.schema.permissions import ROOT
-from quorate.storage import oci_registry, template_build
-from quorate.storage.names import StorageError
-from quorate.storage.storages import Storages
-from quorate.storage.template_index import (
+from quorate.storage.content import oci_registry, template_build
+from quorate.storage.content.template_index import (
     available_templates,
     download_template,
     http_proxy,
     missing_index_advice,
 )
+from quorate.storage.names import StorageError
+from quorate.storage.storages import Storages
 from quorate.tasks import start_worker
 
 CONTENT: Final = "vztmpl"

@@ -23,11 +23,11 @@ from quorate.schema import (
     Parameter,
     String,
 )
-from quorate.storage.decompress import COMPRESSIONS, decompress
-from quorate.storage.download import download, query_metadata
+from quorate.storage.content.decompress import COMPRESSIONS, decompress
+from quorate.storage.content.download import download, query_metadata
+from quorate.storage.content.upload import ENDINGS, clean_name
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
-from quorate.storage.upload import ENDINGS, clean_name
 from quorate.tasks import start_worker
 
 

@@ -13,15 +13,9 @@ from quorate.api.operations.nodes.storage_access import authorize
 from quorate.node.host import Host
 from quorate.schema import VERIFICATION_FAILED, ApiError, Check, Context, Operation, String
 from quorate.storage.access import Access
+from quorate.storage.content.upload import ALGORITHMS, ENDINGS, Received, clean_name, receive
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
-from quorate.storage.upload import (
-    ALGORITHMS,
-    ENDINGS,
-    Received,
-    clean_name,
-    receive,
-)
 from quorate.tasks import start_worker
 
 

@@ -51,7 +51,7 @@ from quorate.guests.qemu.run.running_guests import tell
 from quorate.guests.qemu.run.runtime import RuntimeFiles, running_pid
 from quorate.node.errors import ClusterError
 from quorate.node.host import Host
-from quorate.storage.directory import BLOCK
+from quorate.storage.backends.files.volume_files import BLOCK
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 

@@ -27,10 +27,10 @@ from quorate.guests.qemu.qmp.monitor import MonitorError, ask
 from quorate.node.host import Host
 from quorate.node.names import parse_resolv_conf
 from quorate.schema.properties import properties
-from quorate.storage import qemu_img
 from quorate.storage.location import filename
 from quorate.storage.names import StorageError, VolumeExistsError, VolumeMissingError
 from quorate.storage.storages import Storages
+from quorate.storage.transfer import qemu_img
 
 NEW: Final = "cloudinit"
 SIZE: Final = 4 << 20

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Final, NamedTuple, Protocol
 
 from quorate.guests.qemu.disk_view.locks import ViewError
-from quorate.storage.libnbd import READS_AS_ZERO, NbdClient, NbdError
+from quorate.storage.transfer.libnbd import READS_AS_ZERO, NbdClient, NbdError
 
 CLUSTER: Final = 64 << 10
 """The unit of copy-before-write, of dirty bitmaps and of archives."""

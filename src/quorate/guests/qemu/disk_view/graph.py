@@ -24,7 +24,7 @@ from quorate.guests.qemu.disks.block_jobs import inserted_image
 from quorate.guests.qemu.hardware.disks import SAFE_IOTHREADS
 from quorate.guests.qemu.qmp.kept_monitor import KeptMonitor
 from quorate.guests.qemu.qmp.monitor import FLUSH_SECONDS, RefusedError
-from quorate.storage.libnbd import NbdClient, NbdError, short_path
+from quorate.storage.transfer.libnbd import NbdClient, NbdError, short_path
 
 EXPORT_TIMEOUT: Final = 60.0
 """Seconds for an export to finish its requests and disappear."""

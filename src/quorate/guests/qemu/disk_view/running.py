@@ -23,7 +23,7 @@ from quorate.guests.qemu.qmp.monitor import MonitorError
 from quorate.guests.qemu.run.run_state import reactivate_disks
 from quorate.guests.qemu.run.runtime import running_pid, wait_for_end
 from quorate.node.host import Host
-from quorate.storage.libnbd import DIRTY, NbdClient, NbdError
+from quorate.storage.transfer.libnbd import DIRTY, NbdClient, NbdError
 
 
 class RunningView:

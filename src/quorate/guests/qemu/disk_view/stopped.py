@@ -16,8 +16,8 @@ from quorate.guests.qemu.run.runtime import running_pid
 from quorate.node.host import Host
 from quorate.storage.location import BlockDevice, filename
 from quorate.storage.names import StorageError, parse_volume_id
-from quorate.storage.qemu_nbd import served
 from quorate.storage.storages import Storages
+from quorate.storage.transfer.qemu_nbd import served
 
 
 @contextmanager

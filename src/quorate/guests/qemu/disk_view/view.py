@@ -24,7 +24,7 @@ from quorate.guests.qemu.disk_view.stopped import stopped_disks
 from quorate.guests.qemu.qmp.kept_monitor import KeptMonitor
 from quorate.guests.qemu.run.runtime import running_pid
 from quorate.node.host import Host
-from quorate.storage.libnbd import NbdError
+from quorate.storage.transfer.libnbd import NbdError
 
 SCRATCH_DIRECTORY: Final = "/var/tmp"
 LOCK_TIMEOUT: Final = 90.0

@@ -122,7 +122,7 @@ def served_target(host: Host, volume: str) -> Iterator[MirrorTarget]:
                 sys.executable,
                 "-I",
                 "-m",
-                "quorate.storage.zero_filter",
+                "quorate.storage.transfer.zero_filter",
                 filename(location),
                 str(socket),
             ]

@@ -16,8 +16,8 @@ from quorate.guests.qemu.importing.ovf import Appliance, OvfError, parse_ovf
 from quorate.guests.qemu.importing.xml_tree import MAX_BYTES
 from quorate.guests.qemu.state.snapshots import failing
 from quorate.node.host import Host
+from quorate.storage.content.ova import Member, list_members
 from quorate.storage.images import pinned
-from quorate.storage.ova import Member, list_members
 from quorate.storage.storages import Storages
 
 _ADVICE: Final = {

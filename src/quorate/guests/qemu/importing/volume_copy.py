@@ -9,10 +9,10 @@ from quorate.guests.qemu.config.drives import Drive
 from quorate.guests.qemu.importing.disks import Copy, copied
 from quorate.guests.qemu.state.snapshots import failing
 from quorate.node.host import Host
-from quorate.storage.download import reporting
+from quorate.storage.content.download import reporting
+from quorate.storage.content.upload import receive
 from quorate.storage.names import VolumeName, parse_volume_id
 from quorate.storage.storages import Storages
-from quorate.storage.upload import receive
 
 
 def copy_volume(host: Host, source: str, target: str) -> None:

@@ -16,9 +16,9 @@ from quorate.guests.qemu.disks.volumes import activate_volume, deactivate_volume
 from quorate.guests.qemu.qmp.monitor import Monitor
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
-from quorate.storage.raw_streams import PIECE
 from quorate.storage.stall import POLL_INTERVAL, Watchdog
 from quorate.storage.storages import Storages
+from quorate.storage.transfer.raw_streams import PIECE
 
 FD_NAME: Final = "vmstate"
 RELEASE_TIMEOUT: Final = 30.0

@@ -14,13 +14,13 @@ from quorate.guests.qemu.qmp.kept_monitor import KeptMonitor
 from quorate.guests.qemu.run.runtime import running_pid
 from quorate.guests.qemu.write_tracking.tracker import Tracker
 from quorate.node.host import Host
-from quorate.storage.libnbd import ALLOCATION, DIRTY, READS_AS_ZERO, NbdClient
 from quorate.storage.replicas.clusters import CLUSTER, Ranges, covering
 from quorate.storage.replicas.files import LOCK_TIMEOUT, LocalDirectory
 from quorate.storage.replicas.local import extents, open_store
 from quorate.storage.replicas.paths import runtime_directory
 from quorate.storage.replicas.store import Store
 from quorate.storage.storages import Storages
+from quorate.storage.transfer.libnbd import ALLOCATION, DIRTY, READS_AS_ZERO, NbdClient
 
 PREFIX: Final = "replica-"
 _COPY: Final = name_of(Purpose.REPLICATION, "tracking", Role.BITMAP)

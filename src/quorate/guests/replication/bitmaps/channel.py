@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Final
 
 from quorate.base.clock import Clock
-from quorate.storage.streams import enlarge_pipe
+from quorate.storage.transfer.streams import enlarge_pipe
 
 POLL_MILLISECONDS: Final = 500
 """A request to stop is noticed after this at the latest."""

@@ -11,8 +11,8 @@ from quorate.guests.core.errors import GuestError
 from quorate.guests.core.replicas.errors import ReplicationError, SnapshotInTheWayError
 from quorate.guests.core.replicas.snapshots.model import Snapshot, Snapshots
 from quorate.node.host import Host
+from quorate.storage.backends.zfs.streams import FORMAT as ZFS_FORMAT
 from quorate.storage.driver import Driver
-from quorate.storage.drivers.zfs_streams import FORMAT as ZFS_FORMAT
 from quorate.storage.names import StorageError, VolumeName, parse_volume_id
 from quorate.storage.own_snapshots import ForeignSnapshotError, OwnSnapshots
 from quorate.storage.storages import Storages

@@ -1,0 +1,1 @@
+"""Storages that are directories, local or on a file server."""

@@ -1,0 +1,523 @@
+"""Volumes on storages that are directories: their files are made, removed and resized here.
+
+A directory that is to be a mount point, and is not mounted, is refused before anything touches it: what was
+written below it would vanish with the next mount, and fill the disk of the node until then.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import json
+import os
+import shutil
+import struct
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Final
+
+from quorate.base.durable import write_file
+from quorate.base.lock import LockTimeoutError, file_lock
+from quorate.base.process.commands import COMMAND_PATH, CommandError
+from quorate.base.process.prober import Prober, Question
+from quorate.config.storage import Storage, disk_formats
+from quorate.node.host import Host
+from quorate.storage import space
+from quorate.storage.archive_names import parse_archive_name
+from quorate.storage.backends.files import mount_points, shares
+from quorate.storage.driver import VolumeInfo
+from quorate.storage.images import check_self_contained
+from quorate.storage.names import (
+    PLACES,
+    StorageError,
+    VolumeExistsError,
+    VolumeInUseError,
+    VolumeMissingError,
+    VolumeName,
+    base_of,
+    next_disk_name,
+    parse_name,
+)
+from quorate.storage.stall import BackgroundSteps, StalledError
+from quorate.storage.transfer import qemu_img
+from quorate.storage.transfer.flushing import flush_directory, flush_tree, flush_volume
+from quorate.storage.usage import Directory as Place, local_storages, read_mounts
+from quorate.storage.volumes import (
+    KINDS,
+    Volume,
+    attributes,
+    backing_file,
+    place_of,
+    raw_image_path,
+    virtual_size,
+    volumes,
+)
+
+ACTIVATE_SECONDS: Final = 10.0
+"""For the storage's directory to respond. In a failover many guests start at once on a busy node."""
+DELETE_TIMEOUT: Final = 60.0
+"""Seconds to unlink an image. A deletion that is merely slow still completes after the error."""
+ABANDON_TIMEOUT: Final = 10.0
+"""Seconds to delete an incomplete volume from a storage that has just stalled."""
+BLOCK: Final = 4096
+"""Sizes are multiples of it: QEMU ends when it mirrors a disk of another size without the page cache."""
+
+SNAPSHOTS: Final = {"create": "-c", "roll back to": "-a", "delete": "-d"}
+"""What can be done with them, and what qemu-img calls it."""
+_FLOCK: Final = struct.Struct("hhqqi4x")
+_RAW_DISK: Final = ("images", "raw")
+_PRIVATE: Final = 0o640
+_PUBLIC: Final = 0o644
+_PREALLOCATION: Final = {"qcow2": "metadata", "raw": "off"}
+"""By format, where the storage says nothing."""
+
+
+@dataclass(frozen=True, slots=True)
+class DirectoryStorage:
+    """A directory-based storage on this node. All methods raise StorageError."""
+
+    name: str
+    storage: Storage
+    host: Host
+
+    def __post_init__(self) -> None:
+        if self.storage.kind not in KINDS:
+            raise StorageError(
+                f"storage '{self.name}' is of type '{self.storage.kind}', which is not a directory"
+            )
+
+    @property
+    def root(self) -> Path:
+        return self.host.settings.at(str(self.storage.options["path"]))
+
+    def place(self, content: str) -> Path:
+        """The directory of a content."""
+        return self.host.settings.at(str(place_of(self.storage, content)))
+
+    def path(self, volume: VolumeName) -> Path:
+        path = self.place(volume.content) / volume.file
+        return raw_image_path(self.storage, path) if (volume.content, volume.format) == _RAW_DISK else path
+
+    def activate(self) -> None:
+        """Make sure that it can be used: mounted, there, and with its directories."""
+        self._check_mounted()
+        is_cephfs = self.storage.kind == "cephfs"
+        with contextlib.closing(Prober(wait_seconds=ACTIVATE_SECONDS)) as prober:
+            question = (space.ceph_directory if is_cephfs else space.directory)(self.root)
+            there = prober.ask([question])[question.name]
+        usual = self.storage.options.get("mkdir", True)
+        if there.failure is not None:
+            if there.late:
+                text = f"directory '{self.root}' did not respond within {ACTIVATE_SECONDS:g} s"
+                raise self._inactive(text + ": see whether a metadata server is active" * is_cephfs)
+            if is_cephfs:
+                raise self._inactive(f"'{self.root}': {there.failure.rpartition(': ')[2]}")
+            if not self.storage.options.get("create-base-path", usual):
+                raise self._inactive(f"directory '{self.root}' does not exist or is unreachable")
+            self._make(self.root)
+        if self.storage.options.get("create-subdirs", usual):
+            for content in self.storage.contents:
+                place = {"rootdir": "images"}.get(content, content)
+                if place in PLACES:
+                    self._make(self.place(place))
+
+    def check_not_bare(self) -> None:
+        """Refuse a directory that should hold volumes, but seems to be waiting for a mount."""
+        if self._mountpoint() is not None:
+            return  # `activate` insists on the mount
+        with contextlib.closing(Prober(wait_seconds=ACTIVATE_SECONDS)) as prober:
+            question = space.directory(self.root)
+            if prober.ask([question])[question.name].late:
+                raise self._inactive(f"directory '{self.root}' did not respond within {ACTIVATE_SECONDS:g} s")
+        with self._failing(f"unable to activate storage '{self.name}'"):
+            if self.place("images").exists() and any(self.place("images").iterdir()):
+                return
+            self._check_mounts_above(self.root)
+            existing = mount_points.nearest_existing(self.root)
+            if mount_points.resembles_mount_point(self.host.settings, existing):
+                raise self._inactive(f"'{existing}' is empty: mount its file system")
+
+    def may_activate_unattended(self) -> bool:
+        """Raise if a mount seems missing; return False if the directory should stay empty until used."""
+        if self._mountpoint() is not None:
+            return True  # `activate` insists on the mount
+        settings = self.host.settings
+        with self._failing(f"unable to activate storage '{self.name}'"):
+            self._check_mounts_above(self.root)
+            existing = mount_points.nearest_existing(self.root)
+            if mount_points.resembles_mount_point(settings, existing):
+                doubt = f"the empty directory '{existing}' may be a mount point"
+            elif self.storage.shared and mount_points.is_on_root_disk(settings, existing):
+                doubt = "a shared storage does not belong on the root disk"
+            else:
+                return True
+        if existing != self.root:
+            raise self._inactive(
+                f"'{self.root}' does not exist, and {doubt}: mount its file system, or create the directory"
+            )
+        return False
+
+    def volumes(self) -> list[Volume]:
+        """All that lie there."""
+        here = replace(self.storage, options={**self.storage.options, "path": str(self.root)})
+        with self._failing(f"unable to list storage '{self.name}'"):
+            return list(volumes(self.name, here))
+
+    def next_disk(self, vmid: int, form: str | None) -> VolumeName:
+        """The next free one of a guest. Hold the storage's lock, and `take` it."""
+        form = form or str(self.storage.options.get("format", disk_formats(self.storage.kind)[0]))
+        directory = self.place("images") / str(vmid)
+        with self._failing(f"unable to list storage '{self.name}'"):
+            there = [path.name for path in directory.iterdir()] if directory.is_dir() else []
+        name = next_disk_name(there, vmid, form)
+        if name is None:
+            raise StorageError(f"unable to allocate an image name for VM {vmid} in storage '{self.name}'")
+        return parse_name(f"{vmid}/{name}")
+
+    def check_content(self, content: str) -> None:
+        """Refuse what the storage is not for."""
+        contents = self.storage.contents
+        if content not in contents and not (content == "images" and "rootdir" in contents):
+            raise StorageError(f"storage '{self.name}' does not support content type '{content}'")
+
+    def take(self, volume: VolumeName) -> None:
+        """Make the volume as an empty file or directory, if there is none. Hold the storage's lock."""
+        self.check_content(volume.content)
+        path = self.path(volume)
+        is_plain = path == self.place(volume.content) / volume.file  # otherwise only its driver can create it
+        if volume.content == "images" and not (is_plain and volume.format in disk_formats(self.storage.kind)):
+            raise StorageError(f"storage '{self.name}' does not support disks of format '{volume.format}'")
+        with self._failing(f"unable to allocate a volume on storage '{self.name}'"):
+            path.parent.mkdir(mode=0o750, parents=True, exist_ok=True)
+            try:
+                if volume.format == "subvol":
+                    path.mkdir(mode=0o755)
+                else:
+                    flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW
+                    os.close(os.open(path, flags, _PRIVATE if volume.content == "images" else _PUBLIC))
+            except FileExistsError as err:
+                raise VolumeExistsError(f"disk image '{path}' already exists") from err
+
+    def create(self, volume: VolumeName, size: int, *, thin: bool = False) -> None:
+        """Create and flush the image whose name was taken. ``thin``: preallocate only if configured."""
+        path = self.path(volume)
+        if volume.format == "subvol":
+            with self._failing("unable to create image"):
+                flush_volume(path)
+            return
+        self.create_image(path, volume.format, size, thin=thin)
+
+    def create_image(self, path: Path, form: str, size: int, *, thin: bool) -> None:
+        """Turn an empty file into an image with the storage's preallocation, and flush it."""
+        arguments = ["create", "-q", "-f", form]
+        if form in _PREALLOCATION:
+            chosen = str(self.storage.options.get("preallocation", "off" if thin else _PREALLOCATION[form]))
+            if (form, chosen) == ("raw", "metadata"):
+                chosen = "off"
+            arguments += ["-o", f"preallocation={chosen}"]
+        with self._running_qemu_img("unable to create image"):
+            qemu_img.modify([*arguments, "--", str(path), str(_blocks(size))], path, None)
+
+    def flush(self, volume: VolumeName) -> None:
+        """Write the volume and its directory entry to stable storage."""
+        try:
+            (flush_tree if volume.format == "subvol" else flush_volume)(self.path(volume))
+        except OSError as err:
+            raise StorageError(f"unable to flush volume '{self.name}:{volume.id}': {err.strerror}") from err
+
+    def abandon(self, volume: VolumeName) -> None:
+        """Delete an incomplete image after a stall, without blocking on the storage; warn if that fails."""
+        try:
+            _unlink(self.path(volume), ABANDON_TIMEOUT)
+        except (OSError, StalledError):
+            self.host.out.error(f"incomplete volume '{self.name}:{volume.id}' may remain: use 'pvesm free'")
+
+    def remove(self, volume: VolumeName) -> bool:
+        """Whether there was something. Hold the storage's lock."""
+        path = self.path(volume)
+        with self._failing(f"unable to remove '{path}'"):
+            self.check_unused(volume)
+            if volume.content == "backup" and "protected" in attributes(path):
+                raise StorageError(f"can't remove protected archive '{path}'")
+            if volume.is_base and path.exists():
+                # A template's images cannot even be removed by mistake; file systems without the flag refuse
+                self.host.run(["chattr", "-i", "--", str(path)], check=False)
+            try:
+                if volume.format == "subvol":
+                    shutil.rmtree(path)
+                else:
+                    _unlink(path, DELETE_TIMEOUT)
+            except FileNotFoundError:
+                return False
+            if volume.content == "images":
+                with contextlib.suppress(OSError):  # others of the guest's lie there
+                    path.parent.rmdir()
+            elif volume.content == "backup" and (archive := parse_archive_name(path.name)) is not None:
+                for name in archive.companions:
+                    path.with_name(name).unlink(missing_ok=True)
+        return True
+
+    def check_unused(self, volume: VolumeName) -> None:
+        """Refuse a base that has linked clones."""
+        if volume.is_base and (clones := self._clones(volume)):
+            raise VolumeInUseError(
+                f"base volume '{volume.file}' is still in use by linked clones: {', '.join(clones)}"
+            )
+
+    def snapshot(self, volume: VolumeName, action: str, name: str) -> None:
+        """``action``: one of `SNAPSHOTS`. Of an image that no guest uses: a running one's QEMU does it."""
+        self.check_snapshots(volume)
+        what = f"unable to {action} snapshot '{name}' of volume '{self.name}:{volume.id}'"
+        arguments = ["snapshot", SNAPSHOTS[action], name, "--", str(self.path(volume))]
+        self._modify(what, volume, arguments)
+
+    def snapshots(self, volume: VolumeName) -> list[str]:
+        """Their names, as often as the image has them; also while a guest uses it."""
+        return [name for name, _ in self._dated_snapshots(volume)]
+
+    def snapshot_time(self, volume: VolumeName, name: str) -> int | None:
+        """Return when the first snapshot of that name was created, which is the one that a rollback takes."""
+        return next((time for each, time in self._dated_snapshots(volume) if each == name), None)
+
+    def _dated_snapshots(self, volume: VolumeName) -> list[tuple[str, int]]:
+        self.check_snapshots(volume)
+        arguments = ["info", "--force-share", "--output=json", "-f", volume.format, "--"]
+        with self._running_qemu_img(f"unable to read volume '{self.name}:{volume.id}'"):
+            found = json.loads(qemu_img.query([*arguments, str(self.path(volume))]))
+        return [(str(each["name"]), int(each["date-sec"])) for each in found.get("snapshots", [])]
+
+    def check_snapshots(self, volume: VolumeName) -> None:
+        """Refuse images that cannot have any."""
+        if volume.content != "images" or volume.format != "qcow2":
+            name = f"{self.name}:{volume.id}"
+            raise StorageError(
+                f"can't snapshot this image format: '{name}' is '{volume.format}', not 'qcow2'"
+            )
+
+    def make_base(self, volume: VolumeName) -> VolumeName:
+        """Turn an image into one that nobody writes to, so that others can be clones of it."""
+        if volume.content != "images" or volume.format == "subvol" or volume.is_base:
+            raise StorageError(f"volume '{self.name}:{volume.id}' cannot become a template's")
+        base = base_of(volume)
+        old, new = self.path(volume), self.path(base)
+        with self._failing(f"unable to rename '{old}'"):
+            if not new.exists():
+                old.rename(new)
+                new.chmod(0o444)
+            elif old.exists():
+                raise VolumeExistsError(f"disk image '{new}' already exists")
+            # Else an earlier attempt got so far, and could not tell it to the guest's configuration
+        self.flush(base)
+        self.host.run(["chattr", "+i", "--", str(new)], check=False)  # not all file systems know it
+        return base
+
+    def rename(self, volume: VolumeName, new: VolumeName) -> None:
+        """Move an image to another name and owner, and flush that. Hold the storage's lock."""
+        old, path = self.path(volume), self.path(new)
+        with self._failing(f"unable to rename '{old}'"):
+            if os.path.lexists(path):
+                raise VolumeExistsError(f"disk image '{path}' already exists")
+            path.parent.mkdir(mode=0o750, exist_ok=True)
+            flush_directory(path.parent.parent)
+            old.rename(path)
+            flush_directory(path.parent)
+            flush_directory(old.parent)
+            with contextlib.suppress(OSError):  # the former owner has other volumes
+                old.parent.rmdir()
+
+    def clone(self, base: VolumeName, clone: VolumeName) -> VolumeName:
+        """Fill ``clone``, which was taken, with what it shares with ``base``."""
+        arguments = ["create", "-q", "-f", "qcow2", "-F", base.format, "-b", f"../{base.file}", "--"]
+        what = f"unable to clone volume '{self.name}:{base.id}'"
+        self._modify(what, clone, [*arguments, str(self.path(clone))])
+        return replace(clone, base=base.file)
+
+    def is_open(self, volume: VolumeName) -> bool:
+        """Return whether a QEMU holds a lock on the image that this node can see."""
+        if volume.content != "images" or volume.format == "subvol":
+            return False
+        try:
+            with self.path(volume).open("rb") as file:
+                return _is_locked(file.fileno())
+        except FileNotFoundError:
+            return False
+        except OSError as err:
+            text = f"unable to check whether volume '{self.name}:{volume.id}' is in use"
+            raise StorageError(f"{text}: {err.strerror}") from err
+
+    def attributes(self, volume: VolumeName) -> dict[str, object]:
+        """Notes and protection of a backup."""
+        return attributes(self.path(volume)) if volume.content == "backup" else {}
+
+    def annotate(self, volume: VolumeName, notes: str | None, protected: bool | None) -> None:
+        """None: as it is."""
+        path = self.path(volume)
+        if volume.content != "backup":
+            raise StorageError("only backups have notes and protection")
+        with self._failing(f"unable to change '{path}'"):
+            path.stat()
+            file = path.with_name(f"{path.name}.notes")
+            if notes:
+                write_file(file, notes.encode(), mode=0o644)
+            elif notes is not None:
+                file.unlink(missing_ok=True)
+            mark = path.with_name(f"{path.name}.protected")
+            if protected:
+                write_file(mark, b"", mode=0o644)
+            elif protected is not None:
+                mark.unlink(missing_ok=True)
+
+    def info(self, volume: VolumeName) -> VolumeInfo:
+        path = self.path(volume)
+        try:
+            status = path.stat()
+            size = 0 if path.is_dir() else virtual_size(path, volume.format, status.st_size)
+        except FileNotFoundError as err:
+            message = f"volume '{self.name}:{volume.id}' does not exist"
+            if volume.content in ("iso", "import"):  # files that users bring
+                message += f": upload it to the storage, or copy it to '{path}'"
+            raise VolumeMissingError(message) from err
+        except OSError as err:
+            raise StorageError(f"unable to read '{path}': {err.strerror}") from err
+        return VolumeInfo(format=volume.format, size=size, used=status.st_blocks * 512)
+
+    def resize(self, volume: VolumeName, size: int) -> None:
+        """Of a disk that no guest uses: a running one's is changed by its QEMU."""
+        if volume.content != "images" or volume.format == "subvol":
+            raise StorageError(f"volume '{self.name}:{volume.id}' cannot be resized")
+        arguments = ["resize", "-q", "-f", volume.format, "--", str(self.path(volume)), str(_blocks(size))]
+        self._modify(f"unable to resize volume '{self.name}:{volume.id}'", volume, arguments)
+
+    def copy_from(
+        self,
+        source: Path,
+        form: str | None,
+        volume: VolumeName,
+        snapshot: str | None = None,
+        *,
+        target_is_zero: bool = False,
+        name: str | None = None,
+        speed: int = 0,
+    ) -> None:
+        """Fill and flush an existing image. ``name``: the source, in messages.
+
+        ``form``: the format of a source that the caller trusts or has checked; None to detect it and to
+        require a self-contained image. The other arguments are those of `Storages.copy`.
+        """
+        name = name or str(source)
+        form = form or check_self_contained(source, None, name).format
+        arguments = ["convert", "-p", "-n", "-f", form, "-O", volume.format]
+        arguments += ["--target-is-zero"] if target_is_zero else []
+        arguments += ["-r", str(speed)] if speed else []
+        arguments += ["-l", f"snapshot.name={snapshot}"] if snapshot else []
+        self._modify(
+            f"unable to copy '{name}'",
+            volume,
+            [*arguments, "--", str(source), str(self.path(volume))],
+            lambda percent: self.host.out.line(f"copied {percent}% of '{name}'"),
+        )
+
+    def _modify(
+        self, what: str, volume: VolumeName, arguments: list[str], report: Callable[[str], None] | None = None
+    ) -> None:
+        with self._running_qemu_img(what):
+            qemu_img.modify(arguments, self.path(volume), report)
+
+    @contextlib.contextmanager
+    def _running_qemu_img(self, what: str) -> Iterator[None]:
+        if shutil.which("qemu-img", path=COMMAND_PATH) is None:
+            raise StorageError(f"'qemu-img' is missing on node '{self.host.node}': install qemu-utils")
+        try:
+            yield
+        except StalledError as err:
+            raise StalledError(f"{what}: {err}") from err
+        except CommandError as err:
+            raise StorageError(f"{what}: {qemu_img.describe(err)}") from err
+        except OSError as err:
+            raise StorageError(f"{what}: {err.strerror}") from err
+
+    def _mountpoint(self) -> str | None:
+        found = local_storages({self.name: self.storage}, self.host.node)
+        place = found[0].place if found else None
+        return place.mountpoint if isinstance(place, Place) else None
+
+    def _check_mounted(self) -> None:
+        mountpoint = self._mountpoint()
+        if mountpoint is None or self._is_mounted(mountpoint):
+            return
+        if self.storage.kind not in shares.PORTS:
+            raise self._inactive(
+                f"directory is expected to be a mount point but is not mounted: '{mountpoint}'"
+            )
+        # Otherwise the status daemon and a task could both mount the share
+        lock = self.host.settings.at(f"/run/quorate-storage/locks/{self.name}")
+        try:
+            with (
+                self._failing(f"unable to mount storage '{self.name}'"),
+                file_lock(lock, shares.MOUNT_SECONDS, mode=0o600),
+            ):
+                if not self._is_mounted(mountpoint):
+                    shares.mount_share(self.name, self.storage, self.root, self.host)
+        except LockTimeoutError as err:
+            raise self._inactive("another process is still mounting it: check its server") from err
+
+    def _is_mounted(self, mountpoint: str) -> bool:
+        mounted = read_mounts(self.host.settings)
+        if mountpoint in mounted:
+            return True
+        # A link to it will do. Resolved in a separate process, since a dead share would block.
+        question = Question("real", ("realpath", "-e", "--", str(self.host.settings.at(mountpoint))))
+        with contextlib.closing(Prober()) as prober:
+            real = prober.ask([question])[question.name].text.strip()
+        return real in {str(self.host.settings.at(path)) for path in mounted}
+
+    def _check_mounts_above(self, directory: Path) -> None:
+        if problem := mount_points.missing_mount(self.host, directory):
+            raise self._inactive(problem)
+
+    def _clones(self, base: VolumeName) -> list[str]:
+        """Images on this storage whose backing file it is."""
+        wanted = f"../{base.file}".encode()
+        return [
+            f"{path.parent.name}/{path.name}"
+            for path in sorted(self.place("images").glob("*/*.qcow2"))
+            if path.is_file() and backing_file(path) == wanted
+        ]
+
+    def _make(self, directory: Path) -> None:
+        with self._failing(f"unable to activate storage '{self.name}'"):
+            missing = [path for path in (directory, *directory.parents) if not path.exists()]
+            if missing:
+                self._check_mounts_above(directory)
+            directory.mkdir(parents=True, exist_ok=True)
+            for path in missing:
+                flush_directory(path.parent)
+
+    def _inactive(self, why: str) -> StorageError:
+        return StorageError(f"unable to activate storage '{self.name}' - {why}")
+
+    @contextlib.contextmanager
+    def _failing(self, what: str) -> Iterator[None]:
+        try:
+            yield
+        except OSError as err:
+            raise StorageError(f"{what}: {err.strerror} ('{err.filename}')") from err
+
+
+def _unlink(path: Path, timeout: float) -> None:
+    """Raises OSError, and StalledError if the call blocks, as it does behind a hanging write to the file."""
+    try:
+        BackgroundSteps(map(os.unlink, [path])).wait(f"deleting '{path}'", timeout)
+    except StalledError as err:
+        raise StalledError(f"{err}; the volume may remain") from err
+
+
+def _is_locked(fd: int) -> bool:
+    """QEMU locks single bytes of an image: from 100 on for what it does, from 200 on for what others may."""
+    asked = _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, 100, 200, 0)
+    return bool(_FLOCK.unpack(fcntl.fcntl(fd, fcntl.F_OFD_GETLK, asked))[0] != fcntl.F_UNLCK)
+
+
+def _blocks(size: int) -> int:
+    return -(-size // BLOCK) * BLOCK

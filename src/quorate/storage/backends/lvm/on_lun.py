@@ -1,0 +1,77 @@
+"""A volume group on an iSCSI LUN: the option ``base`` of ``lvm`` storages."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from quorate.config.storage import Storage
+from quorate.storage.backends.iscsi.driver import IscsiDriver
+from quorate.storage.backends.iscsi.guest_luns import FILE as GUEST_LUNS, guest_luns
+from quorate.storage.backends.iscsi.target import Lun
+from quorate.storage.backends.lvm.group import MissingGroupError, VolumeGroup, configured_storages, report
+from quorate.storage.names import StorageError, parse_volume_id
+from quorate.storage.tools import run_tool
+
+METADATA_SIZE: Final = "16m"
+"""LVM's default of 1 MiB is full at about 1,200 volumes."""
+
+
+def activate_base(group: VolumeGroup) -> Lun:
+    """Log in to the target, and return the group's LUN."""
+    name, storage, lun = _base(group)
+    if not storage.is_for(group.host.node):
+        raise StorageError(f"base storage '{name}' is disabled or not available on node '{group.host.node}'")
+    driver = IscsiDriver(name, storage, group.host)
+    volume = driver.parse_name(lun)
+    driver.activate()
+    return driver.find_lun(volume)
+
+
+def create_group(group: VolumeGroup) -> None:
+    """Create the group on its LUN, unless it is already there. A LUN with any other content is refused."""
+    name, storage, _ = _base(group)
+    if not storage.is_for(group.host.node):
+        raise StorageError(
+            f"base storage '{name}' is not available here: add the storage on a node that has it"
+        )
+    lun = activate_base(group)
+    device = lun.path
+    if set(lun.links) & set(guest_luns(group.host)):
+        raise StorageError(
+            f"device '{device}' is or was a guest's disk: if no guest needs it, delete its line in"
+            f" /etc/pve/{GUEST_LUNS}"
+        )
+    what = f"unable to create volume group '{group.name}' on '{device}'"
+    with group.lock():
+        found = run_tool(["wipefs", "--no-act", "--noheadings", "--output", "TYPE", str(device)], what)
+        signatures = sorted(set(found.stdout.split()))
+        if signatures == ["LVM2_member"]:
+            # Without a group it is what an interrupted attempt left, and holds no data
+            other = report("pvs", "vg_name", [str(device)], what)[0].get("vg_name")
+            if other == group.name:
+                return
+            if other:
+                raise StorageError(f"device '{device}' is already used by volume group '{other}'")
+        elif signatures:
+            raise StorageError(
+                f"device '{device}' is not empty ({', '.join(signatures)}): if nothing needs its data,"
+                f" erase it with 'wipefs --all {device}'"
+            )
+        try:
+            group.require()
+        except MissingGroupError:
+            if not signatures:
+                group.change(["pvcreate", "--metadatasize", METADATA_SIZE, str(device)], what)
+            group.change(["vgcreate", group.name, str(device)], what)
+        else:
+            raise StorageError(f"{what}: a group of that name exists on another device")
+
+
+def _base(group: VolumeGroup) -> tuple[str, Storage, str]:
+    base = parse_volume_id(str(group.storage.options["base"]))
+    storage = configured_storages(group.host).get(base.storage)
+    if storage is None:
+        raise StorageError(f"base storage '{base.storage}' does not exist")
+    if storage.kind != "iscsi":
+        raise StorageError(f"base storage '{base.storage}' is of type '{storage.kind}', not 'iscsi'")
+    return base.storage, storage, base.name

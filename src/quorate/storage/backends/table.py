@@ -1,0 +1,37 @@
+"""The driver of each storage type. A driver's module is imported when it is first used."""
+
+from __future__ import annotations
+
+from importlib import import_module
+from typing import Final
+
+from quorate.config.storage import Storage
+from quorate.node.host import Host
+from quorate.storage.driver import Driver
+from quorate.storage.names import StorageError
+
+DRIVERS: Final = {
+    "btrfs": "btrfs.driver:BtrfsDriver",
+    "cephfs": "ceph.cephfs:CephfsDriver",
+    "cifs": "files.directory:DirectoryDriver",
+    "dir": "files.directory:DirectoryDriver",
+    "glusterfs": "files.directory:DirectoryDriver",
+    "iscsi": "iscsi.driver:IscsiDriver",
+    "lvm": "lvm.thick:LvmDriver",
+    "lvmthin": "lvm.thin:LvmThinDriver",
+    "nfs": "files.directory:DirectoryDriver",
+    "rbd": "ceph.rbd:RbdDriver",
+    "zfspool": "zfs.driver:ZfsPoolDriver",
+}
+
+
+def load_driver(name: str, storage: Storage, host: Host) -> Driver:
+    """Return the driver of a storage; raise StorageError if its type has none."""
+    if storage.kind not in DRIVERS:
+        raise StorageError(
+            f"storage '{name}' is of type '{storage.kind}', which has no driver: move its volumes to a"
+            " storage of another type, such as dir, nfs, lvmthin, zfspool or rbd"
+        )
+    module, _, driver = DRIVERS[storage.kind].partition(":")
+    found: type[Driver] = getattr(import_module(f"{__package__}.{module}"), driver)
+    return found(name, storage, host)

@@ -1,0 +1,1 @@
+"""Brings ISO images, templates and appliances onto a storage."""

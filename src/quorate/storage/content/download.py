@@ -1,0 +1,154 @@
+"""Fetches a file from a web server into a storage: whole, checked, or not at all."""
+
+from __future__ import annotations
+
+import http.client
+import re
+import ssl
+import time
+import urllib.error
+import urllib.parse
+import urllib.request
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import IO, Final, cast
+
+from quorate.base.tls_client import client_context
+from quorate.storage.content.upload import Received, UploadError, receive
+
+ANSWER_SECONDS: Final = 60.0
+"""Longest silence of the server."""
+REPORT_SECONDS: Final = 5.0
+MAX_SHOWN: Final = 40
+"""Characters of what a server tells."""
+QUERY_SECONDS: Final = 15.0
+"""Longest silence of the server while an API call waits."""
+FETCH_SECONDS: Final = 60.0
+MAX_NAME: Final = 255
+_HEAD_REFUSED: Final = (403, 405, 501)
+"""Signed URLs of object stores, and some other servers, only allow GET."""
+_NETWORK_ERRORS: Final = (
+    urllib.error.URLError,
+    http.client.HTTPException,
+    ssl.SSLError,
+    TimeoutError,
+    ConnectionError,
+    ValueError,
+)
+"""ValueError: a malformed URL."""
+_LENGTH: Final = re.compile(r"\s*[0-9]{1,18}\s*")
+
+Say = Callable[[str], None]
+
+
+class _Told:
+    """A file that is read, and from time to time tells how far it is."""
+
+    def __init__(self, source: IO[bytes], length: int, say: Say) -> None:
+        self._source, self._length, self._say = source, length, say
+        self._read = 0
+        self._told = time.monotonic()
+
+    def read(self, size: int) -> bytes:
+        data = self._source.read(size)
+        self._read += len(data)
+        if time.monotonic() - self._told >= REPORT_SECONDS:
+            self._told = time.monotonic()
+            share = f" ({100 * self._read // self._length}%)" if self._length else ""
+            self._say(f"{self._read >> 20} MiB received{share}")
+        return data
+
+
+def reporting(source: IO[bytes], length: int, say: Say) -> IO[bytes]:
+    """Wrap a file so that reading it logs the progress. ``length``: 0 if unknown."""
+    return cast(IO[bytes], _Told(source, length, say))
+
+
+def download(
+    url: str, directory: Path, say: Say, *, algorithm: str | None = None, verify: bool = True, proxy: str = ""
+) -> Received:
+    """``verify``: the server's certificate. Raises UploadError, OSError; then nothing is left."""
+    with _explaining(url), _opener(verify, proxy).open(url, timeout=ANSWER_SECONDS) as answer:
+        length = _length(answer.headers.get("Content-Length") or "0")
+        received = receive(reporting(answer, length, say), directory, length, algorithm)
+    if length and received.size != length:
+        received.discard()
+        raise UploadError(f"'{url}' ended early: {received.size} of {length} bytes")
+    return received
+
+
+def fetch(url: str, limit: int, *, proxy: str = "") -> bytes:
+    """Return a small file of at most ``limit`` bytes, within `FETCH_SECONDS`. Raises UploadError."""
+    deadline, content = time.monotonic() + FETCH_SECONDS, bytearray()
+    with _explaining(url), _opener(True, proxy).open(url, timeout=QUERY_SECONDS) as answer:
+        while piece := answer.read1(1 << 16):
+            content += piece
+            if len(content) > limit:
+                raise UploadError(f"'{url}' is larger than {limit >> 10} KiB")
+            if time.monotonic() > deadline:
+                raise UploadError(f"unable to download '{url}' within {FETCH_SECONDS:g} s")
+    return bytes(content)
+
+
+def query_metadata(url: str, *, verify: bool = True, proxy: str = "") -> dict[str, object]:
+    """Return ``filename``, ``size`` and ``mimetype``, if the server reports them. Raises UploadError."""
+    opener = _opener(verify, proxy)
+    with _explaining(url):
+        try:
+            response = opener.open(urllib.request.Request(url, method="HEAD"), timeout=QUERY_SECONDS)
+        except urllib.error.HTTPError as err:
+            if err.code not in _HEAD_REFUSED:
+                raise
+            err.close()
+            response = opener.open(url, timeout=QUERY_SECONDS)
+        with response:
+            headers = response.headers
+    name = headers.get_filename() or urllib.parse.unquote(urllib.parse.urlsplit(url).path)
+    length = headers.get("Content-Length", "")
+    metadata = {
+        "filename": re.split(r"[/\\]", name)[-1][:MAX_NAME],
+        "size": int(length) if _LENGTH.fullmatch(length) else None,
+        "mimetype": headers.get("Content-Type", "").partition(";")[0].strip()[:MAX_NAME],
+    }
+    return {key: value for key, value in metadata.items() if value not in (None, "")}
+
+
+def _opener(verify: bool, proxy: str) -> urllib.request.OpenerDirector:
+    """Return a client for HTTP and HTTPS only, also after a redirect."""
+    context = client_context()
+    if not verify:
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    opener = urllib.request.OpenerDirector()
+    for handler in (
+        urllib.request.ProxyHandler({"http": proxy, "https": proxy} if proxy else None),
+        urllib.request.HTTPHandler(),
+        urllib.request.HTTPSHandler(context=context),
+        urllib.request.HTTPRedirectHandler(),
+        urllib.request.HTTPErrorProcessor(),
+        urllib.request.HTTPDefaultErrorHandler(),
+        urllib.request.UnknownHandler(),
+    ):
+        opener.add_handler(handler)
+    return opener
+
+
+@contextmanager
+def _explaining(url: str) -> Iterator[None]:
+    try:
+        yield
+    except urllib.error.HTTPError as err:
+        err.close()
+        raise UploadError(f"the server refused '{url}': {err.code} {err.reason}") from err
+    except _NETWORK_ERRORS as err:
+        raise UploadError(f"unable to download '{url}': {getattr(err, 'reason', None) or err}") from err
+
+
+def _length(told: str) -> int:
+    """Raises UploadError: without it nobody knows whether the file is complete."""
+    if _LENGTH.fullmatch(told) is None:
+        raise UploadError(
+            f"the server says that the file has '{told[:MAX_SHOWN]}' bytes, which makes no sense: fetch it"
+            " from another server, or upload it"
+        )
+    return int(told)

@@ -1,1 +1,0 @@
-"""One module per storage type; `table` says which."""

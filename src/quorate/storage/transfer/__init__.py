@@ -1,0 +1,1 @@
+"""Copies the data of volumes: streams between nodes, NBD and ``qemu-img``."""
