@@ -16,11 +16,11 @@ from pathlib import Path
 from quorate.base.settings import Settings
 from quorate.cfs.client import MAX_FILE_SIZE
 from quorate.firewall import environment
-from quorate.firewall.guest_port import GuestPort
+from quorate.firewall.compiler.guest_port import GuestPort
+from quorate.firewall.compiler.nft_text import Rendered
+from quorate.firewall.compiler.ruleset import GUESTS
 from quorate.firewall.loader import is_supported, locked
-from quorate.firewall.nft_text import Rendered
 from quorate.firewall.plan import Planner, Texts, paused_collector
-from quorate.firewall.ruleset import GUESTS
 from quorate.node.host import Host
 
 GUEST_COUNT = 1000

@@ -13,8 +13,16 @@ from itertools import count
 from statistics import median
 from typing import Any
 
-from quorate.config.ha_model import HaConfig, HaSettings, NodeRule, Resource, ResourceRule, Rule, Scheduler
-from quorate.config.ha_state import (
+from quorate.config.availability.ha_model import (
+    HaConfig,
+    HaSettings,
+    NodeRule,
+    Resource,
+    ResourceRule,
+    Rule,
+    Scheduler,
+)
+from quorate.config.availability.ha_state import (
     PROTOCOL,
     AgentStatus,
     JobResult,

@@ -7,11 +7,11 @@ import os
 import signal
 import traceback
 
-from quorate.backup.reading import open_archive
+from quorate.backup.archives.reading import open_archive
+from quorate.backup.archives.writing import open_sink
 from quorate.backup.source import SourceOptions
-from quorate.backup.vm_source import VmSource
+from quorate.backup.vm.source import VmSource
 from quorate.backup.vma.reader import read_extents, read_header
-from quorate.backup.writing import open_sink
 from tests.real.support_vm import VMID
 
 

@@ -17,14 +17,14 @@ from ipaddress import ip_address
 from pathlib import Path
 
 from quorate.base.settings import Settings
+from quorate.firewall.compiler.nft_text import Rendered
+from quorate.firewall.compiler.simulator import describe
 from quorate.firewall.environment import collect
 from quorate.firewall.loader import locked
-from quorate.firewall.nft_text import Rendered
 from quorate.firewall.plan import Planner, Texts
 from quorate.firewall.port_protection import protect_port
 from quorate.firewall.ports import running_ports
 from quorate.firewall.report import Question, ask
-from quorate.firewall.simulator import describe
 from quorate.node.host import Host
 
 PACKETS = 200

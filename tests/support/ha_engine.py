@@ -2,8 +2,8 @@
 
 from dataclasses import replace
 
-from quorate.config.ha_model import Problem
-from quorate.config.ha_state import (
+from quorate.config.availability.ha_model import Problem
+from quorate.config.availability.ha_state import (
     dump_agent_status,
     dump_manager_status,
     parse_agent_status,

@@ -10,8 +10,8 @@ from typing import Final
 from urllib.parse import unquote
 
 from quorate.access.users import escape
-from quorate.config.complaints import complain
 from quorate.config.lines import is_comment, split_lines, split_mark
+from quorate.config.parse_warnings import complain
 from quorate.config.sections import GRAMMAR, SectionFile, SectionType, Warnings, check_sections
 from quorate.schema import Boolean, Integer, Parameter, PropertyString, String, parse_boolean
 

@@ -16,12 +16,12 @@ from pathlib import Path
 from typing import Final
 
 from quorate.backup import sources
-from quorate.backup.directory import PARTIAL, BackupDirectory, checksum_line
+from quorate.backup.archives.directory import PARTIAL, BackupDirectory, checksum_line
+from quorate.backup.archives.origin import CLUSTER_FILE, Stamp, cluster_id, read_stamps
+from quorate.backup.archives.writing import open_sink
 from quorate.backup.guest_backup import Outcome, RunContext
 from quorate.backup.log import format_size
-from quorate.backup.origin import CLUSTER_FILE, Stamp, cluster_id, read_stamps
 from quorate.backup.source import BackupError
-from quorate.backup.writing import open_sink
 from quorate.configdb import backups
 from quorate.storage.archive_names import CHECKSUM
 from quorate.storage.transfer.flushing import flush_directory

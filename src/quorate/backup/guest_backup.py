@@ -11,19 +11,20 @@ from functools import cached_property, partial
 from pathlib import Path
 from typing import Final
 
-from quorate.backup import journal, leftovers, sources, status
-from quorate.backup.directory import WORK_DIR, BackupDirectory, checksum_line, partial_name
+from quorate.backup import journal, sources, status
+from quorate.backup.archives import leftovers
+from quorate.backup.archives.directory import WORK_DIR, BackupDirectory, checksum_line, partial_name
+from quorate.backup.archives.origin import Origin, origin_of, own_archives
+from quorate.backup.archives.retention import Retention
+from quorate.backup.archives.writing import TargetStalledError, open_sink
+from quorate.backup.container.scratch import keeps_metadata
 from quorate.backup.hooks import run_hook
 from quorate.backup.log import DIRECTORY as LOG_DIRECTORY, TIME_FORMAT, RunLog, format_duration, format_size
 from quorate.backup.options import Options
-from quorate.backup.origin import Origin, origin_of, own_archives
-from quorate.backup.retention import Retention
-from quorate.backup.scratch import keeps_metadata
 from quorate.backup.source import BackupError, Sink, Source
 from quorate.backup.target import Target, check_protection_limit
-from quorate.backup.writing import TargetStalledError, open_sink
 from quorate.cfs.client import CfsError
-from quorate.config.backup_options import expand_notes
+from quorate.config.backup.options import expand_notes
 from quorate.guests.core.config.store import ConfigStore, await_quorum
 from quorate.guests.core.managed import find_managed
 from quorate.node.host import Host

@@ -13,9 +13,9 @@ from typing import Any
 
 from quorate.backup.source import BackupError
 from quorate.cfs.client import Cfs, file_lock_id
-from quorate.config import backup_cron, backup_jobs
-from quorate.config.backup_jobs import Job
-from quorate.config.backup_options import SELECTORS, selection_problems
+from quorate.config.backup import cron as backup_cron, jobs as backup_jobs
+from quorate.config.backup.jobs import Job
+from quorate.config.backup.options import SELECTORS, selection_problems
 from quorate.config.lines import decode, encode
 from quorate.schema import VERIFICATION_FAILED, ApiError
 from quorate.schema.calendar import CalendarError, parse_schedule

@@ -12,8 +12,9 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Final
 
-from quorate.backup import leftovers, sources, status
-from quorate.backup.directory import BackupDirectory
+from quorate.backup import sources, status
+from quorate.backup.archives import leftovers
+from quorate.backup.archives.directory import BackupDirectory
 from quorate.backup.job_state import JOURNAL
 from quorate.backup.log import RunLog
 from quorate.base.durable import write_file

@@ -8,10 +8,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
-from quorate.backup.retention import Retention
+from quorate.backup.archives.retention import Retention
 from quorate.backup.source import BackupError, SourceOptions
 from quorate.base.settings import Settings
-from quorate.config.backup_options import DEFAULTS_FILE, OPTIONS, as_text, read_defaults
+from quorate.config.backup.options import DEFAULTS_FILE, OPTIONS, as_text, read_defaults
 from quorate.config.lines import decode
 
 STANDARD_EXCLUDES: Final = ("/tmp/?*", "/var/tmp/?*", "/var/run/?*.pid")

@@ -10,8 +10,8 @@ from quorate.backup.status import read_status
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
 from quorate.cfs.state import cluster_state_of
-from quorate.config import ha
-from quorate.config.backup_status import BackupStatus
+from quorate.config.availability import ha
+from quorate.config.backup.status import BackupStatus
 from quorate.guests.core.replicas.records import Replica, read_replicas
 
 

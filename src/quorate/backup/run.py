@@ -21,8 +21,8 @@ from quorate.backup.target import Target, open_target
 from quorate.base.durable import write_file
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.base.process.watcher import watched
-from quorate.config.backup_jobs import select
-from quorate.config.backup_options import selection_problems
+from quorate.config.backup.jobs import select
+from quorate.config.backup.options import selection_problems
 from quorate.guests.core.config.store import await_quorum
 from quorate.guests.core.local import BACKUP_LOCK
 from quorate.node.host import Host

@@ -23,10 +23,10 @@ FAILURES: Final = (
 
 def load_source(host: Host, kind: str, vmid: int) -> Source:
     if kind == "lxc":
-        from quorate.backup.container_source import ContainerSource
+        from quorate.backup.container.source import ContainerSource
 
         return ContainerSource(host, vmid)
-    from quorate.backup.vm_source import VmSource
+    from quorate.backup.vm.source import VmSource
 
     return VmSource(host, vmid)
 
@@ -34,9 +34,9 @@ def load_source(host: Host, kind: str, vmid: int) -> Source:
 def choose_volumes(kind: str, config: Mapping[str, str]) -> list[VolumeChoice]:
     """Return which of a guest's volumes a backup includes. No I/O."""
     if kind == "lxc":
-        from quorate.backup import container_source
+        from quorate.backup.container import source as container_source
 
         return container_source.choose_volumes(config)
-    from quorate.backup import vm_source
+    from quorate.backup.vm import source as vm_source
 
     return vm_source.choose_volumes(config)

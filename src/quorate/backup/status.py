@@ -1,14 +1,14 @@
-"""Keeps the cluster's record of each guest's last good backup (`config.backup_status`). Raises CfsError."""
+"""Keeps the cluster's record of each guest's last good backup (`config.backup.status`). Raises CfsError."""
 
 from __future__ import annotations
 
 from dataclasses import replace
 from typing import Final
 
-from quorate.backup.directory import BackupDirectory
-from quorate.backup.origin import own_archives, read_origin
+from quorate.backup.archives.directory import BackupDirectory
+from quorate.backup.archives.origin import own_archives, read_origin
 from quorate.cfs.client import Cfs
-from quorate.config.backup_status import DIRECTORY, BackupStatus, parse_status, status_path
+from quorate.config.backup.status import DIRECTORY, BackupStatus, parse_status, status_path
 from quorate.storage.archive_names import parse_archive_name
 
 MAX_ERROR: Final = 300

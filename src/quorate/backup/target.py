@@ -8,10 +8,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from quorate.backup.directory import BackupDirectory, Listing
+from quorate.backup.archives.directory import BackupDirectory, Listing
 from quorate.backup.options import TARGET_KEYS, Options
 from quorate.backup.source import BackupError
-from quorate.config.backup_options import DEFAULTS_FILE, KEEP_ALL, resembles_retention
+from quorate.config.backup.options import DEFAULTS_FILE, KEEP_ALL, resembles_retention
 from quorate.config.editing_mistakes import detached_lines, detached_message, duplicate_sections
 from quorate.config.lines import decode
 from quorate.config.sections import SectionFile

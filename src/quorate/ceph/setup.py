@@ -12,8 +12,8 @@ from quorate.base.durable import write_file, write_link
 from quorate.ceph.connection import Ceph, CephError, run_local
 from quorate.ceph.monitor_addresses import monitor_address, names_monitors
 from quorate.config.ceph import FILE, CephConf
-from quorate.node.addresses import parse_links
 from quorate.node.host import Host
+from quorate.node.net.addresses import parse_links
 from quorate.storage.backends.ceph.client import ADMIN_KEYRING
 
 PACKAGES: Final = ("ceph-mon", "ceph-mgr", "ceph-osd", "ceph-mds", "ceph-fuse", "qemu-block-extra")

@@ -10,10 +10,10 @@ from contextlib import contextmanager, suppress
 from typing import Final
 
 from quorate.cfs.client import LOCK_ACQUIRE_SECONDS, Cfs, HeldLock
-from quorate.config import ha, ha_changes, ha_commands
-from quorate.config.ha import HaError
-from quorate.config.ha_sections import HaFile
-from quorate.config.ha_state import parse_manager_status
+from quorate.config.availability import ha, ha_changes, ha_commands
+from quorate.config.availability.ha import HaError
+from quorate.config.availability.ha_sections import HaFile
+from quorate.config.availability.ha_state import parse_manager_status
 from quorate.config.lines import decode, encode
 
 HA_LOCK: Final = "domain-ha"

@@ -16,7 +16,7 @@ from typing import Any, Final, Protocol
 from quorate.base.settings import Settings
 from quorate.cfs import inactive_storages
 from quorate.cfs.client import Cfs, CfsError, Guest, Members
-from quorate.config import ha
+from quorate.config.availability import ha
 from quorate.config.guest import unquoted
 from quorate.config.lines import decode
 from quorate.config.storage import FILE as STORAGE_FILE, Storage, parse_storages

@@ -11,8 +11,8 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
 from quorate.base.process.commands import CommandError
-from quorate.cluster import ssh
-from quorate.cluster.asking import AT_ONCE
+from quorate.cluster.keys import ssh
+from quorate.cluster.parallel_ssh import AT_ONCE
 from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 

@@ -22,7 +22,7 @@ from quorate.cli.ha_manager_what_if import what_if_command
 from quorate.cli.operation_commands import OUTPUT, Entry, by_name, call, operation_command
 from quorate.cli.program import run_command_line
 from quorate.cli.root_commands import run_tree, tree_with_help
-from quorate.config import ha
+from quorate.config.availability import ha
 from quorate.ha import editing, progress, requests
 from quorate.ha.store import HaError, HaStore
 from quorate.node.host import Host

@@ -13,7 +13,7 @@ from quorate.cfs.client import CfsError
 from quorate.cli.commandtree import Command, CommandFailed
 from quorate.cli.operation_commands import ASK, OUTPUT, Entry, call, operation_command, show
 from quorate.cli.prompt import PromptError, read_password
-from quorate.config.fence import is_secret, option_name
+from quorate.config.availability.fence import is_secret, option_name
 from quorate.ha.fencing.confirm import require_confirmable
 from quorate.ha.fencing.errors import FenceError
 from quorate.node.host import Host

@@ -8,9 +8,9 @@ from typing import Final
 
 from quorate.cfs.client import CfsError
 from quorate.cli.commandtree import CommandFailed
-from quorate.config.ha import COMMANDS_FILE
-from quorate.config.ha_commands import command_lines
-from quorate.config.ha_state import ManagerStatus
+from quorate.config.availability.ha import COMMANDS_FILE
+from quorate.config.availability.ha_commands import command_lines
+from quorate.config.availability.ha_state import ManagerStatus
 from quorate.ha.progress import Goal, Observation, Progress
 from quorate.ha.status import is_fresh
 from quorate.ha.store import HaStore

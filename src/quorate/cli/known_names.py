@@ -48,7 +48,7 @@ class KnownNames:
 
             return [*parse_storages(self._ask("cat", "storage.cfg"))]
         if kind in ("pve-ha-resource-id", "pve-ha-resource-or-vm-id"):
-            from quorate.config.ha import RESOURCES_FILE, parse_resources
+            from quorate.config.availability.ha import RESOURCES_FILE, parse_resources
 
             return [*parse_resources(self._ask("cat", RESOURCES_FILE))]
         if kind in _OF_USERS:

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
-    from quorate.cluster.peer import Peer
+    from quorate.cluster.joining.peer import Peer
 
 MAX_PASSWORD_BYTES: Final = 4096
 
@@ -49,7 +49,7 @@ def member_of(hostname: str, fingerprint: str | None) -> tuple[Peer, str]:
 
     Raises PromptError, PeerError.
     """
-    from quorate.cluster.peer import Peer
+    from quorate.cluster.joining.peer import Peer
 
     password = read_password(f"Please enter superuser (root) password for '{hostname}': ")
     peer = Peer(hostname, pin=fingerprint, ask=confirm_fingerprint, second_factor=second_factor)

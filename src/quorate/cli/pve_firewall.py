@@ -19,7 +19,7 @@ from quorate.firewall.daemon import UNIT, serve
 from quorate.firewall.state import State, read_json, store_json
 from quorate.node.errors import ClusterError
 from quorate.node.host import Host
-from quorate.node.vlan_bridges import BridgeError
+from quorate.node.net.vlan_bridges import BridgeError
 
 if TYPE_CHECKING:
     from quorate.cli.commandtree import CommandTree

@@ -6,13 +6,13 @@ import sys
 from typing import Any
 
 from quorate.cli.commandtree import CommandFailed
-from quorate.config.firewall_model import CLUSTER_FILE, Addresses, Network, host_file
+from quorate.config.fw.model import CLUSTER_FILE, Addresses, Network, host_file
 from quorate.firewall import environment, report
-from quorate.firewall.automatic import service_allowances
+from quorate.firewall.compiler.automatic import service_allowances
+from quorate.firewall.compiler.nft_text import Rendered, format_range
+from quorate.firewall.compiler.simulator import describe
 from quorate.firewall.files import read_trial
-from quorate.firewall.nft_text import Rendered, format_range
 from quorate.firewall.plan import Finding, Planner, Texts
-from quorate.firewall.simulator import describe
 from quorate.node.host import Host
 
 MAX_SHOWN = 8

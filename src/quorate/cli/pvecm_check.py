@@ -24,9 +24,9 @@ ONLY_JOINING: Final = {"AUTHKEY_EXISTS", "HAS_GUESTS"}
 
 def check(settings: Settings, params: Mapping[str, Any]) -> int:
     """The exit status is 2 if a join would fail, 1 if there are warnings. Raises ClusterError."""
-    from quorate.cluster.joincheck import check_joinable
-    from quorate.cluster.own_links import resolve_own_links
-    from quorate.cluster.preflight_look import look_at_own_ports
+    from quorate.cluster.joining.joincheck import check_joinable
+    from quorate.cluster.joining.preflight_probes import look_at_own_ports
+    from quorate.cluster.links.own_links import resolve_own_links
     from quorate.cluster.requests import links_of
     from quorate.node.host import Host
 
@@ -54,10 +54,10 @@ def _check_by_token(host: Host, params: Mapping[str, Any]) -> int:
     """A login would use the token up, so the member is only checked from outside."""
     from quorate.cli import pvecm_tokens
     from quorate.cli.commandtree import CommandFailed
-    from quorate.cluster.join_by_token import request_by_token
-    from quorate.cluster.joincheck import check_joinable
-    from quorate.cluster.own_links import resolve_own_links
-    from quorate.cluster.preflight_look import look_at_own_ports, look_without_login
+    from quorate.cluster.joining.join_by_token import request_by_token
+    from quorate.cluster.joining.joincheck import check_joinable
+    from quorate.cluster.joining.preflight_probes import look_at_own_ports, look_without_login
+    from quorate.cluster.links.own_links import resolve_own_links
 
     if "fingerprint" in params:
         raise CommandFailed("'--fingerprint' does not go with '--token': the token says whom to trust")

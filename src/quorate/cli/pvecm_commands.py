@@ -68,11 +68,11 @@ def create(settings: Settings, params: dict[str, Any]) -> int:
 @shows_errors
 def add(settings: Settings, params: dict[str, Any]) -> int:
     from quorate.cli.prompt import member_of
-    from quorate.cluster.join import checked_join
-    from quorate.cluster.join_ssh import join_by_ssh
-    from quorate.cluster.joincheck import assert_joinable
-    from quorate.cluster.joinlocal import JoinSteps
-    from quorate.cluster.own_links import resolve_own_links
+    from quorate.cluster.joining.join import checked_join
+    from quorate.cluster.joining.join_ssh import join_by_ssh
+    from quorate.cluster.joining.joincheck import assert_joinable
+    from quorate.cluster.joining.joinlocal import JoinSteps
+    from quorate.cluster.links.own_links import resolve_own_links
     from quorate.cluster.requests import join_request
 
     _refuse_working_directory(settings)
@@ -178,7 +178,7 @@ def updatecerts(settings: Settings, params: dict[str, Any]) -> int:
 
 
 def _updatecerts_child(settings: Settings, params: dict[str, Any]) -> int:
-    from quorate.cluster import nodefiles
+    from quorate.cluster.keys import nodefiles
 
     silent = bool(params.get("silent"))
     status = FAILED
@@ -201,7 +201,7 @@ def _updatecerts_child(settings: Settings, params: dict[str, Any]) -> int:
 
 
 def _updates_late(silent: bool) -> int:
-    from quorate.cluster.nodefiles import UPDATE_TIMEOUT_TEXT
+    from quorate.cluster.keys.nodefiles import UPDATE_TIMEOUT_TEXT
 
     print(UPDATE_TIMEOUT_TEXT, file=sys.stderr, flush=True)
     return 0 if silent else FAILED
@@ -223,7 +223,7 @@ def mtunnel(settings: Settings, params: dict[str, Any]) -> int:
 
 @shows_errors
 def qdevice_setup(settings: Settings, params: dict[str, Any]) -> int:
-    from quorate.cluster import qdevice_setup as qdevice
+    from quorate.cluster.quorum_device import qdevice_setup as qdevice
 
     answer = Path(params["certificates"]).read_bytes() if "certificates" in params else None
     force = bool(params.get("force"))
@@ -233,7 +233,7 @@ def qdevice_setup(settings: Settings, params: dict[str, Any]) -> int:
 
 @shows_errors
 def qdevice_request(settings: Settings, params: dict[str, Any]) -> int:
-    from quorate.cluster.qdevice_files import make_request
+    from quorate.cluster.quorum_device.qdevice_files import make_request
 
     path = Path(params["filename"])
     path.write_text(make_request(Host(settings=settings)))
@@ -243,7 +243,7 @@ def qdevice_request(settings: Settings, params: dict[str, Any]) -> int:
 
 @shows_errors
 def qdevice_update(settings: Settings, _params: dict[str, Any]) -> int:
-    from quorate.cluster.qdevice_update import update
+    from quorate.cluster.quorum_device.qdevice_update import update
 
     update(Host(settings=settings))
     return 0
@@ -251,7 +251,7 @@ def qdevice_update(settings: Settings, _params: dict[str, Any]) -> int:
 
 @shows_errors
 def qdevice_remove(settings: Settings, _params: dict[str, Any]) -> int:
-    from quorate.cluster import qdevice_setup as qdevice
+    from quorate.cluster.quorum_device import qdevice_setup as qdevice
 
     qdevice.remove(Host(settings=settings))
     return 0

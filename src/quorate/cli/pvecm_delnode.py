@@ -14,7 +14,8 @@ from quorate.node.host import Host
 
 def delnode(settings: Settings, params: Mapping[str, Any]) -> int:
     """Raises ClusterError, CfsError."""
-    from quorate.cluster import conffile, farewell, membership
+    from quorate.cluster import conffile, membership
+    from quorate.cluster.removal import node_cleanup
     from quorate.corosync.conf_edit import find_node
 
     host, given = Host(settings=settings), params["node"]
@@ -26,18 +27,18 @@ def delnode(settings: Settings, params: Mapping[str, Any]) -> int:
     cleanup, renew = params.get("cleanup", False), params.get("renew-secrets", False)
     if member is not None or not (cleanup or renew):
         membership.remove(host, node)
-    elif not farewell.was_member(host, node):
+    elif not node_cleanup.was_member(host, node):
         text = f"'{given}' is neither a member of the cluster nor does anything refer to it"
         if not renew:
             raise ClusterError(text)
         host.out.warning(f"{text}: no node is removed")
     if renew and not cleanup:
-        farewell.revoke_access(host, node)
+        node_cleanup.revoke_access(host, node)
     if cleanup:
-        for trace in farewell.clean_up(host, node):
+        for trace in node_cleanup.clean_up(host, node):
             print(f"left: {trace.path}, line {trace.line}: {trace.text}")
     if renew:
-        farewell.renew_secrets(host)
+        node_cleanup.renew_secrets(host)
     return 0
 
 

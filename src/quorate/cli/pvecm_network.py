@@ -58,7 +58,7 @@ def commands(settings: Settings) -> list[Command]:
 def _list(settings: Settings) -> int:
     from quorate.cli.pvecm_commands import shows_errors
     from quorate.cluster import conffile
-    from quorate.cluster.link_plan import listed, unfinished
+    from quorate.cluster.links.link_plan import listed, unfinished
     from quorate.node.host import Host
 
     def show(settings: Settings, _params: Mapping[str, Any]) -> int:
@@ -109,7 +109,8 @@ def _changing(settings: Settings, planner: Plan) -> Callable[[dict[str, Any]], i
 def _rename_elsewhere(host: Host, params: Mapping[str, Any]) -> int | None:
     """The same command on the node that is to be renamed; None if that is this one."""
     from quorate.base.process.commands import CommandError
-    from quorate.cluster import node_rename, ssh
+    from quorate.cluster import node_rename
+    from quorate.cluster.keys import ssh
     from quorate.node.errors import ClusterError
     from quorate.node.host import AddressError
 

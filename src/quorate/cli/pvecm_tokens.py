@@ -12,7 +12,7 @@ from quorate.api.operations.cluster import join_tokens
 from quorate.base.settings import Settings
 from quorate.cli.commandtree import CommandFailed
 from quorate.cli.operation_commands import call
-from quorate.cluster.join_token import MAX_TEXT, PREFIX, JoinToken, JoinTokenError, read_token
+from quorate.cluster.joining.join_token import MAX_TEXT, PREFIX, JoinToken, JoinTokenError, read_token
 from quorate.node.host import Host
 
 FROM_INPUT: Final = "-"
@@ -34,9 +34,9 @@ def create(settings: Settings, params: Mapping[str, Any]) -> int:
 
 def add_by_token(settings: Settings, params: Mapping[str, Any]) -> int:
     """``pvecm add --token``; with a host name only that member is asked."""
-    from quorate.cluster.join import checked_join
-    from quorate.cluster.join_by_token import request_by_token
-    from quorate.cluster.joinlocal import JoinSteps
+    from quorate.cluster.joining.join import checked_join
+    from quorate.cluster.joining.join_by_token import request_by_token
+    from quorate.cluster.joining.joinlocal import JoinSteps
     from quorate.tasks import run_foreground
 
     for name in ("fingerprint", "use_ssh"):

@@ -234,7 +234,7 @@ class Shell:
 
     def _remote(self, node: str, words: Sequence[str]) -> int:
         from quorate.cfs.client import CfsError
-        from quorate.cluster.ssh import member_command
+        from quorate.cluster.keys.ssh import member_command
         from quorate.node.host import Host
 
         host = Host(settings=self._settings, node=self._node)

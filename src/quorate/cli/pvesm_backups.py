@@ -11,7 +11,7 @@ from quorate.base.settings import Settings
 from quorate.cli.commandtree import Command
 from quorate.cli.operation_commands import by_name, call, task_of
 from quorate.cli.taskoutput import follow
-from quorate.config.backup_options import RETENTION
+from quorate.config.backup.options import RETENTION
 from quorate.schema import Boolean, Operation, Parameters, String
 from quorate.tasks import local_node
 

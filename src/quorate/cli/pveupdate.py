@@ -41,7 +41,7 @@ def update(host: Host) -> int:
 
 
 def _renew(host: Host) -> None:
-    from quorate.cluster.renewal import renew_if_due
+    from quorate.cluster.keys.renewal import renew_if_due
 
     renew_if_due(host)
 

@@ -10,7 +10,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
-from quorate.backup.reading import ArchiveStream, open_archive
+from quorate.backup.archives.reading import ArchiveStream, open_archive
 from quorate.backup.source import BackupError
 from quorate.backup.vma.creation import create_archive
 from quorate.backup.vma.layout import Header

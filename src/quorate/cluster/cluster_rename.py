@@ -10,7 +10,7 @@ from __future__ import annotations
 from quorate.cfs.log import record
 from quorate.cluster import conffile
 from quorate.cluster.ha_guard import ha_disarmed
-from quorate.cluster.link_change import wait_until_confirmed
+from quorate.cluster.links.link_change import wait_until_confirmed
 from quorate.cluster.planned import PlannedChange
 from quorate.cluster.quorum import require_quorum
 from quorate.corosync.conf import CorosyncConf, to_text

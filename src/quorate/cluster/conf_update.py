@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from quorate.base.process.commands import CommandError
-from quorate.cluster import ssh
+from quorate.cluster.keys import ssh
 from quorate.cluster.newer_conf import (
     MEMBER_COMMAND,
     Choice,

@@ -6,7 +6,7 @@ import re
 from typing import Final
 
 from quorate.cfs.client import CfsError
-from quorate.cluster.link_move import noting, under_way
+from quorate.cluster.links.link_move import noting, under_way
 from quorate.corosync.conf import ConfError, CorosyncConf, parse, to_text
 from quorate.corosync.conf_edit import raise_version
 from quorate.corosync.config_check import refusal

@@ -10,10 +10,11 @@ from quorate.base import findings
 from quorate.base.process.commands import CommandError
 from quorate.base.undo import uninterrupted
 from quorate.cfs.client import CfsError
-from quorate.cluster import conffile, nodefiles, ssh
-from quorate.cluster.joincheck import check_addresses
-from quorate.cluster.own_links import resolve_own_links
-from quorate.cluster.preflight_look import watching_own_ports
+from quorate.cluster import conffile
+from quorate.cluster.joining.joincheck import check_addresses
+from quorate.cluster.joining.preflight_probes import watching_own_ports
+from quorate.cluster.keys import nodefiles, ssh
+from quorate.cluster.links.own_links import resolve_own_links
 from quorate.corosync.conf_edit import Link, NewNode, new_cluster
 from quorate.node.errors import ClusterError
 from quorate.node.host import Host

@@ -9,8 +9,8 @@ from typing import Final
 from quorate.base.process.commands import CommandError
 from quorate.cfs.client import CfsError
 from quorate.cluster import conffile
-from quorate.cluster.asking import ask_nodes
 from quorate.cluster.missing_copies import accept_present_copies
+from quorate.cluster.parallel_ssh import ask_nodes
 from quorate.cluster.votes import Voter, Votes, configured_votes, plan_absence, plan_expected
 from quorate.corosync.conf import ConfError, parse, text_of
 from quorate.corosync.conf_changes import device_votes, node_votes

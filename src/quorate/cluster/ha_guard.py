@@ -10,9 +10,9 @@ from typing import Final, Literal
 from quorate.base.process.commands import CommandError
 from quorate.cfs.client import CfsError
 from quorate.cfs.ha_store import ResourceStore
-from quorate.config import ha
-from quorate.config.ha_commands import command_lines
-from quorate.config.ha_state import ManagerStatus, parse_agent_status, parse_manager_status
+from quorate.config.availability import ha
+from quorate.config.availability.ha_commands import command_lines
+from quorate.config.availability.ha_state import ManagerStatus, parse_agent_status, parse_manager_status
 from quorate.config.lines import decode
 from quorate.node.errors import ClusterError
 from quorate.node.host import Host

@@ -15,10 +15,12 @@ from quorate.base.undo import UndoList, taken_back
 from quorate.ceph.node_changes import removal_notice
 from quorate.cfs.client import CfsError, Members
 from quorate.cfs.log import record
-from quorate.cluster import conffile, ha_guard, ha_nodes, nodefiles, qdevice_update, ssh
+from quorate.cluster import conffile, ha_guard, ha_nodes
+from quorate.cluster.joining.node_entry import namesake_text
+from quorate.cluster.keys import nodefiles, ssh
 from quorate.cluster.newer_conf import removed_text
-from quorate.cluster.node_entry import namesake_text
 from quorate.cluster.quorum import require_quorum
+from quorate.cluster.quorum_device import qdevice_update
 from quorate.cluster.votes import Plan, Votes, count, plan_addition, plan_removal
 from quorate.corosync.conf import CorosyncConf, Section, node_links, text_of
 from quorate.corosync.conf_changes import node_votes
@@ -292,7 +294,7 @@ def join_info(host: Host, preferred: str | None = None) -> dict[str, Any]:
 
 def node_fingerprint(host: Host, node: str) -> str:
     """Fingerprint of the certificate that the node's API shows; raises ClusterError."""
-    from quorate.cluster.certificates import fingerprint
+    from quorate.cluster.keys.certificates import fingerprint
 
     for path in (f"nodes/{node}/pveproxy-ssl.pem", f"nodes/{node}/pve-ssl.pem"):
         try:

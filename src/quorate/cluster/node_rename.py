@@ -17,14 +17,16 @@ from quorate.base.undo import UndoList, taken_back
 from quorate.ceph import node_changes as ceph
 from quorate.cfs.client import CfsError
 from quorate.cfs.log import record
-from quorate.cluster import conffile, ha_nodes, nodefiles, ssh, traces
+from quorate.cluster import conffile, ha_nodes
 from quorate.cluster.api_reload import reload_api
-from quorate.cluster.link_plan import unfinished
+from quorate.cluster.keys import nodefiles, ssh
+from quorate.cluster.links.link_plan import unfinished
 from quorate.cluster.planned import PlannedChange
 from quorate.cluster.quorum import require_quorum
-from quorate.cluster.trace_files import change_files, read_files
-from quorate.config.fence import LEAVING_FILE
-from quorate.config.firewall_model import host_file
+from quorate.cluster.removal import node_references
+from quorate.cluster.removal.reference_files import change_files, read_files
+from quorate.config.availability.fence import LEAVING_FILE
+from quorate.config.fw.model import host_file
 from quorate.config.lines import encode
 from quorate.corosync.conf import CorosyncConf, node_links
 from quorate.corosync.conf_edit import rename_node
@@ -127,7 +129,9 @@ def plan(host: Host, old: str, new: str) -> PlannedChange:
         guests=len(guests),
         has_directory=host.cfs.exists(f"nodes/{old}"),
         references=tuple(
-            path for path, text in read_files(host).items() if traces.rename(path, text, old, new) != text
+            path
+            for path, text in read_files(host).items()
+            if node_references.rename(path, text, old, new) != text
         ),
     )
     todo = parts(names)
@@ -363,10 +367,10 @@ def move_files(host: Host, old: str, new: str) -> None:
 
 
 def _change_references(host: Host, old: str, new: str) -> None:
-    change_files(host, lambda path, text: traces.rename(path, text, old, new))
+    change_files(host, lambda path, text: node_references.rename(path, text, old, new))
     if old.lower() == new.lower():
         return  # what has the old one still means this node
-    for trace in traces.find(read_files(host), old):
+    for trace in node_references.find(read_files(host), old):
         if trace.path == "ceph.conf" and trace.text.startswith("["):
             continue  # a daemon's ID, which stays
         host.out.warning(f"'{old}' is left in {trace.path}, line {trace.line}: {trace.text}")

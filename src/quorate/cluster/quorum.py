@@ -20,7 +20,7 @@ def require_quorum(host: Host) -> None:
 
 def hint(host: Host) -> str:
     """How there is quorum again, to put behind a sentence; empty if it is not for a lack of votes."""
-    from quorate.cluster import qdevice_update
+    from quorate.cluster.quorum_device import qdevice_update
 
     try:
         return lost_quorum_hint(qdevice_update.votes_now(host, conffile.read(host)))

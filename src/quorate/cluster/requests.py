@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from quorate.cluster.create import DEFAULT_TOKEN_COEFFICIENT, CreateRequest
-from quorate.cluster.join import JoinRequest
+from quorate.cluster.joining.join import JoinRequest
 from quorate.corosync.conf_edit import Link, NewNode
 
 

@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
-from quorate.cluster import ssh
 from quorate.cluster.ha_guard import wait_until
+from quorate.cluster.keys import ssh
 from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 

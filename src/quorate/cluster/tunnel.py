@@ -8,9 +8,9 @@ from collections.abc import Sequence
 
 from quorate.config import datacenter
 from quorate.config.lines import decode
-from quorate.node.addresses import parse_links
 from quorate.node.errors import ClusterError
 from quorate.node.host import Host, Output
+from quorate.node.net.addresses import parse_links
 
 MAX_CONFIG = 1024 * 1024
 

@@ -8,9 +8,9 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 from urllib.parse import quote, unquote
 
-from quorate.config.complaints import complain
 from quorate.config.editing_mistakes import detached_lines, duplicate_sections, intended_key
 from quorate.config.lines import Line, is_comment
+from quorate.config.parse_warnings import complain
 from quorate.config.sections import SectionFile, SectionType, check_sections
 from quorate.schema import Boolean, Integer, Number, String
 

@@ -14,11 +14,11 @@ from pathlib import Path
 from typing import Any, Final
 
 from quorate.base.lock import try_lock
-from quorate.cluster import qdevice
 from quorate.cluster.corosync_state import REMOVED, gather as corosync_state, not_in_force, why_stopped
-from quorate.cluster.joinlocal import ASIDE
-from quorate.cluster.link_plan import begun, unfinished
-from quorate.cluster.preflight_look import port_of
+from quorate.cluster.joining.joinlocal import ASIDE
+from quorate.cluster.joining.preflight_probes import port_of
+from quorate.cluster.links.link_plan import begun, unfinished
+from quorate.cluster.quorum_device import qdevice
 from quorate.corosync.conf import ConfError, CorosyncConf, node_links, parse
 from quorate.corosync.conf_changes import split_risk
 from quorate.corosync.conf_verify import resolve

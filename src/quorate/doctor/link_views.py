@@ -5,11 +5,11 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from quorate.cluster.asking import ask_nodes
+from quorate.cluster.parallel_ssh import ask_nodes
 from quorate.corosync.links import read_links
 from quorate.doctor.link_matrix import Way
 from quorate.node.host import Host
-from quorate.node.link_quality import measured
+from quorate.node.net.link_quality import measured
 
 
 def read_ways(host: Host) -> tuple[list[str], list[Way], dict[str, str]]:

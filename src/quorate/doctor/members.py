@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import Final, NamedTuple
 
 from quorate.base.process.commands import CommandError
-from quorate.cluster import ssh
+from quorate.cluster.keys import ssh
 from quorate.cluster.newer_conf import MEMBER_COMMAND, parse_answer
 from quorate.corosync.conf import ConfError, CorosyncConf, node_links, parse, text_of
 from quorate.doctor.facts import Answer, Failure, Link

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 
 from quorate.cfs.client import CfsError
 from quorate.cfs.state import VERSION_KEY
-from quorate.cluster import certificates as certs
-from quorate.cluster.ssh import KNOWN_HOSTS, addresses_with_key, merge_known_hosts
+from quorate.cluster.keys import certificates as certs
+from quorate.cluster.keys.ssh import KNOWN_HOSTS, addresses_with_key, merge_known_hosts
 from quorate.config.lines import decode
 from quorate.corosync.conf import ConfError, CorosyncConf, parse
 from quorate.doctor.facts import Certificate

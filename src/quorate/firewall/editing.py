@@ -11,10 +11,10 @@ from dataclasses import dataclass, replace
 from typing import Any, Literal, get_args
 
 from quorate.base.process.commands import COMMAND_PATH
-from quorate.config.firewall import format_firewall, parse_firewall
-from quorate.config.firewall_model import CLUSTER_FILE, FirewallFile, Level, host_file, shown
-from quorate.config.firewall_options import TRIAL_SECONDS, option
-from quorate.config.firewall_rules import REFERENCE
+from quorate.config.fw.firewall import format_firewall, parse_firewall
+from quorate.config.fw.model import CLUSTER_FILE, FirewallFile, Level, host_file, shown
+from quorate.config.fw.options import TRIAL_SECONDS, option
+from quorate.config.fw.rules import REFERENCE
 from quorate.firewall import files
 from quorate.node.host import Host
 
@@ -144,8 +144,8 @@ def _refuse_new_faults(path: str, before: FirewallFile, after: FirewallFile) -> 
 
 def _refuse_excess(path: str, previous: str, after: FirewallFile, cluster: FirewallFile) -> None:
     """A file that is too large already can still be changed, but gets no further rule."""
-    from quorate.firewall.guest_compiler import MAX_RULES
-    from quorate.firewall.limits import MAX_HOST_RULES, excess_text, first_excess
+    from quorate.firewall.compiler.guest_compiler import MAX_RULES
+    from quorate.firewall.compiler.limits import MAX_HOST_RULES, excess_text, first_excess
 
     limit = MAX_RULES if after.level is Level.GUEST else MAX_HOST_RULES
     if first_excess(after, limit) is None:
@@ -187,7 +187,8 @@ def _check_lockout(
         return False
     if shutil.which("nft", path=COMMAND_PATH) is None:
         raise EditError("the firewall needs the program 'nft': install the package 'nftables' on all nodes")
-    from quorate.firewall import environment, lockout, simulator
+    from quorate.firewall import environment, lockout
+    from quorate.firewall.compiler import simulator
 
     connection = lockout.caller_connection(host, author.client_ip)
     if connection is None:

@@ -12,21 +12,21 @@ from typing import Final
 
 from quorate.cfs.client import CfsError
 from quorate.config import datacenter
+from quorate.config.availability.fence import FENCE_FILE, parse_fence_config
 from quorate.config.ceph import CephConf, CephConfError
-from quorate.config.fence import FENCE_FILE, parse_fence_config
-from quorate.config.firewall_model import TCP, UDP, Network, Service
-from quorate.config.firewall_values import parse_network
+from quorate.config.fw.model import TCP, UDP, Network, Service
+from quorate.config.fw.values import parse_network
 from quorate.config.lines import decode
 from quorate.config.storage import mount_port, parse_storages
 from quorate.corosync.conf import ConfError, CorosyncConf, node_links, parse, text_of
 from quorate.corosync.conf_verify import resolve
-from quorate.firewall.automatic import CEPH, CEPH_OSDS, Environment, Link, Server
+from quorate.firewall.compiler.automatic import CEPH, CEPH_OSDS, Environment, Link, Server
+from quorate.firewall.compiler.ruleset import numbers
 from quorate.firewall.endpoints import SERVER_KEYS, split_endpoint
-from quorate.firewall.ruleset import numbers
 from quorate.firewall.state import State, read_json
-from quorate.node.addresses import parse_links
-from quorate.node.altnames import alternative_names
 from quorate.node.host import Host
+from quorate.node.net.addresses import parse_links
+from quorate.node.net.altnames import alternative_names
 from quorate.schema.formats import is_ip, split_list
 
 LOOKUP_SECONDS: Final = 0.2

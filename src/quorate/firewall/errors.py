@@ -1,6 +1,6 @@
 """The error of loading firewall rules."""
 
-from quorate.node.vlan_bridges import BridgeError
+from quorate.node.net.vlan_bridges import BridgeError
 
 
 class FirewallError(BridgeError):

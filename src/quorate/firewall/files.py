@@ -18,8 +18,8 @@ from quorate.cfs.client import (
     CfsUnavailableError,
     HeldLock,
 )
-from quorate.config.firewall_model import CLUSTER_FILE, guest_file, host_file
-from quorate.config.firewall_options import TRIAL_SECONDS
+from quorate.config.fw.model import CLUSTER_FILE, guest_file, host_file
+from quorate.config.fw.options import TRIAL_SECONDS
 from quorate.config.lines import decode
 
 _TRIAL_HEADER: Final = re.compile(r"# trial 1 expires ([0-9]{1,18})\n")

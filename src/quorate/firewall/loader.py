@@ -10,9 +10,9 @@ from typing import Final
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.base.process.commands import CommandError
 from quorate.firewall import netlink
+from quorate.firewall.compiler.nft_text import Counts, Inventory, Rendered, removal
+from quorate.firewall.compiler.ruleset import GUESTS, TABLE
 from quorate.firewall.errors import FirewallError
-from quorate.firewall.nft_text import Counts, Inventory, Rendered, removal
-from quorate.firewall.ruleset import GUESTS, TABLE
 from quorate.firewall.state import State, read_json, store_json, store_text
 from quorate.node.host import Host
 

@@ -11,13 +11,13 @@ from typing import Final
 
 from quorate.base.settings import API_PORT
 from quorate.cfs.client import CfsError
-from quorate.config.firewall_model import TCP, FirewallFile
-from quorate.config.firewall_options import option
-from quorate.config.firewall_values import parse_network
-from quorate.firewall.automatic import Environment
-from quorate.firewall.host_compiler import compile_host
-from quorate.firewall.ruleset import HOST, Table
-from quorate.firewall.simulator import Outcome, Packet, Zone, describe, simulate
+from quorate.config.fw.model import TCP, FirewallFile
+from quorate.config.fw.options import option
+from quorate.config.fw.values import parse_network
+from quorate.firewall.compiler.automatic import Environment
+from quorate.firewall.compiler.host_compiler import compile_host
+from quorate.firewall.compiler.ruleset import HOST, Table
+from quorate.firewall.compiler.simulator import Outcome, Packet, Zone, describe, simulate
 from quorate.node.host import Host
 from quorate.schema.formats import is_ip
 

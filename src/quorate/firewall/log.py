@@ -18,7 +18,7 @@ from typing import Final
 
 from quorate.base.failures import Failures
 from quorate.firewall import netlink
-from quorate.firewall.builder import LOG_GROUP
+from quorate.firewall.compiler.builder import LOG_GROUP
 from quorate.firewall.log_format import LoggedPacket, format_line, line_time
 
 MAX_BYTES: Final = 256 << 20

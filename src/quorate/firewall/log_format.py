@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Final
 
-from quorate.config.firewall_model import ICMP, ICMPV6, TCP, UDP
-from quorate.firewall.guest_port import PORT_NAME
+from quorate.config.fw.model import ICMP, ICMPV6, TCP, UDP
+from quorate.firewall.compiler.guest_port import PORT_NAME
 
 _MONTHS: Final = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
 _PREFIX: Final = re.compile(r":([0-9]+|port):([0-7]):([!-9;-~]+): ([ -~]*)")

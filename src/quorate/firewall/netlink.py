@@ -16,7 +16,7 @@ from collections.abc import Iterator
 from ipaddress import ip_address
 from typing import Final
 
-from quorate.firewall.ruleset import GUESTS, HOST, TABLE
+from quorate.firewall.compiler.ruleset import GUESTS, HOST, TABLE
 
 NETLINK_NETFILTER: Final = 12
 TIMEOUT: Final = 10.0

@@ -14,17 +14,17 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from quorate.config.firewall import parse_firewall
-from quorate.config.firewall_model import CLUSTER_FILE, FirewallFile, Level, guest_file, host_file, shown
-from quorate.config.firewall_options import WITHOUT_EFFECT, declared_option, is_enabled, option
+from quorate.config.fw.firewall import parse_firewall
+from quorate.config.fw.model import CLUSTER_FILE, FirewallFile, Level, guest_file, host_file, shown
+from quorate.config.fw.options import WITHOUT_EFFECT, declared_option, is_enabled, option
 from quorate.firewall import files
-from quorate.firewall.automatic import Environment
-from quorate.firewall.guest_compiler import allowed_sources, compile_guests
-from quorate.firewall.guest_port import GuestPort
-from quorate.firewall.host_compiler import compile_host, helper_declaration
-from quorate.firewall.limits import cut_at_limit
+from quorate.firewall.compiler.automatic import Environment
+from quorate.firewall.compiler.guest_compiler import allowed_sources, compile_guests
+from quorate.firewall.compiler.guest_port import GuestPort
+from quorate.firewall.compiler.host_compiler import compile_host, helper_declaration
+from quorate.firewall.compiler.limits import cut_at_limit
+from quorate.firewall.compiler.ruleset import GUESTS, HOST, Table
 from quorate.firewall.loader import is_supported
-from quorate.firewall.ruleset import GUESTS, HOST, Table
 from quorate.firewall.state import State, read_json, read_text, store_text
 from quorate.node.host import Host
 

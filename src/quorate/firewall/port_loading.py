@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from quorate.cfs.client import CfsError
+from quorate.firewall.compiler.guest_port import GuestPort
+from quorate.firewall.compiler.nft_text import Rendered
+from quorate.firewall.compiler.ruleset import GUESTS
 from quorate.firewall.errors import FirewallError
-from quorate.firewall.guest_port import GuestPort
 from quorate.firewall.loader import locked
-from quorate.firewall.nft_text import Rendered
 from quorate.firewall.plan import Planner, Texts
 from quorate.firewall.ports import running_ports
-from quorate.firewall.ruleset import GUESTS
 from quorate.firewall.state import State
 from quorate.node.host import Host
 

@@ -7,9 +7,9 @@ from collections.abc import Mapping
 from dataclasses import asdict
 
 from quorate.base.durable import write_file
-from quorate.config.firewall_model import guest_file
+from quorate.config.fw.model import guest_file
+from quorate.firewall.compiler.guest_port import GuestPort
 from quorate.firewall.errors import FirewallError
-from quorate.firewall.guest_port import GuestPort
 from quorate.firewall.ports import RECORD_VERSION, RECORDS
 from quorate.node.host import Host
 

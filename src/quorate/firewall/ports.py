@@ -13,7 +13,7 @@ from typing import Final
 
 from quorate.config.guest import GuestFile, path_of
 from quorate.config.lines import decode
-from quorate.firewall.guest_port import PORT_NAME, GuestPort
+from quorate.firewall.compiler.guest_port import PORT_NAME, GuestPort
 from quorate.node.host import Host
 
 RECORDS: Final = "/run/pve-firewall/ports"

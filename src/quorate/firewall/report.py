@@ -9,29 +9,20 @@ from dataclasses import dataclass
 from itertools import product
 from typing import Final
 
-from quorate.config.firewall_model import (
-    CLUSTER_FILE,
-    DIRECTIONS,
-    ICMP,
-    ICMPV6,
-    Level,
-    Rule,
-    RuleList,
-    guest_file,
-)
-from quorate.config.firewall_values import parse_icmp_type, parse_network, parse_protocol
+from quorate.config.fw.model import CLUSTER_FILE, DIRECTIONS, ICMP, ICMPV6, Level, Rule, RuleList, guest_file
+from quorate.config.fw.values import parse_icmp_type, parse_network, parse_protocol
 from quorate.firewall import environment, netlink
-from quorate.firewall.builder import POLICY_COUNTER, counter_keys, group_chain
-from quorate.firewall.guest_compiler import allowed_sources
-from quorate.firewall.guest_port import ZONE_PATTERN, GuestPort
-from quorate.firewall.interface_checks import check_guest_rules, check_host_rules
+from quorate.firewall.compiler.builder import POLICY_COUNTER, counter_keys, group_chain
+from quorate.firewall.compiler.guest_compiler import allowed_sources
+from quorate.firewall.compiler.guest_port import ZONE_PATTERN, GuestPort
+from quorate.firewall.compiler.interface_checks import check_guest_rules, check_host_rules
+from quorate.firewall.compiler.nft_text import Rendered, format_range
+from quorate.firewall.compiler.ruleset import GUESTS, HOST, Origin
+from quorate.firewall.compiler.simulator import NOT_FILTERED, Outcome, Packet, Zone, simulate
 from quorate.firewall.loader import Loader
 from quorate.firewall.lockout import CLIENT_PORT, blocked_members, route_to
-from quorate.firewall.nft_text import Rendered, format_range
 from quorate.firewall.plan import Finding, Plan, Planner, Texts
 from quorate.firewall.ports import configured_port, running_ports
-from quorate.firewall.ruleset import GUESTS, HOST, Origin
-from quorate.firewall.simulator import NOT_FILTERED, Outcome, Packet, Zone, simulate
 from quorate.firewall.state import State, read_text
 from quorate.node.host import AddressError, Host
 

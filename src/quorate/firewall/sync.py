@@ -12,18 +12,18 @@ from quorate.base.failures import Failures
 from quorate.base.process.commands import CommandError
 from quorate.cfs.client import CfsError
 from quorate.cfs.log import record
-from quorate.config.firewall_model import CLUSTER_FILE, host_file
-from quorate.config.firewall_options import OPTIONS, is_enabled
+from quorate.config.fw.model import CLUSTER_FILE, host_file
+from quorate.config.fw.options import OPTIONS, is_enabled
 from quorate.firewall import environment, files, netlink
-from quorate.firewall.automatic import Environment
+from quorate.firewall.compiler.automatic import Environment
+from quorate.firewall.compiler.nft_text import Inventory, Rendered
+from quorate.firewall.compiler.ruleset import GUESTS, HOST, Table
 from quorate.firewall.errors import FirewallError
 from quorate.firewall.loader import NFT_SECONDS, Loader, locked
 from quorate.firewall.log import start_logger
 from quorate.firewall.membership_guard import MembershipGuard
-from quorate.firewall.nft_text import Inventory, Rendered
 from quorate.firewall.plan import Plan, Planner, Texts, paused_collector
 from quorate.firewall.ports import RECORDS, running_ports
-from quorate.firewall.ruleset import GUESTS, HOST, Table
 from quorate.firewall.state import State, read_json, store_json, store_text
 from quorate.node.host import Host
 

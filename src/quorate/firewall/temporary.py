@@ -30,8 +30,8 @@ def allow_server(host: Host, server: str) -> None:
     """
     if not State(host.settings).boot_script.exists():
         return
+    from quorate.firewall.compiler.ruleset import HOST, TABLE
     from quorate.firewall.loader import LOCK_SECONDS
-    from quorate.firewall.ruleset import HOST, TABLE
 
     name = split_endpoint(server)[0]
     with suppress(OSError, LockTimeoutError):

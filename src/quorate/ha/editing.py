@@ -10,13 +10,13 @@ from contextlib import contextmanager
 from typing import Any
 
 from quorate.cfs.client import CfsError
-from quorate.config import ha, ha_changes
-from quorate.config.ha import HaError
-from quorate.config.ha_files import build_rule
-from quorate.config.ha_model import Group, Problem, Rule
-from quorate.config.ha_sections import Format, HaFile
+from quorate.config.availability import ha, ha_changes
+from quorate.config.availability.ha import HaError
+from quorate.config.availability.ha_files import build_rule
+from quorate.config.availability.ha_model import Group, Problem, Rule
+from quorate.config.availability.ha_sections import Format, HaFile
 from quorate.guests.core.config.sizing import current_section
-from quorate.ha.engine.rules import check_node_names, check_rules
+from quorate.ha.engine.placement.rules import check_node_names, check_rules
 from quorate.ha.store import HaStore
 from quorate.schema import parse_boolean
 

@@ -14,8 +14,8 @@ from typing import Final
 
 from quorate.cfs.client import CfsError, Guest
 from quorate.cfs.state import State, number
+from quorate.config.availability.ha import resource_id
 from quorate.config.guest import GuestFile, is_true, path_of
-from quorate.config.ha import resource_id
 from quorate.config.lines import decode
 from quorate.config.mappings import Kind, MappingFile, Mappings
 from quorate.config.storage import FILE as STORAGE_FILE, Storage, parse_storages

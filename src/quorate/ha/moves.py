@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
-from quorate.config.ha import is_managed
-from quorate.config.ha_model import HaConfig
-from quorate.config.ha_state import ManagerStatus
-from quorate.ha.engine.rules import apply_groups, compile_rules
+from quorate.config.availability.ha import is_managed
+from quorate.config.availability.ha_model import HaConfig
+from quorate.config.availability.ha_state import ManagerStatus
+from quorate.ha.engine.placement.rules import apply_groups, compile_rules
 
 
 @dataclass(frozen=True, slots=True)

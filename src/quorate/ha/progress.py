@@ -6,9 +6,9 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from typing import Final, Literal
 
-from quorate.config.ha import is_managed
-from quorate.config.ha_model import HaConfig
-from quorate.config.ha_state import STILL_RUNNING, AgentStatus, ManagerStatus, Service
+from quorate.config.availability.ha import is_managed
+from quorate.config.availability.ha_model import HaConfig
+from quorate.config.availability.ha_state import STILL_RUNNING, AgentStatus, ManagerStatus, Service
 from quorate.ha.status import INACTIVE_STATES, is_fresh
 
 MAX_LISTED: Final = 5

@@ -5,8 +5,8 @@ The master checks again, and records the outcome under the command's line. All f
 
 from __future__ import annotations
 
-from quorate.config.ha import HaError, is_managed
-from quorate.config.ha_state import MOVING, ManagerStatus
+from quorate.config.availability.ha import HaError, is_managed
+from quorate.config.availability.ha_state import MOVING, ManagerStatus
 from quorate.ha.moves import MovePlanner, MovePreview
 from quorate.ha.store import HaStore
 

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from quorate.config.ha_state import STILL_RUNNING
+from quorate.config.availability.ha_state import STILL_RUNNING
 
 FRESH_SECONDS: Final = 30
 DRIFT_SECONDS: Final = 2

@@ -8,12 +8,12 @@ from collections.abc import Mapping
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
 from quorate.cfs.lease import lock_age
-from quorate.config.fence import FENCE_FILE
+from quorate.config.availability.fence import FENCE_FILE
+from quorate.config.availability.ha import COMMANDS_FILE, MANAGER_FILE, resource_id
+from quorate.config.availability.ha_commands import command_lines, pending_commands, subject
+from quorate.config.availability.ha_model import HaConfig, HaSettings
+from quorate.config.availability.ha_state import AgentStatus, ManagerStatus, parse_manager_status
 from quorate.config.guest import GuestFile, path_of
-from quorate.config.ha import COMMANDS_FILE, MANAGER_FILE, resource_id
-from quorate.config.ha_commands import command_lines, pending_commands, subject
-from quorate.config.ha_model import HaConfig, HaSettings
-from quorate.config.ha_state import AgentStatus, ManagerStatus, parse_manager_status
 from quorate.config.lines import decode
 from quorate.guests.core.replicas.entries import exclusion_warning, local_entries
 from quorate.guests.core.replicas.jobs import read_jobs

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Mapping
 from functools import partial
 from typing import Final
 
-from quorate.config.ha import RESOURCES_FILE
+from quorate.config.availability.ha import RESOURCES_FILE
 from quorate.guests.core.replicas.plan import age_text
 from quorate.ha.engine.what_if import Forecast
 from quorate.ha.preview import MAX_NAMES, Preview, list_names

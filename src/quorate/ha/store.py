@@ -6,12 +6,18 @@ from contextlib import suppress
 from functools import lru_cache
 
 from quorate.cfs.ha_store import ResourceStore
-from quorate.config import datacenter, ha, ha_changes
-from quorate.config.ha import HaError
-from quorate.config.ha_files import build_config
-from quorate.config.ha_model import HaConfig
-from quorate.config.ha_sections import Format, HaFile
-from quorate.config.ha_state import AgentStatus, ManagerStatus, parse_agent_status, parse_manager_status
+from quorate.config import datacenter
+from quorate.config.availability import ha, ha_changes
+from quorate.config.availability.ha import HaError
+from quorate.config.availability.ha_files import build_config
+from quorate.config.availability.ha_model import HaConfig
+from quorate.config.availability.ha_sections import Format, HaFile
+from quorate.config.availability.ha_state import (
+    AgentStatus,
+    ManagerStatus,
+    parse_agent_status,
+    parse_manager_status,
+)
 from quorate.config.lines import decode
 from quorate.node.files import CHANGED, digest_of
 from quorate.node.host import Host

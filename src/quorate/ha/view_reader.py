@@ -9,7 +9,7 @@ from typing import Any, Final, TypeVar
 
 from quorate.cfs.state import VERSION_KEY
 from quorate.config import datacenter
-from quorate.config.ha import (
+from quorate.config.availability.ha import (
     COMMANDS_FILE,
     GROUPS_FILE,
     MANAGER_FILE,
@@ -17,10 +17,15 @@ from quorate.config.ha import (
     RULES_FILE,
     resource_id,
 )
-from quorate.config.ha_commands import command_lines
-from quorate.config.ha_files import parse_config
-from quorate.config.ha_model import HaConfig
-from quorate.config.ha_state import AgentStatus, ManagerStatus, parse_agent_status, parse_manager_status
+from quorate.config.availability.ha_commands import command_lines
+from quorate.config.availability.ha_files import parse_config
+from quorate.config.availability.ha_model import HaConfig
+from quorate.config.availability.ha_state import (
+    AgentStatus,
+    ManagerStatus,
+    parse_agent_status,
+    parse_manager_status,
+)
 from quorate.config.lines import decode
 from quorate.ha.engine.view import ClusterView
 from quorate.ha.fencing import powered_off, read_trust

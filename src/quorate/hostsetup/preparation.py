@@ -17,10 +17,10 @@ from quorate.config.storage import LOCAL, LOCAL_PATH, parse_storages
 from quorate.config.storage_layout import PLACES
 from quorate.hostsetup.lvm_filter import install_filter
 from quorate.hostsetup.ownaddress import candidates, name_address
-from quorate.node.addresses import parse_links
 from quorate.node.files import HostFileError, changing, editable, read_file, replace_file
 from quorate.node.host import Host
 from quorate.node.names import hosts_problem
+from quorate.node.net.addresses import parse_links
 
 EXAMPLE: Final = "corosync.conf.example"
 """Where the configuration goes that Debian's package brings, beside its old place."""

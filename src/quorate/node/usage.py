@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from quorate.node.interfaces import PHYSICAL
+from quorate.node.net.interfaces import PHYSICAL
 from quorate.rrd.layout import NODE, TIME
 
 ARC_FILE: Final = "/proc/spl/kstat/zfs/arcstats"

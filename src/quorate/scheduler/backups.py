@@ -12,7 +12,7 @@ from quorate.backup.job_state import JOURNAL, JobState, read_state, remove_other
 from quorate.backup.jobs import next_run, read_jobs
 from quorate.base.failures import Failures
 from quorate.base.settings import Settings
-from quorate.config.backup_jobs import Job
+from quorate.config.backup.jobs import Job
 from quorate.node.host import Host
 from quorate.scheduler.planner import Spawner
 from quorate.schema.permissions import ROOT

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
-from quorate.config import cpu_models, ha, storage
-from quorate.config.firewall_model import Level
+from quorate.config import cpu_models, storage
+from quorate.config.availability import ha
+from quorate.config.fw.model import Level
 from quorate.config.guest import DIRECTORIES, GuestFile, path_of
 from quorate.doctor.checks.containers import config_findings
 from quorate.guests.core.errors import GuestError

@@ -9,12 +9,13 @@ from typing import Final
 from quorate.access.domains import BUILTIN, parse_domains
 from quorate.access.factors import SUPPORTED, FactorError, Factors
 from quorate.backup.options import merge
-from quorate.config import backup_cron, backup_jobs, node as node_config, storage
-from quorate.config.backup_options import DEFAULTS_FILE, parse_defaults
-from quorate.config.firewall import parse_firewall
-from quorate.config.firewall_model import CLUSTER_FILE, Level, host_file
+from quorate.config import node as node_config, storage
+from quorate.config.backup import cron as backup_cron, jobs as backup_jobs
+from quorate.config.backup.options import DEFAULTS_FILE, parse_defaults
+from quorate.config.fw.firewall import parse_firewall
+from quorate.config.fw.model import CLUSTER_FILE, Level, host_file
 from quorate.config.sections import Section, SectionFile
-from quorate.node.interfaces import kind_of, parse_interfaces
+from quorate.node.net.interfaces import kind_of, parse_interfaces
 from quorate.schema import parse_boolean
 from quorate.storage.backends.table import DRIVERS
 from quorate.takeover.subject import Finding, Subject, blocker, warning

@@ -141,7 +141,7 @@ def guest(node: Node, vmid: int) -> list[str]:
 
 OLD_CERTIFICATE = """
 import datetime
-from quorate.cluster import certificates as certs
+from quorate.cluster.keys import certificates as certs
 from quorate.node.host import Host
 host = Host()
 host.cfs.write(certs.node_certificate(host.node), certs.new_node_certificate(

@@ -43,7 +43,8 @@ IMPATIENT_VZDUMP = (
 )
 RESIDENT_VZDUMP = """
 import json, sys
-from quorate.backup import run, vm_source
+from quorate.backup import run
+from quorate.backup.vm import source as vm_source
 from quorate.cli import vzdump
 for line in sys.stdin:
     print("exit status", vzdump.main(json.loads(line)), flush=True)

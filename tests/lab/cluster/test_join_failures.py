@@ -38,7 +38,7 @@ from tests.lab.support_pvecm import (
 LINK = ("--link0", "10.77.1.2")
 LOCK = "/etc/pve/priv/lock/file-corosync_conf"
 IMPATIENT = """
-from quorate.cluster import joinlocal
+from quorate.cluster.joining import joinlocal
 joinlocal.QUORUM_SECONDS = 20.0  # instead of two minutes
 from quorate.cli.pvecm import entry
 entry()

@@ -10,7 +10,7 @@ from tests.support.seeds import seed_of_run
 STEPS = 30
 """A number instead of a time, so that a seed does the same on a busy machine."""
 BY_NAME = {
-    "backup/origin.py": ("origin.owns(archive, stamp := stamps[archive.name])", "True"),
+    "backup/archives/origin.py": ("origin.owns(archive, stamp := stamps[archive.name])", "True"),
     "guests/core/replicas/snapshots/receiver.py": ("recorded.get(volume) == place and ", ""),
     "guests/core/replicas/snapshots/target.py": (" if name in own]", "]"),
 }

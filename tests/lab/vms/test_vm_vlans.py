@@ -11,7 +11,7 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 PYTHON = "/opt/quorate/.venv/bin/python"
 ATTACH = """
 import sys
-from quorate.node.bridge_ports import Port, attach, set_rate
+from quorate.node.net.bridge_ports import Port, attach, set_rate
 from quorate.node.host import Host
 port = Port.of(sys.argv[1], dict(word.split("=") for word in sys.argv[2:]))
 attach(Host(), port)

@@ -51,7 +51,7 @@ _OTHER_NAMES = """
 ip link add card0 type veth peer name card1
 ip link property add dev card0 altname enp9s9
 ip link property add dev card0 altname second
-exec "$0" -c "from quorate.node.altnames import alternative_names; print(alternative_names())"
+exec "$0" -c "from quorate.node.net.altnames import alternative_names; print(alternative_names())"
 """
 
 

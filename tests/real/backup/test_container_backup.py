@@ -8,7 +8,7 @@ import pytest
 
 from quorate.api.operations.nodes import vzdump
 from quorate.backup import report, run
-from quorate.backup.container_archive import write_head
+from quorate.backup.container.archive import write_head
 from quorate.backup.guest_backup import GuestBackup
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError

@@ -12,9 +12,9 @@ import threading
 import pytest
 
 from lab.waiting import wait_for
-from quorate.backup import vm_run_state
 from quorate.backup.source import BackupError
-from quorate.backup.vm_source import VmSource
+from quorate.backup.vm import run_state as vm_run_state
+from quorate.backup.vm.source import VmSource
 from quorate.guests.qemu.disk_view import disk as disk_module
 from quorate.guests.qemu.disk_view.locks import ViewError, open_purposes
 from quorate.guests.qemu.disk_view.running import RunningView

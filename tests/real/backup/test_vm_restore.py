@@ -6,8 +6,8 @@ import subprocess
 import pytest
 
 from lab.waiting import wait_for
-from quorate.backup import vm_restore
-from quorate.backup.vm_config import device_name
+from quorate.backup.vm import restore as vm_restore
+from quorate.backup.vm.config import device_name
 from quorate.backup.vma.layout import Device, Header
 from quorate.backup.vma.writer import VmaWriter
 from quorate.cli import vma

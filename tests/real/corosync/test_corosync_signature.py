@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from quorate.corosync.signature import is_signed_with
-from quorate.node.udp_echo import Echo, Place
+from quorate.node.net.udp_echo import Echo, Place
 from tests.real.corosync_host import config, corosync_host, wait_until
 
 pytestmark = [

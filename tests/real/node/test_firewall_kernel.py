@@ -11,7 +11,7 @@ import pytest
 
 from lab import wait_for
 from quorate.base.process.commands import run_command
-from quorate.config.firewall_model import CLUSTER_FILE, Level
+from quorate.config.fw.model import CLUSTER_FILE, Level
 from quorate.firewall import editing, report
 from quorate.firewall.connections import export_connections, import_connections
 from quorate.firewall.errors import FirewallError

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from quorate.guests.qemu.run import taps
-from quorate.node.bridge_ports import BridgeError, Port, attach, detach
+from quorate.node.net.bridge_ports import BridgeError, Port, attach, detach
 from quorate.schema import ApiError
 from tests.real.support_vm import VMID, api as api, vm as vm
 from tests.support.links import ip, link

@@ -13,7 +13,7 @@ import pytest
 from playwright.sync_api import Locator, Page, expect
 
 from lab.waiting import wait_for
-from quorate.node.network import RELOADERS
+from quorate.node.net.network import RELOADERS
 from tests.real.api_host import ApiHost
 from tests.real.web_page import Visitor
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from playwright.sync_api import Page, Route, expect
 
-from quorate.cluster.joinlocal import JoinSteps
+from quorate.cluster.joining.joinlocal import JoinSteps
 from quorate.tasks import TaskStore, Upid
 from tests.lab.support_web import barriers
 from tests.real.api_host import PASSWORDS, ApiHost

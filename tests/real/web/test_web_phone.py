@@ -8,7 +8,7 @@ import time
 import pytest
 from playwright.sync_api import Locator, expect
 
-from quorate.cluster.joinlocal import JoinSteps
+from quorate.cluster.joining.joinlocal import JoinSteps
 from quorate.tasks import TaskStore, Upid
 from tests.lab.support_web import DESK, PHONE, barriers, excess
 from tests.real.api_host import ApiHost

@@ -6,8 +6,8 @@ from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import NamedTuple
 
-from quorate.config.ha_files import parse_config
-from quorate.config.ha_model import HaConfig
+from quorate.config.availability.ha_files import parse_config
+from quorate.config.availability.ha_model import HaConfig
 
 
 class Rule(NamedTuple):

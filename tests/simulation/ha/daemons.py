@@ -5,8 +5,8 @@ from __future__ import annotations
 from inspect import isgenerator
 from typing import TYPE_CHECKING
 
-from quorate.config.ha_commands import command_lines, remove_commands
-from quorate.config.ha_state import dump_agent_status, dump_manager_status
+from quorate.config.availability.ha_commands import command_lines, remove_commands
+from quorate.config.availability.ha_state import dump_agent_status, dump_manager_status
 from quorate.ha.engine.crm import Crm
 from quorate.ha.engine.effects import MANAGER_LOCK, EffectError, agent_lock
 from quorate.ha.engine.fencer import Absence, AgentsResult, Fencer, Membership, fence_lock

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING
 
-from quorate.config.ha_state import ExitCode
+from quorate.config.availability.ha_state import ExitCode
 from quorate.ha.engine.effects import FinishedJob, Job
 
 if TYPE_CHECKING:

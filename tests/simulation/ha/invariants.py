@@ -22,10 +22,10 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import TYPE_CHECKING, NoReturn
 
-from quorate.config.ha_model import NodeRule
-from quorate.config.ha_state import parse_manager_status
+from quorate.config.availability.ha_model import NodeRule
+from quorate.config.availability.ha_state import parse_manager_status
 from quorate.ha.engine.effects import MANAGER_LOCK, agent_lock
-from quorate.ha.engine.rules import check_rules, compile_rules
+from quorate.ha.engine.placement.rules import check_rules, compile_rules
 from quorate.pmxcfs.tree.lock_timers import LOCK_LIFETIME
 
 if TYPE_CHECKING:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from quorate.cfs.lease import RENEWALS
-from quorate.config.ha_model import NodeRule
+from quorate.config.availability.ha_model import NodeRule
 from quorate.ha.engine import effects
 from quorate.ha.engine.policy import PRODUCTION
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import TYPE_CHECKING
 
-from quorate.config.ha_state import parse_agent_status, parse_manager_status
+from quorate.config.availability.ha_state import parse_agent_status, parse_manager_status
 from quorate.ha.engine.effects import EffectError
 from quorate.ha.engine.trust import assess_trust
 from quorate.ha.engine.view import ClusterView, QuorumTrust

@@ -3,8 +3,8 @@
 from dataclasses import replace
 from types import SimpleNamespace
 
-from quorate.config.ha_model import HaConfig, Resource
-from quorate.config.ha_state import AgentStatus, ManagerStatus, Service
+from quorate.config.availability.ha_model import HaConfig, Resource
+from quorate.config.availability.ha_state import AgentStatus, ManagerStatus, Service
 from quorate.corosync.expected_votes import Count
 from quorate.doctor.checks.ha_rules import HaFacts, diagnose
 from quorate.ha.engine.trust import Ballot

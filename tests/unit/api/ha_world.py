@@ -4,7 +4,7 @@ import json
 import time
 
 from quorate.base.settings import Settings
-from quorate.config.ha_files import parse_config
+from quorate.config.availability.ha_files import parse_config
 
 GUESTS = {100: ("n1", "qemu"), 101: ("n2", "qemu"), 102: ("n1", "lxc"), 103: ("n1", "qemu")}
 TEMPLATE = 103

@@ -7,9 +7,9 @@ import pytest
 
 from quorate.api.operations.nodes import storage_prune, storage_volumes, vzdump
 from quorate.backup import report, run, sources
-from quorate.backup.container_archive import write_head
-from quorate.backup.directory import checksum_line
-from quorate.backup.origin import origin_of
+from quorate.backup.archives.directory import checksum_line
+from quorate.backup.archives.origin import origin_of
+from quorate.backup.container.archive import write_head
 from quorate.cfs.client import Cfs, Members
 from quorate.cfs.state import ClusterState, State
 from tests.support.guests.vm_api import api as api

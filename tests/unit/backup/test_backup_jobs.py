@@ -4,8 +4,8 @@ import pytest
 
 from quorate.backup.jobs import next_run
 from quorate.backup.options import Options
-from quorate.config.backup_cron import parse_cron_jobs
-from quorate.config.backup_options import parse_defaults
+from quorate.config.backup.cron import parse_cron_jobs
+from quorate.config.backup.options import parse_defaults
 from quorate.schema import ApiError
 from tests.unit.backup.backup_world import api as api, world as world
 

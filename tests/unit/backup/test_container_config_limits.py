@@ -4,8 +4,8 @@ import io
 
 import pytest
 
-from quorate.backup import container_restore
-from quorate.backup.container_archive import MAX_FILE_SIZE, read_head, write_head
+from quorate.backup.container import restore as container_restore
+from quorate.backup.container.archive import MAX_FILE_SIZE, read_head, write_head
 from quorate.backup.source import BackupError
 from quorate.config.guest import GuestFile
 

@@ -6,7 +6,7 @@ from quorate.backup.options import Options
 from quorate.backup.source import BackupError
 from quorate.backup.target import open_target
 from quorate.base.process.commands import Result
-from quorate.config.backup_jobs import parse_jobs
+from quorate.config.backup.jobs import parse_jobs
 from quorate.doctor.checks.backup import check_backups
 from quorate.node.host import Host
 from tests.support.damage import damaged

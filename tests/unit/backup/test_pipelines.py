@@ -12,11 +12,11 @@ from pathlib import Path
 
 import pytest
 
-from quorate.backup import volume_writer
-from quorate.backup.pipes import Throttle
-from quorate.backup.reading import open_archive
+from quorate.backup.archives.pipes import Throttle
+from quorate.backup.archives.reading import open_archive
+from quorate.backup.archives.writing import TargetStalledError, open_sink
 from quorate.backup.source import BackupError
-from quorate.backup.writing import TargetStalledError, open_sink
+from quorate.backup.vm import volume_writer
 from quorate.storage import stall
 
 DATA = random.Random(1).randbytes(3 << 20)
@@ -43,7 +43,9 @@ def test_archive_is_read_back_whatever_its_name(tmp_path, compressor):
 
 def test_compressed_archive_is_read_from_standard_input(tmp_path):
     write(tmp_path / "a", ["zstd"])
-    code = "from quorate.backup.reading import *\nwith open_archive(None) as s: print(len(s.readall()))"
+    code = (
+        "from quorate.backup.archives.reading import *\nwith open_archive(None) as s: print(len(s.readall()))"
+    )
     done = subprocess.run(
         [sys.executable, "-c", code], input=(tmp_path / "a").read_bytes(), capture_output=True, check=True
     )

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from quorate.backup.directory import BackupDirectory
-from quorate.backup.retention import Retention
+from quorate.backup.archives.directory import BackupDirectory
+from quorate.backup.archives.retention import Retention
 from quorate.cli import pvesm, pvesm_backups
-from quorate.config.backup_options import RETENTION
+from quorate.config.backup.options import RETENTION
 from tests.unit.backup.backup_world import api as api, world as world
 
 VECTORS = json.loads((Path(__file__).parents[2] / "vectors/prune.json").read_text())["prune"]

@@ -16,7 +16,7 @@ from quorate.backup.source import BackupError
 from quorate.base.lock import file_lock
 from quorate.base.process.commands import Result
 from quorate.cfs.client import Cfs, CfsError
-from quorate.config.backup_jobs import parse_jobs
+from quorate.config.backup.jobs import parse_jobs
 from quorate.node.host import Host
 from quorate.scheduler.backups import BackupPlanner
 from quorate.schema import ApiError
@@ -202,7 +202,7 @@ def test_stalled_target_fails_the_backup_and_unlocks_the_guest(world, monkeypatc
 
     def record(argv, **options):
         process = popen(argv, **options)
-        writers.extend([process] if "quorate.backup.file_writer" in argv else [])
+        writers.extend([process] if "quorate.backup.archives.file_writer" in argv else [])
         return process
 
     monkeypatch.setattr(subprocess, "Popen", record)

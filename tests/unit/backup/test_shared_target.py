@@ -7,8 +7,8 @@ import time
 import pytest
 
 from quorate.backup import cluster_config, journal, status
-from quorate.backup.directory import BackupDirectory
-from quorate.backup.origin import CLUSTER_FILE, Stamp, cluster_id
+from quorate.backup.archives.directory import BackupDirectory
+from quorate.backup.archives.origin import CLUSTER_FILE, Stamp, cluster_id
 from quorate.backup.source import BackupError
 from quorate.cfs.client import Cfs
 from quorate.configdb import backups

@@ -29,7 +29,8 @@ from quorate.api.pvedaemon.upkeep import Upkeep
 from quorate.base.clock import EARLIEST, Clock
 from quorate.cfs.client import Cfs
 from quorate.cli import pveupdate
-from quorate.cluster import certificates as certs, join_tokens, nodefiles, ssh
+from quorate.cluster.joining import join_tokens
+from quorate.cluster.keys import certificates as certs, nodefiles, ssh
 from quorate.configdb import asides, backups
 from quorate.guests.core import free_ids
 from quorate.guests.migration.created import announce_volume

@@ -13,7 +13,7 @@ from quorate.cli import pvecm_status
 from quorate.cli.commandtree import CommandFailed
 from quorate.cli.pvecm import build_tree, load, main
 from quorate.cli.pvecm_status import heading, parse_quorumtool
-from quorate.cluster.link_plan import plan_addresses
+from quorate.cluster.links.link_plan import plan_addresses
 from quorate.corosync.conf import parse, to_text
 
 CONF = (
@@ -212,7 +212,7 @@ def test_completion(settings: Settings, line: str, expected: list[str]) -> None:
 def test_updatecerts_without_quorum_is_silent_only_when_asked(
     settings: Settings, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    from quorate.cluster import nodefiles
+    from quorate.cluster.keys import nodefiles
 
     def late(*_args: object, **_kwargs: object) -> None:
         raise nodefiles.UpdateTimeoutError("late")

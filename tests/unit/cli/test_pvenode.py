@@ -15,8 +15,8 @@ from quorate import __version__
 from quorate.base.process.commands import NOT_FOUND, Result
 from quorate.base.settings import Settings
 from quorate.cli import pvenode, pvereport, pveversion
-from quorate.cluster import certificates as certs
-from quorate.node import wake
+from quorate.cluster.keys import certificates as certs
+from quorate.node.net import wake
 from quorate.schema import ApiError
 from quorate.tasks import TaskStore, Upid, local_node
 from tests.unit.api.cluster_world import Api

@@ -14,7 +14,7 @@ from quorate.api.dispatch.router import Router
 from quorate.api.http.results import Page
 from quorate.base.settings import Settings
 from quorate.cli import pvesh
-from quorate.cluster import ssh
+from quorate.cluster.keys import ssh
 from quorate.schema import (
     ALL,
     ApiError,

@@ -5,7 +5,7 @@ import os
 import pytest
 
 from quorate.cli import pveupdate
-from quorate.cluster import nodefiles
+from quorate.cluster.keys import nodefiles
 from tests.unit.cluster.joinstand import NOW, Node
 
 DAY = 86400

@@ -18,7 +18,7 @@ from urllib.parse import parse_qsl, urlsplit
 from quorate.base.clock import Clock
 from quorate.base.process.commands import CommandError, Result
 from quorate.base.settings import Settings
-from quorate.cluster import certificates as certs
+from quorate.cluster.keys import certificates as certs
 from quorate.node.host import Host, Output
 
 AUTHKEY = bytes(range(256))

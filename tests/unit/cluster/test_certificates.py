@@ -14,7 +14,7 @@ from cryptography import x509
 from cryptography.x509.oid import ExtensionOID
 
 from quorate.cfs.client import Cfs, CfsError, LockError
-from quorate.cluster import certificates as certs, nodefiles, ssh
+from quorate.cluster.keys import certificates as certs, nodefiles, ssh
 from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from tests.unit.cluster.joinstand import NOW, Node

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from quorate.cluster import certificates as certs
 from quorate.cluster.create import COROSYNC_KEYGEN, CreateRequest, create_cluster
+from quorate.cluster.keys import certificates as certs
 from quorate.corosync.conf_edit import Link
 from quorate.node.errors import ClusterError
 from quorate.tasks.steps import tell_steps_to

@@ -14,8 +14,10 @@ from quorate.api.operations.cluster import farewell as operations
 from quorate.base.process.commands import Result
 from quorate.cli import pvecm_delnode
 from quorate.cli.pvecm_delnode import plan_text
-from quorate.cluster import certificates as certs, farewell, membership, traces
-from quorate.cluster.traces import Trace
+from quorate.cluster import membership
+from quorate.cluster.keys import certificates as certs
+from quorate.cluster.removal import node_cleanup, node_references
+from quorate.cluster.removal.node_references import Trace
 from quorate.node.errors import ClusterError
 from tests.unit.api.cluster_world import Api
 from tests.unit.cluster.joinstand import Node
@@ -40,22 +42,22 @@ CLEAN = {
 
 @pytest.mark.parametrize("path", FILES)
 def test_what_can_go_goes_and_every_other_byte_stays(path: str) -> None:
-    assert traces.clean(path, FILES[path], "n3", ["10.0.0.3"]) == CLEAN[path]
+    assert node_references.clean(path, FILES[path], "n3", ["10.0.0.3"]) == CLEAN[path]
 
 
 def test_rights_on_the_node_go_however_they_are_written() -> None:
     text = "\ufeffacl: 1 :/nodes/n3:a@pve:B:\nacl:1:nodes/n3/:a@pve:B:\r\nacl:1:nodes/n33/:a@pve:B:\r\n"
-    assert traces.clean("user.cfg", text, "n3") == "\ufeffacl:1:nodes/n33/:a@pve:B:\r\n"
-    assert [each.cleaned for each in traces.find({"user.cfg": text}, "n3")] == [True, True]
+    assert node_references.clean("user.cfg", text, "n3") == "\ufeffacl:1:nodes/n33/:a@pve:B:\r\n"
+    assert [each.cleaned for each in node_references.find({"user.cfg": text}, "n3")] == [True, True]
 
 
 def test_the_key_of_a_host_with_its_domain_in_its_name_goes() -> None:
     """As ssh-keygen notes it there: the node would keep root's access to all others."""
     keys = "ssh-rsa A root@n1.lab.test\nssh-rsa C root@n3.lab.test\r\nssh-rsa D root@n33.lab.test\n"
     kept = "ssh-rsa A root@n1.lab.test\nssh-rsa D root@n33.lab.test\n"
-    assert traces.clean("priv/authorized_keys", keys, "n3") == kept
+    assert node_references.clean("priv/authorized_keys", keys, "n3") == kept
     renamed = keys.replace("n3.lab", "n4.lab")
-    assert traces.rename("priv/authorized_keys", keys, "n3", "n4") == renamed
+    assert node_references.rename("priv/authorized_keys", keys, "n3", "n4") == renamed
 
 
 @pytest.mark.parametrize(
@@ -63,15 +65,18 @@ def test_the_key_of_a_host_with_its_domain_in_its_name_goes() -> None:
 )
 def test_a_storage_of_the_node_alone_is_never_opened_to_all(nodes: str, left: str) -> None:
     """Which an empty list would do."""
-    assert traces.clean("storage.cfg", f"dir: b\n\tnodes {nodes}\n", "n3") == f"dir: b\n\tnodes {left}\n"
+    assert (
+        node_references.clean("storage.cfg", f"dir: b\n\tnodes {nodes}\n", "n3")
+        == f"dir: b\n\tnodes {left}\n"
+    )
 
 
 def test_a_list_as_people_write_it() -> None:
-    assert traces.clean("storage.cfg", "dir: b\n\tnodes = n1 N3\n", "n3") == "dir: b\n\tnodes = n1\n"
+    assert node_references.clean("storage.cfg", "dir: b\n\tnodes = n1 N3\n", "n3") == "dir: b\n\tnodes = n1\n"
 
 
 def test_every_line_that_refers_to_the_node_is_found() -> None:
-    found = traces.find(FILES, "n3", ["10.0.0.3"])
+    found = node_references.find(FILES, "n3", ["10.0.0.3"])
     assert [(each.path, each.line) for each in found if not each.cleaned] == [
         ("storage.cfg", 6),  # an empty list would mean all nodes
         ("jobs.cfg", 2),
@@ -104,7 +109,7 @@ def api(node: Node, monkeypatch: pytest.MonkeyPatch) -> Api:
 
 
 def test_the_clean_up(node: Node) -> None:
-    left = farewell.clean_up(node.host, "n3")
+    left = node_cleanup.clean_up(node.host, "n3")
     mount = node.settings.mountpoint
     assert {path: (mount / path).read_bytes().decode() for path in CLEAN} == CLEAN
     assert not (mount / "nodes/n3").exists()
@@ -114,7 +119,7 @@ def test_the_clean_up(node: Node) -> None:
 def test_guests_are_never_deleted(node: Node) -> None:
     vmlist = {"version": 1, "ids": {"100": {"node": "n3", "type": "qemu", "version": 1}}}
     (node.settings.mountpoint / ".vmlist").write_text(json.dumps(vmlist))
-    farewell.clean_up(node.host, "n3")
+    node_cleanup.clean_up(node.host, "n3")
     assert (node.settings.mountpoint / "nodes/n3").exists()
     assert "it has the configuration of 1 guests (100)" in node.said.err[-1]
 
@@ -123,12 +128,14 @@ def test_guests_are_never_deleted(node: Node) -> None:
 def test_a_member_is_not_cleaned_up(node: Node, given: str) -> None:
     """Its SSH key would go, whatever letter case its name is typed in."""
     with pytest.raises(ClusterError, match="run 'pvecm delnode n1' first"):
-        farewell.clean_up(node.host, given)
-    assert farewell.plan(node.host, given)["member"]
+        node_cleanup.clean_up(node.host, given)
+    assert node_cleanup.plan(node.host, given)["member"]
 
 
 def test_the_plan_says_that_a_node_does_not_remove_itself(node: Node) -> None:
-    assert "  is refused now: a node can't remove itself. Run" in plan_text(farewell.plan(node.host, "n2"))
+    assert "  is refused now: a node can't remove itself. Run" in plan_text(
+        node_cleanup.plan(node.host, "n2")
+    )
 
 
 def test_the_plan(api: Api) -> None:
@@ -145,7 +152,7 @@ def test_the_clean_up_is_a_task(
     node: Node, api: Api, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     renewed: list[object] = []
-    monkeypatch.setattr(farewell, "renew_secrets", renewed.append)
+    monkeypatch.setattr(node_cleanup, "renew_secrets", renewed.append)
 
     def start_worker(
         kind: str, name: str, _user: str, work: Callable[[object], None], _settings: object
@@ -165,8 +172,8 @@ def removed(node: Node, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     done: list[str] = []
     monkeypatch.setattr(pvecm_delnode, "Host", lambda settings: node.host)
     monkeypatch.setattr(membership, "remove", lambda host, name: done.append(name))
-    monkeypatch.setattr(farewell, "renew_secrets", lambda host: done.append("secrets"))
-    monkeypatch.setattr(farewell, "clean_up", lambda host, name: done.append(f"traces of {name}") or [])
+    monkeypatch.setattr(node_cleanup, "renew_secrets", lambda host: done.append("secrets"))
+    monkeypatch.setattr(node_cleanup, "clean_up", lambda host, name: done.append(f"traces of {name}") or [])
     return done
 
 
@@ -214,9 +221,9 @@ def test_new_secrets_reach_all_nodes(node: Node, monkeypatch: pytest.MonkeyPatch
     names = (certs.CA_CERTIFICATE, certs.CA_KEY, certs.WWW_KEY, certs.AUTH_KEY, certs.AUTH_PUBLIC_KEY)
     before = {name: (mount / name).read_bytes() for name in names}
     online(node, "n1", "n2")
-    farewell.renew_secrets(node.host)
+    node_cleanup.renew_secrets(node.host)
     assert [name for name in names if (mount / name).read_bytes() == before[name]] == []
-    assert not (mount / farewell.SHARED_KEY).exists()
+    assert not (mount / node_cleanup.SHARED_KEY).exists()
     install = [line for line in node.commands.called if "install -m 0400" in line]
     assert [line.split()[0] for line in install] == ["sh", "/usr/bin/ssh"]
     assert node.commands.called.index("corosync-cfgtool -R") > node.commands.called.index(install[-1])
@@ -228,7 +235,7 @@ def test_an_interrupted_renewal_leaves_corosyncs_key(node: Node, step: str) -> N
     node.settings.corosync_dir.mkdir(parents=True)
     node.settings.corosync_authkey.write_bytes(b"old")
     online(node, "n1", "n2")
-    shared = node.settings.mountpoint / farewell.SHARED_KEY
+    shared = node.settings.mountpoint / node_cleanup.SHARED_KEY
     keys: dict[str, bytes] = {}
     stops = [step]
 
@@ -241,7 +248,7 @@ def test_an_interrupted_renewal_leaves_corosyncs_key(node: Node, step: str) -> N
         return Result(0)
 
     with pytest.raises(KeyboardInterrupt):
-        farewell.renew_secrets(replace(node.host, run=run))
+        node_cleanup.renew_secrets(replace(node.host, run=run))
     assert keys == {"sh": b"old", "/usr/bin/ssh": b"old"}
     assert not shared.exists()
 
@@ -249,4 +256,4 @@ def test_an_interrupted_renewal_leaves_corosyncs_key(node: Node, step: str) -> N
 def test_secrets_stay_while_a_member_is_off(node: Node) -> None:
     online(node, "n2")
     with pytest.raises(ClusterError, match="n1 would not get the new ones"):
-        farewell.renew_secrets(node.host)
+        node_cleanup.renew_secrets(node.host)

@@ -6,8 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from quorate.cluster import farewell, ha_nodes, membership, node_rename
+from quorate.cluster import ha_nodes, membership, node_rename
 from quorate.cluster.ha_guard import ha_disarmed
+from quorate.cluster.removal import node_cleanup
 from quorate.corosync.conf import parse
 from quorate.corosync.conf_edit import NewNode
 from quorate.node.errors import ClusterError
@@ -123,7 +124,7 @@ def test_dead_node_with_managed_guests_is_not_removed(cluster):
     with pytest.raises(ClusterError, match=r"not recovered vm:100 .* 'ha-manager confirm-off n3'"):
         membership.remove(cluster.host, "n3")
     assert "n3" in parse(cluster.settings.cluster_conf.read_bytes()).nodes
-    assert "vm:100" in farewell.plan(cluster.host, "n3")["refusal"]
+    assert "vm:100" in node_cleanup.plan(cluster.host, "n3")["refusal"]
 
 
 def test_removal_leaves_nothing_for_a_later_node_of_the_same_name(cluster):

@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from quorate.cluster import certificates as certs
-from quorate.cluster.join import JoinRequest, join
-from quorate.cluster.joincheck import LEFT_OVER
-from quorate.cluster.joinlocal import JoinSteps
-from quorate.cluster.peer import Peer
+from quorate.cluster.joining.join import JoinRequest, join
+from quorate.cluster.joining.joincheck import LEFT_OVER
+from quorate.cluster.joining.joinlocal import JoinSteps
+from quorate.cluster.joining.peer import Peer
+from quorate.cluster.keys import certificates as certs
 from quorate.corosync.conf_edit import Link
 from quorate.node.errors import ClusterError
 from quorate.node.host import Host

@@ -10,8 +10,8 @@ import pytest
 from quorate.base.process.commands import CommandError, Result
 from quorate.base.settings import Settings
 from quorate.base.undo import UndoList
-from quorate.cluster import join_ssh
-from quorate.cluster.join import JoinRequest
+from quorate.cluster.joining import join_ssh
+from quorate.cluster.joining.join import JoinRequest
 from quorate.corosync.conf_edit import Link
 from quorate.node.errors import ClusterError
 from quorate.node.host import Host

@@ -16,12 +16,13 @@ from quorate.api.operations.cluster import join_tokens as operations
 from quorate.base.process.commands import Result
 from quorate.cli import pvecm_tokens
 from quorate.cli.commandtree import CommandFailed
-from quorate.cluster import certificates as certs, join_by_token
-from quorate.cluster.join import JoinRequest, join
-from quorate.cluster.join_by_token import find_member, links_for
-from quorate.cluster.join_token import JoinToken, JoinTokenError, MemberAddress, own_links, read_token
-from quorate.cluster.join_tokens import FILE
-from quorate.cluster.peer import Peer
+from quorate.cluster.joining import join_by_token
+from quorate.cluster.joining.join import JoinRequest, join
+from quorate.cluster.joining.join_by_token import find_member, links_for
+from quorate.cluster.joining.join_token import JoinToken, JoinTokenError, MemberAddress, own_links, read_token
+from quorate.cluster.joining.join_tokens import FILE
+from quorate.cluster.joining.peer import Peer
+from quorate.cluster.keys import certificates as certs
 from quorate.corosync.conf_edit import Link
 from quorate.node.errors import ClusterError
 from quorate.schema import ApiError

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from quorate.cluster.link_addresses import are_mixed_up, options
+from quorate.cluster.links.link_addresses import are_mixed_up, options
 
 MEMBERS = {0: "10.0.0.1", 1: "10.1.0.1"}
 HERE = [ip_interface(text) for text in ("127.0.0.1/8", "10.1.0.2/24", "10.0.0.2/24", "fe80::2/64")]

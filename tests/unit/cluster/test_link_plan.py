@@ -6,9 +6,9 @@ from itertools import combinations, pairwise
 
 import pytest
 
-from quorate.cluster import link_plan
-from quorate.cluster.link_plan import Connected, LinkPlan
-from quorate.cluster.link_state import both_ways, parse_status
+from quorate.cluster.links import link_plan
+from quorate.cluster.links.link_plan import Connected, LinkPlan
+from quorate.cluster.links.link_state import both_ways, parse_status
 from quorate.corosync.conf import CorosyncConf, node_links, parse, to_text
 
 STATUS = """Local node ID 2, transport knet

@@ -10,9 +10,10 @@ from pathlib import Path
 import pytest
 
 from quorate.cfs.client import LockError, file_lock_id
-from quorate.cluster import cluster_rename, conffile, link_change, membership
-from quorate.cluster.backup import KEPT_BACKUPS, backup_database
-from quorate.cluster.link_plan import plan_addresses
+from quorate.cluster import cluster_rename, conffile, membership
+from quorate.cluster.joining.backup import KEPT_BACKUPS, backup_database
+from quorate.cluster.links import link_change
+from quorate.cluster.links.link_plan import plan_addresses
 from quorate.corosync.conf import CorosyncConf, parse, to_text
 from quorate.corosync.conf_edit import NewNode
 from quorate.node.errors import ClusterError

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from quorate.cluster.own_links import address_fault
+from quorate.cluster.links.own_links import address_fault
 from quorate.corosync.conf_edit import Link
 
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from quorate.cluster.peer import Peer, PeerError
+from quorate.cluster.joining.peer import Peer, PeerError
 from quorate.node.host import system_lookup
 
 

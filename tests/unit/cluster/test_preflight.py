@@ -12,13 +12,13 @@ import pytest
 
 from quorate.api.operations.cluster import preflight as operations
 from quorate.base.findings import Severity
-from quorate.cluster import preflight_look
-from quorate.cluster.peer import PeerError
-from quorate.cluster.preflight import Facts, Link, judge
-from quorate.cluster.preflight_look import look_at_member, port_of, probe, refuse_if_unreachable
+from quorate.cluster.joining import preflight_probes
+from quorate.cluster.joining.peer import PeerError
+from quorate.cluster.joining.preflight import Facts, Link, judge
+from quorate.cluster.joining.preflight_probes import look_at_member, port_of, probe, refuse_if_unreachable
 from quorate.corosync.conf_edit import Link as OwnLink
 from quorate.node.errors import ClusterError
-from quorate.node.udp_echo import Echo, Place, try_places
+from quorate.node.net.udp_echo import Echo, Place, try_places
 from tests.unit.api.cluster_world import Api
 from tests.unit.cluster.joinstand import Node
 
@@ -94,19 +94,19 @@ def test_a_port_that_is_taken() -> None:
 
 def test_another_cluster_with_this_nodes_key(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """As after copying a node's disk, key included."""
-    monkeypatch.setattr(preflight_look, "PORT", free_port())
+    monkeypatch.setattr(preflight_probes, "PORT", free_port())
     host = Node(tmp_path).host
     key, packet = b"k" * 256, b"knet"
     host.settings.corosync_authkey.parent.mkdir(parents=True, exist_ok=True)
     host.settings.corosync_authkey.write_bytes(key)
-    place = Place("127.0.0.1", preflight_look.PORT)
-    with preflight_look.watching_own_ports(host, {0: OwnLink(place.address)}) as reports:
+    place = Place("127.0.0.1", preflight_probes.PORT)
+    with preflight_probes.watching_own_ports(host, {0: OwnLink(place.address)}) as reports:
         for address, signing in (("127.0.0.3", key), ("127.0.0.4", b"another")):
             with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as other:
                 other.bind((address, 0))
                 signed = packet + hmac.digest(signing, packet, "sha256")
                 other.sendto(signed, (place.address, place.port))
-        try_places({place: "127.0.0.2"}, preflight_look.MARK)  # which is answered after them
+        try_places({place: "127.0.0.2"}, preflight_probes.MARK)  # which is answered after them
     assert [(report.code, report.text.split()[0]) for report in reports] == [
         ("SAME_KEY", "127.0.0.3"),
         ("OTHER_CLUSTER", "127.0.0.4"),
@@ -152,7 +152,7 @@ class Member:
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 def test_the_way_to_a_member(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(preflight_look, "TCP_PORTS", ())
+    monkeypatch.setattr(preflight_probes, "TCP_PORTS", ())
     node = Node(tmp_path)
     links = {0: OwnLink("127.0.0.1")}
     port = free_port()
@@ -189,9 +189,9 @@ def test_the_operations(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None
     api = Api(node.settings)
     (tried,) = api("POST", "/cluster/config/probe", mark="0123456789abcdef", link0="127.0.0.1")
     assert (tried["link"], tried["sent"], tried["received"]) == (0, 5, 0)
-    monkeypatch.setattr("quorate.cluster.peer.Peer.login", lambda *_: None)
+    monkeypatch.setattr("quorate.cluster.joining.peer.Peer.login", lambda *_: None)
     monkeypatch.setattr(
-        preflight_look, "look_at_member", lambda *_: Facts(member="n1", links=[GOOD], closed=[22])
+        preflight_probes, "look_at_member", lambda *_: Facts(member="n1", links=[GOOD], closed=[22])
     )
     result = api(
         "POST", "/cluster/config/check", hostname="n1", fingerprint=":".join(["AB"] * 32), password="x"

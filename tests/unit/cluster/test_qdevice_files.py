@@ -17,9 +17,9 @@ from cryptography.x509.oid import NameOID
 
 from quorate.api.operations.cluster import qdevice as operations
 from quorate.base.process.commands import Result
-from quorate.cluster import qdevice_setup
-from quorate.cluster.certificates import load_key, new_key
-from quorate.cluster.qdevice_files import KEY_FILE, NICKNAME, make_request, read_answer
+from quorate.cluster.keys.certificates import load_key, new_key
+from quorate.cluster.quorum_device import qdevice_setup
+from quorate.cluster.quorum_device.qdevice_files import KEY_FILE, NICKNAME, make_request, read_answer
 from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from quorate.schema import ApiError, Context

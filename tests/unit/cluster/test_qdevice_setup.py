@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from quorate.base.process.commands import CommandError, Result
-from quorate.cluster import qdevice_setup, qdevice_update
+from quorate.cluster.quorum_device import qdevice_setup, qdevice_update
 from quorate.corosync.conf import parse, to_text
 from quorate.corosync.conf_edit import remove_node
 from quorate.node.errors import ClusterError

@@ -7,9 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from quorate.cluster import cluster_rename, node_rename, traces
-from quorate.cluster.link_plan import plan_addresses
+from quorate.cluster import cluster_rename, node_rename
+from quorate.cluster.links.link_plan import plan_addresses
 from quorate.cluster.node_rename import Names, Part, listed_name, parts
+from quorate.cluster.removal import node_references
 from quorate.corosync.conf import parse, to_text
 from quorate.corosync.conf_edit import raise_version, rename_cluster, rename_node
 from quorate.node.errors import ClusterError
@@ -143,7 +144,7 @@ def test_postfix_says_it_only_where_it_names_the_host() -> None:
     ],
 )
 def test_files_of_the_cluster(path: str, before: str, after: str) -> None:
-    assert traces.rename(path, before, "n3", "db") == after
+    assert node_references.rename(path, before, "n3", "db") == after
 
 
 def names(**changed: object) -> Names:

@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from cryptography.x509.oid import NameOID
 
 from quorate.cli import pveupdate
-from quorate.cluster import certificates as certs, nodefiles, renewal
+from quorate.cluster.keys import certificates as certs, nodefiles, renewal
 from quorate.node.errors import ClusterError
 from quorate.tasks import TaskStore, TaskStoreError
 from tests.unit.cluster.joinstand import NOW, Node

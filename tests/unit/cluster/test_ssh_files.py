@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from quorate.base.process.commands import Result
-from quorate.cluster import ssh
+from quorate.cluster.keys import ssh
 from quorate.node.errors import ClusterError
 from tests.unit.cluster.joinstand import Node
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.cluster import nodefiles
+from quorate.cluster.keys import nodefiles
 from quorate.config.storage import read_storages
 from tests.unit.cluster.joinstand import Node
 

@@ -7,11 +7,13 @@ import pytest
 
 from quorate.access import domains, factor_layout, secrets, users
 from quorate.api.pveproxy.proxyconfig import parse_proxy_config
-from quorate.config import backup_jobs, datacenter, guest, ha, node, replication, storage
+from quorate.config import datacenter, guest, node, replication, storage
+from quorate.config.availability import ha
+from quorate.config.backup import jobs as backup_jobs
 from quorate.config.lines import decode
 from quorate.corosync import conf
 from quorate.guests.core.config.sizing import mistakes, virtual_machine
-from quorate.node.interfaces import parse_interfaces
+from quorate.node.net.interfaces import parse_interfaces
 
 
 def _guest(text):

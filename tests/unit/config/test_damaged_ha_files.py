@@ -3,8 +3,8 @@
 import pytest
 
 from quorate.config import datacenter
-from quorate.config.fence import parse_fence_config
-from quorate.config.ha_files import parse_config
+from quorate.config.availability.fence import parse_fence_config
+from quorate.config.availability.ha_files import parse_config
 from quorate.config.replication import file_problems, load_jobs
 from tests.support.damage import damaged
 

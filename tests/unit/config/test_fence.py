@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.config.fence import parse_fence_config, parse_options, replace_node
+from quorate.config.availability.fence import parse_fence_config, parse_options, replace_node
 from quorate.config.lines import decode
 
 CLEAN = """# rack 1

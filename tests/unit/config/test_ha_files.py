@@ -4,11 +4,12 @@ import random
 
 import pytest
 
-from quorate.config import datacenter, ha, ha_changes, ha_commands
-from quorate.config.ha import HaError
-from quorate.config.ha_files import parse_config
-from quorate.config.ha_model import Group, HaSettings, NodeRule, Resource, ResourceRule
-from quorate.config.ha_sections import HaFile
+from quorate.config import datacenter
+from quorate.config.availability import ha, ha_changes, ha_commands
+from quorate.config.availability.ha import HaError
+from quorate.config.availability.ha_files import parse_config
+from quorate.config.availability.ha_model import Group, HaSettings, NodeRule, Resource, ResourceRule
+from quorate.config.availability.ha_sections import HaFile
 
 THREE = "vm: 100\n\nvm: 101\n\nct: 102\n"
 RULES = (

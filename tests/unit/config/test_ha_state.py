@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from quorate.config.ha_state import (
+from quorate.config.availability.ha_state import (
     MAX_FILE_SIZE,
     ManagerStatus,
     Service,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.cluster import traces
+from quorate.cluster.removal import node_references
 from quorate.config.lines import decode
 from quorate.config.mappings import Entry, Kind, MappingError, MappingFile
 
@@ -62,8 +62,8 @@ def test_edit_keeps_comments_unknown_keys_and_line_ends():
 
 @pytest.mark.parametrize("kind", Kind)
 def test_entries_follow_the_rename_and_removal_of_their_node(kind):
-    assert kind.file in traces.FILES
+    assert kind.file in node_references.FILES
     others = "n1\n\tdescription node=n1\n\tmap node=n10,path=/n1\n"
     text = f"{others}\tmap path=/node=n1, node=n1\r\n"
-    assert traces.rename(kind.file, text, "n1", "db") == f"{others}\tmap path=/node=n1, node=db\r\n"
-    assert traces.clean(kind.file, text, "n1") == others
+    assert node_references.rename(kind.file, text, "n1", "db") == f"{others}\tmap path=/node=n1, node=db\r\n"
+    assert node_references.clean(kind.file, text, "n1") == others

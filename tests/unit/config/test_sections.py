@@ -4,7 +4,8 @@ import pytest
 from hypothesis import given, strategies as st
 
 from quorate.access import domains
-from quorate.config import ha, storage
+from quorate.config import storage
+from quorate.config.availability import ha
 from quorate.config.sections import TYPES as TYPES_OF_SECTIONS, SectionFile, SectionType, check_sections
 from quorate.schema import Boolean, Integer, String
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.config.backup_jobs import parse_backup_jobs
+from quorate.config.backup.jobs import parse_backup_jobs
 from quorate.config.storage import LOCAL_PATH, Storage, parse_storages, read_storages
 from quorate.config.storage_changes import change_storage
 

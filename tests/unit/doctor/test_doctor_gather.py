@@ -230,7 +230,7 @@ def test_the_vote_of_the_qdevice(
     found["qdevice"] = {"registered": True, "alive": True, "votes_for_us": votes}
     monkeypatch.setattr("quorate.doctor.gather.read_quorum", lambda: found)
     monkeypatch.setattr("quorate.doctor.gather.read_links", list)
-    monkeypatch.setattr("quorate.cluster.qdevice.daemon_status", lambda _host: {"State": state})
+    monkeypatch.setattr("quorate.cluster.quorum_device.qdevice.daemon_status", lambda _host: {"State": state})
     facts = gather(member(tmp_path, Result(127)))
     assert facts.quorum == Quorum(votes=2, expected=3, needed=2, quorate=True, device=device)
 

@@ -14,9 +14,9 @@ from quorate.cfs.client import Cfs, Member, Members
 from quorate.cli.pvecm import main
 from quorate.doctor import link_views
 from quorate.doctor.link_matrix import WIDTH, Way, remarks, to_text
-from quorate.node import link_quality
 from quorate.node.host import Host
-from quorate.node.ping import Echoes, Target
+from quorate.node.net import link_quality
+from quorate.node.net.ping import Echoes, Target
 from tests.unit.api.cluster_world import Api
 
 

@@ -6,10 +6,10 @@ from itertools import product
 
 import pytest
 
-from quorate.config.firewall import format_firewall, parse_firewall
-from quorate.config.firewall_model import Level
+from quorate.config.fw.firewall import format_firewall, parse_firewall
+from quorate.config.fw.model import Level
 from quorate.firewall import environment
-from quorate.firewall.guest_port import GuestPort
+from quorate.firewall.compiler.guest_port import GuestPort
 from quorate.firewall.plan import Planner, Texts
 from quorate.firewall.report import Question, ask
 from tests.support.firewall_node import ENABLED, SETUP, FirewallNode

@@ -2,9 +2,9 @@
 
 import pytest
 
-from quorate.config.firewall_model import CLUSTER_FILE
+from quorate.config.fw.model import CLUSTER_FILE
 from quorate.firewall import environment, report
-from quorate.firewall.guest_port import GuestPort
+from quorate.firewall.compiler.guest_port import GuestPort
 from tests.support.firewall_node import ENABLED, SETUP, FirewallNode
 
 

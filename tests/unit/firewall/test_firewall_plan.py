@@ -6,17 +6,17 @@ import pytest
 
 from quorate.cfs.client import CfsError
 from quorate.cli.pve_firewall_output import show_status
-from quorate.config.firewall import format_firewall, parse_firewall
-from quorate.config.firewall_model import CLUSTER_FILE, Level
+from quorate.config.fw.firewall import format_firewall, parse_firewall
+from quorate.config.fw.model import CLUSTER_FILE, Level
 from quorate.firewall import environment
-from quorate.firewall.builder import Builder
+from quorate.firewall.compiler.builder import Builder
+from quorate.firewall.compiler.guest_port import GuestPort
+from quorate.firewall.compiler.nft_text import Rendered
+from quorate.firewall.compiler.simulator import describe
 from quorate.firewall.editing import Author, EditError, changing
 from quorate.firewall.files import begin_trial
-from quorate.firewall.guest_port import GuestPort
-from quorate.firewall.nft_text import Rendered
 from quorate.firewall.plan import Planner, Texts
 from quorate.firewall.report import Question, ask
-from quorate.firewall.simulator import describe
 from quorate.firewall.state import State, store_json
 from tests.support.firewall_node import ENABLED, SETUP, FirewallNode
 from tests.support.seeds import seed_of_run
@@ -138,7 +138,7 @@ def test_oversized_guest_is_blocked_and_others_are_compiled(node):
 
 def test_compiling_a_guest_stops_at_its_limit(node, monkeypatch):
     logged, log = [], Builder.log
-    monkeypatch.setattr("quorate.firewall.guest_compiler.MAX_RULES", 200)
+    monkeypatch.setattr("quorate.firewall.compiler.guest_compiler.MAX_RULES", 200)
     monkeypatch.setattr(Builder, "log", lambda *args: logged.append(args) or log(*args))
     rules = (f"IN DROP -p tcp -dport {port} -log info\n" for port in range(1, 191))
     node.write(GUEST, f"{ENABLED}[RULES]\n{''.join(rules)}")
@@ -264,7 +264,7 @@ def test_cifs_server_is_reachable_on_the_port_of_its_mount_options(node):
 
 @pytest.mark.parametrize("header", ["[RULES]\n", "[RULES]\nGROUP big\n[group big]\n"])
 def test_cluster_file_past_its_limit_is_faulty_and_opens_nothing(node, monkeypatch, header):
-    monkeypatch.setattr("quorate.firewall.limits.MAX_HOST_RULES", 60)
+    monkeypatch.setattr("quorate.firewall.compiler.limits.MAX_HOST_RULES", 60)
     rules = "".join(f"IN DROP -p tcp -sport 1,3,5 -dport {port} -log info\n" for port in range(1, 500))
     node.write(CLUSTER_FILE, f"{ENABLED}policy_in: ACCEPT\n{header}{rules}")
     plan = apply(node)
@@ -274,7 +274,7 @@ def test_cluster_file_past_its_limit_is_faulty_and_opens_nothing(node, monkeypat
 
 
 def test_rule_that_crosses_the_limit_is_refused(node, monkeypatch):
-    monkeypatch.setattr("quorate.firewall.guest_compiler.MAX_RULES", 6)
+    monkeypatch.setattr("quorate.firewall.compiler.guest_compiler.MAX_RULES", 6)
     node.write("priv/lock/other", "")
     node.write(GUEST, f"{ENABLED}[RULES]\n" + "IN DROP -p tcp -dport 1,3,5\n" * 4)
     for _ in range(2):

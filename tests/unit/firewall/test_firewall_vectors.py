@@ -4,10 +4,10 @@ import pytest
 
 from quorate.api.operations.firewall.ipsets import describe_entry
 from quorate.api.operations.firewall.rules import describe_rule
-from quorate.config.firewall import format_firewall, parse_firewall, parse_option
-from quorate.config.firewall_macros import MACROS
-from quorate.config.firewall_model import ICMP, ICMPV6, Level
-from quorate.config.firewall_values import parse_icmp_type, parse_ports, parse_protocol
+from quorate.config.fw.firewall import format_firewall, parse_firewall, parse_option
+from quorate.config.fw.macros import MACROS
+from quorate.config.fw.model import ICMP, ICMPV6, Level
+from quorate.config.fw.values import parse_icmp_type, parse_ports, parse_protocol
 from tests.support.firewall_node import SETUP, VECTORS, FirewallNode
 
 

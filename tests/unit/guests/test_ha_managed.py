@@ -3,7 +3,7 @@
 import pytest
 
 from quorate.base.settings import Settings
-from quorate.config import ha
+from quorate.config.availability import ha
 from quorate.guests.core import references
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.local import managed_guests

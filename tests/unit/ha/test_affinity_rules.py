@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from quorate.config.ha_model import Group, HaConfig, NodeRule, Resource, ResourceRule
-from quorate.ha.engine.rules import apply_groups, check_rules, compile_rules
+from quorate.config.availability.ha_model import Group, HaConfig, NodeRule, Resource, ResourceRule
+from quorate.ha.engine.placement.rules import apply_groups, check_rules, compile_rules
 
 
 def sids(numbers):

@@ -5,7 +5,7 @@ from itertools import pairwise
 
 import pytest
 
-from quorate.config.ha_state import AgentStatus, Service
+from quorate.config.availability.ha_state import AgentStatus, Service
 from quorate.ha.engine import effects
 from quorate.ha.engine.lrm import Lrm
 from quorate.ha.engine.policy import PRODUCTION

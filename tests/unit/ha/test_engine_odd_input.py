@@ -6,7 +6,7 @@ from typing import get_args
 
 import pytest
 
-from quorate.config.ha_state import (
+from quorate.config.availability.ha_state import (
     AgentMode,
     AgentState,
     NodeState,

@@ -5,7 +5,7 @@ from itertools import pairwise
 
 import pytest
 
-from quorate.config.ha_state import ExitCode
+from quorate.config.availability.ha_state import ExitCode
 from quorate.ha.engine import effects
 from quorate.ha.engine.effects import StartupOrder
 from tests.support.ha_engine import Harness, failing

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from quorate.config.ha_model import HaConfig, HaSettings, Resource
-from quorate.config.ha_state import AgentStatus, Disarm, ManagerStatus, Service
+from quorate.config.availability.ha_model import HaConfig, HaSettings, Resource
+from quorate.config.availability.ha_state import AgentStatus, Disarm, ManagerStatus, Service
 from quorate.ha.engine import effects, fencer
 from quorate.ha.engine.effects import MANAGER_LOCK, EffectError, drive
 from quorate.ha.engine.fencer import Absence, AgentsResult, Fencer, Membership

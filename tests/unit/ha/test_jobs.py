@@ -11,8 +11,8 @@ import pytest
 
 from lab import wait_for
 from quorate.base.settings import Settings
+from quorate.config.availability.ha_state import ExitCode
 from quorate.config.guest import GuestFile
-from quorate.config.ha_state import ExitCode
 from quorate.guests.core.errors import GuestError
 from quorate.ha.daemons import jobs
 from quorate.ha.daemons.workers import MAX_MESSAGE_BYTES, Workers

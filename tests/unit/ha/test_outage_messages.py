@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from quorate.config.ha import HaError
-from quorate.config.ha_model import Group, NodeRule
+from quorate.config.availability.ha import HaError
+from quorate.config.availability.ha_model import Group, NodeRule
 from quorate.doctor.checks.ha_rules import HaFacts, diagnose
 from quorate.doctor.problems import Kind
 from quorate.ha import requests

@@ -5,12 +5,12 @@ from math import sqrt
 
 import pytest
 
-from quorate.config.ha_model import HaSettings, NodeRule, ResourceRule
-from quorate.config.ha_state import Service
-from quorate.ha.engine.balance import Balancer, imbalance, rank_moves
-from quorate.ha.engine.rules import compile_rules
-from quorate.ha.engine.schedulers import Usage
-from quorate.ha.engine.selection import Selector
+from quorate.config.availability.ha_model import HaSettings, NodeRule, ResourceRule
+from quorate.config.availability.ha_state import Service
+from quorate.ha.engine.placement.balance import Balancer, imbalance, rank_moves
+from quorate.ha.engine.placement.rules import compile_rules
+from quorate.ha.engine.placement.schedulers import Usage
+from quorate.ha.engine.placement.selection import Selector
 from quorate.ha.engine.view import GuestLoad, Load, NodeLoad
 
 GIB = 2**30

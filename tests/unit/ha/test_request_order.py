@@ -4,7 +4,7 @@ import pytest
 
 from quorate.cfs.client import Cfs
 from quorate.cfs.ha_store import ResourceStore
-from quorate.config.ha import HaError
+from quorate.config.availability.ha import HaError
 from quorate.ha.engine import effects
 from tests.support.ha_engine import Harness, failing
 from tests.unit.api.ha_world import HaWorld, running

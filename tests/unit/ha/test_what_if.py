@@ -9,8 +9,15 @@ import pytest
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsUnavailableError
 from quorate.cli.ha_manager_what_if import what_if_command
-from quorate.config.ha_model import HaConfig, HaSettings, NodeRule, Problem, Resource, ResourceRule
-from quorate.config.ha_state import Disarm, ManagerStatus
+from quorate.config.availability.ha_model import (
+    HaConfig,
+    HaSettings,
+    NodeRule,
+    Problem,
+    Resource,
+    ResourceRule,
+)
+from quorate.config.availability.ha_state import Disarm, ManagerStatus
 from quorate.doctor.problems import Kind
 from quorate.ha import preview as preview_module, stop_impact
 from quorate.ha.engine.view import GuestLoad, QuorumTrust

@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.node.interfaces import parse_interfaces
+from quorate.node.net.interfaces import parse_interfaces
 from quorate.node.netchange.affected import affected, in_order
 from quorate.node.netchange.bridge_edit import with_bridge
 

@@ -7,8 +7,8 @@ import struct
 
 import pytest
 
-from quorate.node import altnames
-from quorate.node.altnames import alternative_names, parse_links
+from quorate.node.net import altnames
+from quorate.node.net.altnames import alternative_names, parse_links
 
 
 def _attribute(kind: int, value: bytes) -> bytes:

@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 from hypothesis import given, strategies as st
 
-from quorate.node.ifaceedit import change, create, defined, left_alone, remove
-from quorate.node.ifacefile import parse, render
-from quorate.node.interfaces import parse_interfaces
+from quorate.node.net.ifaceedit import change, create, defined, left_alone, remove
+from quorate.node.net.ifacefile import parse, render
+from quorate.node.net.interfaces import parse_interfaces
 
 TEXT = """\
 # made by the installer

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from quorate.node.ifacerules import problems, users_of
-from quorate.node.interfaces import parse_interfaces
+from quorate.node.net.ifacerules import problems, users_of
+from quorate.node.net.interfaces import parse_interfaces
 
 BASE = """\
 iface eno1 inet manual

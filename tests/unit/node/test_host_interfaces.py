@@ -6,8 +6,8 @@ from typing import Any
 
 from hypothesis import given, strategies as st
 
-from quorate.node.ifaceedit import change
-from quorate.node.interfaces import matches, parse_interfaces, with_kernel
+from quorate.node.net.ifaceedit import change
+from quorate.node.net.interfaces import matches, parse_interfaces, with_kernel
 
 TEXT = """\
 # The loopback

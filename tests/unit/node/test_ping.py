@@ -6,7 +6,7 @@ import os
 
 import pytest
 
-from quorate.node.ping import Echoes, Target, ping
+from quorate.node.net.ping import Echoes, Target, ping
 
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 

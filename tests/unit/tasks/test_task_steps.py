@@ -9,7 +9,7 @@ import pytest
 
 from quorate.base.settings import Settings
 from quorate.cluster.create import CreateSteps
-from quorate.cluster.joinlocal import JoinSteps
+from quorate.cluster.joining.joinlocal import JoinSteps
 from quorate.tasks import Steps, TaskStore, Upid, run_foreground
 from quorate.tasks.steps import from_lines, to_lines
 

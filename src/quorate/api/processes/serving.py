@@ -47,7 +47,7 @@ DRAIN_SECONDS: Final = PRIVILEGED_SECONDS + 10.0
 LASTING_SECONDS: Final = 12 * 3600.0
 """What open consoles and files on their way get then: the log is rotated every day."""
 LASTING_LOOK_SECONDS: Final = 1.0
-_PRELOADED = ("quorate.cluster.create", "quorate.cluster.join", "quorate.cluster.membership")
+_PRELOADED = ("quorate.cluster.create", "quorate.cluster.joining.join", "quorate.cluster.membership")
 """What calls import when they need it: loaded once before the helper is forked, not again in each call."""
 _KEEP_FILE: Final[dict[str, Any]] = {"cleanup_socket": False} if sys.version_info >= (3, 13) else {}
 """Since Python 3.13, closing a Unix server deletes its socket file, which the next worker still needs."""

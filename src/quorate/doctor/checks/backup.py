@@ -16,8 +16,8 @@ from quorate.backup.source import BackupError
 from quorate.backup.target import check_storage, retention_warnings
 from quorate.base.lock import try_lock
 from quorate.cfs.state import cluster_state_of
-from quorate.config.backup_jobs import Job
-from quorate.config.backup_options import DEFAULTS_FILE, selection_problems
+from quorate.config.backup.jobs import Job
+from quorate.config.backup.options import DEFAULTS_FILE, selection_problems
 from quorate.doctor.problems import Kind, Trouble
 from quorate.guests.core.config.store import TOOLS
 from quorate.guests.core.local import BACKUP_LOCK

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from quorate.config.firewall_model import CLUSTER_FILE
+from quorate.config.fw.model import CLUSTER_FILE
 from quorate.doctor.problems import Kind, Trouble
 from quorate.firewall.state import State
 from quorate.node.host import Host

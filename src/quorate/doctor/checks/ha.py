@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from quorate.config.ha import RESOURCES_FILE
+from quorate.config.availability.ha import RESOURCES_FILE
 from quorate.doctor.checks.ha_rules import HaFacts, diagnose
 from quorate.doctor.problems import Trouble
 from quorate.ha.preview import Preview, list_names

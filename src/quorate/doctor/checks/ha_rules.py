@@ -6,10 +6,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from quorate.config.ha_state import ManagerStatus, Service
+from quorate.config.availability.ha_state import ManagerStatus, Service
 from quorate.doctor.problems import Kind, Trouble
 from quorate.guests.core.config.sizes import render_bytes
-from quorate.ha.engine.rules import apply_groups, check_node_names, check_rules
+from quorate.ha.engine.placement.rules import apply_groups, check_node_names, check_rules
 from quorate.ha.engine.view import ClusterView
 from quorate.ha.engine.what_if import Forecast
 from quorate.ha.preview import list_names

@@ -9,11 +9,11 @@ from typing import Final
 
 from quorate.cfs.client import Cfs, CfsError
 from quorate.cfs.ha_store import ResourceStore
-from quorate.config import ha
-from quorate.config.ha_commands import command_lines
-from quorate.config.ha_files import parse_config
-from quorate.config.ha_model import Problem
-from quorate.config.ha_state import ManagerStatus, parse_manager_status
+from quorate.config.availability import ha
+from quorate.config.availability.ha_commands import command_lines
+from quorate.config.availability.ha_files import parse_config
+from quorate.config.availability.ha_model import Problem
+from quorate.config.availability.ha_state import ManagerStatus, parse_manager_status
 from quorate.config.lines import decode
 from quorate.guests.core.errors import GuestError
 from quorate.node.host import Host

@@ -7,8 +7,8 @@ from typing import Final
 
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, CfsError, Guest
+from quorate.config.availability.ha import RESOURCES_FILE
 from quorate.config.guest import DIRECTORIES, GuestFile, is_true, path_of
-from quorate.config.ha import RESOURCES_FILE
 from quorate.config.lines import decode, encode
 from quorate.guests.core.config.sizing import current_section
 from quorate.guests.core.config.store import lock_path

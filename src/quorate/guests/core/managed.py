@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from quorate.cfs.client import CfsError
-from quorate.config import ha
+from quorate.config.availability import ha
 from quorate.config.lines import decode
 from quorate.guests.core.errors import GuestError
 from quorate.node.host import Host

@@ -7,7 +7,9 @@ from typing import Final
 
 from quorate.cfs.client import file_lock_id
 from quorate.cfs.ha_store import ResourceStore
-from quorate.config import backup_jobs, ha, replication
+from quorate.config import replication
+from quorate.config.availability import ha
+from quorate.config.backup import jobs as backup_jobs
 from quorate.config.lines import decode, encode
 from quorate.config.sections import SectionFile
 from quorate.guests.core.errors import GuestError

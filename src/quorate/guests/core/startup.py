@@ -68,7 +68,9 @@ def parse_startup(text: str) -> Startup:
 
 def parse_managed(text: str, *, started: bool = False) -> set[int]:
     """Guests that the HA stack manages, from its ``resources.cfg``; ``started``: that it would start."""
-    from quorate.config.ha import managed_resources  # every command for guests imports this module
+    from quorate.config.availability.ha import (
+        managed_resources,  # every command for guests imports this module
+    )
 
     return {
         int(name.partition(":")[2])

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from quorate.base.process.commands import CommandError
-from quorate.cluster.ssh import member_command
+from quorate.cluster.keys.ssh import member_command
 from quorate.cluster.tunnel import migration_ip, parse_ip
 from quorate.config import datacenter
 from quorate.config.lines import decode

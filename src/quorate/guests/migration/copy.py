@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Final
 
 from quorate.base.process.commands import CommandError, own_command
-from quorate.cluster.ssh import member_command
+from quorate.cluster.keys.ssh import member_command
 from quorate.guests.core.volumes.stream import Meter, StreamError, pipe
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.routes import Route, file_route

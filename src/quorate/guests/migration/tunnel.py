@@ -19,7 +19,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from quorate.base.process.commands import CommandError, start
-from quorate.cluster.ssh import member_command
+from quorate.cluster.keys.ssh import member_command
 from quorate.guests.migration.protocol import MigrationError, UnreachableError
 from quorate.node.host import Host
 

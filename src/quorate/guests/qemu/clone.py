@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from quorate.config.firewall_model import guest_file
+from quorate.config.fw.model import guest_file
 from quorate.config.guest import GuestFile, is_true, path_of
 from quorate.firewall.files import copy_guest_rules
 from quorate.guests.core.bandwidth import Limit, copy_speed

@@ -17,7 +17,7 @@ from tempfile import TemporaryFile
 from typing import IO, Final
 
 from quorate.base.process.commands import CommandError, own_command, start
-from quorate.cluster.ssh import member_command
+from quorate.cluster.keys.ssh import member_command
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.local import local_guests, managed_guests
 from quorate.guests.core.startup import MAX_SECONDS, Group, LocalGuest, pause, to_start, to_stop

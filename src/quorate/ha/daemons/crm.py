@@ -7,8 +7,8 @@ from contextlib import closing, suppress
 from typing import Final
 
 from quorate.base.settings import Settings
-from quorate.config.ha import COMMANDS_FILE, MANAGER_FILE
-from quorate.config.ha_state import dump_manager_status
+from quorate.config.availability.ha import COMMANDS_FILE, MANAGER_FILE
+from quorate.config.availability.ha_state import dump_manager_status
 from quorate.guests.core.errors import GuestError
 from quorate.guests.workflows.ha_recovery import take_over
 from quorate.ha.daemons.executor import Executor, Handlers

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 
-from quorate.config.ha_state import Service
+from quorate.config.availability.ha_state import Service
 from quorate.ha.engine.effects import NotifyFencing
 from quorate.notify import Event, Severity
 

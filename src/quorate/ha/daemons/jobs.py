@@ -10,7 +10,7 @@ from typing import Final
 
 from quorate.base.process.commands import CommandError, own_command
 from quorate.cfs.client import CfsError
-from quorate.config.ha_state import ExitCode
+from quorate.config.availability.ha_state import ExitCode
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.replicas.marks import Mark, mark_change, needs_last_run
 from quorate.guests.core.replicas.records import replicas_of

@@ -7,8 +7,8 @@ from typing import Final
 
 from quorate.base.process.commands import CommandError
 from quorate.base.settings import Settings
-from quorate.config.ha import MANAGER_FILE
-from quorate.config.ha_state import dump_agent_status
+from quorate.config.availability.ha import MANAGER_FILE
+from quorate.config.availability.ha_state import dump_agent_status
 from quorate.guests.core.errors import GuestError
 from quorate.ha.daemons.executor import Executor, Handlers
 from quorate.ha.daemons.loop import file_versions, run_loop

@@ -8,7 +8,7 @@ import signal
 from dataclasses import dataclass
 from typing import Final, NoReturn
 
-from quorate.config.ha_state import ExitCode
+from quorate.config.availability.ha_state import ExitCode
 from quorate.ha.daemons.jobs import immediate_result, run_job
 from quorate.ha.engine.effects import FinishedJob, Job
 from quorate.node.host import Host

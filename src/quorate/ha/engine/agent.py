@@ -5,9 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from quorate.config.ha_model import HaConfig
-from quorate.config.ha_state import PROTOCOL, AgentMode, AgentState, AgentStatus, ManagerStatus
-from quorate.ha.engine.assignments import Assignments
+from quorate.config.availability.ha_model import HaConfig
+from quorate.config.availability.ha_state import PROTOCOL, AgentMode, AgentState, AgentStatus, ManagerStatus
 from quorate.ha.engine.effects import (
     EffectError,
     ExpectReset,
@@ -20,6 +19,7 @@ from quorate.ha.engine.effects import (
 )
 from quorate.ha.engine.guarded_lock import GuardedLock
 from quorate.ha.engine.jobs import Jobs
+from quorate.ha.engine.placement.assignments import Assignments
 from quorate.ha.engine.policy import Policy
 from quorate.ha.engine.view import ClusterView
 

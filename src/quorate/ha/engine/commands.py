@@ -6,8 +6,8 @@ import re
 from dataclasses import dataclass
 from typing import Final, Literal
 
-from quorate.config.ha_commands import cancelled_kinds, cancelled_positions
-from quorate.config.ha_state import MOVING, CommandOutcome, Disarm, Service
+from quorate.config.availability.ha_commands import cancelled_kinds, cancelled_positions
+from quorate.config.availability.ha_state import MOVING, CommandOutcome, Disarm, Service
 from quorate.ha.engine.disarm import arm
 from quorate.ha.engine.effects import EffectError, RemoveCommands, Report, Steps
 from quorate.ha.engine.master_state import MasterState

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final, Literal
 
-from quorate.config.ha_state import ManagerStatus
+from quorate.config.availability.ha_state import ManagerStatus
 from quorate.ha.engine.effects import MANAGER_LOCK, EffectError, ReadView, Report, RoundResult, Steps
 from quorate.ha.engine.guarded_lock import GuardedLock
 from quorate.ha.engine.master import Master

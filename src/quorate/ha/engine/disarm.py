@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.config.ha_state import Disarm, Service
+from quorate.config.availability.ha_state import Disarm, Service
 from quorate.ha.engine.effects import Report, Steps
 from quorate.ha.engine.master_state import MasterState
 

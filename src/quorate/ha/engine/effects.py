@@ -10,7 +10,7 @@ from collections.abc import Callable, Generator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, Generic, Literal, TypeAlias, TypeVar
 
-from quorate.config.ha_state import AgentStatus, ExitCode, ManagerStatus
+from quorate.config.availability.ha_state import AgentStatus, ExitCode, ManagerStatus
 from quorate.ha.engine.view import ClusterView, Load
 
 T = TypeVar("T")

@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from quorate.ha.engine.assignments import INACTIVE
 from quorate.ha.engine.effects import ConvertGroups, EffectError, Report, Steps
 from quorate.ha.engine.master_state import MasterState
+from quorate.ha.engine.placement.assignments import INACTIVE
 
 FIRST_ATTEMPT: Final = 3
 ATTEMPT_INTERVAL: Final = 6

@@ -8,9 +8,8 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 from typing import Final
 
-from quorate.config.ha_model import HaConfig, Resource
-from quorate.config.ha_state import MOVING, ExitCode, JobResult
-from quorate.ha.engine.assignments import Assignments
+from quorate.config.availability.ha_model import HaConfig, Resource
+from quorate.config.availability.ha_state import MOVING, ExitCode, JobResult
 from quorate.ha.engine.effects import (
     CollectJobs,
     EffectError,
@@ -22,6 +21,7 @@ from quorate.ha.engine.effects import (
     StartupOrder,
     Steps,
 )
+from quorate.ha.engine.placement.assignments import Assignments
 from quorate.ha.engine.policy import Policy
 from quorate.ha.engine.protection import covers_move
 from quorate.ha.engine.timing import EARLY

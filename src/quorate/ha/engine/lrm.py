@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.config.ha_state import MOVING
+from quorate.config.availability.ha_state import MOVING
 from quorate.ha.engine.agent import Agent
 from quorate.ha.engine.effects import Job, Report, RoundResult, Steps, StopCause
 from quorate.ha.engine.jobs import read_startup_order

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from quorate.config.ha_state import ManagerStatus, Service
+from quorate.config.availability.ha_state import ManagerStatus, Service
 from quorate.ha.engine.commands import apply_commands, queue_move, remove_applied
 from quorate.ha.engine.disarm import defers_disarm, step_disarm
 from quorate.ha.engine.effects import EffectError, Report, Steps, WriteManagerStatus

@@ -6,13 +6,13 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from quorate.config.ha_model import RequestedState, Resource
-from quorate.config.ha_state import JobResult, ManagerStatus, Service, ServiceState
-from quorate.ha.engine.chooser import Chooser
+from quorate.config.availability.ha_model import RequestedState, Resource
+from quorate.config.availability.ha_state import JobResult, ManagerStatus, Service, ServiceState
 from quorate.ha.engine.effects import EffectError, Report, RequestStopped, Steps
 from quorate.ha.engine.nodes import Nodes
+from quorate.ha.engine.placement.chooser import Chooser
+from quorate.ha.engine.placement.rules import apply_groups
 from quorate.ha.engine.policy import Policy
-from quorate.ha.engine.rules import apply_groups
 from quorate.ha.engine.timing import POLL_INTERVAL, ROUND_INTERVAL
 from quorate.ha.engine.view import ClusterView
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from quorate.config.ha_state import ManagerStatus, NodeState
+from quorate.config.availability.ha_state import ManagerStatus, NodeState
 from quorate.ha.engine.effects import EffectError, ForgetPoweredOff, Report, Steps
 from quorate.ha.engine.policy import Policy
 from quorate.ha.engine.view import ClusterView

@@ -6,7 +6,7 @@ the majority. Everything else needs the confirmation that the node is off.
 
 from __future__ import annotations
 
-from quorate.config.ha_state import MOVING, AgentStatus, Service
+from quorate.config.availability.ha_state import MOVING, AgentStatus, Service
 from quorate.ha.engine.effects import Steps
 from quorate.ha.engine.master_state import MasterState, Wait
 from quorate.ha.engine.nodes import FENCE_DELAY

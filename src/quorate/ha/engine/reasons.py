@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from quorate.config.ha_state import FENCED, MOVING, Service
+from quorate.config.availability.ha_state import FENCED, MOVING, Service
 from quorate.ha.engine.disarm import armed_nodes
 from quorate.ha.engine.effects import Report, Steps
 from quorate.ha.engine.master_state import MasterState, Wait

@@ -6,7 +6,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Final
 
-from quorate.config.ha_state import FENCED, Service
+from quorate.config.availability.ha_state import FENCED, Service
 from quorate.ha.engine.effects import (
     AcquireLock,
     EffectError,

@@ -5,9 +5,17 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from quorate.config.ha_state import MOVING, STILL_RUNNING, ExitCode, JobResult, Service, ServiceState
+from quorate.config.availability.ha_state import (
+    MOVING,
+    STILL_RUNNING,
+    ExitCode,
+    JobResult,
+    Service,
+    ServiceState,
+)
 from quorate.ha.engine.effects import Report, Steps
 from quorate.ha.engine.master_state import MasterState, Wait
+from quorate.ha.engine.placement.selection import Selection
 from quorate.ha.engine.protection import (
     confirm_off_hint,
     covers_move,
@@ -16,7 +24,6 @@ from quorate.ha.engine.protection import (
     update_protection,
 )
 from quorate.ha.engine.recovery import recover
-from quorate.ha.engine.selection import Selection
 
 FREEZE_WARNING_DELAY: Final = 600.0
 """Seconds offline after which a reboot no longer explains why a node's services are frozen."""

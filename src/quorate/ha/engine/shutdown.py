@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import Final
 
-from quorate.config.ha_model import ShutdownPolicy
-from quorate.config.ha_state import AgentMode, ExitCode
+from quorate.config.availability.ha_model import ShutdownPolicy
+from quorate.config.availability.ha_state import AgentMode, ExitCode
 from quorate.ha.engine.effects import FinishedJob, Job, Report, StartupOrder, Steps, StopCause
 from quorate.ha.engine.jobs import startup_rank
 from quorate.ha.engine.policy import Policy

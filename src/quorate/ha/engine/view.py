@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
-from quorate.config.ha_model import HaConfig
-from quorate.config.ha_state import AgentStatus, ManagerStatus
+from quorate.config.availability.ha_model import HaConfig
+from quorate.config.availability.ha_state import AgentStatus, ManagerStatus
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

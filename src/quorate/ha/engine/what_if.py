@@ -7,13 +7,13 @@ from dataclasses import dataclass, field, replace
 from itertools import count
 from typing import Any, Final, Literal
 
-from quorate.config.ha_state import MOVING, AgentStatus, ManagerStatus, Service
+from quorate.config.availability.ha_state import MOVING, AgentStatus, ManagerStatus, Service
 from quorate.ha.engine import effects
 from quorate.ha.engine.crm import Crm
 from quorate.ha.engine.nodes import FENCE_DELAY, SILENCE_LIMIT
+from quorate.ha.engine.placement.rules import apply_groups, compile_rules
+from quorate.ha.engine.placement.schedulers import Usage
 from quorate.ha.engine.policy import PRODUCTION
-from quorate.ha.engine.rules import apply_groups, compile_rules
-from quorate.ha.engine.schedulers import Usage
 from quorate.ha.engine.view import ClusterView, Load, QuorumTrust
 
 Cause = Literal[

@@ -16,7 +16,7 @@ from xml.etree import ElementTree
 
 from quorate.base.process.commands import CommandError, run_command
 from quorate.base.settings import Settings
-from quorate.config.fence import AGENT_NAME, Options, is_secret, option_name
+from quorate.config.availability.fence import AGENT_NAME, Options, is_secret, option_name
 from quorate.ha.fencing.errors import FenceError
 from quorate.schema import FALSE_WORDS, TRUE_WORDS
 

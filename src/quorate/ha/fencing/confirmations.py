@@ -7,7 +7,7 @@ from dataclasses import asdict, dataclass
 
 from quorate.base.durable import is_temporary
 from quorate.cfs.client import Cfs, CfsError
-from quorate.config.fence import POWERED_OFF_DIR
+from quorate.config.availability.fence import POWERED_OFF_DIR
 from quorate.corosync.partition import read_partition
 
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 
 from quorate.cfs.client import Cfs
 from quorate.cfs.ha_store import HA_LOCK
-from quorate.config.fence import (
+from quorate.config.availability.fence import (
     FENCE_FILE,
     SECRETS_FILE,
     WHOLE_DEVICE,

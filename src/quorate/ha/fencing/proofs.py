@@ -10,7 +10,7 @@ import hashlib
 from collections.abc import Iterable
 
 from quorate.cfs.client import Cfs
-from quorate.config.fence import Connection, FenceConfig, is_secret
+from quorate.config.availability.fence import Connection, FenceConfig, is_secret
 
 
 def unproven(cfs: Cfs, config: FenceConfig, node: str) -> list[Connection]:

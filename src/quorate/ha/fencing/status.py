@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from quorate.cfs.client import Cfs
-from quorate.config.fence import FENCE_FILE, Connection, Device, FenceConfig, is_secret
-from quorate.config.ha_model import HaSettings
+from quorate.config.availability.fence import FENCE_FILE, Connection, Device, FenceConfig, is_secret
+from quorate.config.availability.ha_model import HaSettings
 from quorate.ha.fencing.agents import installed_agents
 from quorate.ha.fencing.confirmations import read_confirmation, recorded_nodes
 from quorate.ha.fencing.devices import read_fence_config

@@ -17,7 +17,7 @@ from typing import Final, Literal
 from quorate.base.process.commands import CommandError, Result, run_command
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, CfsError
-from quorate.config.fence import FENCE_FILE, WHOLE_DEVICE, Connection, Options, is_secret
+from quorate.config.availability.fence import FENCE_FILE, WHOLE_DEVICE, Connection, Options, is_secret
 from quorate.ha.engine.fencer import AGENT_SECONDS
 from quorate.ha.fencing.agents import load_agent
 from quorate.ha.fencing.confirmations import present_nodes

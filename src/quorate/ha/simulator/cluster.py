@@ -7,13 +7,13 @@ from functools import partial
 from itertools import count
 from typing import Any, Final, Literal, TypeVar
 
-from quorate.config.ha_state import AgentStatus, ManagerStatus
+from quorate.config.availability.ha_state import AgentStatus, ManagerStatus
 from quorate.ha.engine import effects
 from quorate.ha.engine.crm import Crm
 from quorate.ha.engine.effects import Effect, EffectError, FinishedJob, Steps, drive
 from quorate.ha.engine.lrm import Lrm
+from quorate.ha.engine.placement.rules import apply_groups
 from quorate.ha.engine.policy import Policy
-from quorate.ha.engine.rules import apply_groups
 from quorate.ha.engine.timing import LOCK_LIFETIME
 from quorate.ha.engine.view import ClusterView, GuestLoad, Load, NodeLoad, QuorumTrust
 from quorate.ha.simulator.guests import Guests

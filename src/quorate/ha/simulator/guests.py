@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from quorate.config.ha_state import ExitCode
+from quorate.config.availability.ha_state import ExitCode
 from quorate.ha.engine.effects import EffectError, FinishedJob, Job
 from quorate.ha.engine.view import GuestLoad
 

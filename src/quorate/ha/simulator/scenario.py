@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final, get_args
 
-from quorate.config.ha_model import (
+from quorate.config.availability.ha_model import (
     Group,
     HaConfig,
     HaSettings,
@@ -19,7 +19,7 @@ from quorate.config.ha_model import (
     Scheduler,
     ShutdownPolicy,
 )
-from quorate.config.ha_state import ManagerStatus, parse_manager_status
+from quorate.config.availability.ha_state import ManagerStatus, parse_manager_status
 from quorate.ha.engine.view import GuestLoad
 
 DEFAULT_VERSION: Final = "9.0.0~2"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from quorate.config.ha_model import Resource
+from quorate.config.availability.ha_model import Resource
 from quorate.ha.engine.effects import MANAGER_LOCK, StopCause, agent_lock
 from quorate.ha.engine.view import GuestLoad
 from quorate.ha.simulator.cluster import Cluster, Node

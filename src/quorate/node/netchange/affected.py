@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.node.ifacefile import is_automatic, parse
-from quorate.node.ifacerules import ports
-from quorate.node.interfaces import Interface, parse_interfaces
+from quorate.node.net.ifacefile import is_automatic, parse
+from quorate.node.net.ifacerules import ports
+from quorate.node.net.interfaces import Interface, parse_interfaces
 
 _LAYERS: Final = ("eth", "unknown", "bond", "vlan", "bridge", "alias")
 """The usual order in which interfaces are stacked."""

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from quorate.node import ifaceedit
-from quorate.node.ifacefile import Line, Stanza, is_automatic, parse, render
+from quorate.node.net import ifaceedit
+from quorate.node.net.ifacefile import Line, Stanza, is_automatic, parse, render
 
 _LINK_OPTIONS: Final = re.compile(r"(bond|vlan|link|ethernet|hardware|offload|pause|ring|coalesce)_.*|slaves")
 """They configure the device itself, and stay with it."""

@@ -8,9 +8,9 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from quorate.base.process.commands import CommandError
-from quorate.node.bridge_ports import BridgeError, Port, attach
 from quorate.node.host import Host
-from quorate.node.vlan_bridges import GUEST_PORT
+from quorate.node.net.bridge_ports import BridgeError, Port, attach
+from quorate.node.net.vlan_bridges import GUEST_PORT
 
 _VLAN_BRIDGE: Final = re.compile(r"(.+)v(\d{1,4})")
 

@@ -7,14 +7,14 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from quorate.config.lines import decode, encode
-from quorate.node import ifaceedit
 from quorate.node.files import HostFileError, changing, read_file
 from quorate.node.host import AddressError, Host
+from quorate.node.net import ifaceedit
+from quorate.node.net.network import FILE, Network, read_network, sourced_interfaces, write_changes
 from quorate.node.netchange.bridge_edit import stale_commands, with_bridge
 from quorate.node.netchange.managers import require_unmanaged
 from quorate.node.netchange.tools import check_tools
 from quorate.node.netchange.witnesses import default_interface
-from quorate.node.network import FILE, Network, read_network, sourced_interfaces, write_changes
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,9 +9,9 @@ from typing import Final
 from quorate.config.lines import decode
 from quorate.node.files import HostFileError, replace_file
 from quorate.node.host import Host
+from quorate.node.net.network import FILE, reloader
 from quorate.node.netchange.affected import affected, automatic, in_order, parts
 from quorate.node.netchange.managers import GUIDE, require_unmanaged
-from quorate.node.network import FILE, reloader
 
 TOOL_SECONDS: Final = 120.0
 """Bonds wait for carriers, and dhclient for up to a minute."""

@@ -23,14 +23,14 @@ from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
 from quorate.config.lines import decode
 from quorate.corosync.conf import ConfError, node_links, parse
-from quorate.node.bridge_ports import Port
 from quorate.node.files import HostFileError, changing, read_file, replace_file
 from quorate.node.host import Host
-from quorate.node.ifaceedit import defined
+from quorate.node.net.bridge_ports import Port
+from quorate.node.net.ifaceedit import defined
+from quorate.node.net.network import BEFORE, FILE, PENDING, ROLLBACK, read_network, revert
 from quorate.node.netchange import witnesses
 from quorate.node.netchange.guest_ports import connected_ports, reconnect
 from quorate.node.netchange.tools import TOOL_SECONDS, check_tools, switch
-from quorate.node.network import BEFORE, FILE, PENDING, ROLLBACK, read_network, revert
 
 DEFAULT_SECONDS: Final = 30
 """Ends well before HA's watchdog would reset a node that is cut off."""

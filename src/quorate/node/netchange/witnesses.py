@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from quorate.node.host import Host
-from quorate.node.ping import Target, ping
+from quorate.node.net.ping import Target, ping
 
 ADMIN_PORTS: Final = (22, 8006)
 MAX_WITNESSES: Final = 256

@@ -14,8 +14,9 @@ from quorate.base.process.commands import CommandError, Result
 from quorate.cfs.client import Cfs
 from quorate.cfs.conf_report import Report
 from quorate.cli import pvecm_network
-from quorate.cluster import cluster_rename, link_change
-from quorate.cluster.link_plan import plan_addresses
+from quorate.cluster import cluster_rename
+from quorate.cluster.links import link_change
+from quorate.cluster.links.link_plan import plan_addresses
 from quorate.corosync.conf import node_links, parse
 from quorate.corosync.conf_changes import mark_of, undoing
 from quorate.node.errors import ClusterError

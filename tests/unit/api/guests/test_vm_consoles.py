@@ -11,7 +11,7 @@ import pytest
 from quorate.access.tickets import TicketError
 from quorate.api.operations.nodes.qemu import console
 from quorate.cfs.client import Cfs
-from quorate.cluster.certificates import new_ca, new_key
+from quorate.cluster.keys.certificates import new_ca, new_key
 from quorate.console import display, session
 from quorate.schema import ApiError
 from quorate.tasks import Upid

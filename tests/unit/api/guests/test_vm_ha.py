@@ -4,7 +4,13 @@ import pytest
 
 from quorate.base.clock import Clock
 from quorate.cfs.client import Cfs, Member, Members
-from quorate.config.ha_state import CommandOutcome, Disarm, ManagerStatus, Service, dump_manager_status
+from quorate.config.availability.ha_state import (
+    CommandOutcome,
+    Disarm,
+    ManagerStatus,
+    Service,
+    dump_manager_status,
+)
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.power import NoGuests
 from quorate.guests.qemu.run import control

@@ -451,7 +451,7 @@ def test_a_file_that_cannot_be_written(api: Api, settings: Settings, monkeypatch
     def refuse(*_arguments: object, **_options: object) -> None:
         raise HostFileError("unable to write 'x' - Read-only file system")
 
-    monkeypatch.setattr("quorate.node.network.replace_file", refuse)
+    monkeypatch.setattr("quorate.node.net.network.replace_file", refuse)
     with pytest.raises(ApiError, match=r"^unable to write 'x' - Read-only file system$"):
         api("PUT", f"{PATH}/vmbr0", type="bridge", mtu=1400)
 

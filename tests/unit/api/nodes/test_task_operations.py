@@ -13,7 +13,7 @@ import pytest
 from quorate.api.dispatch.calls import answer_of, pack_result
 from quorate.api.http.results import Download, Page
 from quorate.base.settings import Settings
-from quorate.cluster.joinlocal import JoinSteps
+from quorate.cluster.joining.joinlocal import JoinSteps
 from quorate.schema import ApiError
 from quorate.tasks import TaskStore, Upid, guarded, process_start_time, store as task_store
 from tests.unit.api.cluster_world import Api

@@ -16,9 +16,9 @@ from quorate.backup.options import Options
 from quorate.base.packages import install_advice, missing_programs
 from quorate.cfs.client import Cfs
 from quorate.cfs.state import cluster_state_of
-from quorate.config.backup_cron import WEEKDAYS
-from quorate.config.backup_jobs import JOB_KEYS, MAX_ID_LENGTH, Job
-from quorate.config.backup_options import OPTIONS, as_text
+from quorate.config.backup.cron import WEEKDAYS
+from quorate.config.backup.jobs import JOB_KEYS, MAX_ID_LENGTH, Job
+from quorate.config.backup.options import OPTIONS, as_text
 from quorate.config.guest import GuestFile, path_of
 from quorate.schema import (
     ALL,

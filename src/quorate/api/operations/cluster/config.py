@@ -126,9 +126,9 @@ def _join_info(ctx: Context, node: str | None = None) -> object:
 
 
 def _join(ctx: Context, hostname: str, fingerprint: str, password: str, **params: Any) -> str:
-    from quorate.cluster.join import checked_join
-    from quorate.cluster.joinlocal import JoinSteps
-    from quorate.cluster.peer import Peer
+    from quorate.cluster.joining.join import checked_join
+    from quorate.cluster.joining.joinlocal import JoinSteps
+    from quorate.cluster.joining.peer import Peer
     from quorate.cluster.requests import join_request
     from quorate.tasks import start_worker
 
@@ -154,7 +154,7 @@ def _totem(ctx: Context) -> object:
 
 
 def _qdevice(ctx: Context) -> object:
-    from quorate.cluster.qdevice import daemon_status
+    from quorate.cluster.quorum_device.qdevice import daemon_status
 
     return refusing(daemon_status, host_of(ctx))
 

@@ -12,9 +12,9 @@ from quorate.schema import ROOT_ONLY, Array, Boolean, Context, Integer, Object, 
 
 
 def _traces(ctx: Context, node: str) -> dict[str, object]:
-    from quorate.cluster import farewell
+    from quorate.cluster.removal import node_cleanup
 
-    return farewell.plan(host_of(ctx), node)
+    return node_cleanup.plan(host_of(ctx), node)
 
 
 def _clean_up(ctx: Context, node: str, renew_secrets: bool = False) -> str:
@@ -23,11 +23,11 @@ def _clean_up(ctx: Context, node: str, renew_secrets: bool = False) -> str:
     host = host_of(ctx)
 
     def work(_upid: Any) -> None:
-        from quorate.cluster import farewell
+        from quorate.cluster.removal import node_cleanup
 
-        farewell.clean_up(host, node)
+        node_cleanup.clean_up(host, node)
         if renew_secrets:
-            farewell.renew_secrets(host)
+            node_cleanup.renew_secrets(host)
 
     return str(start_worker("clustercleanup", node, ctx.user, work, ctx.settings))
 

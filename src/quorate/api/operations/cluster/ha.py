@@ -10,8 +10,8 @@ from quorate.api.operations.cluster import ha_groups, ha_resources, ha_rules
 from quorate.api.operations.cluster.ha_common import AUDIT, CHANGE, open_store
 from quorate.api.operations.files import read_object
 from quorate.cfs.client import CfsError
-from quorate.config import ha
-from quorate.config.ha_state import manager_status_json
+from quorate.config.availability import ha
+from quorate.config.availability.ha_state import manager_status_json
 from quorate.ha import requests
 from quorate.ha.explanations import explain
 from quorate.ha.status import Files, status

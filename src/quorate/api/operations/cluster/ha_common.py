@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.config.ha import MAX_COMMENT
-from quorate.config.ha_sections import Entry
+from quorate.config.availability.ha import MAX_COMMENT
+from quorate.config.availability.ha_sections import Entry
 from quorate.ha.store import HaStore
 from quorate.node.host import Host
 from quorate.schema import AnyValue, Check, Context, Parameters, String

@@ -7,8 +7,15 @@ from dataclasses import replace
 from typing import Final
 
 from quorate.api.operations.files import read_text
-from quorate.config.fence import AGENT_NAME, DEVICE_NAME, Options, is_secret, option_name, parse_options
-from quorate.config.ha_files import parse_config
+from quorate.config.availability.fence import (
+    AGENT_NAME,
+    DEVICE_NAME,
+    Options,
+    is_secret,
+    option_name,
+    parse_options,
+)
+from quorate.config.availability.ha_files import parse_config
 from quorate.ha.fencing.agents import installed_agents, load_agent
 from quorate.ha.fencing.confirm import confirm_off
 from quorate.ha.fencing.devices import DeviceStore, FenceFiles, read_fence_files

@@ -16,8 +16,8 @@ from quorate.api.operations.cluster.ha_common import (
     entry_values,
     open_store,
 )
-from quorate.config import ha
-from quorate.config.ha import HaError
+from quorate.config.availability import ha
+from quorate.config.availability.ha import HaError
 from quorate.ha import editing
 from quorate.schema import Array, Boolean, Context, Object, Operation, Parameters, String
 

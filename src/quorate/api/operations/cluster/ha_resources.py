@@ -15,8 +15,8 @@ from quorate.api.operations.cluster.ha_common import (
     entry_values,
     open_store,
 )
-from quorate.config import ha
-from quorate.config.ha import HaError
+from quorate.config.availability import ha
+from quorate.config.availability.ha import HaError
 from quorate.ha import editing, requests
 from quorate.ha.store import HaStore
 from quorate.schema import AnyValue, Array, Boolean, Context, Integer, Object, Operation, Parameters, String

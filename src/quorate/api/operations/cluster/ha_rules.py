@@ -18,8 +18,8 @@ from quorate.api.operations.cluster.ha_common import (
     entry_values,
     open_store,
 )
-from quorate.config import ha
-from quorate.config.ha import RULE_TYPES, HaError
+from quorate.config.availability import ha
+from quorate.config.availability.ha import RULE_TYPES, HaError
 from quorate.ha import editing
 from quorate.schema import (
     VERIFICATION_FAILED,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from quorate.api.operations.cluster.config import FORCE, LINKS, NODE, host_of, refusing
-from quorate.cluster.join_token import MAX_TEXT
+from quorate.cluster.joining.join_token import MAX_TEXT
 from quorate.config.lines import decode
 from quorate.schema import (
     ROOT_ONLY,
@@ -22,7 +22,7 @@ from quorate.schema import (
 )
 
 if TYPE_CHECKING:
-    from quorate.cluster.join_token import JoinToken
+    from quorate.cluster.joining.join_token import JoinToken
 
 DEFAULT_SECONDS: Final = 3600
 MAX_SECONDS: Final = 7 * 86_400
@@ -30,29 +30,29 @@ MAX_SECONDS: Final = 7 * 86_400
 
 
 def _list(ctx: Context) -> list[dict[str, Any]]:
-    from quorate.cluster import join_tokens
+    from quorate.cluster.joining import join_tokens
 
     return join_tokens.listed(host_of(ctx))
 
 
 def _create(ctx: Context, lifetime: int = DEFAULT_SECONDS, comment: str = "") -> dict[str, object]:
-    from quorate.cluster import join_tokens
+    from quorate.cluster.joining import join_tokens
 
     token: JoinToken = join_tokens.create(host_of(ctx), seconds=lifetime, comment=comment, user=ctx.user)
     return {"id": token.token_id, "ends": token.ends, "token": token.to_text()}
 
 
 def _revoke(ctx: Context, token: str) -> None:
-    from quorate.cluster import join_tokens
+    from quorate.cluster.joining import join_tokens
 
     join_tokens.revoke(host_of(ctx), token, user=ctx.user)
 
 
 def _join(ctx: Context, token: str, **params: Any) -> str:
-    from quorate.cluster.join import checked_join
-    from quorate.cluster.join_by_token import request_by_token
-    from quorate.cluster.join_token import JoinTokenError, read_token
-    from quorate.cluster.joinlocal import JoinSteps
+    from quorate.cluster.joining.join import checked_join
+    from quorate.cluster.joining.join_by_token import request_by_token
+    from quorate.cluster.joining.join_token import JoinTokenError, read_token
+    from quorate.cluster.joining.joinlocal import JoinSteps
     from quorate.tasks import start_worker
 
     host = host_of(ctx)
@@ -77,7 +77,7 @@ def _login(ctx: Context, token: str, secret: str, node: str) -> dict[str, str]:
     """A member has all of root's rights in the cluster, and so has who may become one."""
     from quorate.access.directory import directory_of
     from quorate.access.users import ROOT
-    from quorate.cluster import join_tokens
+    from quorate.cluster.joining import join_tokens
 
     try:
         join_tokens.redeem(host_of(ctx), token, secret, node)
@@ -88,7 +88,7 @@ def _login(ctx: Context, token: str, secret: str, node: str) -> dict[str, str]:
 
 
 def _ca(ctx: Context) -> str:
-    from quorate.cluster.certificates import CA_CERTIFICATE
+    from quorate.cluster.keys.certificates import CA_CERTIFICATE
 
     try:
         return decode((ctx.settings.mountpoint / CA_CERTIFICATE).read_bytes())

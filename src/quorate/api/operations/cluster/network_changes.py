@@ -41,9 +41,9 @@ TASK: Final = "clusternetwork"
 
 
 def plan_add(host: Host, params: Mapping[str, Any]) -> PlannedChange:
-    from quorate.cluster import link_plan
-    from quorate.cluster.link_change import planned
-    from quorate.cluster.link_state import addresses_in
+    from quorate.cluster.links import link_plan
+    from quorate.cluster.links.link_change import planned
+    from quorate.cluster.links.link_state import addresses_in
     from quorate.node.errors import ClusterError
 
     addresses = dict(pair.split("=", 1) for pair in params.get("addresses", ()))
@@ -58,23 +58,24 @@ def plan_add(host: Host, params: Mapping[str, Any]) -> PlannedChange:
 
 
 def plan_set(host: Host, params: Mapping[str, Any]) -> PlannedChange:
-    from quorate.cluster.link_change import planned
-    from quorate.cluster.link_plan import plan_priority
+    from quorate.cluster.links.link_change import planned
+    from quorate.cluster.links.link_plan import plan_priority
 
     return planned(host, lambda conf, _connected: plan_priority(conf, params["link"], params["priority"]))
 
 
 def plan_remove(host: Host, params: Mapping[str, Any]) -> PlannedChange:
-    from quorate.cluster import link_plan
-    from quorate.cluster.link_change import planned
+    from quorate.cluster.links import link_plan
+    from quorate.cluster.links.link_change import planned
 
     return planned(host, lambda conf, connected: link_plan.plan_remove(conf, params["link"], connected))
 
 
 def plan_readdress(host: Host, params: Mapping[str, Any]) -> PlannedChange:
-    from quorate.cluster import conffile, node_address
-    from quorate.cluster.link_change import planned
-    from quorate.cluster.link_plan import plan_addresses
+    from quorate.cluster import conffile
+    from quorate.cluster.links import node_address
+    from quorate.cluster.links.link_change import planned
+    from quorate.cluster.links.link_plan import plan_addresses
     from quorate.node.errors import ClusterError
 
     addresses = {n: params[f"link{n}"] for n in range(LINK_COUNT) if f"link{n}" in params}
@@ -103,7 +104,7 @@ def plan_rename_cluster(host: Host, params: Mapping[str, Any]) -> PlannedChange:
 def _list(ctx: Context) -> list[dict[str, Any]]:
     from quorate.cfs.client import CfsError
     from quorate.cluster import conffile
-    from quorate.cluster.link_plan import listed
+    from quorate.cluster.links.link_plan import listed
     from quorate.node.errors import ClusterError
 
     try:
@@ -115,7 +116,7 @@ def _list(ctx: Context) -> list[dict[str, Any]]:
 def _unfinished(ctx: Context) -> dict[str, Any]:
     from quorate.cfs.client import CfsError
     from quorate.cluster import conffile
-    from quorate.cluster.link_plan import begun
+    from quorate.cluster.links.link_plan import begun
     from quorate.node.errors import ClusterError
 
     try:
@@ -154,7 +155,7 @@ def _take_over(ctx: Context, node: str, old: str, new: str) -> None:
 
 
 def _take_over_address(ctx: Context, node: str, member: str, old: str, new: str) -> None:
-    from quorate.cluster.node_address import AddressChange, apply
+    from quorate.cluster.links.node_address import AddressChange, apply
     from quorate.schema.formats import plain_ip
 
     refusing(apply, host_of(ctx), AddressChange(member, plain_ip(old), plain_ip(new)))

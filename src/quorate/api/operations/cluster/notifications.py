@@ -12,7 +12,8 @@ from typing import Final
 from quorate.api.dispatch.caller import Caller
 from quorate.cfs.client import Cfs
 from quorate.cfs.log import record
-from quorate.config import backup_jobs, replication
+from quorate.config import replication
+from quorate.config.backup import jobs as backup_jobs
 from quorate.config.notification_keys import KINDS, MATCHER, NAME, TARGET_KINDS
 from quorate.config.notification_syntax import parse_pair
 from quorate.config.notifications import Entry, NoSuchEntryError, NotificationConfigError

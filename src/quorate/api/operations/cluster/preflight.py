@@ -23,14 +23,14 @@ from quorate.schema import (
 )
 
 if TYPE_CHECKING:
-    from quorate.cluster.peer import Peer
-    from quorate.cluster.preflight import Facts
+    from quorate.cluster.joining.peer import Peer
+    from quorate.cluster.joining.preflight import Facts
     from quorate.corosync.conf_edit import Link
     from quorate.node.host import Host
 
 
 def _check(ctx: Context, hostname: str, fingerprint: str, password: str, **links: Any) -> dict[str, object]:
-    from quorate.cluster.peer import Peer
+    from quorate.cluster.joining.peer import Peer
     from quorate.cluster.requests import links_of
 
     peer = Peer(hostname, pin=fingerprint)
@@ -39,7 +39,7 @@ def _check(ctx: Context, hostname: str, fingerprint: str, password: str, **links
 
 
 def _probe(ctx: Context, mark: str, **links: str) -> list[dict[str, object]]:
-    from quorate.cluster.preflight_look import probe
+    from quorate.cluster.joining.preflight_probes import probe
 
     addresses = {int(name.removeprefix("link")): address for name, address in links.items()}
     return probe(host_of(ctx), mark, addresses)
@@ -47,14 +47,14 @@ def _probe(ctx: Context, mark: str, **links: str) -> list[dict[str, object]]:
 
 def look(host: Host, peer: Peer, links: Mapping[int, Link]) -> dict[str, object]:
     """The result of `CHECK` for a peer that is logged in to."""
-    from quorate.cluster.preflight_look import look_at_member
+    from quorate.cluster.joining.preflight_probes import look_at_member
 
     return result_of(look_at_member(host, peer, links))
 
 
 def result_of(facts: Facts) -> dict[str, object]:
     """Return the facts and their findings in the format of `CHECK`."""
-    from quorate.cluster.preflight import judge
+    from quorate.cluster.joining.preflight import judge
 
     return {
         "member": facts.member,

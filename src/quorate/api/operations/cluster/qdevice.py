@@ -12,14 +12,14 @@ MAX_ANSWER: Final = 64 * 1024
 
 
 def _request(ctx: Context) -> dict[str, str]:
-    from quorate.cluster.qdevice_files import make_request
+    from quorate.cluster.quorum_device.qdevice_files import make_request
 
     return {"script": refusing(make_request, host_of(ctx))}
 
 
 def _setup(ctx: Context, address: str, certificates: str | None = None, force: bool = False) -> str:
-    from quorate.cluster.qdevice_files import read_answer
-    from quorate.cluster.qdevice_setup import require_login, setup
+    from quorate.cluster.quorum_device.qdevice_files import read_answer
+    from quorate.cluster.quorum_device.qdevice_setup import require_login, setup
     from quorate.tasks import start_worker
 
     host, answer = host_of(ctx), None if certificates is None else certificates.encode()
@@ -37,7 +37,7 @@ def _setup(ctx: Context, address: str, certificates: str | None = None, force: b
 
 
 def _remove(ctx: Context) -> str:
-    from quorate.cluster.qdevice_setup import remove
+    from quorate.cluster.quorum_device.qdevice_setup import remove
     from quorate.tasks import start_worker
 
     host = host_of(ctx)
@@ -45,7 +45,7 @@ def _remove(ctx: Context) -> str:
 
 
 def _update(ctx: Context) -> str:
-    from quorate.cluster.qdevice_update import update
+    from quorate.cluster.quorum_device.qdevice_update import update
     from quorate.tasks import start_worker
 
     host = host_of(ctx)

@@ -13,7 +13,7 @@ from quorate.api.operations.nodes.nodes import NODE
 from quorate.cfs.client import CfsError
 from quorate.corosync.errors import CsError, MissingLibraryError
 from quorate.corosync.links import read_links, read_quorum
-from quorate.node.link_quality import measured
+from quorate.node.net.link_quality import measured
 from quorate.schema import (
     ApiError,
     Array,
@@ -64,7 +64,7 @@ def _device(configured: Mapping[str, object], seen: Mapping[str, object]) -> dic
 
 def _configured(ctx: Context) -> dict[str, object]:
     """``configured``, and what corosync.conf says of the QDevice; empty where it cannot be read."""
-    from quorate.cluster.qdevice import configured
+    from quorate.cluster.quorum_device.qdevice import configured
     from quorate.node.errors import ClusterError
     from quorate.node.host import Host
 
@@ -78,7 +78,7 @@ def _configured(ctx: Context) -> dict[str, object]:
 
 
 def _qdevice(ctx: Context, node: str) -> dict[str, Any]:
-    from quorate.cluster.qdevice import configured, daemon_status
+    from quorate.cluster.quorum_device.qdevice import configured, daemon_status
     from quorate.node.errors import ClusterError
     from quorate.node.host import Host
 

@@ -20,7 +20,7 @@ from quorate.api.http.results import Encoded
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
 from quorate.cfs.state import ClusterState, State, cluster_state_of, number
-from quorate.config.ha import resource_id
+from quorate.config.availability.ha import resource_id
 from quorate.config.storage import Storage
 from quorate.rrd.layout import GUEST, NODE, STORAGE
 from quorate.schema import All, ApiError, Array, Context, Integer, Number, Object, Operation, String, Unit

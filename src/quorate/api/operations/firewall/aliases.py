@@ -19,7 +19,7 @@ from quorate.api.operations.firewall.scope import (
     one_line,
     with_digest,
 )
-from quorate.config.firewall_model import Alias, FirewallFile, Level
+from quorate.config.fw.model import Alias, FirewallFile, Level
 from quorate.schema import Array, Integer, Object, Operation, String
 
 _CIDR: Final = String(description="An address or a network.", max_length=64)
@@ -146,7 +146,7 @@ def _references(call: Call, type: str | None = None) -> list[Row]:  # noqa: A002
 
 
 def _alias(name: str, cidr: str, comment: str | None) -> Alias:
-    from quorate.config.firewall_values import parse_network, short_cidr
+    from quorate.config.fw.values import parse_network, short_cidr
 
     try:
         return Alias(name, short_cidr(cidr), parse_network(cidr), one_line(comment))

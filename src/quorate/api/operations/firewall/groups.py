@@ -19,7 +19,7 @@ from quorate.api.operations.firewall.scope import (
     one_line,
     with_digest,
 )
-from quorate.config.firewall_model import FirewallFile, RuleList
+from quorate.config.fw.model import FirewallFile, RuleList
 from quorate.schema import ApiError, Array, Object, String
 from quorate.schema.permissions import ALL
 
@@ -56,7 +56,7 @@ def _delete(call: Call, group: str) -> None:
 
 
 def _macros(call: Call) -> list[Row]:
-    from quorate.config.firewall_macros import MACROS
+    from quorate.config.fw.macros import MACROS
 
     return [
         {"macro": name, "descr": macro.description, "services": macro.services}

@@ -19,7 +19,7 @@ from quorate.api.operations.firewall.scope import (
     one_line,
     with_digest,
 )
-from quorate.config.firewall_model import Entry, FirewallFile, IpSet, Level
+from quorate.config.fw.model import Entry, FirewallFile, IpSet, Level
 from quorate.schema import ApiError, Array, Boolean, Object, Operation, String
 
 _CIDR: Final = String(description="An address, a network or an alias.")
@@ -156,8 +156,8 @@ def _read_entry(call: Call, name: str, cidr: str) -> Row:
 def _create_entry(
     call: Call, name: str, cidr: str, *, nomatch: bool = False, comment: str | None = None
 ) -> None:
-    from quorate.config.firewall import entry_network
-    from quorate.config.firewall_rules import Scope as Names
+    from quorate.config.fw.firewall import entry_network
+    from quorate.config.fw.rules import Scope as Names
 
     entry = Entry(_short(cidr), nomatch, one_line(comment))
     with call.change(f"add {cidr} to IP set '{name}'") as (file, cluster):
@@ -197,6 +197,6 @@ def _delete_entry(call: Call, name: str, cidr: str, digest: str | None = None) -
 
 
 def _short(cidr: str) -> str:
-    from quorate.config.firewall_values import short_cidr
+    from quorate.config.fw.values import short_cidr
 
     return short_cidr(cidr)

@@ -15,8 +15,8 @@ from quorate.api.operations.firewall.scope import (
     invalid,
     with_digest,
 )
-from quorate.config.firewall_model import Level
-from quorate.config.firewall_options import FILE_OPTIONS, LOG_RATELIMIT, OPTIONS, declared_option
+from quorate.config.fw.model import Level
+from quorate.config.fw.options import FILE_OPTIONS, LOG_RATELIMIT, OPTIONS, declared_option
 from quorate.schema import Object, Operation, String
 from quorate.schema.formats import split_list
 
@@ -51,7 +51,7 @@ def _read(call: Call) -> Row:
 
 
 def _update(call: Call, delete: Collection[str] = (), digest: str | None = None, **values: object) -> None:
-    from quorate.config.firewall import parse_option
+    from quorate.config.fw.firewall import parse_option
 
     level, parsed = call.scope.level, {}
     for key, value in values.items():

@@ -21,7 +21,7 @@ from quorate.api.operations.firewall.scope import (
     one_line,
     with_digest,
 )
-from quorate.config.firewall_model import (
+from quorate.config.fw.model import (
     DIRECTIONS,
     LOG_LEVELS,
     MAX_GROUP_NAME,
@@ -202,7 +202,7 @@ def _of(group: str | None) -> str:
 
 
 def _changed(old: Rule, values: Mapping[str, object], delete: Collection[str]) -> Rule:
-    from quorate.config.firewall_macros import MACRO_NAMES
+    from quorate.config.fw.macros import MACRO_NAMES
 
     for key in delete:
         if key not in _FIELDS or not _FIELDS[key].optional:
@@ -225,7 +225,7 @@ def _changed(old: Rule, values: Mapping[str, object], delete: Collection[str]) -
 
 
 def _validate(rule: Rule, file: FirewallFile, cluster: FirewallFile, group: str | None) -> None:
-    from quorate.config.firewall_rules import Scope as Names, resolve_rule
+    from quorate.config.fw.rules import Scope as Names, resolve_rule
 
     names = Names(cluster, file if file.level is Level.GUEST else None)
     resolve_rule(rule, file.level if group is None else Level.GROUP, names)

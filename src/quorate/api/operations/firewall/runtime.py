@@ -9,8 +9,8 @@ from quorate.api.dispatch.caller import Caller
 from quorate.api.http.results import Page
 from quorate.api.operations.firewall.rules import GROUP, rule_list
 from quorate.api.operations.firewall.scope import Call, Row, Scope, invalid
-from quorate.config.firewall_model import ACTIONS, CLUSTER_FILE, DIRECTIONS, Level, host_file
-from quorate.firewall.guest_port import ZONE_PATTERN, zone_vmid
+from quorate.config.fw.model import ACTIONS, CLUSTER_FILE, DIRECTIONS, Level, host_file
+from quorate.firewall.compiler.guest_port import ZONE_PATTERN, zone_vmid
 from quorate.schema import ApiError, Array, Boolean, Check, Integer, Object, Operation, Parameter, String
 
 DEFAULT_LINES: Final = 50
@@ -131,8 +131,8 @@ def operations(scope: Scope) -> list[Operation]:
 
 
 def _status(call: Call) -> Row:
+    from quorate.firewall.compiler.ruleset import GUESTS, HOST
     from quorate.firewall.report import status
-    from quorate.firewall.ruleset import GUESTS, HOST
 
     state, caller = status(call.host, call.vmid or None), Caller.of(call.ctx)
     plan = state.plan
@@ -176,8 +176,8 @@ def _counters(call: Call, level: str = "host", group: str | None = None) -> list
 
 
 def _simulate(call: Call, to: str | None = None, **packet: Any) -> Row:
+    from quorate.firewall.compiler.simulator import describe
     from quorate.firewall.report import Question, SimulationError, ask
-    from quorate.firewall.simulator import describe
 
     own = f"{'vm' if call.scope.kind == 'qemu' else 'ct'}{call.vmid}" if call.vmid else "host"
     sender = packet.pop("from", "outside")

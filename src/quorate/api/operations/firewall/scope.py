@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from quorate.cfs.log import record
-from quorate.config.firewall_model import (
+from quorate.config.fw.model import (
     CLUSTER_FILE,
     MAX_NAME,
     NAME_PATTERN,
@@ -19,7 +19,7 @@ from quorate.config.firewall_model import (
     guest_file,
     host_file,
 )
-from quorate.config.firewall_options import TRIAL_SECONDS
+from quorate.config.fw.options import TRIAL_SECONDS
 from quorate.node.host import Host
 from quorate.schema import ApiError, Boolean, Check, Context, Operation, Parameter, String
 from quorate.schema.operations import Method

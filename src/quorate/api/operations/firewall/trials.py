@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.api.operations.firewall.scope import Call, Row, Scope
-from quorate.config.firewall_model import host_file
+from quorate.config.fw.model import host_file
 from quorate.schema import ApiError, Boolean, Integer, Object, Operation, String
 
 _STATE: Final = Object(
@@ -80,7 +80,8 @@ def _revert(call: Call) -> None:
 
 
 def _own_connection(call: Call) -> Row:
-    from quorate.firewall import editing, environment, lockout, simulator
+    from quorate.firewall import editing, environment, lockout
+    from quorate.firewall.compiler import simulator
 
     host = call.host
     connection = lockout.caller_connection(host, call.ctx.client_ip)

@@ -12,7 +12,7 @@ from quorate.access.directory import AuthenticationError, directory_of
 from quorate.api.operations.access.login import INVALID_CONSOLE_TICKET, log_refusal
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.base.settings import CONSOLE_PORTS
-from quorate.cluster.ssh import member_command
+from quorate.cluster.keys.ssh import member_command
 from quorate.console.command import CEPH_INSTALL, COMMANDS, LOGIN, UPGRADE, local_command, remote_command
 from quorate.console.session import PRIVILEGE, open_console
 from quorate.node.host import Host

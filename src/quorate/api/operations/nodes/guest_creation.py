@@ -8,7 +8,7 @@ from quorate.access.store import change_users
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.nodes.qemu.common import require_pool, require_privilege
 from quorate.cfs.client import Cfs
-from quorate.config.backup_status import origin_path, status_path
+from quorate.config.backup.status import origin_path, status_path
 from quorate.schema import Context
 from quorate.schema.permissions import Rights, Values
 

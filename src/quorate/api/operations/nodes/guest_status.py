@@ -13,8 +13,8 @@ from quorate.api.operations.files import read_text
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.cfs.client import Cfs, CfsError
 from quorate.cfs.state import State, cluster_state_of, number
+from quorate.config.availability.ha import is_managed, resource_id
 from quorate.config.guest import GuestFile, path_of
-from quorate.config.ha import is_managed, resource_id
 from quorate.config.lines import decode
 from quorate.guests.core.config.api_view import shown_config, shown_snapshot, snapshot_entries
 from quorate.guests.core.config.sizing import GuestConf, container, virtual_machine

@@ -18,7 +18,7 @@ from quorate.cfs.client import Cfs, CfsError
 from quorate.corosync.cmap import Cmap, Map
 from quorate.corosync.errors import CsError, MissingLibraryError
 from quorate.corosync.links import read_links, read_quorum
-from quorate.node.link_quality import measured
+from quorate.node.net.link_quality import measured
 from quorate.schema import Check, Context, Operation, String
 
 _MICROSECONDS: Final = 1e-6

@@ -11,13 +11,11 @@ from quorate.api.operations.nodes.names import MODIFY
 from quorate.api.operations.nodes.network_trial import TIMEOUT, start_trial
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.cfs.log import record
-from quorate.node import ifaceedit, ifacerules
 from quorate.node.files import changing, check_digest
 from quorate.node.host import Host
-from quorate.node.interfaces import PHYSICAL, Interface, parse_interfaces, prefix_length
-from quorate.node.netchange.tools import check_tools
-from quorate.node.netchange.trial import DEFAULT_SECONDS
-from quorate.node.network import (
+from quorate.node.net import ifaceedit, ifacerules
+from quorate.node.net.interfaces import PHYSICAL, Interface, parse_interfaces, prefix_length
+from quorate.node.net.network import (
     existing_interfaces,
     read_network,
     require_no_trial,
@@ -25,6 +23,8 @@ from quorate.node.network import (
     sourced_interfaces,
     write_changes,
 )
+from quorate.node.netchange.tools import check_tools
+from quorate.node.netchange.trial import DEFAULT_SECONDS
 from quorate.schema import (
     VERIFICATION_FAILED,
     ApiError,

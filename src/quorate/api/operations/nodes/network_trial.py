@@ -10,9 +10,9 @@ from quorate.api.operations.nodes.nodes import NODE
 from quorate.cfs.log import record
 from quorate.node.files import HostFileError
 from quorate.node.host import Host
+from quorate.node.net.network import ROLLBACK
 from quorate.node.netchange import trial
 from quorate.node.netchange.management_bridge import plan_bridge, stage_bridge, stale_hooks
-from quorate.node.network import ROLLBACK
 from quorate.schema import Array, Boolean, Context, Integer, Object, Operation, String
 from quorate.tasks import start_worker
 
@@ -55,7 +55,7 @@ def start_trial(ctx: Context, timeout: int, warnings: Sequence[str] = ()) -> str
 
 
 def _plan(ctx: Context, node: str, name: str = DEFAULT_BRIDGE, iface: str | None = None) -> dict[str, Any]:
-    from quorate.firewall.interface_checks import rules_lost_to_bridge
+    from quorate.firewall.compiler.interface_checks import rules_lost_to_bridge
 
     host = Host(settings=ctx.settings, node=ctx.node)
     plan = plan_bridge(host, name, iface)

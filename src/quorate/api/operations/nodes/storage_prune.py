@@ -8,13 +8,13 @@ from typing import Any, Final
 from quorate.api.operations.nodes.backup_access import require
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.api.operations.storage_changes import STORAGE
-from quorate.backup.directory import BackupDirectory
-from quorate.backup.origin import histories
-from quorate.backup.retention import Mark, Retention
+from quorate.backup.archives.directory import BackupDirectory
+from quorate.backup.archives.origin import histories
+from quorate.backup.archives.retention import Mark, Retention
 from quorate.backup.source import BackupError
 from quorate.backup.target import open_storage
 from quorate.cfs.client import Cfs
-from quorate.config.backup_options import RETENTION
+from quorate.config.backup.options import RETENTION
 from quorate.node.host import Host
 from quorate.schema import All, Array, Check, Context, Integer, Object, Operation, Parameters, String
 from quorate.tasks import start_worker

@@ -102,7 +102,7 @@ def _check_protection_limit(ctx: Context, volid: str) -> None:
 def _retract_backup(ctx: Context, volid: str) -> None:
     """A deleted backup is no longer its guest's last good one."""
     from quorate.backup import status
-    from quorate.backup.directory import BackupDirectory
+    from quorate.backup.archives.directory import BackupDirectory
 
     storages, cfs, storage = _storages(ctx), Cfs(ctx.settings), volid.partition(":")[0]
     if cfs.quorate():

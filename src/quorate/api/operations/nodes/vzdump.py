@@ -12,8 +12,8 @@ from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.nodes.backup_access import require, require_options, resolve_archive
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.backup.options import Options
-from quorate.config.backup_jobs import MAX_ID_LENGTH, select
-from quorate.config.backup_options import OPTIONS, as_text, selection_problems
+from quorate.config.backup.jobs import MAX_ID_LENGTH, select
+from quorate.config.backup.options import OPTIONS, as_text, selection_problems
 from quorate.config.lines import decode
 from quorate.node.host import Host
 from quorate.schema import (
@@ -123,14 +123,15 @@ def _archive(ctx: Context, volume: str) -> Path:
 
 
 def _extract_config(ctx: Context, node: str, volume: str) -> str:
-    from quorate.backup.contents import read_config
+    from quorate.backup.archives.contents import read_config
 
     return decode(read_config(_archive(ctx, volume)))
 
 
 def _verify(ctx: Context, node: str, volume: str, bwlimit: int = 0) -> str:
-    from quorate.backup import contents, status
-    from quorate.backup.directory import BackupDirectory
+    from quorate.backup import status
+    from quorate.backup.archives import contents
+    from quorate.backup.archives.directory import BackupDirectory
 
     path, host = _archive(ctx, volume), Host(settings=ctx.settings, node=ctx.node)
     name = parse_archive_name(path.name)

@@ -8,7 +8,7 @@ from quorate.api.operations.nodes.nodes import NODE
 from quorate.cfs.client import Cfs, CfsError
 from quorate.config.lines import decode
 from quorate.config.node import parse, path_of
-from quorate.node import wake
+from quorate.node.net import wake
 from quorate.schema import VERIFICATION_FAILED, ApiError, Check, Context, Operation, String
 
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from quorate.cfs.client import Cfs
-from quorate.config import ha
+from quorate.config.availability import ha
 from quorate.config.lines import decode
 from quorate.guests.core.replicas.jobs import find_job
 from quorate.guests.core.replicas.marks import CHANGES, Mark, read_marks

@@ -12,8 +12,8 @@ from quorate.firewall.port_protection import protect_port
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc.config.options import Nic
 from quorate.guests.lxc.run import paths
-from quorate.node.bridge_ports import BridgeError, Port, attach, bridge_mtu, check_port, detach, set_rate
 from quorate.node.host import Host
+from quorate.node.net.bridge_ports import BridgeError, Port, attach, bridge_mtu, check_port, detach, set_rate
 
 DEFAULT_MTU: Final = 1500
 MAX_NAME: Final = 15

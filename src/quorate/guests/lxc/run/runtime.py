@@ -14,8 +14,8 @@ from quorate.base.process.commands import CommandError, Runner, run_command
 from quorate.base.settings import Settings
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc.run import paths
-from quorate.node.addresses import parse_links
 from quorate.node.host import Host
+from quorate.node.net.addresses import parse_links
 
 GROUPS: Final = ("lxc/{}", "lxc.payload.{}")
 """Where a container's control group is: as the product asks for it, and LXC's own choice."""

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
-from quorate.cluster.ssh import member_command
+from quorate.cluster.keys.ssh import member_command
 from quorate.guests.core.config.sizes import render_bytes
 from quorate.guests.lxc.disks import volumes
 from quorate.guests.lxc.disks.tree_copy import SOURCE, Remote, TreeCopy, opened_volume

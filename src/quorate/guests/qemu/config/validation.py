@@ -19,7 +19,7 @@ from quorate.guests.qemu.hardware.machine_type import parse_machine
 from quorate.guests.qemu.hardware.nics import MIN_MTU
 from quorate.guests.qemu.options.general import HOTPLUG_FEATURES
 from quorate.guests.qemu.passthrough.syntax import kind_of, parse_option
-from quorate.node.bridge_ports import BridgeError, Port
+from quorate.node.net.bridge_ports import BridgeError, Port
 from quorate.schema.formats import split_list
 
 _TAG: Final = re.compile(r"\w[\w+.-]*")

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Final
 
 from quorate.base.process.commands import CommandError
-from quorate.cluster.ssh import member_command
+from quorate.cluster.keys.ssh import member_command
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.agent import guest_agent
 from quorate.guests.qemu.agent.protocol import AgentError

@@ -28,8 +28,8 @@ from quorate.guests.qemu.passthrough.selection import select_usb
 from quorate.guests.qemu.qmp.kept_monitor import KeptMonitor
 from quorate.guests.qemu.qmp.monitor import FLUSH_SECONDS, RefusedError
 from quorate.guests.qemu.run.taps import check_taps, connect_tap
-from quorate.node.bridge_ports import BridgeError
 from quorate.node.host import Host
+from quorate.node.net.bridge_ports import BridgeError
 from quorate.storage.location import filename
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages

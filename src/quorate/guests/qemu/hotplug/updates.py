@@ -17,8 +17,8 @@ from quorate.guests.qemu.hotplug.plan import CPU_SHARE, THROTTLING, Conf, Step
 from quorate.guests.qemu.qmp.kept_monitor import KeptMonitor
 from quorate.guests.qemu.run.command import memory_of
 from quorate.guests.qemu.run.launch import SCOPE_SECONDS, has_systemd, processor_share
-from quorate.node.bridge_ports import Port, attach, set_rate
 from quorate.node.host import Host
+from quorate.node.net.bridge_ports import Port, attach, set_rate
 
 _LIMITS: Final = {
     f"{THROTTLING}{unit}-{direction}{option}": f"{unit}{short}{argument}"

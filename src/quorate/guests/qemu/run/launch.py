@@ -44,8 +44,8 @@ from quorate.guests.qemu.run.runtime import DIRECTORY, RuntimeFiles, running_pid
 from quorate.guests.qemu.run.taps import check_taps, connect_taps
 from quorate.guests.qemu.run.termination import kill_process
 from quorate.guests.qemu.write_tracking.hooks import tracked_start
-from quorate.node.bridge_ports import BridgeError, bridge_mtu
 from quorate.node.host import Host
+from quorate.node.net.bridge_ports import BridgeError, bridge_mtu
 from quorate.storage.driver import Feature
 from quorate.storage.location import BlockDevice, File, RbdImage
 from quorate.storage.names import StorageError

@@ -8,8 +8,8 @@ from quorate.firewall.port_protection import protect_port
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.config.drives import Nic, nics
 from quorate.guests.qemu.hardware.nics import tap_name
-from quorate.node.bridge_ports import BridgeError, Port, attach, check_port, set_rate
 from quorate.node.host import Host
+from quorate.node.net.bridge_ports import BridgeError, Port, attach, check_port, set_rate
 
 
 def check_taps(host: Host, vmid: int, conf: Mapping[str, str]) -> None:

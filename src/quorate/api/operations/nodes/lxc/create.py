@@ -78,7 +78,7 @@ def _create(
 
     if restore:
         from quorate.api.operations.nodes.lxc.restore import start_restore  # creating does not need it
-        from quorate.backup.container_restore import RestoreOptions
+        from quorate.backup.container.restore import RestoreOptions
 
         request = RestoreOptions(
             storage=storage,

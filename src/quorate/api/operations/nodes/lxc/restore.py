@@ -14,7 +14,7 @@ from quorate.api.operations.nodes.config_rights import refused_differences, requ
 from quorate.api.operations.nodes.lxc.common import checked_host, run_task
 from quorate.api.operations.nodes.lxc.rights import OptionRights, require_privileged
 from quorate.api.operations.nodes.storage_access import authorize
-from quorate.backup.container_restore import RestoreOptions, restore_container
+from quorate.backup.container.restore import RestoreOptions, restore_container
 from quorate.backup.source import BackupError
 from quorate.guests.core.config.comparison import Refusal, with_fallbacks
 from quorate.guests.core.config.store import ConfigStore, taken

@@ -71,7 +71,7 @@ def _create(
     host, limit = host_of(ctx), bandwidth_limit(ctx, bwlimit)
     if archive:
         from quorate.api.operations.nodes.qemu.restore import start_restore  # keeps it out of qm's start
-        from quorate.backup.vm_restore import RestoreOptions
+        from quorate.backup.vm.restore import RestoreOptions
 
         wanted = RestoreOptions(storage=storage, force=force, unique=unique, limit=limit, overrides=values)
         then = partial(_after_restore, ctx, pool=pool, ha_managed=ha_managed, start=start)

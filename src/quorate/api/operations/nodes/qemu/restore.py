@@ -15,8 +15,8 @@ from quorate.api.operations.nodes.qemu.common import host_of, refusing, run_task
 from quorate.api.operations.nodes.qemu.rights import require_difference
 from quorate.api.operations.nodes.storage_access import authorize
 from quorate.backup.source import BackupError
-from quorate.backup.vm_replacement import replaceable_config
-from quorate.backup.vm_restore import RestoreOptions, restore_vm
+from quorate.backup.vm.replacement import replaceable_config
+from quorate.backup.vm.restore import RestoreOptions, restore_vm
 from quorate.guests.core.config.comparison import Refusal, settings_only, with_fallbacks
 from quorate.guests.qemu.config.drives import DISKS, VOLUMES, Drive
 from quorate.guests.qemu.config.validation import value_problems

@@ -1,0 +1,152 @@
+"""Tells whose an archive is. Its name cannot: other clusters, and a former guest, have the same VMIDs.
+
+The cluster and each guest get a random ID at their first backup, which a comment in each archive's checksum
+file repeats. Functions raise CfsError, and BackupError for the directory.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import secrets
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from quorate.backup.archives.directory import BackupDirectory, Listing
+from quorate.cfs.client import Cfs
+from quorate.config.backup.status import DIRECTORY, origin_path, parse_status, status_path
+from quorate.storage.archive_names import CHECKSUM, ArchiveName
+
+VERSION: Final = 1
+CLUSTER_FILE: Final = f"{DIRECTORY}/cluster.id"
+MAX_CHECKSUM_FILE: Final = 4096
+
+_ID: Final = re.compile(r"[0-9a-f]{32}")
+_COMMENT: Final = re.compile(r"^# origin ([0-9a-f]{32})(?: ([0-9a-f]{32}))?\s*$", re.MULTILINE)
+
+
+class Stamp(NamedTuple):
+    """What a checksum file says. Both are empty in those of version 0.3."""
+
+    cluster: str = ""
+    guest: str = ""
+
+    def to_bytes(self) -> bytes:
+        return f"# origin {self.cluster} {self.guest}".rstrip().encode() + b"\n"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Origin:
+    stamp: Stamp
+    adopts_until: int = 0
+    """The start of the guest's last backup by version 0.3, whose retention counted all archives till then."""
+
+    def owns(self, archive: ArchiveName, stamp: Stamp | None) -> bool:
+        return stamp == self.stamp or (stamp == Stamp() and 0 < archive.time <= self.adopts_until)
+
+
+def cluster_id(cfs: Cfs) -> str:
+    """Return the cluster's ID, creating it if there is none."""
+    if found := _read_cluster_id(cfs):
+        return found
+    with cfs.lock("backup-origin"):
+        if not (found := _read_cluster_id(cfs)):
+            cfs.make_directory(DIRECTORY)
+            cfs.write(CLUSTER_FILE, f"{(found := secrets.token_hex(16))}\n".encode())
+    return found
+
+
+def origin_of(cfs: Cfs, vmid: int) -> Origin:
+    """Return a guest's origin, creating it if there is none. Hold the guest's lock."""
+    if (origin := read_origin(cfs, vmid)) is not None:
+        return origin
+    is_first = not cfs.exists(origin_path(vmid)) and cfs.exists(status_path(vmid))
+    last = (parse_status(cfs.read(status_path(vmid))).time or 0) if is_first else 0
+    origin = Origin(stamp=Stamp(cluster_id(cfs), secrets.token_hex(16)), adopts_until=last)
+    values = {"version": VERSION, **origin.stamp._asdict(), "adopts_until": last}
+    cfs.write(origin_path(vmid), json.dumps(values).encode() + b"\n")
+    return origin
+
+
+def read_origin(cfs: Cfs, vmid: int) -> Origin | None:
+    """A damaged record counts as none, which keeps the archives that it stood for."""
+    try:
+        values = json.loads(cfs.read(origin_path(vmid)))
+        if values["version"] == VERSION and all(_ID.fullmatch(values[key]) for key in Stamp._fields):
+            stamp = Stamp(values["cluster"], values["guest"])
+            return Origin(stamp=stamp, adopts_until=int(values["adopts_until"]))
+    except (FileNotFoundError, ValueError, TypeError, KeyError, OverflowError):
+        pass
+    return None
+
+
+def parse_stamp(name: str, content: bytes) -> Stamp | None:
+    """Return None if the checksum file was written for a file of another name, and so is a copy."""
+    text = content.decode("utf-8-sig", "replace")
+    if text.split()[1:2] != [name]:
+        return None
+    return Stamp(found[1], found[2] or "") if (found := _COMMENT.search(text)) else Stamp()
+
+
+def read_stamps(directory: BackupDirectory, names: Iterable[str]) -> dict[str, Stamp | None]:
+    """Return the stamp of each file; None if it has no checksum file of its own."""
+
+    def read(name: str) -> Stamp | None:
+        try:
+            with (directory.path / (name + CHECKSUM)).open("rb") as file:
+                return parse_stamp(name, file.read(MAX_CHECKSUM_FILE))
+        except (FileNotFoundError, IsADirectoryError, PermissionError):
+            return None
+
+    return directory.guarded(f"read '{directory.path}'", lambda: {name: read(name) for name in names})
+
+
+def own_archives(
+    origin: Origin, directory: BackupDirectory, listing: Listing, log: Callable[[str], None] = lambda _: None
+) -> Listing:
+    """Narrow the listing of a VMID to the guest's own archives. ``log`` gets what is left out, and why."""
+    dated = [archive for archive in listing.archives if archive.started is not None]
+    stamps = read_stamps(directory, (archive.name for archive in dated))
+    own, others = [], dict[str, list[ArchiveName]]()
+    for archive in dated:
+        if origin.owns(archive, stamp := stamps[archive.name]):
+            own.append(archive)
+        elif archive.name not in listing.protected:
+            others.setdefault(_whose(origin, stamp), []).append(archive)
+    for whose, archives in others.items():
+        label = directory.label(archives[0].name)
+        remove = f"pvesm free {label}" if directory.storage else f"rm {label}"
+        log(f"not pruning {len(archives)} backup(s) {whose}. To delete the oldest, run '{remove}'")
+    return Listing(own, listing.protected)
+
+
+def histories(cfs: Cfs, directory: BackupDirectory, listing: Listing) -> list[Listing]:
+    """Split a listing for a requested prune: without other clusters' archives, and former guests' apart.
+
+    Archives without a stamp count as the present guest's.
+    """
+    cluster, groups = _read_cluster_id(cfs), dict[str, list[ArchiveName]]()
+    stamps = read_stamps(directory, (archive.name for archive in listing.archives))
+    origins = {vmid: read_origin(cfs, vmid) for vmid in {each.vmid for each in listing.archives} if vmid}
+    for archive in listing.archives:
+        stamp, origin = stamps[archive.name] or Stamp(), origins.get(archive.vmid or 0)
+        if origin is not None and stamp == origin.stamp:
+            stamp = Stamp()
+        if stamp.cluster in ("", cluster):
+            groups.setdefault(stamp.guest, []).append(archive)
+    return [Listing(archives, listing.protected) for archives in groups.values()]
+
+
+def _whose(origin: Origin, stamp: Stamp | None) -> str:
+    if stamp is None or not stamp.cluster:
+        return "of unknown origin, which 'pvesm prune-backups' would include"
+    return "of a former guest with this ID" if stamp.cluster == origin.stamp.cluster else "of another cluster"
+
+
+def _read_cluster_id(cfs: Cfs) -> str:
+    try:
+        text = cfs.read(CLUSTER_FILE).decode("ascii", "replace").strip()
+    except FileNotFoundError:
+        return ""
+    return text if _ID.fullmatch(text) else ""

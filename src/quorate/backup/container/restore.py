@@ -1,0 +1,254 @@
+"""Restores a container from a tar archive into new volumes."""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass, field
+from decimal import Decimal
+from pathlib import Path
+from typing import Final, Protocol
+
+from quorate.backup.archives.reading import ArchiveStream, open_archive
+from quorate.backup.container.archive import read_head
+from quorate.backup.restoring import (
+    REPLICATION_TIMEOUT,
+    advising_on_space,
+    forget_replicas,
+    replacing_firewall,
+)
+from quorate.backup.source import BackupError
+from quorate.config.guest import GuestFile, is_true
+from quorate.config.keyvalue import KeyValues
+from quorate.config.lines import decode
+from quorate.guests.core.bandwidth import Limit, copy_speed
+from quorate.guests.core.config.comparison import Refusal as Refusal, settings_only
+from quorate.guests.core.config.store import ConfigStore
+from quorate.guests.core.errors import GuestError
+from quorate.guests.core.replicas.lock import guest_lock
+from quorate.guests.core.replicas.volume_changes import warn_if_not_replicable
+from quorate.guests.lxc import create
+from quorate.guests.lxc.clone import make_template
+from quorate.guests.lxc.config import options
+from quorate.guests.lxc.config.compared_config import compared_values, effective_values, set_compared
+from quorate.guests.lxc.config.options import MOUNT_POINTS, NICS, ROOTFS, UNUSED, MountPoint, MountType, Nic
+from quorate.guests.lxc.disks import volumes
+from quorate.node.host import Host
+from quorate.storage.transfer.streams import enlarge_pipe, write_all
+
+MAX_OPTIONS: Final = 2000
+"""Of a stored config; twice as many as there are keys for mount points, NICs and devices."""
+
+_CHUNK: Final = 1 << 20
+_ABORT_TIMEOUT: Final = 2.0
+
+
+@dataclass(frozen=True, kw_only=True)
+class RestoreOptions:
+    storage: str = create.DEFAULT_STORAGE
+    overwrite: bool = False
+    unique: bool = False
+    """Generate new MAC addresses."""
+    ignore_errors: bool = False
+    limit: Limit = field(default_factory=Limit)
+    overrides: Mapping[str, str] = field(default_factory=dict)
+    """Options that replace the stored ones. With ``rootfs``, only these mount points exist."""
+
+
+class Authority(Protocol):
+    """The caller's permissions. Whoever can place an archive decides what is in it."""
+
+    @property
+    def is_root(self) -> bool: ...
+
+    def check_config(
+        self, values: Mapping[str, str], old: Mapping[str, str], given: Collection[str]
+    ) -> list[Refusal]:
+        """Return the options that the caller may not change from ``old``.
+
+        Raises BackupError instead for stored mount points, the privilege level, and the keys ``given``.
+        """
+
+    def may_set_firewall(self) -> bool: ...
+
+
+def restore_container(
+    host: Host, vmid: int, archive: Path | None, request: RestoreOptions, authority: Authority
+) -> None:
+    """Restore an archive (None: standard input) as container ``vmid`` of this node.
+
+    Raises BackupError, GuestError, StorageError or CfsError; an existing container is unchanged then.
+    """
+    config = ConfigStore(host, vmid, "lxc")
+    host.out.line(f"recovering backed-up configuration from '{archive or 'standard input'}'")
+    with (
+        guest_lock(host, vmid, REPLICATION_TIMEOUT),
+        advising_on_space(is_replacing=request.overwrite),
+        open_archive(archive) as stream,
+    ):
+        head = read_head(stream)
+        replaced = create.check_replaceable(config) if request.overwrite else GuestFile("")
+        old = replaced.current
+        stored = GuestFile(decode(head.config, errors="surrogateescape"), vmid).current
+        try:
+            file = _plan(host, vmid, stored, old, request, is_root=authority.is_root)
+            kept_mounts = _authorize(host, file.current, replaced, request, authority)
+            points = list(options.mount_points(file.current.values))
+            saved = {point.key for point in options.mount_points(stored.values) if point.backup}
+        except ValueError as err:
+            raise BackupError(f"the archive's configuration is invalid: {err}") from err
+        is_template = is_true(file.current.values.pop("template", None))
+        storages = [point.new[0] or request.storage for point in points if point.new is not None]
+        stream.limit_speed(copy_speed(host, "restore", *storages, limit=request.limit) // 1024)
+        rules = _allowed_rules(host, head.firewall, authority)
+        with (
+            ExitStack() as until_written,
+            create.building(host, vmid, file, storage=request.storage, overwrite=request.overwrite) as draft,
+        ):
+            host.out.line(f"restoring '{stream.name}' now..")
+            with _piped(head.consumed, stream) as source:
+                draft.unpack(source, stream.name, ignore_errors=request.ignore_errors)
+            draft.set_up_restored()
+            _reattach(file.current, kept_mounts)
+            forget_replicas(host, vmid)
+            until_written.enter_context(replacing_firewall(host.cfs, vmid, rules))
+    if not request.ignore_errors:
+        _free_replaced(config, {old.values[key] for key in saved if key in old.values})
+    elif request.overwrite:
+        host.out.line("kept the old volumes as unused ones, since files may have been skipped")
+    warn_if_not_replicable(host, vmid)
+    if is_template:
+        make_template(host, vmid)
+
+
+def _plan(
+    host: Host, vmid: int, stored: KeyValues, old: KeyValues, request: RestoreOptions, *, is_root: bool
+) -> GuestFile:
+    """Build the new config key by key, so that it has nothing that was not checked. Raises ValueError."""
+    values = settings_only(options.section_values(stored))
+    if len(values) + len(options.raw_entries(stored)) > MAX_OPTIONS:
+        raise ValueError(f"it has more than {MAX_OPTIONS} options")
+    for key in [key for key in values if key in MOUNT_POINTS]:
+        point = MountPoint.parse(key, values.pop(key))
+        if ROOTFS in request.overrides:
+            continue
+        if point.type is MountType.VOLUME:
+            size = create.DEFAULT_SIZE if point.size is None else Decimal(point.size) / (1 << 30)
+            values[key] = point.with_options(f"{request.storage}:{Decimal(size):f}", size=None).to_text()
+        elif key == ROOTFS:
+            raise BackupError(
+                f"the container ran from the node's '{point.volume}': choose a volume with 'rootfs'"
+            )
+        elif is_root or old.values.get(key) == stored.values[key]:
+            values[key] = stored.values[key]
+        else:
+            host.out.warning(f"{key} is not restored: only root@pam can add a {point.type.value} mount")
+    if request.unique:
+        for key in filter(values.__contains__, NICS):
+            values[key] = Nic.parse(key, values[key]).with_options(hwaddr=None).to_text()
+    values |= request.overrides
+    if ROOTFS not in values:
+        raise BackupError("the archive's configuration has no 'rootfs': give one, such as --rootfs local:4")
+    file = GuestFile("", vmid)
+    for key, value in sorted(values.items()):
+        options.set_value(file.current, key, value)
+    for key, value in options.raw_entries(stored):
+        options.add_raw_entry(file.current, key, value)
+    return GuestFile(file.to_text(), vmid)  # exactly what a start would read
+
+
+def _authorize(
+    host: Host, section: KeyValues, replaced: GuestFile, request: RestoreOptions, authority: Authority
+) -> list[MountPoint]:
+    """Reset the options that the caller may not change. Raises ValueError.
+
+    Returns the present mount points that must stay. They are not set yet: nothing may be unpacked into them.
+    """
+    mounts = []
+    for refusal in authority.check_config(
+        compared_values(section), effective_values(replaced), request.overrides
+    ):
+        host.out.warning(refusal.warning)
+        if refusal.key in MOUNT_POINTS and refusal.fallback is not None:
+            mounts.append(MountPoint.parse(refusal.key, refusal.fallback))
+        else:
+            set_compared(section, refusal.key, refusal.fallback)
+    return mounts
+
+
+def _reattach(section: KeyValues, mounts: Collection[MountPoint]) -> None:
+    for point in mounts:
+        section.values[point.key] = point.to_text()
+        for key in [key for key, value in section.values.items() if key in UNUSED and value == point.volume]:
+            del section.values[key]
+
+
+@contextmanager
+def _piped(head: bytes, stream: ArchiveStream) -> Iterator[int]:
+    """Yield a pipe with the whole archive. The block only succeeds if the stream was intact to its end."""
+    reader, writer = os.pipe()
+    enlarge_pipe(writer)
+    aborted, outcome = threading.Event(), list[Exception | None]()
+
+    def feed() -> None:
+        try:
+            data: bytes | None = head
+            while data and not aborted.is_set():
+                with suppress(BrokenPipeError):  # tar stops at the end marker; checksums come after it
+                    write_all(writer, data)
+                data = stream.read(_CHUNK)
+            outcome.append(None)
+        except (BackupError, OSError) as err:
+            outcome.append(err)
+        finally:
+            os.close(writer)
+
+    feeder = threading.Thread(target=feed, name="archive-feeder", daemon=True)
+    feeder.start()
+    try:
+        yield reader
+    except BaseException as err:
+        aborted.set()
+        os.close(reader)
+        feeder.join(_ABORT_TIMEOUT)
+        if isinstance(err, GuestError) and outcome and outcome[0] is not None:
+            raise outcome[0] from err  # the cause of what tar has seen
+        raise
+    os.close(reader)
+    feeder.join()  # each read has a timeout
+    if outcome != [None]:
+        raise (outcome and outcome[0]) or BackupError(f"unable to read archive '{stream.name}'")
+
+
+def _allowed_rules(host: Host, rules: bytes, authority: Authority) -> bytes | None:
+    if not rules.strip():
+        return None
+    if not authority.may_set_firewall():
+        host.out.warning("the firewall rules are not restored: that needs VM.Allocate")
+        return None
+    return rules
+
+
+def _free_replaced(config: ConfigStore, replaced: set[str]) -> None:
+    """Free the old volumes whose content the archive has replaced. All others stay as ``unusedN``."""
+    volids = set()
+    for text in replaced:
+        with suppress(ValueError):
+            volids.add(MountPoint.parse(ROOTFS, text).volume)
+    if not volids:
+        return
+    with config.opened() as file:
+        values = file.current.values
+        for key in [key for key in values if key in UNUSED]:
+            if values[key] not in volids:
+                config.host.out.line(f"kept the old volume '{values[key]}' as {key}")
+                continue
+            try:
+                volumes.free_volume(config.host, values[key])
+            except GuestError as err:
+                config.host.out.warning(f"the old volume stays as {key}: {err}")
+                continue
+            del values[key]
+            config.write(file)

@@ -1,0 +1,225 @@
+"""Backs up a container: from a storage snapshot, from a copy made with rsync, or while it is stopped."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+from quorate.backup.container.archive import write_head
+from quorate.backup.container.tools import Tree, copy_tree, write_tar
+from quorate.backup.source import BackupError, Log, Mode, Session, SourceOptions, VolumeChoice
+from quorate.config.guest import GuestFile
+from quorate.config.keyvalue import KeyValues
+from quorate.config.lines import encode
+from quorate.guests.core.config.store import ConfigStore
+from quorate.guests.core.errors import GuestError
+from quorate.guests.core.guest import StartOptions
+from quorate.guests.lxc.config.idmap import id_map
+from quorate.guests.lxc.config.options import (
+    MOUNT_POINTS,
+    ROOTFS,
+    MountPoint,
+    MountType,
+    hostname,
+    mount_points,
+)
+from quorate.guests.lxc.disks import mounts, snapshots
+from quorate.guests.lxc.disks.volumes import failing
+from quorate.guests.lxc.run.freezing import frozen
+from quorate.guests.workflows.registry import load_guest
+from quorate.node.host import Host
+from quorate.storage.driver import Feature
+from quorate.storage.storages import Storages
+
+SNAPSHOT: Final = snapshots.RESERVED
+RESTART_MARK: Final = "/run/vzdump/lxc-{}.restart"
+"""Exists while a backup keeps the container down."""
+FROZEN_STALL_TIMEOUT: Final = 30.0
+"""Seconds without progress in the last pass of rsync, during which the container is frozen."""
+
+
+def choose_volumes(config: Mapping[str, str]) -> list[VolumeChoice]:
+    """Return which mount points a backup includes."""
+    choices = []
+    for key in filter(config.__contains__, MOUNT_POINTS):
+        try:
+            point = MountPoint.parse(key, config[key])
+        except ValueError as err:
+            choices.append(VolumeChoice(key, config[key], False, str(err)))
+            continue
+        excluded = "disabled" if point.type is MountType.VOLUME else "not a volume"
+        reason = "rootfs" if key == ROOTFS else "enabled" if point.backup else excluded
+        choices.append(VolumeChoice(key, point.volume, point.backup, reason))
+    return choices
+
+
+class ContainerSource:
+    """See `source.Source`."""
+
+    extension = "tar"
+
+    def __init__(self, host: Host, vmid: int) -> None:
+        self._host, self._vmid = host, vmid
+        self._config = ConfigStore(host, vmid, "lxc")
+        self._guest = load_guest(host, vmid)
+        self._mark = host.settings.at(RESTART_MARK.format(vmid))
+        self._mode: Mode = "stop"
+        self._is_running = False
+
+    def prepare(self, options: SourceOptions, log: Log) -> Mode:
+        values = self._config.read().current.values
+        self._is_running = not self._guest.is_stopped()
+        log.info(f"status = {'running' if self._is_running else 'stopped'}")
+        log.info(f"CT Name: {hostname(self._vmid, values)}")
+        for point, choice in zip(_points(values), choose_volumes(values), strict=True):
+            if choice.included:
+                log.info(f"including mount point {point.key} ('{point.path}') in backup")
+            else:
+                what = f"{point.type.value} mount point {point.key} ('{point.path}')"
+                log.info(f"excluding {what} from backup ({choice.reason})")
+        self._mode = options.mode if self._is_running else "stop"
+        if self._mode == "snapshot" and (blocker := self._snapshot_blocker(values)) is not None:
+            log.info(f"mode failure - {blocker}")
+            log.info("trying 'suspend' mode instead")
+            self._mode = "suspend"
+        return self._mode
+
+    def save(self, session: Session) -> None:
+        if not self._is_running:
+            self._save_volumes(session)
+        elif self._mode == "snapshot":
+            self._save_snapshot(session)
+        elif self._mode == "suspend":
+            self._save_copy(session)
+        else:
+            with self._stopped(session):
+                self._save_volumes(session)
+
+    def recover(self, log: Log) -> None:
+        """A frozen container is thawed by the watcher of `frozen`."""
+        mounts.release_abandoned(self._host, self._vmid)
+        self._restart(log)
+        for volid in self._snapshot_volumes(self._config.read().current.values).values():
+            if snapshots.delete_volume_snapshot(self._host, volid, SNAPSHOT):
+                log.info(f"removed the snapshot '{SNAPSHOT}' of '{volid}', left by an interrupted backup")
+
+    def _save_volumes(self, session: Session, snapshot: str | None = None) -> None:
+        section = self._config.read().current
+        with self._mounted(section, snapshot) as tree:
+            self._write(session, section, tree)
+
+    def _save_snapshot(self, session: Session) -> None:
+        volumes = self._snapshot_volumes(self._config.read().current.values)
+        session.hook("pre-stop")
+        session.log.info(f"create storage snapshot '{SNAPSHOT}'")
+        snapshots.snapshot_volumes(self._host, self._vmid, volumes, SNAPSHOT)
+        try:
+            session.hook("pre-restart")
+            session.hook("post-restart")
+            self._save_volumes(session, SNAPSHOT)
+        finally:
+            session.log.info(f"cleanup temporary '{SNAPSHOT}' snapshot")
+            for volid in volumes.values():
+                try:
+                    snapshots.delete_volume_snapshot(self._host, volid, SNAPSHOT)
+                except GuestError as err:
+                    session.log.warning(f"{err}; the next backup will try again")
+
+    def _save_copy(self, session: Session) -> None:
+        section, log, clock = self._config.read().current, session.log, self._host.clock
+        copy = session.work_dir / "rootfs"
+        with self._mounted(section) as tree:
+            log.info(f"starting first sync to {copy}")
+            copy_tree(tree, copy, session.options, log, is_final=False)
+            session.hook("pre-stop")
+            log.info("suspending guest")
+            started = clock.monotonic()
+            with frozen(self._host, self._vmid):
+                log.info(f"starting final sync to {copy}")
+                copy_tree(tree, copy, session.options, log, is_final=True, timeout=FROZEN_STALL_TIMEOUT)
+                session.hook("pre-restart")
+                log.info("resuming guest")
+            log.info(f"guest is online again after {clock.monotonic() - started:.0f} seconds")
+        session.hook("post-restart")
+        self._write(session, section, Tree(copy, tree.ids, (), tree.volume_roots))
+
+    @contextmanager
+    def _stopped(self, session: Session) -> Iterator[None]:
+        session.hook("pre-stop")
+        session.log.info("stopping virtual guest")
+        started = self._host.clock.monotonic()
+        self._mark.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        self._mark.touch()
+        with ExitStack() as stack:
+            stack.callback(self._restart, session.log)
+            self._guest.shutdown(timeout=session.options.stop_timeout, force=False, skiplock=True)
+            yield
+            session.hook("pre-restart")
+        session.log.info(f"guest is online again after {self._host.clock.monotonic() - started:.0f} seconds")
+        session.hook("post-restart")
+
+    def _restart(self, log: Log) -> None:
+        if not self._mark.exists():
+            return
+        try:
+            if self._guest.is_stopped():
+                log.info("restarting vm")
+                self._guest.start(StartOptions(skiplock=True))
+        except GuestError as err:
+            self._mark.unlink()  # a later backup must not start it by surprise
+            raise BackupError(f"unable to restart CT {self._vmid}: {err}") from err
+        self._mark.unlink()
+
+    @contextmanager
+    def _mounted(self, section: KeyValues, snapshot: str | None = None) -> Iterator[Tree]:
+        included = [point for point in _points(section.values) if point.backup]
+        keys = [point.key for point in (*included, *_carriers(section.values))]
+        with mounts.mounted(
+            self._host, self._vmid, section, snapshot=snapshot, read_only=True, keys=keys
+        ) as root:
+            yield Tree.scan(root, id_map(section), included)
+
+    def _write(self, session: Session, section: KeyValues, tree: Tree) -> None:
+        stored = GuestFile(section.to_text()).current
+        for key in ("lock", "parent"):
+            stored.values.pop(key, None)
+        firewall = b""
+        with suppress(FileNotFoundError):
+            firewall = self._host.cfs.read(f"firewall/{self._vmid}.fw")
+        config = encode(stored.to_text().rstrip() + "\n")
+        with session.archive() as sink:
+            sink.write([write_head(config, firewall, int(self._host.clock.now()))])
+            write_tar(tree, sink, session.options, session.log)
+
+    def _snapshot_blocker(self, values: Mapping[str, str]) -> str | None:
+        if carriers := _carriers(values):
+            return f"a volume is mounted inside {carriers[0].key}, which is not backed up"
+        included = [point for point in _points(values) if point.backup]
+        if len(self._snapshot_volumes(values)) < len(included):
+            return "some volumes do not support snapshots"
+        return None
+
+    def _snapshot_volumes(self, values: Mapping[str, str]) -> dict[str, str]:
+        """Return those of the included volumes that can have snapshots."""
+        storages = Storages(self._host)
+        return {
+            point.key: point.volid
+            for point in _points(values)
+            if point.backup and point.volid is not None and Feature.SNAPSHOT in storages.features(point.volid)
+        }
+
+
+def _points(values: Mapping[str, str]) -> list[MountPoint]:
+    with failing():
+        return list(mount_points(values))
+
+
+def _carriers(values: Mapping[str, str]) -> list[MountPoint]:
+    """Return the excluded mount points that hold the directory of an included one."""
+    points = _points(values)
+    paths = [Path(point.path) for point in points if point.backup]
+    return [
+        each for each in points if not each.backup and any(Path(each.path) in path.parents for path in paths)
+    ]

@@ -1,0 +1,203 @@
+"""Runs GNU tar and rsync on a container's files, in a jail and within its ID map.
+
+A running container can swap any directory for a link, so neither tool may see the node's files.
+"""
+
+from __future__ import annotations
+
+import os
+import select
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from quorate.backup.archives.pipes import Stage
+from quorate.backup.container.archive import CONFIG, FIREWALL
+from quorate.backup.source import BackupError, Log, Sink, SourceOptions
+from quorate.guests.core.config.sizes import render_bytes
+from quorate.guests.lxc.config.idmap import IdMap
+from quorate.guests.lxc.config.options import ROOTFS, MountPoint
+from quorate.guests.lxc.disks import mounts
+from quorate.guests.lxc.jail.confined import TARGET, jailed, printable
+from quorate.guests.lxc.jail.unpack import TAR_FLAGS
+from quorate.storage.stall import Watchdog, process_counters
+from quorate.storage.transfer.streams import enlarge_pipe
+
+REPORT_INTERVAL: Final = 10.0
+MAX_MESSAGES: Final = 20
+"""Lines of a tool's errors that are logged."""
+EXIT_TIMEOUT: Final = 60.0
+_COPY: Final = "/copy"
+_CHUNK: Final = 1 << 20
+_MAX_ERROR_BYTES: Final = 1 << 16
+_VANISHED, _PARTIAL = 24, 23
+"""Exit codes of rsync that files of a running container cause."""
+
+
+@dataclass(frozen=True, slots=True)
+class Tree:
+    """The files to save. Paths in it start with ``/``."""
+
+    root: Path
+    ids: IdMap
+    other_devices: Sequence[str]
+    """Included mount points that ``--one-file-system`` would not enter."""
+    volume_roots: Sequence[str]
+
+    @classmethod
+    def scan(cls, root: Path, ids: IdMap, included: Sequence[MountPoint]) -> Tree:
+        other_devices = []
+        top = os.open(root, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            for point in (point for point in included if point.key != ROOTFS):
+                with mounts.opened_below(top, point) as directory:
+                    if os.fstat(directory).st_dev != os.stat("..", dir_fd=directory).st_dev:
+                        other_devices.append(point.path)
+        finally:
+            os.close(top)
+        return cls(root, ids, other_devices, [point.path.rstrip("/") for point in included])
+
+
+def write_tar(tree: Tree, sink: Sink, options: SourceOptions, log: Log) -> None:
+    """Write the tree as tar members, with the end marker. Raises BackupError, GuestError, StalledError."""
+    literal = (CONFIG, FIREWALL, *(f".{root}/lost+found" for root in tree.volume_roots))
+    argv = [
+        *(*options.ionice, "tar", "--create", "--file=-", f"--directory={TARGET}", *TAR_FLAGS),
+        *(
+            "--blocking-factor=256",
+            "--warning=no-file-ignored",
+            "--no-unquote",
+            "--anchored",
+            "--no-wildcards",
+        ),
+        *(f"--exclude={path}" for path in literal),
+        "--wildcards",
+        *_tar_excludes(options.exclude_paths),
+        *(f".{path}" for path in ("/", *tree.other_devices)),
+    ]
+    total, reported = 0, time.monotonic()
+
+    def forward(data: memoryview) -> None:
+        nonlocal total, reported
+        sink.write([data])
+        total += len(data)
+        if time.monotonic() - reported >= REPORT_INTERVAL:
+            reported = time.monotonic()
+            log.info(f"archived {render_bytes(total)}")
+
+    status, messages = _run(tree, argv, "tar", forward)
+    _log_messages(log, messages)
+    if status != 0:
+        advice = (
+            "; a file whose owner is outside the container's ID map cannot be read: change its owner, or"
+            " leave it out with --exclude-path"
+            if any("Permission denied" in line for line in messages)
+            else ""
+        )
+        raise BackupError(f"tar failed with status {status}{_first(messages)}{advice}")
+    log.info(f"Total bytes written: {total} ({render_bytes(total)})")
+
+
+def copy_tree(
+    tree: Tree, copy: Path, options: SourceOptions, log: Log, *, is_final: bool, timeout: float | None = None
+) -> None:
+    """Make ``copy`` equal to the tree. Only the final pass must be complete, and it ignores ``bwlimit``."""
+    Stage.require("rsync")
+    started, advice = time.monotonic(), "set 'tmpdir' to a local file system with enough space"
+    if not is_final:
+        try:
+            copy.mkdir(mode=0o700)
+            os.chown(copy, *tree.ids.root)
+        except OSError as err:
+            raise BackupError(
+                f"unable to create '{copy}' for the container: {err.strerror}; {advice}"
+            ) from err
+    excluded = (*(f"{root}/lost+found" for root in tree.volume_roots), *map(_trimmed, options.exclude_paths))
+    argv = [
+        *(*(() if is_final else options.ionice), "rsync", "--archive", "--hard-links", "--acls", "--xattrs"),
+        *("--numeric-ids", "--sparse", "--one-file-system", "--delete", "--relative", "--whole-file"),
+        "--modify-window=-1",  # compare nanoseconds: a file can change twice within a second
+        "--info=progress2",
+        *([f"--bwlimit={options.bwlimit}"] if options.bwlimit and not is_final else []),
+        *(f"--filter=- {pattern}" for pattern in excluded),
+        *(f"{TARGET}/.{path}" for path in ("/", *tree.other_devices)),
+        f"{_COPY}/",
+    ]
+    status, messages = _run(tree, argv, "rsync", lambda _: None, {_COPY: copy}, timeout)
+    if status not in ((0,) if is_final else (0, _VANISHED, _PARTIAL)):
+        _log_messages(log, messages)
+        raise BackupError(f"rsync to '{copy}' failed with status {status}{_first(messages)}; {advice}")
+    log.info(f"{'final' if is_final else 'first'} sync finished in {time.monotonic() - started:.0f}s")
+
+
+def _run(
+    tree: Tree,
+    argv: Sequence[str],
+    name: str,
+    consume: Callable[[memoryview], None],
+    extra: Mapping[str, Path] | None = None,
+    timeout: float | None = None,
+) -> tuple[int | None, list[str]]:
+    """Pass a jailed program's output to ``consume``; return its exit status and its first errors."""
+    with ExitStack() as stack:
+        with ExitStack() as child_ends:
+            child_ends.callback(os.close, null := os.open(os.devnull, os.O_RDONLY))
+            (output, output_end), (errors, errors_end) = os.pipe(), os.pipe()
+            for ours, theirs in ((output, output_end), (errors, errors_end)):
+                stack.callback(os.close, ours)
+                child_ends.callback(os.close, theirs)
+            enlarge_pipe(output)
+            stdio = (null, output_end, errors_end)
+            # Without the node's accounts, tar writes the IDs in ACLs as numbers
+            child = stack.enter_context(jailed(tree.root, tree.ids, argv, stdio, accounts=False, extra=extra))
+        watchdog, buffer, text, reads = Watchdog(name, timeout), memoryview(bytearray(_CHUNK)), b"", 0
+        open_ends = [output, errors]
+        while open_ends:
+            ready = select.select(open_ends, [], [], 1.0)[0]
+            for fd in ready:
+                reads += 1
+                if not (count := os.readv(fd, [buffer])):
+                    open_ends.remove(fd)
+                elif fd == output:
+                    consume(buffer[:count])
+                else:
+                    text = (text + buffer[:count])[:_MAX_ERROR_BYTES]
+            if not ready:
+                watchdog.check((reads, [process_counters(pid) for pid in _family(child.pid)]))
+        return child.wait(EXIT_TIMEOUT), text.decode("utf-8", "replace").splitlines()
+
+
+def _family(pid: int) -> Iterator[int]:
+    """rsync works in three processes."""
+    yield pid
+    try:
+        children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
+    except OSError:
+        return
+    for child in children:
+        yield from _family(int(child))
+
+
+def _tar_excludes(patterns: Iterable[str]) -> Iterator[str]:
+    for pattern in map(_trimmed, patterns):
+        if pattern.startswith("/"):
+            yield from ("--anchored", f"--exclude=.{pattern}")
+        else:
+            yield from ("--no-anchored", f"--exclude={pattern}")
+
+
+def _trimmed(pattern: str) -> str:
+    """With a trailing slash, tar would match nothing."""
+    return pattern.rstrip("/") or "/?*"
+
+
+def _first(messages: Sequence[str]) -> str:
+    return f" ({printable(messages[0], 300)})" if messages else ""
+
+
+def _log_messages(log: Log, messages: Sequence[str]) -> None:
+    for line in messages[:MAX_MESSAGES]:
+        log.info(printable(line, 300))

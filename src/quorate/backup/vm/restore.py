@@ -1,0 +1,231 @@
+"""Restores a VM from a VMA archive into new volumes."""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final, NamedTuple, Protocol
+
+from quorate.backup.archives.reading import ArchiveStream, open_archive
+from quorate.backup.restoring import REPLICATION_TIMEOUT, advising_on_space, forget_replicas
+from quorate.backup.source import BackupError
+from quorate.backup.vm.config import CONFIG_FILE, FIREWALL_FILE, DiskMap, disk_maps, restored_config
+from quorate.backup.vm.replacement import Replacement, replaceable_config
+from quorate.backup.vm.volume_writer import Write, open_volume
+from quorate.backup.vma.layout import Header
+from quorate.backup.vma.reader import read_extents, read_header
+from quorate.config.guest import GuestFile, is_true
+from quorate.config.lines import decode
+from quorate.guests.core.bandwidth import Limit, copy_speed
+from quorate.guests.core.config.comparison import Refusal, set_plain
+from quorate.guests.core.config.sizes import size_text
+from quorate.guests.core.replicas.lock import guest_lock
+from quorate.guests.core.replicas.volume_changes import warn_if_not_replicable
+from quorate.guests.qemu import creation
+from quorate.guests.qemu.clone import make_template
+from quorate.guests.qemu.cloudinit import cloud_drive
+from quorate.guests.qemu.config.changes import coming
+from quorate.guests.qemu.config.configuration import config_lock
+from quorate.guests.qemu.config.drives import (
+    DRIVES,
+    IMPORT_FROM,
+    TPM_FORMATS,
+    Drive,
+    Nic,
+    is_own_disk,
+    nics,
+    volumes,
+)
+from quorate.guests.qemu.config.preparation import warn_about_start
+from quorate.guests.qemu.disks import tpm
+from quorate.node.host import Host
+from quorate.schema.properties import property_parts
+from quorate.storage.storages import Storages
+
+DEFAULT_STORAGE: Final = "local"
+FORMATS: Final = ("raw", "qcow2", "vmdk")
+_TAR_MAGIC: Final = slice(257, 262)
+
+
+@dataclass(frozen=True, kw_only=True)
+class RestoreOptions:
+    storage: str | None = None
+    """For all disks; None: where each of them was."""
+    force: bool = False
+    unique: bool = False
+    """Generate new MAC addresses and a new SMBIOS UUID."""
+    limit: Limit = field(default_factory=Limit)
+    overrides: Mapping[str, str] = field(default_factory=dict)
+    """Options that replace the stored ones; no drives."""
+
+
+class Authority(Protocol):
+    """The caller's permissions. Whoever can place an archive decides what is in it."""
+
+    def check_config(self, values: Mapping[str, str], old: Mapping[str, str]) -> Sequence[Refusal] | None:
+        """Return the options that the caller may not change from ``old``; raise if the VM needs them.
+
+        New disks are written as ``STORAGE:0``.
+        """
+
+    def may_set_firewall(self) -> bool: ...
+
+
+class _NewDisk(NamedTuple):
+    storage: str
+    format: str
+    device: int | None
+    """Its number in the archive; None for a cloud-init drive, which is written at each start."""
+
+
+def restore_vm(
+    host: Host, vmid: int, archive: Path | None, options: RestoreOptions, authority: Authority
+) -> None:
+    """Restore an archive (None: standard input) as VM ``vmid`` of this node.
+
+    Raises BackupError, GuestError, StorageError or CfsError; an existing VM is unchanged then.
+    """
+    with guest_lock(host, vmid, REPLICATION_TIMEOUT), config_lock(host, vmid):
+        old = replaceable_config(host, vmid, force=options.force)
+        replacement = Replacement(host, vmid, old)
+        with (
+            advising_on_space(is_replacing=old is not None),
+            replacement.pending(),
+            open_archive(archive) as stream,
+        ):
+            if stream.peek(_TAR_MAGIC.stop)[_TAR_MAGIC] == b"ustar":
+                raise BackupError("this is a tar archive: use 'pct restore' for a container's backup")
+            header = read_header(stream)
+            old_values = {} if old is None else old.current.values
+            file, disks = _plan(host, vmid, header, options)
+            stored = GuestFile(file.to_text(), vmid).current.values  # exactly what a start would read
+            wanted = {key: value for key, value in stored.items() if key not in options.overrides}
+            for refusal in authority.check_config(wanted, {} if old is None else coming(old)) or ():
+                host.out.warning(refusal.warning)
+                set_plain(file.current, refusal.key, refusal.fallback)
+            _override(host, file, options)
+            is_template = is_true(file.current.values.pop("template", None))
+            written = _allocate(host, vmid, header, file, disks, old_values, replacement)
+            speed = copy_speed(
+                host, "restore", *(disk.storage for disk in disks.values()), limit=options.limit
+            )
+            stream.limit_speed(speed // 1024)
+            _write_disks(host, stream, header, written)
+            firewall = header.configs.get(FIREWALL_FILE)
+            if firewall is not None and not authority.may_set_firewall():
+                host.out.warning("the firewall rules are not restored: that needs VM.Config.Network")
+                firewall = None
+            forget_replicas(host, vmid)
+            replacement.switch(file, firewall)
+        replacement.free_replaced(file)
+        warn_about_start(host, vmid, file.current.values)
+    warn_if_not_replicable(host, vmid)
+    if is_template:
+        make_template(host, vmid)
+
+
+def _plan(
+    host: Host, vmid: int, header: Header, options: RestoreOptions
+) -> tuple[GuestFile, dict[str, _NewDisk]]:
+    """Return the config, in which each volume to allocate is a request for one, and those volumes by key."""
+    if CONFIG_FILE not in header.configs:
+        raise BackupError(f"the archive does not contain '{CONFIG_FILE}'")
+    text = decode(header.configs[CONFIG_FILE], errors="surrogateescape")
+    numbers = {device.name: number for number, device in header.devices.items()}
+    maps = disk_maps(text, numbers)
+    file = restored_config(text, vmid, maps)
+    values, disks = file.current.values, {}
+    for key in DRIVES:
+        if key in values and key not in maps and (drive := Drive.parse(values[key])).is_cloud_init:
+            maps[key] = DiskMap("", (drive.volume or "").partition(":")[0], drive.format)
+    for key, (device, storage, form) in maps.items():
+        target = options.storage or storage or DEFAULT_STORAGE
+        is_possible = form in (TPM_FORMATS if key == tpm.KEY else FORMATS)
+        disks[key] = _NewDisk(target, form if is_possible else "raw", numbers.get(device))
+        drive = Drive.parse(values[key]).with_options(f"{target}:{0 if device else 'cloudinit'}", format=None)
+        values[key] = drive.with_options(None, **{IMPORT_FROM: None}).to_text()
+    return file, disks
+
+
+def _override(host: Host, file: GuestFile, options: RestoreOptions) -> None:
+    """Renew what must differ from the saved VM, then apply the caller's options."""
+    values = file.current.values
+    if values.get("vmgenid", "0") != "0":
+        values["vmgenid"] = str(uuid.uuid4())  # tells the guest that it has gone back in time
+    try:
+        if options.unique:
+            for number, nic in nics(values):
+                values[f"net{number}"] = Nic(nic.model, creation.new_mac(host), nic.options).to_text()
+            if "smbios1" in values:
+                parts = [
+                    f"{name}={text}" for name, text in property_parts(values["smbios1"]) if name != "uuid"
+                ]
+                values["smbios1"] = ",".join([f"uuid={uuid.uuid4()}", *parts])
+    except ValueError as err:
+        raise BackupError(f"the archive's configuration is invalid: {err}") from err
+    for key, value in creation.with_volumes(host, file.vmid or 0, options.overrides, []).items():
+        if key == "description":
+            file.current.notes = value
+        else:
+            values[key] = value
+
+
+def _allocate(
+    host: Host,
+    vmid: int,
+    header: Header,
+    file: GuestFile,
+    disks: Mapping[str, _NewDisk],
+    old: Mapping[str, str],
+    replacement: Replacement,
+) -> dict[int, str]:
+    """Allocate the volumes and put them into the config; return those with data by device number."""
+    storages, values, written = Storages(host), file.current.values, {}
+    for storage in {disk.storage for disk in disks.values()}:
+        if "images" not in storages.storage(storage).contents:
+            raise BackupError(f"Content type 'images' is not available on storage '{storage}'")
+    for key, (storage, preferred, device) in disks.items():
+        drive, form = Drive.parse(values[key]), storages.disk_format(storage, preferred)
+        if device is not None:
+            written[device] = storages.allocate(
+                storage, vmid, header.devices[device].size, format=form, thin=True
+            )
+            replacement.add_volume(written[device])
+            drive = drive.with_options(written[device], size=size_text(storages.info(written[device]).size))
+        elif (existing := _own_cloud_init_volume(vmid, old, storage)) is not None:
+            drive = drive.with_options(existing, media="cdrom")  # its name is fixed
+        else:
+            drive = cloud_drive.make(host, vmid, drive.with_options(format=form))
+            replacement.add_volume(drive.file)
+        host.out.line(f"new volume ID is '{drive.file}'")
+        values[key] = drive.to_text()
+    return written
+
+
+def _own_cloud_init_volume(vmid: int, conf: Mapping[str, str], storage: str) -> str | None:
+    own = (volid for _, volid in volumes(conf) if Drive(volid).is_cloud_init and is_own_disk(vmid, volid))
+    return next((volid for volid in own if volid.startswith(f"{storage}:")), None)
+
+
+def _write_disks(host: Host, stream: ArchiveStream, header: Header, targets: Mapping[int, str]) -> None:
+    """Return only if the archive was complete and intact, and all volumes are flushed."""
+    total, started = sum(device.size for device in header.devices.values()), host.clock.monotonic()
+    done = stored = percent = 0
+    with ExitStack() as stack:
+        writers: dict[int, Write] = {
+            device: stack.enter_context(open_volume(Storages(host), volid, Drive(volid).format))
+            for device, volid in targets.items()
+        }
+        for pieces, covered in read_extents(stream, header):
+            for device in {piece.device for piece in pieces}:
+                writers[device]([(offset, data) for number, offset, data in pieces if number == device])
+            done, stored = done + covered, stored + sum(len(piece.data) for piece in pieces)
+            if covered and done * 100 // total > percent:
+                percent, seconds = done * 100 // total, host.clock.monotonic() - started
+                host.out.line(f"progress {percent}% (read {done} bytes, duration {seconds:.0f} sec)")
+    if total:
+        share = 100 * (total - stored) / total
+        host.out.line(f"total bytes read {total}, sparse bytes {total - stored} ({share:.3g}%)")

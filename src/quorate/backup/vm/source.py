@@ -1,0 +1,192 @@
+"""Backs up a VM: cuts a view of its disks and writes it as a VMA archive, while the guest keeps running."""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+from typing import Final
+
+from quorate.backup.source import BackupError, Log, Mode, Session, Sink, SourceOptions
+from quorate.backup.vm.config import (
+    CONFIG_FILE,
+    FIREWALL_FILE,
+    archived_config,
+    choose_volumes as choose_volumes,
+    device_name,
+)
+from quorate.backup.vm.run_state import RunState
+from quorate.backup.vma.layout import Device, Header
+from quorate.backup.vma.writer import VmaWriter
+from quorate.base.clock import Clock
+from quorate.config.guest import GuestFile
+from quorate.config.lines import encode
+from quorate.guests.core.config.sizes import render_bytes
+from quorate.guests.qemu.config.configuration import read_config
+from quorate.guests.qemu.config.drives import Drive
+from quorate.guests.qemu.disk_view.disk import Disk
+from quorate.guests.qemu.disk_view.leftovers import remove_views
+from quorate.guests.qemu.disk_view.locks import Purpose
+from quorate.guests.qemu.disk_view.view import open_view
+from quorate.guests.qemu.disks.block_jobs import is_executing
+from quorate.guests.qemu.qmp.monitor import MonitorError
+from quorate.guests.qemu.run.runtime import running_pid
+from quorate.node.host import Host
+from quorate.storage.backends.files.directory import DirectoryDriver
+from quorate.storage.storages import Storages
+
+REPORT_INTERVAL: Final = 3.0
+"""Seconds between progress lines, at least."""
+
+
+class VmSource:
+    """See `source.Source`."""
+
+    extension = "vma"
+
+    def __init__(self, host: Host, vmid: int) -> None:
+        self._host, self._vmid = host, vmid
+        self._mode: Mode = "snapshot"
+        self._is_executing = False
+        self._scratch: Path | None = None
+
+    def prepare(self, options: SourceOptions, log: Log) -> Mode:
+        conf = read_config(self._host, self._vmid).current.values
+        is_running = running_pid(self._host.settings, self._vmid) is not None
+        with _as_backup_error():
+            self._is_executing = is_executing(self._host, self._vmid)
+        log.info(f"status = {'running' if is_running else 'stopped'}")
+        if "name" in conf:
+            log.info(f"VM Name: {conf['name']}")
+        for choice in choose_volumes(conf):
+            if choice.included:
+                size = Drive.parse(conf[choice.key]).options.get("size", "")
+                log.info(f"include disk '{choice.key}' '{choice.volume}' {size}".rstrip())
+            else:
+                log.info(f"exclude disk '{choice.key}' '{choice.volume}' ({choice.reason})")
+        self._mode = options.mode if is_running else "stop"
+        if is_running and not self._is_executing and self._mode == "stop":
+            log.warning("a paused VM cannot shut down: saving it as it is, in 'suspend' mode")
+            self._mode = "suspend"
+        if is_running and options.fleecing_storage is not None:
+            self._scratch = self._scratch_on(options.fleecing_storage, log)
+        return self._mode
+
+    def save(self, session: Session) -> None:
+        has_hooks = running_pid(self._host.settings, self._vmid) is not None
+        if has_hooks:
+            session.hook("pre-stop")
+        if has_hooks and self._mode == "snapshot":
+            session.hook("pre-restart")
+            session.hook("post-restart")
+        with _as_backup_error(), session.archive() as sink, ExitStack() as stack:
+            file, disks = self._cut(session, stack)
+            configs = {CONFIG_FILE: encode(archived_config(file, disks))}
+            with suppress(FileNotFoundError):
+                configs[FIREWALL_FILE] = self._host.cfs.read(f"firewall/{self._vmid}.fw")
+            write_archive(sink, configs, disks, session.log, self._host.clock)
+        if has_hooks and self._mode != "snapshot":
+            session.hook("pre-restart")
+            session.hook("post-restart")
+
+    def recover(self, log: Log) -> None:
+        with _as_backup_error():
+            RunState(self._host, self._vmid, log).undo()
+        remove_views(self._host, self._vmid)
+
+    def _cut(self, session: Session, stack: ExitStack) -> tuple[GuestFile, dict[str, Disk]]:
+        """Open the view on ``stack``, disturbing the guest only for the cut itself."""
+        host, vmid = self._host, self._vmid
+        run_state = RunState(host, vmid, session.log)
+        with ExitStack() as disturbance:
+            if self._is_executing and self._mode == "stop":
+                disturbance.enter_context(run_state.restarted(session.options.stop_timeout))
+            file = read_config(host, vmid)  # a restart has applied the pending changes
+            conf = file.current.values
+            keys = [choice.key for choice in choose_volumes(conf) if choice.included]
+            if not keys:
+                session.log.info("backup contains no disks")
+                return file, {}
+            view = stack.enter_context(
+                open_view(host, vmid, conf, keys, Purpose.BACKUP, scratch=self._scratch)
+            )
+            if self._is_executing and self._mode == "suspend":
+                disturbance.enter_context(run_state.paused())
+            elif self._is_executing and self._mode == "snapshot":
+                disturbance.enter_context(run_state.frozen(conf))
+            disks = view.cut()
+        return file, {key: disks[key] for key in keys}
+
+    def _scratch_on(self, storage: str, log: Log) -> Path | None:
+        storages = Storages(self._host)
+        if isinstance(storages.driver(storage), DirectoryDriver):
+            return storages.directory(storage, "images")
+        log.warning(f"fleecing storage '{storage}' holds no files: using /var/tmp as scratch space instead")
+        return None
+
+
+def write_archive(
+    sink: Sink, configs: Mapping[str, bytes], disks: Mapping[str, Disk], log: Log, clock: Clock
+) -> None:
+    """Write configuration files, and disks by config key, as a VMA archive. Logs the progress."""
+    devices = {n: Device(device_name(key), disk.size) for n, (key, disk) in enumerate(disks.items(), 1)}
+    identity = uuid.uuid4()
+    writer = VmaWriter(Header(uuid=identity.bytes, ctime=int(clock.now()), configs=configs, devices=devices))
+    sink.write(writer.begin())
+    log.info(f"started backup task '{identity}'")
+    progress = _Progress(sum(disk.size for disk in disks.values()), log, clock)
+    for number, disk in enumerate(disks.values(), 1):
+        for offset, length, data in disk.read():
+            if data is None:
+                for buffers in writer.add_zeros(number, offset, length):
+                    sink.write(buffers)
+            elif buffers := writer.add(number, offset, data):
+                sink.write(buffers)
+            progress.add(length, writer.zero_bytes)
+    if buffers := writer.finish():
+        sink.write(buffers)
+    progress.finish(writer.zero_bytes)
+
+
+class _Progress:
+    """The log lines that scripts parse."""
+
+    def __init__(self, total: int, log: Log, clock: Clock) -> None:
+        self._total, self._log, self._clock = total, log, clock
+        self._started = self._reported_at = clock.monotonic()
+        self._done = self._reported = self._reported_zeros = 0
+
+    def add(self, length: int, zeros: int) -> None:
+        self._done += length
+        now, percent = self._clock.monotonic(), self._done * 100 // self._total
+        is_due = now - self._reported_at >= REPORT_INTERVAL or self._done == self._total
+        if is_due and percent != self._reported * 100 // self._total:
+            read, seconds = self._done - self._reported, now - self._reported_at
+            written = read - (zeros - self._reported_zeros)
+            self._log.info(
+                f"{percent:3}% ({render_bytes(self._done)} of {render_bytes(self._total)})"
+                f" in {now - self._started:.0f}s, read: {_rate(read, seconds)},"
+                f" write: {_rate(written, seconds)}"
+            )
+            self._reported_at, self._reported, self._reported_zeros = now, self._done, zeros
+
+    def finish(self, zeros: int) -> None:
+        seconds = self._clock.monotonic() - self._started
+        if zeros:
+            share = zeros * 100 // self._total
+            self._log.info(f"backup is sparse: {render_bytes(zeros, 2)} ({share}%) total zero data")
+        rate = _rate(self._total, seconds)
+        self._log.info(f"transferred {render_bytes(self._total, 2)} in {seconds:.0f} seconds ({rate})")
+
+
+def _rate(count: int, seconds: float) -> str:
+    return f"{render_bytes(int(count / max(seconds, 0.001)))}/s"
+
+
+@contextmanager
+def _as_backup_error() -> Iterator[None]:
+    try:
+        yield
+    except MonitorError as err:
+        raise BackupError(str(err)) from err

@@ -1,0 +1,1 @@
+"""Joins this node to a cluster."""

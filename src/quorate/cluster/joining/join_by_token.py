@@ -1,0 +1,78 @@
+"""The joining node's side of a join token: which member to ask, and this node's addresses on the links."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from typing import Any, Final
+
+from quorate.cluster.joining.join import JoinRequest
+from quorate.cluster.joining.join_token import JoinToken, JoinTokenError, MemberAddress, own_links
+from quorate.cluster.joining.peer import Peer, PeerError
+from quorate.cluster.requests import join_request
+from quorate.corosync.conf_edit import Link
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
+from quorate.node.net.addresses import parse_links
+
+IDENTIFY_SECONDS: Final = 10.0
+"""For each member: one that is off may not answer at all, and the next one is asked then."""
+MakePeer = Callable[..., Peer]
+
+
+def request_by_token(
+    host: Host, token: JoinToken, params: Mapping[str, Any], address: str | None = None
+) -> tuple[JoinRequest, Peer]:
+    """The join that a token stands for, and whom to ask; ``params`` are for `join_request`.
+
+    Raises ClusterError.
+    """
+    peer = find_member(host, token, address)
+    request = join_request(peer.host, params)
+    return request if request.links else replace(request, links=links_for(host, token)), peer
+
+
+def find_member(host: Host, token: JoinToken, address: str | None = None, make: MakePeer = Peer) -> Peer:
+    """The first member that answers and is of the token's cluster; ``address``: only this one.
+
+    Raises ClusterError.
+    """
+    if token.ends <= (now := host.clock.now()):
+        until, today = (time.strftime("%Y-%m-%d %H:%M", time.localtime(when)) for when in (token.ends, now))
+        raise ClusterError(
+            f"the join token has ended: it was good until {until}, and this node's clock says {today}. If"
+            " that is wrong run 'timedatectl set-ntp true'; else make another one with 'pvecm token create'"
+            " on a member"
+        )
+    members = token.members
+    if address is not None:
+        members = tuple(each for each in members if each.address == address) or (
+            MemberAddress(address=address),
+        )
+    refusals = []
+    for member in members:
+        peer = make(member.address, pin=member.pin, ca=None if member.pin else token.ca)
+        try:
+            peer.identify(IDENTIFY_SECONDS)
+        except PeerError as err:
+            refusals.append(str(err))
+            continue
+        return peer
+    raise ClusterError("\n".join(["no member of the join token answers:", *refusals]))
+
+
+def links_for(host: Host, token: JoinToken) -> dict[int, Link]:
+    """This node's addresses on the cluster's links; empty: the one of its name. Raises ClusterError."""
+    listed = host.run(["ip", "-json", "address", "show", "up", "scope", "global"]).stdout
+    try:
+        own = [
+            f"{info['local']}/{info['prefixlen']}"
+            for interface in parse_links(listed)
+            for info in interface["addr_info"]
+        ]
+        return {number: Link(address) for number, address in own_links(token.links, own).items()}
+    except JoinTokenError as err:
+        raise ClusterError(str(err)) from err
+    except (ValueError, KeyError) as err:
+        raise ClusterError(f"unable to read this node's addresses: unexpected answer of 'ip': {err}") from err

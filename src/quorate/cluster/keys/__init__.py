@@ -1,0 +1,1 @@
+"""The certificates and SSH keys of the cluster and its nodes."""

@@ -1,0 +1,1 @@
+"""Corosync's links and the nodes' addresses, and changing them in a running cluster."""

@@ -1,0 +1,1 @@
+"""The QDevice: its state, setup and removal."""

@@ -1,0 +1,195 @@
+"""After a node was removed: taking out what still refers to it, and new secrets that it does not know."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Mapping
+from typing import Final
+
+from quorate.access import rotation
+from quorate.base.process.commands import CommandError
+from quorate.base.undo import UndoList, taken_back
+from quorate.ceph.node_changes import removal_notice
+from quorate.cfs.client import CfsError
+from quorate.cfs.log import record
+from quorate.cluster import conffile, ha_nodes
+from quorate.cluster.ha_guard import ha_disarmed
+from quorate.cluster.keys import certificates as certs, ssh
+from quorate.cluster.membership import votes_around_removal
+from quorate.cluster.quorum import require_quorum
+from quorate.cluster.removal import node_references
+from quorate.cluster.removal.node_references import Trace
+from quorate.cluster.removal.reference_files import change_files, read_files
+from quorate.cluster.votes import plan_removal
+from quorate.corosync.conf import node_links
+from quorate.corosync.conf_edit import find_node, remove_node
+from quorate.node.errors import ClusterError
+from quorate.node.host import Host
+
+KEY_BYTES: Final = 256
+"""As corosync-keygen makes them."""
+SHARED_KEY: Final = "priv/corosync-authkey.new"
+"""Where all members find the new key while it is handed out."""
+MEMBER_SECONDS: Final = 60.0
+
+
+def plan(host: Host, node: str) -> dict[str, object]:
+    """What removing the node would mean: votes, guests, and what refers to it.
+
+    Raises ClusterError, CfsError.
+    """
+    conf = conffile.read(host)
+    node = find_node(conf, node) or node
+    guests = sorted(vmid for vmid, guest in host.cfs.guests().items() if guest.node == node)
+    result: dict[str, object] = {
+        "node": node,
+        "member": node in conf.nodes,
+        "guests": guests,
+        "traces": [
+            {"file": each.path, "line": each.line, "text": each.text, "cleaned": each.cleaned}
+            for each in find(host, node)
+        ],
+        "directory": host.cfs.exists(f"nodes/{node}"),
+    }
+    if node in conf.nodes:
+        votes, after = votes_around_removal(host, conf, remove_node(conf, node))
+        planned = plan_removal(votes, after, node)
+        result |= {"votes": after.present, "expected": after.expected, "needed": after.needed}
+        ceph_refusal, ceph_warnings = removal_notice(host, node, online=votes.nodes[node].online)
+        result["warnings"] = [*planned.warnings, *ceph_warnings]
+        refusal = planned.refusal or ha_nodes.removal_refusal(host, node, online=votes.nodes[node].online)
+        if (refusal := refusal or ceph_refusal) is not None:
+            result["refusal"] = refusal
+        if node == host.node:
+            result["refusal"] = "a node can't remove itself. Run the command on another one"
+    return result
+
+
+def find(host: Host, node: str) -> list[Trace]:
+    """Raises CfsError."""
+    return node_references.find(read_files(host), node, _addresses(host, node))
+
+
+def was_member(host: Host, node: str) -> bool:
+    """Whether there is anything of a node that was removed. Raises CfsError."""
+    return host.cfs.exists(f"nodes/{node}") or bool(find(host, node))
+
+
+def revoke_access(host: Host, node: str) -> None:
+    """Take out the SSH key of a removed node, by which it could fetch new secrets. Raises CfsError."""
+    change_files(
+        host,
+        lambda path, text: (
+            node_references.clean(path, text, node) if path == node_references.AUTHORIZED_KEYS else text
+        ),
+    )
+
+
+def clean_up(host: Host, node: str) -> list[Trace]:
+    """Take out what can go, with the node's directory unless it has guests; what is left for a person.
+
+    Raises ClusterError, CfsError.
+    """
+    if (member := find_node(conffile.read(host), node)) is not None:
+        raise ClusterError(f"'{member}' is a member: run 'pvecm delnode {member}' first")
+    require_quorum(host)
+    addresses = _addresses(host, node)
+    ha_nodes.forget_node(host, node)
+    change_files(host, lambda path, text: node_references.clean(path, text, node, addresses))
+    if guests := [vmid for vmid, guest in host.cfs.guests().items() if guest.node == node]:
+        host.out.warning(
+            f"'{host.cfs.root}/nodes/{node}' stays: it has the configuration of {len(guests)} guests"
+            f" ({', '.join(map(str, sorted(guests)))}). Move the files of those that are to go on to the"
+            " directory of another node"
+        )
+    elif host.cfs.exists(f"nodes/{node}"):
+        shutil.rmtree(host.cfs.root / "nodes" / node)
+    record(host.settings, f"cleaned up after node {node}")
+    return node_references.find(read_files(host), node, addresses)
+
+
+def renew_secrets(host: Host) -> None:
+    """New keys for Corosync, tickets and certificates, which no former member knows. Raises ClusterError.
+
+    All members must be online: one that is off would keep the old key, and not get in any more.
+    """
+    require_quorum(host)
+    others = _members(host)
+    host.out.line("new key for Corosync")
+    with ha_disarmed(host):
+        _renew_corosync_key(host, others)
+    host.out.line("new keys for logins: everybody has to log in again")
+    rotation.replace_now(host.settings)
+    host.cfs.write(certs.WWW_KEY, certs.new_key(certs.KEY_BITS))
+    host.out.line("new CA, and certificates for all nodes")
+    host.cfs.remove(certs.CA_CERTIFICATE)
+    host.cfs.remove(certs.CA_KEY)
+    certs.ensure_ca(host)
+    command = "pvecm updatecerts --force && systemctl reload-or-restart pveproxy pvedaemon"
+    _on_all(host, others, command)
+    record(host.settings, "renewed the cluster's secrets")
+
+
+def _renew_corosync_key(host: Host, others: Mapping[str, str]) -> None:
+    """Every host gets the new key, then all Corosyncs read it together; or all keep the old one."""
+    path = host.settings.corosync_authkey
+    before = path.read_bytes()
+
+    def hand_out(key: bytes) -> None:
+        host.cfs.write(SHARED_KEY, key, mode=0o600)
+        _on_all(host, others, f"install -m 0400 {host.cfs.root / SHARED_KEY} {path}")
+
+    undo = UndoList()
+    undo.add(
+        "give all nodes the old key again",
+        lambda: hand_out(before),
+        by_hand=f"make '{path}' the same on all nodes before Corosync restarts on one of them",
+    )
+    try:
+        with taken_back(undo, host.out.line, "Corosync's new key"):
+            hand_out(os.urandom(KEY_BYTES))
+            host.run(["corosync-cfgtool", "-R"])
+    finally:
+        host.cfs.remove(SHARED_KEY)
+
+
+def _on_all(host: Host, others: Mapping[str, str], command: str) -> None:
+    """On this node and all others; raises ClusterError with every failure once all have been tried."""
+    failures = []
+    for node, address in {host.node: "", **others}.items():
+        argv = ["sh", "-c", command] if not address else [*ssh.member_command(host, node, address), command]
+        try:
+            host.run(argv, timeout=MEMBER_SECONDS)
+        except CommandError as err:
+            failures.append(f"{node}: {err.reason}{f' ({err.stderr.strip()})' if err.stderr.strip() else ''}")
+    if failures:
+        raise ClusterError("\n".join([f"'{command}' failed:", *failures]))
+
+
+def _members(host: Host) -> dict[str, str]:
+    """The other nodes and their addresses; raises ClusterError unless all are online."""
+    members = host.cfs.members().nodes
+    names = [name for name in conffile.read(host).nodes if name != host.node]
+    offline = [name for name in names if name not in members or not members[name].online]
+    if offline:
+        raise ClusterError(
+            f"the secrets are not renewed: {', '.join(offline)} would not get the new ones. Start"
+            f" {'it' if len(offline) == 1 else 'them'}, or remove what will not come back"
+        )
+    return {name: members[name].ip or name for name in names}
+
+
+def _addresses(host: Host, node: str) -> list[str]:
+    """Where it is or was, as far as that is known."""
+    conf = conffile.read(host)
+    member = host.cfs.members().nodes.get(node)
+    found = [*node_links(conf.nodes.get(node, {})).values(), *([member.ip] if member and member.ip else [])]
+    try:
+        key = host.cfs.read(f"nodes/{node}/ssh_known_hosts").decode(errors="replace")
+        found += ssh.addresses_with_key(
+            host.cfs.read(node_references.KNOWN_HOSTS).decode(errors="replace"), key
+        )
+    except (FileNotFoundError, CfsError):
+        pass
+    return [*dict.fromkeys(found)]

@@ -1,0 +1,1 @@
+"""The files of backup jobs, their options and their results."""

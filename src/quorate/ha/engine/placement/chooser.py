@@ -1,0 +1,214 @@
+"""Supplies node selection and balancing with their inputs, and reads the costly ones only when needed."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
+from itertools import islice
+from typing import Final
+
+from quorate.config.availability.ha_model import HaConfig, Rule
+from quorate.config.availability.ha_state import ManagerStatus
+from quorate.guests.core.replicas.plan import age_text
+from quorate.ha.engine.effects import EffectError, ReadBlockers, ReadLoad, Report, Steps
+from quorate.ha.engine.nodes import Nodes
+from quorate.ha.engine.placement.balance import Balancer, Move
+from quorate.ha.engine.placement.rules import Constraints, compile_rules
+from quorate.ha.engine.placement.schedulers import Usage
+from quorate.ha.engine.placement.selection import Preference, Selection, Selector
+from quorate.ha.engine.policy import Policy
+from quorate.ha.engine.timing import ROUND_INTERVAL
+from quorate.ha.engine.view import Load
+
+MOVE_PAUSES: Final = (30.0, 60.0, 120.0, 300.0, 600.0)
+"""Seconds before the master orders another move of a guest whose moves keep failing."""
+REPLICA_TOLERANCE: Final = 60
+"""Seconds by which replicas may differ in age and still be chosen between by rules and load."""
+MAX_BALANCE_MOVES: Final = 1000
+"""The best moves that balancing checks for blockers in one round."""
+
+
+@dataclass(frozen=True, slots=True)
+class FailedMove:
+    """The last of ``count`` failed moves in a row."""
+
+    count: int
+    target: str | None
+    reason: str
+    retry_at: float
+    live: bool = False
+    """It was a live migration, which leaves the guest running."""
+
+
+class Chooser:
+    """Chooses nodes for the services of one master."""
+
+    def __init__(self, policy: Policy, status: ManagerStatus, nodes: Nodes) -> None:
+        self.constraints = Constraints()
+        self.failed_moves: dict[str, FailedMove] = {}
+        self._policy = policy
+        self._status = status
+        self._nodes = nodes
+        self._config = HaConfig()
+        self._owners: Mapping[str, str] = {}
+        self._now = 0.0
+        self._compiled_from: tuple[tuple[Rule, ...], frozenset[str]] | None = None
+        self._selector: Selector | None = None
+        self._has_load = False
+        self._warning: str | None = None
+        self._blockers: dict[tuple[str, bool], Mapping[str, str]] = {}
+        self._blockers_expire = 0.0
+        self._balancer = Balancer(scaled=policy.percent_imbalance)
+
+    def begin_round(self, config: HaConfig, owners: Mapping[str, str], now: float) -> Steps[None]:
+        """Take over this round's inputs, and compile the rules if they or the set of nodes changed."""
+        self._config, self._owners, self._now = config, owners, now
+        self._selector, self._has_load = None, False
+        if now >= self._blockers_expire:
+            self._blockers, self._blockers_expire = {}, now + ROUND_INTERVAL
+        source = (config.rules, frozenset(self._status.node_status))
+        if source == self._compiled_from:
+            return
+        known = self.constraints.problems
+        self._compiled_from = source
+        self.constraints = compile_rules(
+            *source,
+            separate_sets=self._policy.separate_whole_sets,
+            merge_sets=self._policy.merge_connected_rules,
+        )
+        for problem in self.constraints.problems:
+            if problem not in known:
+                yield from Report(str(problem), level="warning")
+
+    def update(self, sid: str) -> None:
+        """Recount a service whose state or location changed."""
+        if self._selector is not None:
+            self._selector.usage.update(sid)
+
+    def forget(self, sid: str) -> None:
+        self.failed_moves.pop(sid, None)
+
+    def note_failed_move(self, sid: str, target: str | None, reason: str) -> None:
+        """Remember a failed move, so that the next automatic one waits and prefers another target."""
+        if self._policy.check_blockers:
+            count = self.failed_moves[sid].count if sid in self.failed_moves else 0
+            pause = MOVE_PAUSES[min(count, len(MOVE_PAUSES) - 1)]
+            live = self._status.service_status[sid].state == "migrate"
+            self.failed_moves[sid] = FailedMove(count + 1, target, reason, self._now + pause, live)
+
+    def is_paused(self, sid: str) -> bool:
+        return sid in self.failed_moves and self._now < self.failed_moves[sid].retry_at
+
+    def select_unchecked(self, sid: str) -> Selection:
+        """Select with *stay*, without load and blockers: enough to tell whether a service stays."""
+        if self._selector is None:
+            self._selector = self._new_selector(Load())
+        return self._selector.select(sid, "stay", failback=self._failback(sid))
+
+    def select(self, sid: str, preference: Preference, *, recovery: bool = False) -> Steps[Selection]:
+        """Select a node on which the guest can run. Raises `EffectError` if that cannot be checked."""
+        selector, failback = (yield from self._loaded_selector()), self._failback(sid)
+        selection = selector.select(sid, preference, failback=failback)
+        current = self._status.service_status[sid].node
+        if not self._policy.check_blockers or selection.node in (None, current):
+            return selection
+        blockers = yield from self._read_blockers(sid, recovery)
+        if blockers:
+            selection = selector.select(sid, preference, failback=failback, blockers=blockers)
+        if recovery and selection.node in (ages := selector.usage.load.replica_ages.get(sid, {})):
+            return _on_newest_replica(
+                selection,
+                ages,
+                blockers,
+                lambda excluded: selector.select(sid, preference, failback=failback, blockers=excluded),
+            )
+        failed = self.failed_moves.get(sid)
+        if (
+            failed is not None
+            and not recovery
+            and failed.target is not None
+            and failed.target == selection.node
+        ):
+            avoided = {**blockers, failed.target: "the last move to it failed"}
+            other = selector.select(sid, preference, failback=failback, blockers=avoided)
+            if other.node not in (None, current):
+                return other
+        return selection
+
+    def balance(self) -> Steps[Move | None]:
+        """Count a regular round, and return the move that automatic balancing asks for, if any."""
+        settings = self._config.settings
+        if not settings.auto_rebalance or settings.scheduler == "basic":
+            self._balancer = Balancer(scaled=self._policy.percent_imbalance)
+            return None
+        selector = yield from self._loaded_selector()
+        for move in islice(self._balancer.propose(selector, settings, self._now), MAX_BALANCE_MOVES):
+            if (yield from self._can_move(move)):
+                return move
+        return None
+
+    def _can_move(self, move: Move) -> Steps[bool]:
+        for sid in move.sids:
+            if sid in self._config.set_aside or self.is_paused(sid):
+                return False
+            if self._policy.check_orders and move.source in self._nodes.unavailable:
+                return False
+            try:
+                if self._policy.check_blockers and move.target in (
+                    yield from self._read_blockers(sid, False)
+                ):
+                    return False
+            except EffectError:
+                return False
+        return True
+
+    def _failback(self, sid: str) -> bool:
+        resource = self._config.resources.get(sid)
+        return resource is None or resource.failback
+
+    def _read_blockers(self, sid: str, recovery: bool) -> Steps[Mapping[str, str]]:
+        if (sid, recovery) not in self._blockers:
+            blockers = yield from ReadBlockers(sid, recovery)
+            current = self._status.service_status[sid].node
+            self._blockers[sid, recovery] = {node: why for node, why in blockers.items() if node != current}
+        return self._blockers[sid, recovery]
+
+    def _loaded_selector(self) -> Steps[Selector]:
+        if self._selector is not None and self._has_load:
+            return self._selector
+        warning = None
+        try:
+            load = yield from ReadLoad()
+        except EffectError as err:
+            load, warning = Load(), f"cannot read the load of the nodes, so only managed guests count: {err}"
+        selector = self._selector = self._new_selector(load)
+        self._has_load = True
+        known, self._warning = self._warning, warning or selector.usage.warning
+        if self._warning is not None and self._warning != known:
+            yield from Report(self._warning, level="warning")
+        return selector
+
+    def _new_selector(self, load: Load) -> Selector:
+        services, scheduler = self._status.service_status, self._config.settings.scheduler
+        usage = Usage(scheduler, self._nodes.online(), services, self._owners, load)
+        return Selector(
+            self.constraints, usage, unavailable=self._nodes.unavailable, prefer_room=self._policy.prefer_room
+        )
+
+
+def _on_newest_replica(
+    selection: Selection,
+    ages: Mapping[str, int],
+    blockers: Mapping[str, str],
+    select: Callable[[Mapping[str, str]], Selection],
+) -> Selection:
+    """Prefer the allowed node that loses the least data, and say how old its replica is."""
+    for newest in sorted(ages.values()):
+        older = {
+            node: "its replica is older" for node, age in ages.items() if age > newest + REPLICA_TOLERANCE
+        }
+        if (better := select({**older, **blockers})).node in ages:
+            selection = better
+            break
+    age = age_text(ages[str(selection.node)])
+    return replace(selection, reason=f"{selection.reason}; its replica there is {age} old")

@@ -1,0 +1,1 @@
+"""This node's network: its configuration, the guests' bridge ports, and probes."""

@@ -1,0 +1,151 @@
+"""The node's network configuration: the file in use, and pending changes beside it.
+
+Changes are collected in ``interfaces.new``; `quorate.node.netchange` applies them.
+"""
+
+from __future__ import annotations
+
+import difflib
+from collections.abc import Iterator
+from dataclasses import dataclass
+from itertools import islice
+from pathlib import Path
+from typing import Final
+
+from quorate.base.settings import Settings
+from quorate.config.lines import decode, encode
+from quorate.node.files import HostFileError, digest_of, editable, read_file, replace_file
+from quorate.node.net.ifacefile import parse
+from quorate.node.net.interfaces import Interface, parse_interfaces
+
+FILE: Final = "/etc/network/interfaces"
+PENDING: Final = "/etc/network/interfaces.new"
+BEFORE: Final = "/etc/network/interfaces.old"
+ROLLBACK: Final = "/etc/network/interfaces.rollback"
+"""The previous file, while a change is on trial. If it exists at boot, it is moved back."""
+RELOADERS: Final = ("/usr/sbin/ifreload", "/sbin/ifreload")
+MAX_SOURCED: Final = 64
+"""Files that others are read of; each is bounded too."""
+_UP: Final = 0x1
+"""IFF_UP."""
+
+
+@dataclass(frozen=True, slots=True)
+class Network:
+    """``content``: the configuration with all changes that wait; ``present``: what is in use."""
+
+    content: bytes
+    present: bytes
+    is_pending: bool
+
+    @property
+    def text(self) -> str:
+        """To be changed: bytes that are no text survive."""
+        return editable(self.content)
+
+    @property
+    def digest(self) -> str:
+        return digest_of(self.content)
+
+    @property
+    def interfaces(self) -> list[Interface]:
+        """To be shown."""
+        return parse_interfaces(decode(self.content))
+
+    @property
+    def difference(self) -> str:
+        """What applying would change, as a unified diff; empty if nothing waits."""
+        if not self.is_pending:
+            return ""
+        before, after = (
+            decode(content).splitlines(keepends=True) for content in (self.present, self.content)
+        )
+        lines = difflib.unified_diff(before, after, FILE, PENDING)
+        return "".join(line if line.endswith("\n") else f"{line}\n" for line in lines)
+
+
+def read_network(settings: Settings) -> Network:
+    """Raises HostFileError."""
+    present, pending = read_file(settings.at(FILE)), read_file(settings.at(PENDING))
+    return Network(pending or present, present, bool(pending))
+
+
+def write_changes(settings: Settings, network: Network, text: str) -> None:
+    """Have ``text`` wait for being applied; what is in use already needs not wait. Raises HostFileError.
+
+    ``network`` is what the text was made of; the caller holds the lock since it was read.
+    """
+    require_no_trial(settings)
+    content = encode(text)
+    if content == network.present:
+        revert(settings)
+    elif content != network.content:
+        replace_file(settings.at(PENDING), content, like=settings.at(FILE))
+
+
+def revert(settings: Settings) -> None:
+    """Forget what waits. Raises HostFileError."""
+    path = settings.at(PENDING)
+    try:
+        path.unlink(missing_ok=True)
+    except OSError as err:
+        raise HostFileError(f"unable to remove '{path}' - {err.strerror}") from err
+
+
+def reloader(settings: Settings) -> Path:
+    """Return the path of ifupdown2's ``ifreload``. Raises HostFileError."""
+    for name in RELOADERS:
+        if settings.at(name).exists():
+            return settings.at(name)
+    raise HostFileError("ifupdown2, which provides 'ifreload', is not on this node")
+
+
+def require_no_trial(settings: Settings) -> None:
+    """Raise HostFileError while the pending changes are in force on trial."""
+    if settings.at(ROLLBACK).exists():
+        raise HostFileError(
+            "network changes are being applied: wait until they are kept or rolled back, or keep them now"
+            " with 'pvenode network confirm'"
+        )
+
+
+def sourced_interfaces(settings: Settings, text: str) -> Iterator[tuple[str, Interface]]:
+    """What other files define that the configuration includes: path and interface. Unreadable ones are left
+    out: the programs that bring up the network complain about them."""
+    for path in islice(_sourced(settings, text), MAX_SOURCED):
+        try:
+            content = read_file(path)
+        except HostFileError:
+            continue
+        for interface in parse_interfaces(decode(content)):
+            yield f"/{path.relative_to(settings.root)}", interface
+
+
+def existing_interfaces(settings: Settings) -> dict[str, bool]:
+    """Names of the kernel's interfaces and whether each is up."""
+    try:
+        names = sorted(path.name for path in settings.at("/sys/class/net").iterdir())
+    except FileNotFoundError:
+        return {}
+    return {name: _is_up(settings.at(f"/sys/class/net/{name}/flags")) for name in names}
+
+
+def _is_up(flags: Path) -> bool:
+    try:
+        return bool(int(flags.read_text(encoding="ascii"), 16) & _UP)
+    except (OSError, ValueError):
+        return False
+
+
+def _sourced(settings: Settings, text: str) -> Iterator[Path]:
+    for stanza in parse(text):
+        words = stanza.words
+        if stanza.keyword not in ("source", "source-directory") or len(words) != 2:
+            continue
+        pattern = words[1] if words[1].startswith("/") else f"/etc/network/{words[1]}"
+        if stanza.keyword == "source-directory":
+            pattern = f"{pattern.rstrip('/')}/*"
+        pattern = pattern.strip("/")
+        # One level of names: what would search whole trees is nobody's network configuration.
+        if pattern and "**" not in pattern:
+            yield from (path for path in sorted(settings.root.glob(pattern)) if path.is_file())
