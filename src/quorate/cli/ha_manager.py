@@ -11,7 +11,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final, NoReturn
 
-from quorate.api.operations.cluster.ha import OPERATIONS
+from quorate.api.operations.cluster.availability.ha import OPERATIONS
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
 from quorate.cli import ha_manager_output as output

@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final, cast
 
-from quorate.api.operations.cluster.ha_fencing import OPERATIONS
+from quorate.api.operations.cluster.availability.ha_fencing import OPERATIONS
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
 from quorate.cli.commandtree import Command, CommandFailed

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any, Final, cast
 
-from quorate.api.operations.cluster.ha_preview import WHAT_IF
+from quorate.api.operations.cluster.availability.ha_preview import WHAT_IF
 from quorate.base.settings import Settings
 from quorate.cli.commandtree import Command
 from quorate.cli.operation_commands import OUTPUT, call, show

@@ -9,7 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
-from quorate.api.operations.nodes.container_templates import CONTENT, OPERATIONS
+from quorate.api.operations.nodes.storage.container_templates import CONTENT, OPERATIONS
 from quorate.base.settings import Settings
 from quorate.cfs.client import file_lock_id
 from quorate.cli.commandtree import Command, CommandFailed, CommandTree

@@ -8,10 +8,10 @@ from dataclasses import replace
 from typing import Any, Final, NoReturn, cast
 
 from quorate.api.operations.cluster.ceph import OPERATIONS as CLUSTER
-from quorate.api.operations.nodes.ceph import OPERATIONS as DAEMONS
-from quorate.api.operations.nodes.ceph_common import rows
-from quorate.api.operations.nodes.ceph_osds import OPERATIONS as OSDS
-from quorate.api.operations.nodes.ceph_pools import OPERATIONS as POOLS
+from quorate.api.operations.nodes.storage.ceph import OPERATIONS as DAEMONS
+from quorate.api.operations.nodes.storage.ceph_common import rows
+from quorate.api.operations.nodes.storage.ceph_osds import OPERATIONS as OSDS
+from quorate.api.operations.nodes.storage.ceph_pools import OPERATIONS as POOLS
 from quorate.base.process.commands import CommandError
 from quorate.base.settings import Settings
 from quorate.ceph import setup

@@ -12,7 +12,7 @@ from functools import partial
 from importlib import import_module
 from typing import Any, Final, NoReturn
 
-from quorate.api.operations.cluster import config as cluster_config, farewell, join_tokens, preflight
+from quorate.api.operations.cluster import config as cluster_config, join_tokens, node_cleanup, preflight
 from quorate.api.operations.cluster.expected_votes import EXPECT
 from quorate.api.operations.cluster.links import LINKS
 from quorate.api.operations.nodes.doctor import DOCTOR
@@ -199,9 +199,9 @@ COMMANDS: Final = (
         "node",
         parameters={
             "node": cluster_config.NODE,
-            "plan": Boolean(optional=True, description=farewell.TRACES.description),
-            "cleanup": Boolean(optional=True, description=farewell.CLEAN_UP.description),
-            "renew-secrets": farewell.CLEAN_UP.parameters["renew-secrets"],
+            "plan": Boolean(optional=True, description=node_cleanup.TRACES.description),
+            "cleanup": Boolean(optional=True, description=node_cleanup.CLEAN_UP.description),
+            "renew-secrets": node_cleanup.CLEAN_UP.parameters["renew-secrets"],
         },
     ),
     _command("token create", 1, "create_token", join_tokens.CREATE),

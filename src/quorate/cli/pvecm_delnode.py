@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, cast
 
-from quorate.api.operations.cluster.farewell import TRACES
+from quorate.api.operations.cluster.node_cleanup import TRACES
 from quorate.base.settings import Settings
 from quorate.cli.operation_commands import call
 from quorate.node.errors import ClusterError

@@ -13,7 +13,7 @@ from typing import Any, Final, NoReturn
 
 from quorate.api.operations.nodes.certificates import OPERATIONS as CERTIFICATES
 from quorate.api.operations.nodes.config import OPERATIONS as CONFIG
-from quorate.api.operations.nodes.guests import OPERATIONS as GUESTS
+from quorate.api.operations.nodes.guest.bulk import OPERATIONS as GUESTS
 from quorate.api.operations.nodes.network_changes import OPERATIONS as NETWORK
 from quorate.api.operations.nodes.network_trial import OPERATIONS as NETWORK_TRIAL
 from quorate.api.operations.nodes.qemu.migration import OPERATIONS as MIGRATION

@@ -14,8 +14,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
-from quorate.api.operations.nodes.storage_content import OPERATIONS as CONTENT
-from quorate.api.operations.nodes.storage_volumes import OPERATIONS as VOLUMES, SIZE_PATTERN, size_in_bytes
+from quorate.api.operations.nodes.storage.content import OPERATIONS as CONTENT
+from quorate.api.operations.nodes.storage.volumes import OPERATIONS as VOLUMES, SIZE_PATTERN, size_in_bytes
 from quorate.api.operations.storage import OPERATIONS as STORAGES
 from quorate.api.operations.storage_changes import OPERATIONS as CHANGES
 from quorate.base.settings import Settings

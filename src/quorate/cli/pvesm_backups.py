@@ -57,7 +57,8 @@ def backup_commands(settings: Settings) -> Iterator[Command]:
 
 
 def _operation(name: str) -> Operation:
-    from quorate.api.operations.nodes import storage_prune, vzdump  # other commands do not need them
+    from quorate.api.operations.nodes.guest import vzdump  # other commands do not need them
+    from quorate.api.operations.nodes.storage import prune as storage_prune
 
     return by_name([*storage_prune.OPERATIONS, *vzdump.OPERATIONS])[name]
 

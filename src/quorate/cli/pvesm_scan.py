@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
-from quorate.api.operations.nodes.scan import OPERATIONS
+from quorate.api.operations.nodes.storage.scan import OPERATIONS
 from quorate.base.settings import Settings
 from quorate.cli.commandtree import Command, CommandFailed
 from quorate.cli.operation_commands import ASK, call

@@ -13,8 +13,8 @@ from functools import partial
 from typing import Any, Final, NoReturn, cast
 
 from quorate.api.operations.cluster.replication import JOB_ID, OPERATIONS as CLUSTER_OPERATIONS
-from quorate.api.operations.nodes.lost_writes import OPERATIONS as LOST_OPERATIONS
-from quorate.api.operations.nodes.replication import OPERATIONS as NODE_OPERATIONS
+from quorate.api.operations.nodes.guest.lost_writes import OPERATIONS as LOST_OPERATIONS
+from quorate.api.operations.nodes.guest.replication import OPERATIONS as NODE_OPERATIONS
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
 from quorate.cli.commandtree import FAILED, Command, CommandFailed, CommandTree

@@ -9,7 +9,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
-from quorate.api.operations.nodes.guest_status import OPERATIONS as STATUS
+from quorate.api.operations.nodes.guest.status import OPERATIONS as STATUS
 from quorate.api.operations.nodes.qemu.cloudinit import OPERATIONS as CLOUD_INIT
 from quorate.api.operations.nodes.qemu.config import OPERATIONS as CONFIG
 from quorate.base.settings import Settings

@@ -39,7 +39,7 @@ def _run_state(settings: Settings, vmid: int) -> str:
 
 
 def _show_details(settings: Settings, vmid: int, state: str) -> None:
-    from quorate.api.operations.nodes.guest_status import OPERATIONS
+    from quorate.api.operations.nodes.guest.status import OPERATIONS
     from quorate.cli.operation_commands import by_name, call
     from quorate.tasks import local_node
 

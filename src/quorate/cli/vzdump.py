@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
-from quorate.api.operations.nodes.vzdump import NOTHING_TO_DO, RUN_PARAMETERS, start
+from quorate.api.operations.nodes.guest.vzdump import NOTHING_TO_DO, RUN_PARAMETERS, start
 from quorate.backup.sources import FAILURES
 from quorate.base.settings import Settings
 from quorate.cli.commandtree import FAILED, CommandFailed

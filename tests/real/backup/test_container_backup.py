@@ -6,7 +6,7 @@ import tarfile
 
 import pytest
 
-from quorate.api.operations.nodes import vzdump
+from quorate.api.operations.nodes.guest import vzdump
 from quorate.backup import report, run
 from quorate.backup.container.archive import write_head
 from quorate.backup.guest_backup import GuestBackup

@@ -11,8 +11,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
-from quorate.api.operations.nodes import container_templates
 from quorate.api.operations.nodes.qemu import common
+from quorate.api.operations.nodes.storage import container_templates
 from quorate.cfs.client import Cfs
 from quorate.cli import pveam, pveupdate
 from quorate.doctor.checks.templates import check_template_indexes

@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from quorate.api.operations.nodes import guest_status
+from quorate.api.operations.nodes.guest import status as guest_status
 from quorate.cfs.state import ClusterState
 from quorate.guests.qemu.qmp.monitor import Monitor
 from tests.real.support_vm import VMID, api as api, vm as vm

@@ -5,7 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from quorate.api.operations.nodes import storage_prune, storage_volumes, vzdump
+from quorate.api.operations.nodes.guest import vzdump
+from quorate.api.operations.nodes.storage import prune as storage_prune, volumes as storage_volumes
 from quorate.backup import report, run, sources
 from quorate.backup.archives.directory import checksum_line
 from quorate.backup.archives.origin import origin_of

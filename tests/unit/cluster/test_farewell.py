@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from quorate.api.operations.cluster import farewell as operations
+from quorate.api.operations.cluster import node_cleanup as operations
 from quorate.base.process.commands import Result
 from quorate.cli import pvecm_delnode
 from quorate.cli.pvecm_delnode import plan_text

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Final
 
-from quorate.api.operations.nodes.guest_status import OPERATIONS as STATUS
+from quorate.api.operations.nodes.guest.status import OPERATIONS as STATUS
 from quorate.api.operations.nodes.lxc.config import OPERATIONS
 from quorate.base.settings import Settings
 from quorate.cli.commandtree import Command

@@ -47,7 +47,7 @@ def _status(settings: Settings, params: dict[str, Any]) -> int:
     if not params.get("verbose"):
         print(f"status: {'running' if is_running(settings, vmid) else 'stopped'}")
         return 0
-    from quorate.api.operations.nodes.guest_status import OPERATIONS
+    from quorate.api.operations.nodes.guest.status import OPERATIONS
     from quorate.cli.operation_commands import by_name, call
 
     operation = by_name(OPERATIONS)[f"GET {CT}/status/current"]

@@ -8,7 +8,7 @@ import pytest
 from quorate.access.directory import directory_of
 from quorate.api.operations import storage
 from quorate.api.operations.cluster.resources import guest_entry
-from quorate.api.operations.nodes import guest_status
+from quorate.api.operations.nodes.guest import status as guest_status
 from quorate.backup import overview
 from quorate.base.settings import Settings
 from quorate.cfs.state import ClusterState

@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from quorate.api.operations.nodes import guest_interfaces
+from quorate.api.operations.nodes.guest import interfaces as guest_interfaces
 from quorate.base.process.commands import Result
 from quorate.base.settings import Settings
 from quorate.schema import ApiError

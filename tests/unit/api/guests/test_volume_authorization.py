@@ -10,8 +10,8 @@ from dataclasses import replace
 import pytest
 
 from quorate.api.operations.all import all_operations
-from quorate.api.operations.nodes import storage_access
 from quorate.api.operations.nodes.qemu import config, rights
+from quorate.api.operations.nodes.storage import access as storage_access
 from quorate.guests.lxc.config import catalog
 from quorate.guests.qemu import options
 from quorate.guests.qemu.config.drives import MODELS

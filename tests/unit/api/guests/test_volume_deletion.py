@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.api.operations.nodes import storage_volumes
+from quorate.api.operations.nodes.storage import volumes as storage_volumes
 from quorate.cfs.client import Cfs, Guest
 from quorate.doctor.checks.orphans import check_orphans
 from quorate.guests.core.errors import GuestError

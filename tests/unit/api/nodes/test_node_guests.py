@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from quorate.api.operations.nodes import guests as node_guests
+from quorate.api.operations.nodes.guest import bulk as node_guests
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, CfsError
 from quorate.guests.core.errors import GuestError

@@ -2,7 +2,7 @@
 
 import pytest
 
-from quorate.api.operations.nodes import storage_import, storage_upload
+from quorate.api.operations.nodes.storage import importing, upload as storage_upload
 from tests.support.guests import disk_import, vm_api
 from tests.support.guests.disk_import import DATA, content, disks, make_image
 from tests.support.guests.vm_api import refusal
@@ -13,7 +13,7 @@ DISK = "/nodes/n1/storage/disks/content/100/vm-100-disk-0.qcow2"
 
 @pytest.fixture
 def api(importing_api, monkeypatch):
-    monkeypatch.setattr(storage_import, "start_worker", lambda *args: args[3](None) or "UPID:done")
+    monkeypatch.setattr(importing, "start_worker", lambda *args: args[3](None) or "UPID:done")
     importing_api.settings.at("/disks/images/100").mkdir(parents=True)
     make_image(importing_api.settings.at("/disks/images/100/vm-100-disk-0.qcow2"), "qcow2")
     return importing_api
@@ -43,7 +43,7 @@ def test_iso_image_is_copied_and_replaces_nothing(api):
 
 
 def test_only_root_uploads_a_file_of_the_node(api, monkeypatch):
-    monkeypatch.setattr(storage_upload, "start_worker", storage_import.start_worker)
+    monkeypatch.setattr(storage_upload, "start_worker", importing.start_worker)
     users = api.settings.mountpoint / "user.cfg"
     users.write_text(users.read_text() + "acl:1:/:bob@pve:Administrator:\n")
     file = api.settings.at("/var/tmp/pveupload-1a")

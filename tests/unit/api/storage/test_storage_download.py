@@ -11,7 +11,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
-from quorate.api.operations.nodes import storage_download
+from quorate.api.operations.nodes.storage import download as storage_download
 from quorate.base.settings import Settings
 from quorate.schema import ApiError
 from quorate.storage.names import StorageError

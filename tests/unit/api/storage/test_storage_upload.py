@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from quorate.api.operations.all import make_router
-from quorate.api.operations.nodes import storage_upload
+from quorate.api.operations.nodes.storage import upload as storage_upload
 from quorate.api.pvedaemon.executor import BODY
 from quorate.api.pvedaemon.privileged import make_work
 from quorate.base.settings import Settings

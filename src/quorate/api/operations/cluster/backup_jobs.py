@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.files import read_text
-from quorate.api.operations.nodes.backup_access import require, require_options
+from quorate.api.operations.nodes.guest.backup_access import require, require_options
 from quorate.backup import jobs
 from quorate.backup.errors import BackupError
 from quorate.backup.options import Options

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
-from quorate.api.operations.nodes.bulk_access import on_all_guests
-from quorate.api.operations.nodes.guests import DEFAULT_TIMEOUT, MAX_WORKERS
+from quorate.api.operations.nodes.guest.bulk import DEFAULT_TIMEOUT, MAX_WORKERS
+from quorate.api.operations.nodes.guest.bulk_access import on_all_guests
 from quorate.cfs.state import is_online
 from quorate.guests.core.startup import stop_limit
 from quorate.guests.workflows.cluster_actions import Action, Options, run_action

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.api.operations.nodes.ceph_common import (
+from quorate.api.operations.nodes.storage.ceph_common import (
     AUDIT,
     MODIFY,
     READ,

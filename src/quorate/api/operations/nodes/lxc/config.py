@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Final
 
-from quorate.api.operations.nodes.config_rights import require_differences
-from quorate.api.operations.nodes.guest_status import may_read_environment
+from quorate.api.operations.nodes.guest.config_rights import require_differences
+from quorate.api.operations.nodes.guest.status import may_read_environment
 from quorate.api.operations.nodes.lxc.common import ONE, PATH
 from quorate.api.operations.nodes.lxc.rights import CONFIG_PRIVILEGES, OptionRights
 from quorate.api.operations.nodes.qemu.common import DIGEST, host_of, refusing

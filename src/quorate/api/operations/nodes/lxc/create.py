@@ -6,12 +6,12 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from quorate.api.operations.nodes.guest_creation import forget_guest, may_create, require_extras
+from quorate.api.operations.nodes.guest.creation import forget_guest, may_create, require_extras
 from quorate.api.operations.nodes.lxc.common import ONE, PATH, VMID, checked_host, run_task
 from quorate.api.operations.nodes.lxc.rights import require_new
 from quorate.api.operations.nodes.parameters import NODE
 from quorate.api.operations.nodes.qemu.common import UPID, add_to_pool, bandwidth_limit, refusing
-from quorate.api.operations.nodes.storage_access import authorize, may_allocate_space
+from quorate.api.operations.nodes.storage.access import authorize, may_allocate_space
 from quorate.guests.core.config.store import ConfigStore, taken
 from quorate.guests.lxc import create, credentials, destroy
 from quorate.guests.lxc.config.catalog import OPTIONS, config_values

@@ -9,11 +9,11 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from quorate.api.dispatch.caller import Caller
-from quorate.api.operations.nodes.backup_access import resolve_archive
-from quorate.api.operations.nodes.config_rights import refused_differences, require_differences
+from quorate.api.operations.nodes.guest.backup_access import resolve_archive
+from quorate.api.operations.nodes.guest.config_rights import refused_differences, require_differences
 from quorate.api.operations.nodes.lxc.common import checked_host, run_task
 from quorate.api.operations.nodes.lxc.rights import OptionRights, require_privileged
-from quorate.api.operations.nodes.storage_access import authorize
+from quorate.api.operations.nodes.storage.access import authorize
 from quorate.backup.container.restore import RestoreOptions, restore_container
 from quorate.backup.source import BackupError
 from quorate.guests.core.config.comparison import Refusal, with_fallbacks

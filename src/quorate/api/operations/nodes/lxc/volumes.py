@@ -14,7 +14,7 @@ from quorate.api.operations.nodes.qemu.common import (
     refusing,
     require_privilege,
 )
-from quorate.api.operations.nodes.storage_access import authorize
+from quorate.api.operations.nodes.storage.access import authorize
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.volumes.handover import Slot
 from quorate.guests.lxc.config.options import MOUNT_POINTS, UNUSED, MountPoint

@@ -8,7 +8,7 @@ from typing import Final
 from quorate.access.crypt import CryptError, check_password, hash_password
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.nodes.qemu.common import ONE, PATH, host_of, refusing
-from quorate.api.operations.nodes.storage_access import authorize
+from quorate.api.operations.nodes.storage.access import authorize
 from quorate.cfs.client import CfsError
 from quorate.guests.core.config.api_view import HIDDEN
 from quorate.guests.core.errors import GuestError

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from quorate.api.operations.nodes.guest_creation import forget_guest, may_create, require_extras
+from quorate.api.operations.nodes.guest.creation import forget_guest, may_create, require_extras
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.api.operations.nodes.qemu.cloudinit import texts_of
 from quorate.api.operations.nodes.qemu.common import (
@@ -22,7 +22,7 @@ from quorate.api.operations.nodes.qemu.common import (
 )
 from quorate.api.operations.nodes.qemu.rights import require_options
 from quorate.api.operations.nodes.qemu.values import refuse_bad_values
-from quorate.api.operations.nodes.storage_access import may_allocate_space
+from quorate.api.operations.nodes.storage.access import may_allocate_space
 from quorate.cfs.client import CfsError
 from quorate.config.guest import is_true
 from quorate.guests.core import references

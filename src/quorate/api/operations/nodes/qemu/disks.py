@@ -18,7 +18,7 @@ from quorate.api.operations.nodes.qemu.common import (
     run_task,
 )
 from quorate.api.operations.nodes.qemu.rights import require_disks
-from quorate.api.operations.nodes.storage_access import authorize
+from quorate.api.operations.nodes.storage.access import authorize
 from quorate.guests.qemu.config.drives import DISKS, UNUSED
 from quorate.guests.qemu.importing.reassign import Slot, reassign_disk
 from quorate.guests.workflows.move_disk import move_disk

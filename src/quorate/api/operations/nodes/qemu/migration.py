@@ -7,8 +7,8 @@ from typing import Final
 
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.cluster.options import options_of
-from quorate.api.operations.nodes.bulk_access import on_all_guests
-from quorate.api.operations.nodes.migration_targets import ha_blockers, ha_previews, storage_map
+from quorate.api.operations.nodes.guest.bulk_access import on_all_guests
+from quorate.api.operations.nodes.guest.migration_targets import ha_blockers, ha_previews, storage_map
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.api.operations.nodes.qemu.common import (
     ONE,

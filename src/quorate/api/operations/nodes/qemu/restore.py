@@ -9,11 +9,11 @@ from dataclasses import replace
 from functools import partial
 
 from quorate.api.dispatch.caller import Caller
-from quorate.api.operations.nodes.backup_access import resolve_archive
-from quorate.api.operations.nodes.config_rights import refused_differences
+from quorate.api.operations.nodes.guest.backup_access import resolve_archive
+from quorate.api.operations.nodes.guest.config_rights import refused_differences
 from quorate.api.operations.nodes.qemu.common import host_of, refusing, run_task
 from quorate.api.operations.nodes.qemu.rights import require_difference
-from quorate.api.operations.nodes.storage_access import authorize
+from quorate.api.operations.nodes.storage.access import authorize
 from quorate.backup.source import BackupError
 from quorate.backup.vm.replacement import replaceable_config
 from quorate.backup.vm.restore import RestoreOptions, restore_vm

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
-from quorate.api.operations.nodes.ceph_common import (
+from quorate.api.operations.nodes.storage.ceph_common import (
     AUDIT,
     DAEMON_ID,
     STATUS,

@@ -7,7 +7,7 @@ from pathlib import PurePath
 from typing import Any, Final
 from urllib.parse import quote
 
-from quorate.api.operations.nodes.ceph_common import TASK, node_operation, reader, start_task
+from quorate.api.operations.nodes.storage.ceph_common import TASK, node_operation, reader, start_task
 from quorate.ceph import osd_creation, osds
 from quorate.schema import AnyValue, Boolean, Context, Integer, Number, Object, Parameter, String
 from quorate.schema.permissions import ROOT_ONLY

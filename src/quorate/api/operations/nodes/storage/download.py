@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Final
 
 from quorate.api.operations.files import read_text
-from quorate.api.operations.nodes.storage_upload import OPERATIONS as UPLOAD
+from quorate.api.operations.nodes.storage.upload import OPERATIONS as UPLOAD
 from quorate.config import datacenter
 from quorate.node.host import Host
 from quorate.schema import (

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import Final
 
-from quorate.api.operations.cluster.ha_common import (
+from quorate.api.operations.cluster.availability.ha_common import (
     AUDIT,
     CHANGE,
     COMMENT,

@@ -6,8 +6,8 @@ from typing import Final
 
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.api.operations.nodes.qemu.common import UPID, host_of, refusing
-from quorate.api.operations.nodes.storage_access import VolumeRule
-from quorate.api.operations.nodes.storage_volumes import VOLUME_PARAMETERS, volume_id
+from quorate.api.operations.nodes.storage.access import VolumeRule
+from quorate.api.operations.nodes.storage.volumes import VOLUME_PARAMETERS, volume_id
 from quorate.guests.migration.volume_copy import copy_to_node
 from quorate.guests.qemu.importing.appliance import disk_source, locate, read_appliance
 from quorate.guests.qemu.importing.volume_copy import check_copy, copy_volume

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from quorate.api.dispatch.caller import Caller
-from quorate.api.operations.nodes.storage_access import authorize
+from quorate.api.operations.nodes.storage.access import authorize
 from quorate.node.host import Host
 from quorate.schema import ApiError, Context
 from quorate.schema.permissions import ROOT

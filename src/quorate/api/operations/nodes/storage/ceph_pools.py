@@ -8,7 +8,7 @@ from typing import Any, Final
 from urllib.parse import quote
 
 from quorate.api.dispatch.caller import Caller
-from quorate.api.operations.nodes.ceph_common import TASK, node_operation, reader, rows, start_task
+from quorate.api.operations.nodes.storage.ceph_common import TASK, node_operation, reader, rows, start_task
 from quorate.api.operations.storage_changes import OPERATIONS as STORAGE_OPERATIONS, STORAGE
 from quorate.ceph import pools
 from quorate.ceph.connection import Ceph, CephError

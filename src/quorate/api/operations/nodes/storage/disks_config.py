@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from quorate.api.dispatch.caller import Caller
-from quorate.api.operations.nodes.disks import read_storages
+from quorate.api.operations.nodes.storage.disks import read_storages
 from quorate.api.operations.storage_changes import OPERATIONS as CHANGES
 from quorate.cfs.client import Cfs, CfsError
 from quorate.config.storage import Storage

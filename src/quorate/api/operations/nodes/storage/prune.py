@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from quorate.api.operations.nodes.backup_access import require
+from quorate.api.operations.nodes.guest.backup_access import require
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.api.operations.storage_changes import STORAGE
 from quorate.backup.archives.directory import BackupDirectory

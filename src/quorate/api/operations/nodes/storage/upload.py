@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from quorate.api.operations.nodes.nodes import NODE
-from quorate.api.operations.nodes.storage_access import authorize
+from quorate.api.operations.nodes.storage.access import authorize
 from quorate.node.host import Host
 from quorate.schema import VERIFICATION_FAILED, ApiError, Check, Context, Operation, String
 from quorate.storage.access import Access

@@ -6,8 +6,8 @@ import time
 from dataclasses import replace
 from typing import Final
 
-from quorate.api.operations.cluster import ha_groups, ha_resources, ha_rules
-from quorate.api.operations.cluster.ha_common import AUDIT, CHANGE, open_store
+from quorate.api.operations.cluster.availability import ha_groups, ha_resources, ha_rules
+from quorate.api.operations.cluster.availability.ha_common import AUDIT, CHANGE, open_store
 from quorate.api.operations.files import read_object
 from quorate.cfs.client import CfsError
 from quorate.config.availability import ha

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from functools import partial
 from typing import Final
 
-from quorate.api.operations.cluster.ha_common import (
+from quorate.api.operations.cluster.availability.ha_common import (
     AUDIT,
     CHANGE,
     DIGEST,

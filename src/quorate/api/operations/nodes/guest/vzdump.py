@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from quorate.api.dispatch.caller import Caller
-from quorate.api.operations.nodes.backup_access import require, require_options, resolve_archive
+from quorate.api.operations.nodes.guest.backup_access import require, require_options, resolve_archive
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.backup.options import Options
 from quorate.config.backup.jobs import MAX_ID_LENGTH, select

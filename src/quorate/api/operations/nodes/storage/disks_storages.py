@@ -8,10 +8,18 @@ from dataclasses import asdict
 from functools import partial
 from typing import Final
 
-from quorate.api.operations.nodes.disks import AUDIT, DEVICE, MODIFY, TASK, host_of, refusing, start_task
-from quorate.api.operations.nodes.disks_config import NewStorage, check_may_configure, remove_storages
 from quorate.api.operations.nodes.listings import empty_without_tool
 from quorate.api.operations.nodes.nodes import NODE
+from quorate.api.operations.nodes.storage.disks import (
+    AUDIT,
+    DEVICE,
+    MODIFY,
+    TASK,
+    host_of,
+    refusing,
+    start_task,
+)
+from quorate.api.operations.nodes.storage.disks_config import NewStorage, check_may_configure, remove_storages
 from quorate.config.storage import Storage
 from quorate.schema import (
     AnyValue,

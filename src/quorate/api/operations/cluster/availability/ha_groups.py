@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from quorate.api.operations.cluster.ha_common import (
+from quorate.api.operations.cluster.availability.ha_common import (
     AUDIT,
     CHANGE,
     COMMENT,

@@ -1,0 +1,1 @@
+"""The operations and permission checks that VMs and containers share."""

@@ -1,0 +1,1 @@
+"""A node's storages, physical disks and Ceph services."""
