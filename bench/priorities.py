@@ -21,7 +21,8 @@ SHORT_SLICE = 100_000
 """Nanoseconds, the shortest that the kernel takes: who has a shorter slice need not wait for the end of that
 of another when it wakes up."""
 
-_DAEMON = b"quorate.cli.pmxcfs"
+_DAEMON = b".pmxcfs\0"
+"""The end of its module's name, in every release."""
 _SCHED_SETATTR = 314  # the same number on all 64-bit x86 kernels; elsewhere it fails, and nothing is set
 _ATTRIBUTES = struct.Struct("=IIQiIQQQ")
 

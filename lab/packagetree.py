@@ -26,7 +26,7 @@ if [ ! -x /usr/bin/python{python} ]; then
     exit 2
 fi
 export PYTHONPATH="$(dirname "$0")/lib/python{python}/site-packages"
-exec /usr/bin/python{python} -B -P -S -m quorate.cli.quorate_setup check "$@"
+exec /usr/bin/python{python} -B -P -S -m quorate.cli.commands.quorate_setup check "$@"
 """
 
 

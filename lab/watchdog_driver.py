@@ -8,8 +8,8 @@ import stat
 from pathlib import Path
 
 from quorate.base.settings import Settings
-from quorate.cli.program import run_command_line
-from quorate.cli.watchdog_mux import main
+from quorate.cli.daemons.watchdog_mux import main
+from quorate.cli.framework.program import run_command_line
 from quorate.ha.watchdog.kernel import MAGIC_CLOSE, Kernel
 from quorate.ha.watchdog.state import WatchdogError
 

@@ -251,7 +251,7 @@ FAULTS: dict[str, Callable[[Case], None]] = {
     "target without quorum": lambda case: cut_corosync(case, case.target),
     "abort": lambda case: signal_worker(case, "-TERM"),
     "worker killed": lambda case: signal_worker(case, "-KILL"),
-    "agent killed": lambda case: kill(case.target, f"pgrep -f 'qm_main [m]tunnel {case.vmid}'"),
+    "agent killed": lambda case: kill(case.target, f"pgrep -f 'qm.main [m]tunnel {case.vmid}'"),
     "source's QEMU killed": lambda case: kill_qemu(case, case.source),
     "target's QEMU killed": lambda case: kill_qemu(case, case.target),
     "source loses power": lambda case: case.source.power_cut(),

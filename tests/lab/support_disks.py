@@ -12,9 +12,9 @@ import io, json, sys
 from contextlib import redirect_stderr
 from quorate.api.operations.all import make_router
 from quorate.base.settings import Settings
-from quorate.cli.commandtree import CommandFailed
-from quorate.cli.operation_commands import call, task_of
-from quorate.cli.taskoutput import follow
+from quorate.cli.framework.commandtree import CommandFailed
+from quorate.cli.framework.operation_commands import call, task_of
+from quorate.cli.framework.taskoutput import follow
 from quorate.tasks import Upid
 
 def finish(upid):

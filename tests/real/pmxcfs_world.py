@@ -46,7 +46,7 @@ exec cat
 _RUN = """
 import sys
 from pathlib import Path
-from quorate.cli.pmxcfs import main
+from quorate.cli.daemons.pmxcfs import main
 from quorate.base.settings import Settings
 sys.exit(main(sys.argv[2:], Settings(Path(sys.argv[1]))))
 """

@@ -34,20 +34,17 @@ firewall hostsetup
 storage
 ceph
 cluster
-doctor
 guests
+guests.core
 guests.lxc guests.qemu
-guests.replication.bitmaps
-guests.replication.run
+guests.replication
 guests.migration
-guests.recovery guests.virtual_machine guests.container
-guests.registry
-guests.actions guests.storage_outages
-guests.node_actions
-guests.replication.purge guests.replication.rescue guests.replication.service
+guests.workflows
 backup
 scheduler ha
-console statd takeover
+console statd
+doctor
+takeover
 api
 api.http
 api.dispatch
@@ -55,7 +52,11 @@ api.operations
 api.documents
 api.pvedaemon api.pveproxy
 api.processes
+cli.framework
+cli.commands
+cli.daemons
 cli
+compat
 """
 LINES = {room: number for number, line in enumerate(_ROOMS.split("\n")) for room in line.split()}
 """A room imports only from lines above its own. Rooms of later versions stand here too."""
@@ -93,7 +94,8 @@ PURE = [
     "quorate.doctor.member_rules",
     "quorate.doctor.rules",
     "quorate.config.availability.fence",
-    *(f"quorate.firewall.{name}" for name in ("guest_compiler", "host_compiler", "log_format", "simulator")),
+    *(f"quorate.firewall.compiler.{name}" for name in ("guest_compiler", "host_compiler", "simulator")),
+    "quorate.firewall.log_format",
     "quorate.guests.core.replicas.plan",
     "quorate.guests.core.replicas.snapshots.receiver",
     "quorate.guests.replication.snapshots.sender",
@@ -259,10 +261,10 @@ def test_who_uses_the_file_systems_own_modules() -> None:
             users[each] = {name.split(".")[2] for name in names}
     commands = {each for each in users if each.startswith("quorate.cli.")}
     assert commands == {
-        "quorate.cli.create_pmxcfs_db",
-        "quorate.cli.pmxcfs",
-        "quorate.cli.pmxcfs_backup",
-        "quorate.cli.pmxcfs_check",
+        "quorate.cli.commands.create_pmxcfs_db",
+        "quorate.cli.daemons.pmxcfs",
+        "quorate.cli.commands.pmxcfs_backup",
+        "quorate.cli.commands.pmxcfs_check",
     }
     assert users.keys() == commands
 

@@ -12,10 +12,16 @@ import pytest
 from lab.cli import _parser
 from quorate.api.operations.all import make_router
 from quorate.base.settings import Settings
-from quorate.cli import ha_manager, pve_firewall, pveam, pveceph, pvecm, pvenode, pvesm, pvesr, pveum, qm, vma
-from quorate.cli.commandtree import CommandTree
-from quorate.cli.options import UsageError
-from quorate.cli.pct import main as pct
+from quorate.cli.commands import pveam, pveceph, pvenode, pveum, vma
+from quorate.cli.commands.ha_manager import main as ha_manager
+from quorate.cli.commands.pct import main as pct
+from quorate.cli.commands.pve_firewall import main as pve_firewall
+from quorate.cli.commands.pvecm import main as pvecm
+from quorate.cli.commands.pvesm import main as pvesm
+from quorate.cli.commands.pvesr import main as pvesr
+from quorate.cli.commands.qm import tree as qm
+from quorate.cli.framework.commandtree import CommandTree
+from quorate.cli.framework.options import UsageError
 from quorate.schema import ApiError
 
 ROOT = Path(__file__).resolve().parents[2]

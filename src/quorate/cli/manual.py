@@ -15,8 +15,8 @@ from typing import Final
 from quorate import __version__
 from quorate.base.process.commands import run_command
 from quorate.base.settings import Settings
-from quorate.cli.commandtree import CommandTree
-from quorate.cli.options import CONTINUED
+from quorate.cli.framework.commandtree import CommandTree
+from quorate.cli.framework.options import CONTINUED
 
 SECTION: Final = "8"
 _HELP_SECONDS: Final = 60.0

@@ -266,7 +266,8 @@ def test_sandbox_permits_mail_and_cpuset_changes(pair):
 
 def test_nodes_publish_what_their_qemu_supports(pair):
     script = (
-        "from quorate.guests.qemu.host.node_support import KEY, unsupported; from quorate.node.host import Host;"
+        "from quorate.guests.qemu.host.node_support import KEY, unsupported;"
+        " from quorate.node.host import Host;"
         " values = Host().cfs.status_of_all(KEY); assert all(b'\"Haswell\"' in v for v in values.values());"
         " print(*sorted(unsupported({'machine': 'pc-q35-99.0'}, values)))"
     )

@@ -38,14 +38,14 @@ qm create 100 --memory 32 --kvm 0 --vga none --scsihw virtio-scsi-single \\
 MOUNT = f"mount -o loop,commit=600 {SHARED}/nas.img {TARGET}"
 BLOCKING_HOOK = f'#!/bin/sh\n[ "$1" != backup-end ] || {{ touch {SHARED}/reached; sleep 3600; }}\n'
 IMPATIENT_VZDUMP = (
-    "import sys; from quorate.storage import stall; from quorate.cli import vzdump;"
+    "import sys; from quorate.storage import stall; from quorate.cli.commands import vzdump;"
     " stall.STALL_TIMEOUT = 30; sys.exit(vzdump.main(sys.argv[1:]))"
 )
 RESIDENT_VZDUMP = """
 import json, sys
 from quorate.backup import run
 from quorate.backup.vm import source as vm_source
-from quorate.cli import vzdump
+from quorate.cli.commands import vzdump
 for line in sys.stdin:
     print("exit status", vzdump.main(json.loads(line)), flush=True)
 """

@@ -40,7 +40,7 @@ LOCK = "/etc/pve/priv/lock/file-corosync_conf"
 IMPATIENT = """
 from quorate.cluster.joining import joinlocal
 joinlocal.QUORUM_SECONDS = 20.0  # instead of two minutes
-from quorate.cli.pvecm import entry
+from quorate.cli.commands.pvecm.main import entry
 entry()
 """
 

@@ -32,7 +32,7 @@ http.server.ThreadingHTTPServer(("127.0.0.1", 3142), Handler).serve_forever()
 """
 IMPATIENT_BUILD = """
 import sys
-from quorate.cli import pveam
+from quorate.cli.commands import pveam
 from quorate.storage import stall
 stall.STALL_TIMEOUT = 3
 sys.stderr = sys.stdout

@@ -102,7 +102,7 @@ def test_target_dies_after_the_config_moved_and_the_source_recovers_the_guest(vm
     source, target, third = nodes
     case, sent = Case(vm, source, target), pid_on(source)
     with handing_over(case, [*migrate(target), *SLOW]) as process:
-        agent = target.run(["pgrep", "-f", f"qm_main [m]tunnel {VMID}"]).stdout.split()
+        agent = target.run(["pgrep", "-f", f"qm.main [m]tunnel {VMID}"]).stdout.split()
         target.run(["kill", "-STOP", *agent])
         undo(case.held)
         config = f"/etc/pve/nodes/{target.name}/qemu-server/{VMID}.conf"

@@ -86,7 +86,7 @@ def kill_target(source: Node, target: Node, lab: Lab) -> None:
 
 
 def kill_agent(source: Node, target: Node, lab: Lab) -> None:
-    target.run(["pkill", "-9", "-f", "qm_main mtunnel"])
+    target.run(["pkill", "-9", "-f", "qm.main mtunnel"])
 
 
 def cut_network(source: Node, target: Node, lab: Lab) -> None:

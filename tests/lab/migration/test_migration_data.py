@@ -199,7 +199,7 @@ FAULTS = {
         "kill -TERM $(printf %d 0x$(grep -m1 :qmigrate:{vmid}: /var/log/pve/tasks/active | cut -d: -f3))",
     ),
     "target QEMU killed": (1, "kill -KILL $(cat /run/qemu-server/{vmid}.pid)"),
-    "target agent killed": (1, "kill -KILL $(pgrep -f 'qm_main [m]tunnel {vmid}')"),
+    "target agent killed": (1, "kill -KILL $(pgrep -f 'qm.main [m]tunnel {vmid}')"),
 }
 
 

@@ -248,7 +248,7 @@ def test_guide_and_doctor_on_its_pool(lab, shared, record_property):
     n1 = lab.node("n1")
     sh(n1, "lvchange --zero n vmdata/pool")
     doctor = """
-        from quorate.cli.pvecm import main
+        from quorate.cli.commands.pvecm.main import main
         from quorate.doctor import gather
         gather.LOCAL_SECONDS *= 10  # like every other limit in User-Mode Linux
         sys.stdout = sys.stderr

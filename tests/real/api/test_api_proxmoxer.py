@@ -209,7 +209,8 @@ def test_the_local_back_end_through_pvesh(
 
     pvesh = tmp_path / "pvesh"
     pvesh.write_text(
-        f"#!{sys.executable}\nimport sys\nfrom pathlib import Path\nfrom quorate.cli.pvesh import main\n"
+        f"#!{sys.executable}\nimport sys\nfrom pathlib import Path\n"
+        "from quorate.cli.commands.pvesh.main import main\n"
         "from quorate.base.settings import Settings\n"
         f"sys.exit(main(sys.argv[1:], Settings(Path({str(host.root)!r}))))\n"
     )

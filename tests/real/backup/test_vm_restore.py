@@ -10,7 +10,7 @@ from quorate.backup.vm import restore as vm_restore
 from quorate.backup.vm.config import device_name
 from quorate.backup.vma.layout import Device, Header
 from quorate.backup.vma.writer import VmaWriter
-from quorate.cli import vma
+from quorate.cli.commands import vma
 from quorate.guests.core.replicas.records import Replica, record_replica, replicas_of
 from quorate.guests.core.replicas.state import States, set_guest_state
 from quorate.guests.qemu.config.configuration import is_locked, read_config

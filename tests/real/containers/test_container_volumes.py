@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from quorate.cli.pct.main import main
+from quorate.cli.commands.pct.main import main
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc.disks import file_systems, tree_copy
 from quorate.guests.lxc.disks.snapshots import snapshot_volumes
@@ -26,8 +26,8 @@ FAILURES = (ApiError, GuestError)
 
 @pytest.fixture
 def pct(node, monkeypatch, capsys):
-    monkeypatch.setattr("quorate.cli.pct.volumes.Host", lambda settings: node.host)
-    monkeypatch.setattr("quorate.cli.pct.snapshots.Host", lambda settings: node.host)
+    monkeypatch.setattr("quorate.cli.commands.pct.volumes.Host", lambda settings: node.host)
+    monkeypatch.setattr("quorate.cli.commands.pct.snapshots.Host", lambda settings: node.host)
 
     def run(*argv, status=0):
         capsys.readouterr()

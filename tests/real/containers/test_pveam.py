@@ -14,7 +14,8 @@ import pytest
 from quorate.api.operations.nodes.qemu import common
 from quorate.api.operations.nodes.storage import container_templates
 from quorate.cfs.client import Cfs
-from quorate.cli import pveam, pveupdate
+from quorate.cli.commands import pveam
+from quorate.cli.daemons import pveupdate
 from quorate.doctor.checks.templates import check_template_indexes
 from quorate.guests.lxc import create
 from quorate.schema import ApiError

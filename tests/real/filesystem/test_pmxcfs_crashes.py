@@ -15,7 +15,7 @@ from random import Random
 import pytest
 
 from quorate.base.settings import Settings
-from quorate.cli import pmxcfs_check
+from quorate.cli.commands import pmxcfs_check
 from tests.real.crash_writers import Writer, difference
 from tests.real.pmxcfs_world import World, a_world
 from tests.support.seeds import seed_of_run

@@ -32,7 +32,7 @@ _RUN = """
 import sys, syslog
 from pathlib import Path
 syslog.syslog = lambda *arguments: None
-from quorate.cli.pveum import main
+from quorate.cli.commands.pveum import main
 from quorate.base.settings import Settings
 sys.exit(main(sys.argv[2:], Settings(Path(sys.argv[1]))))
 """

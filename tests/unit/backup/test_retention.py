@@ -8,7 +8,7 @@ import pytest
 
 from quorate.backup.archives.directory import BackupDirectory
 from quorate.backup.archives.retention import Retention
-from quorate.cli import pvesm, pvesm_backups
+from quorate.cli.commands.pvesm import backups as pvesm_backups, main as pvesm
 from quorate.config.backup.options import RETENTION
 from tests.unit.backup.backup_world import api as api, world as world
 

@@ -14,7 +14,7 @@ from quorate.base.settings import Settings
 from quorate.guests.qemu.run.command import EVENT_SOCKET
 
 SERVICES = {
-    "qmeventd": "from quorate.cli.qmeventd import main; main([], settings)",
+    "qmeventd": "from quorate.cli.daemons.qmeventd import main; main([], settings)",
     "pvestatd": "from quorate.statd.daemon import serve; serve(settings, {})",
 }
 

@@ -5,8 +5,8 @@ import threading
 import pytest
 
 from quorate.base.settings import Settings
-from quorate.cli.commandtree import CommandFailed
-from quorate.cli.pvecm_status import ok_to_stop
+from quorate.cli.commands.pvecm.status import ok_to_stop
+from quorate.cli.framework.commandtree import CommandFailed
 
 
 @pytest.fixture

@@ -10,7 +10,12 @@ from pathlib import Path
 import pytest
 
 from quorate.base.settings import Settings
-from quorate.cli import known_names, pvecm, pvenode, pvesh, pvesm, pveum, qm
+from quorate.cli.commands import pvenode, pveum
+from quorate.cli.commands.pvecm import main as pvecm
+from quorate.cli.commands.pvesh import main as pvesh
+from quorate.cli.commands.pvesm import main as pvesm
+from quorate.cli.commands.qm import tree as qm
+from quorate.cli.framework import known_names
 from quorate.cli.manual import files
 from quorate.tasks import TaskStore, Upid, local_node
 
@@ -123,7 +128,7 @@ def test_a_file_system_that_hangs_does_not_hold_up_the_shell(
 )
 def test_bash_replaces_what_stands_behind_a_colon_or_equals_sign(line: str, answer: str, word: str) -> None:
     """Bash takes these as the ends of words."""
-    script = files("pvesh", "quorate.cli.pvesh")["bash-completion/completions/pvesh"]
+    script = files("pvesh", "quorate.cli.commands.pvesh.main")["bash-completion/completions/pvesh"]
     shell = f"""{script}
 pvesh() {{ printf '%s\\n' '{answer}'; }}
 compopt() {{ :; }}

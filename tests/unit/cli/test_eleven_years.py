@@ -28,7 +28,7 @@ from quorate.access.totp import TotpKey
 from quorate.api.pvedaemon.upkeep import Upkeep
 from quorate.base.clock import EARLIEST, Clock
 from quorate.cfs.client import Cfs
-from quorate.cli import pveupdate
+from quorate.cli.daemons import pveupdate
 from quorate.cluster.joining import join_tokens
 from quorate.cluster.keys import certificates as certs, nodefiles, ssh
 from quorate.configdb import asides, backups

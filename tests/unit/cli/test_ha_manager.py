@@ -8,8 +8,9 @@ from functools import partial
 import pytest
 
 from quorate import tasks
-from quorate.cli import ha_manager, root_commands
-from quorate.cli.known_names import KnownNames
+from quorate.cli.commands.ha_manager import main as ha_manager
+from quorate.cli.framework import root_commands
+from quorate.cli.framework.known_names import KnownNames
 from quorate.node.host import Host
 from tests.unit.api.ha_world import HaWorld, running
 

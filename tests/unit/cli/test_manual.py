@@ -9,12 +9,12 @@ from importlib import import_module
 import pytest
 
 from lab.layer import ROOT, read_commands
-from quorate.cli import vma
+from quorate.cli.commands import vma
 from quorate.cli.manual import files, man_page, offered_words, summary
 
 
 def test_a_page_has_every_command_of_the_program() -> None:
-    made = files("pvecm", "quorate.cli.pvecm")
+    made = files("pvecm", "quorate.cli.commands.pvecm.main")
     page = made["man/man8/pvecm.8"]
     assert '\n.SS "pvecm create <clustername> [OPTIONS]"\n' in page
     assert "\n.TP\n\\fB\\-\\-nodeid\\fR <integer>" in page
@@ -38,7 +38,7 @@ def test_vma_answers_the_completion_that_is_installed_for_it(monkeypatch, capsys
 
 
 def test_a_program_without_commands_offers_its_options() -> None:
-    made = files("pmxcfs", "quorate.cli.pmxcfs")
+    made = files("pmxcfs", "quorate.cli.daemons.pmxcfs")
     assert "'--debug --foreground --help --local'" in made["bash-completion/completions/pmxcfs"]
 
 

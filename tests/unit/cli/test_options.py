@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from quorate.cli.framework.options import UsageError, full_help, parse, usage_line
 from quorate.cli.manual import man_page
-from quorate.cli.options import UsageError, full_help, parse, usage_line
 from quorate.schema import Array, Boolean, Integer, Parameter, PropertyString, String, indexed
 
 DECLARED: dict[str, Parameter] = {

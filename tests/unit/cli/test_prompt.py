@@ -10,14 +10,14 @@ import sys
 
 import pytest
 
-from quorate.cli.prompt import PromptError, read_password, second_factor
+from quorate.cli.framework.prompt import PromptError, read_password, second_factor
 
 PROMPT = "Password: "
 
 
 ASK = """
 import sys
-from quorate.cli.prompt import PromptError, read_password
+from quorate.cli.framework.prompt import PromptError, read_password
 try:
     result = f"read {read_password(sys.argv[1])!r}"
 except PromptError as e:

@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from quorate.base.settings import Settings
-from quorate.cli import pvecm_status
-from quorate.cli.commandtree import CommandFailed
-from quorate.cli.pvecm import build_tree, load, main
-from quorate.cli.pvecm_status import heading, parse_quorumtool
+from quorate.cli.commands.pvecm import status as pvecm_status
+from quorate.cli.commands.pvecm.main import build_tree, load, main
+from quorate.cli.commands.pvecm.status import heading, parse_quorumtool
+from quorate.cli.framework.commandtree import CommandFailed
 from quorate.cluster.links.link_plan import plan_addresses
 from quorate.corosync.conf import parse, to_text
 
@@ -123,7 +123,7 @@ def test_create_is_refused_in_a_cluster(settings: Settings, capsys: pytest.Captu
 def test_add_on_the_wrong_node_is_refused_before_the_password(
     settings: Settings, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr("quorate.cli.prompt.member_of", lambda *_: pytest.fail("asked"))
+    monkeypatch.setattr("quorate.cli.framework.prompt.member_of", lambda *_: pytest.fail("asked"))
     settings.cluster_conf.write_bytes(CONF)
     assert main(["add", "n1"], settings) == 255
     assert f"* cluster config '{settings.cluster_conf}' already exists\n" in capfd.readouterr().err

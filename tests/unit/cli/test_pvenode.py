@@ -14,7 +14,7 @@ import pytest
 from quorate import __version__
 from quorate.base.process.commands import NOT_FOUND, Result
 from quorate.base.settings import Settings
-from quorate.cli import pvenode, pvereport, pveversion
+from quorate.cli.commands import pvenode, pvereport, pveversion
 from quorate.cluster.keys import certificates as certs
 from quorate.node.net import wake
 from quorate.schema import ApiError
@@ -30,8 +30,8 @@ def settings(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Settings:
     (found.mountpoint / "nodes" / local_node()).mkdir(parents=True)
     (found.mountpoint / "nodes/n2").mkdir()
     (found.mountpoint / "local").symlink_to(f"nodes/{local_node()}")
-    monkeypatch.setattr("quorate.cli.root_commands.os.geteuid", lambda: 0)
-    monkeypatch.setattr("quorate.cli.pvereport.os.geteuid", lambda: 0)
+    monkeypatch.setattr("quorate.cli.framework.root_commands.os.geteuid", lambda: 0)
+    monkeypatch.setattr("quorate.cli.commands.pvereport.os.geteuid", lambda: 0)
     return found
 
 
@@ -75,7 +75,7 @@ def test_what_a_terminal_of_80_columns_shows(
     os.close(store.create_log(upid))
     store.register(upid)
     store.active()
-    monkeypatch.setattr("quorate.cli.tables.terminal_width", lambda _stream: 80)
+    monkeypatch.setattr("quorate.cli.framework.tables.terminal_width", lambda _stream: 80)
     assert pvenode.main(["cert", "info"], settings) == pvenode.main(["task", "list"], settings) == 0
     shown = capsys.readouterr().out
     assert max(map(len, shown.splitlines())) <= 80

@@ -13,7 +13,7 @@ import pytest
 from quorate.api.dispatch.router import Router
 from quorate.api.http.results import Page
 from quorate.base.settings import Settings
-from quorate.cli import pvesh
+from quorate.cli.commands.pvesh import main as pvesh
 from quorate.cluster.keys import ssh
 from quorate.schema import (
     ALL,

@@ -10,7 +10,7 @@ import pytest
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
 from quorate.cfs.state import ClusterState
-from quorate.cli.pvesm import main
+from quorate.cli.commands.pvesm.main import main
 from tests.unit.api.cluster_world import World
 
 MIB = 1 << 20
@@ -18,8 +18,8 @@ MIB = 1 << 20
 
 @pytest.fixture
 def settings(tmp_path, monkeypatch):
-    monkeypatch.setattr("quorate.cli.root_commands.os.geteuid", lambda: 0)
-    monkeypatch.setattr("quorate.cli.pvesm.local_node", lambda: "n1")
+    monkeypatch.setattr("quorate.cli.framework.root_commands.os.geteuid", lambda: 0)
+    monkeypatch.setattr("quorate.cli.commands.pvesm.main.local_node", lambda: "n1")
     monkeypatch.setattr("quorate.tasks.local_node", lambda: "n1")
     monkeypatch.setattr(Cfs, "guests_fresh", Cfs.guests)
     settings = Settings(root=tmp_path / "root")

@@ -12,7 +12,7 @@ import pytest
 
 from quorate.api.operations.access.index import OPERATIONS
 from quorate.base.settings import Settings
-from quorate.cli.pveum import ALIASES, COMMANDS, build_tree, main
+from quorate.cli.commands.pveum import ALIASES, COMMANDS, build_tree, main
 from tests.lab.guide import matches
 from tests.unit.api.access_world import PASSWORD, AccessWorld
 
@@ -22,7 +22,7 @@ NEW_PASSWORD = "a long secret"
 
 @pytest.fixture
 def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AccessWorld:
-    monkeypatch.setattr("quorate.cli.root_commands.os.geteuid", lambda: 0)
+    monkeypatch.setattr("quorate.cli.framework.root_commands.os.geteuid", lambda: 0)
     return AccessWorld(tmp_path)
 
 
@@ -135,10 +135,10 @@ def test_a_property_string_reaches_the_file(world: AccessWorld) -> None:
 def test_only_root_and_only_mounted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr("quorate.cli.root_commands.os.geteuid", lambda: 1000)
+    monkeypatch.setattr("quorate.cli.framework.root_commands.os.geteuid", lambda: 1000)
     assert main(["user", "list"], Settings(root=tmp_path)) == 255
     assert capsys.readouterr().err == "please run as root\n"
-    monkeypatch.setattr("quorate.cli.root_commands.os.geteuid", lambda: 0)
+    monkeypatch.setattr("quorate.cli.framework.root_commands.os.geteuid", lambda: 0)
     assert main(["user", "list"], Settings(root=tmp_path)) == 255
     assert "not mounted" in capsys.readouterr().err
     assert main(["help", "user", "token", "add"], Settings(root=tmp_path)) == 0

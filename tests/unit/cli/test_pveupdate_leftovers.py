@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from quorate.cli import pveupdate
+from quorate.cli.daemons import pveupdate
 from quorate.cluster.keys import nodefiles
 from tests.unit.cluster.joinstand import NOW, Node
 

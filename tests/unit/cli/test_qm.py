@@ -11,7 +11,7 @@ import pytest
 
 from quorate.api.operations.nodes.qemu import common
 from quorate.cfs.client import Cfs, Guest
-from quorate.cli import qm, qm_main, qm_show
+from quorate.cli.commands.qm import main as qm_main, show as qm_show, tree as qm
 from quorate.node.host import Host
 from quorate.storage.storages import Storages
 from tests.support.guests.vm_api import api as api, text_of
@@ -173,7 +173,7 @@ def test_a_command_that_loads_alone_behaves_as_in_the_whole_program(api, capsys,
 
 
 def test_status_loads_neither_the_api_nor_the_storage_drivers() -> None:
-    imports = "import sys, quorate.cli.qm_main, quorate.cli.qm_status, quorate.guests.qemu.qmp.monitor"
+    imports = "import sys, quorate.cli.commands.qm.main, quorate.cli.commands.qm.status, quorate.guests.qemu.qmp.monitor"
     done = subprocess.run(
         [sys.executable, "-c", f"{imports}; print(*sys.modules)"], capture_output=True, check=True
     )

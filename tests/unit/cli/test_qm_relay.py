@@ -11,7 +11,7 @@ import pytest
 
 RELAY = """
 import socket, sys
-from quorate.cli.qm_terminal import relay
+from quorate.cli.commands.qm.terminal import relay
 relay(socket.socket(fileno=int(sys.argv[1])), b"")
 """
 

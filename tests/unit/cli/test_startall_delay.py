@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from quorate.base.settings import Settings
-from quorate.cli.startall_delay import main
+from quorate.cli.daemons.startall_delay import main
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ import pytest
 
 from quorate.base.process.commands import CommandError, Result
 from quorate.base.settings import Settings
-from quorate.cli import corosync_conf_update as program
+from quorate.cli.daemons import corosync_conf_update as program
 from quorate.cluster import conf_update
 from quorate.corosync.config_check import NOT_LISTED
 from quorate.node.host import Host

@@ -12,8 +12,8 @@ import pytest
 
 from quorate.api.operations.cluster import node_cleanup as operations
 from quorate.base.process.commands import Result
-from quorate.cli import pvecm_delnode
-from quorate.cli.pvecm_delnode import plan_text
+from quorate.cli.commands.pvecm import delnode as pvecm_delnode
+from quorate.cli.commands.pvecm.delnode import plan_text
 from quorate.cluster import membership
 from quorate.cluster.keys import certificates as certs
 from quorate.cluster.removal import node_cleanup, node_references

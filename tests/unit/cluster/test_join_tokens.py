@@ -14,8 +14,8 @@ import pytest
 
 from quorate.api.operations.cluster import join_tokens as operations
 from quorate.base.process.commands import Result
-from quorate.cli import pvecm_tokens
-from quorate.cli.commandtree import CommandFailed
+from quorate.cli.commands.pvecm import tokens as pvecm_tokens
+from quorate.cli.framework.commandtree import CommandFailed
 from quorate.cluster.joining import join_by_token
 from quorate.cluster.joining.join import JoinRequest, join
 from quorate.cluster.joining.join_by_token import find_member, links_for

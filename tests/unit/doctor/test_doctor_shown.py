@@ -9,7 +9,7 @@ import pytest
 
 from quorate.api.operations.nodes import doctor as operation
 from quorate.base.settings import Settings
-from quorate.cli.pvecm import main
+from quorate.cli.commands.pvecm.main import main
 from quorate.doctor import gather
 from quorate.doctor.facts import Facts
 from tests.unit.api.cluster_world import Api
@@ -23,7 +23,7 @@ def found(monkeypatch: pytest.MonkeyPatch) -> dict[str, object]:
     facts: dict[str, object] = {}
     monkeypatch.setattr(gather, "gather", lambda *_: Facts(node="n1", now=0.0, **facts))
     monkeypatch.setattr("quorate.doctor.checks.backup.check_backups", lambda _: [])  # needs pmxcfs
-    monkeypatch.setattr("quorate.cli.pvecm.os.getuid", lambda: 0)
+    monkeypatch.setattr("quorate.cli.commands.pvecm.main.os.getuid", lambda: 0)
     assert operation.DOCTOR.protected
     return facts
 

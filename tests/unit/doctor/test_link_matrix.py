@@ -11,7 +11,7 @@ from quorate.api.operations.cluster import links as cluster_links
 from quorate.base.process.commands import Result
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, Member, Members
-from quorate.cli.pvecm import main
+from quorate.cli.commands.pvecm.main import main
 from quorate.doctor import link_views
 from quorate.doctor.link_matrix import WIDTH, Way, remarks, to_text
 from quorate.node.host import Host
@@ -107,7 +107,7 @@ def two_nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Settings:
     answer = Result(0, json.dumps([{**entry, "node": "n1", "connected": False}]))
     host = Host(settings=settings, node="n1", run=lambda *_a, **_k: answer)
     monkeypatch.setattr(cluster_links, "host_of", lambda ctx: host)
-    monkeypatch.setattr("quorate.cli.pvecm.os.getuid", lambda: 0)
+    monkeypatch.setattr("quorate.cli.commands.pvecm.main.os.getuid", lambda: 0)
     return settings
 
 

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from quorate.cfs.client import CfsError
-from quorate.cli.pve_firewall_output import show_status
+from quorate.cli.commands.pve_firewall.output import show_status
 from quorate.config.fw.firewall import format_firewall, parse_firewall
 from quorate.config.fw.model import CLUSTER_FILE, Level
 from quorate.firewall import environment

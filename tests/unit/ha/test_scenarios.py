@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from quorate.cli.pve_ha_simulator import main, simulate
+from quorate.cli.commands.pve_ha_simulator import main, simulate
 from quorate.ha.engine.policy import CLASSIC, DEVIATIONS, PRODUCTION, Policy
 from quorate.ha.simulator.classic_clock import run_classic
 from quorate.ha.simulator.scenario import parse_scenario

@@ -8,7 +8,7 @@ import pytest
 
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsUnavailableError
-from quorate.cli.ha_manager_what_if import what_if_command
+from quorate.cli.commands.ha_manager.what_if import what_if_command
 from quorate.config.availability.ha_model import (
     HaConfig,
     HaSettings,

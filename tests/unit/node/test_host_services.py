@@ -293,7 +293,7 @@ def test_report_says_what_failed_and_goes_on(tmp_path: Path) -> None:
     def run(argv: object, **_options: object) -> Result:
         assert isinstance(argv, tuple)
         if argv[-1] == "status":
-            assert argv == (sys.executable, "-I", "-m", "quorate.cli.pvecm", "status")
+            assert argv == (sys.executable, "-I", "-m", "quorate.cli.commands.pvecm.main", "status")
             raise CommandError(("pvecm", "status"), "got timeout (5 s)")
         return Result(0, f"output of {argv[0]}\n")
 

@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from quorate.base.settings import Settings
-from quorate.cli import pmxcfs_check
+from quorate.cli.commands import pmxcfs_check
 from quorate.configdb import schema
 from quorate.configdb.backups import listed
 from quorate.configdb.dump import load_dump, rows_of

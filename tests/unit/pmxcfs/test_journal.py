@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from quorate.base.settings import Settings
-from quorate.cli import pmxcfs_check
+from quorate.cli.commands import pmxcfs_check
 from quorate.configdb.parts import CHANGES, wait_stored
 from quorate.pmxcfs.store import journal as journal_module
 from quorate.pmxcfs.store.journal import Journal, Record, State, following, pack, unpack

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from quorate.cli import create_pmxcfs_db
+from quorate.cli.commands import create_pmxcfs_db
 from quorate.pmxcfs.base import wire
 from quorate.pmxcfs.store.sqlite import Store
 from quorate.pmxcfs.tree.rows import rows_from_changes

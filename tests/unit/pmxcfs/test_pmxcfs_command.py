@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from quorate.base.settings import Settings
-from quorate.cli import pmxcfs as command
+from quorate.cli.daemons import pmxcfs as command
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from quorate.base.settings import Settings
-from quorate.cli import pmxcfs_backup
+from quorate.cli.commands import pmxcfs_backup
 from quorate.configdb import backups
 from quorate.configdb.usage_check import daemon_stopped
 from quorate.pmxcfs.tree.rows import Row

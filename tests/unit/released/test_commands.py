@@ -7,10 +7,10 @@ import sys
 from pathlib import Path
 
 import pytest
+from quorate.cli.options import collect
 
 from quorate.base.settings import Settings
 from quorate.cli import ha_manager, pve_firewall, pveam, pveceph, pvecm, pvenode, pvesm, pvesr, pveum, qm
-from quorate.cli.options import collect
 from quorate.cli.pct import main as pct
 from tests.unit.released.releases import RELEASES
 

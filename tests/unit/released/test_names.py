@@ -8,12 +8,12 @@ import sys
 import warnings
 
 import pytest
+from quorate.cli.commandtree import CommandFailed
+from quorate.cli.pvesh import Shell
 
 from quorate import released
 from quorate.api.operations.all import make_router
 from quorate.base.settings import Settings
-from quorate.cli.commandtree import CommandFailed
-from quorate.cli.pvesh import Shell
 from tests.unit.released.releases import RELEASES
 
 RELEASED = {

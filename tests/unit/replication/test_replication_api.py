@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from quorate.base.clock import Clock
-from quorate.cli import pvesr
+from quorate.cli.commands.pvesr import main as pvesr
 from quorate.doctor.checks.replication import check_replication
 from quorate.doctor.problems import Kind
 from quorate.guests.core.errors import GuestError

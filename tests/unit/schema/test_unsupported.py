@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from quorate.cli.options import collect, full_help, option_names
+from quorate.cli.framework.options import collect, full_help, option_names
 from quorate.schema import Boolean, Integer, PropertyString, String, unsupported, verify
 
 DECLARED = {

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from quorate.base.settings import Settings
-from quorate.cli import quorate_setup
+from quorate.cli.commands import quorate_setup
 from quorate.node.host import Host
 
 STORAGES = """dir: local

@@ -64,7 +64,7 @@ def copy_disk(
         is_cloud_init = Drive(volume).is_cloud_init
         options = [form, "-", "-with-snapshots", str(int(route.with_snapshots))]
         options += [*(("-snapshot", snapshot) if snapshot else ()), *(("-base", base) if base else ())]
-        send = [*own_command("pvesm"), "export", volume, *options]
+        send = [*own_command("commands.pvesm.main"), "export", volume, *options]
         receive = [
             *ssh,
             _PVESM,

@@ -129,7 +129,7 @@ def _begin(host: Host, user: str, action: Action, options: Options, guest: Local
         raise GuestError("it no longer exists")
     given = {key: value for key, value in options(guest).items() if value is not None}
     arguments = ["guest-action", user, action, guest.kind, str(guest.vmid), json.dumps(given)]
-    argv = [*own_command("pvesh"), *arguments]
+    argv = [*own_command("commands.pvesh.main"), *arguments]
     if owner.node != host.node:
         member = host.cfs.members().nodes.get(owner.node)
         if member is None or not member.online or member.ip is None:

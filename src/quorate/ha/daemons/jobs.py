@@ -118,7 +118,7 @@ def _replicate_stopped(host: Host, job: Job) -> None:
         return
     for replica in replicas:
         _log.info("replicating service %s to node '%s' before the shutdown", job.sid, replica.node)
-        argv = [*own_command("pvesr"), "run", "--id", replica.job]
+        argv = [*own_command("commands.pvesr.main"), "run", "--id", replica.job]
         try:
             host.run(argv, timeout=max(1.0, deadline - host.clock.monotonic()))
         except CommandError as err:

@@ -48,7 +48,7 @@ POLL_SECONDS: Final = 0.2
 IDLE_SECONDS: Final = 30.0
 """Between looks at a host's file that a restart of Corosync may have replaced by the members'."""
 RESTART_TIMEOUT: Final = 90.0
-PEERS_COMMAND: Final = (sys.executable, "-m", "quorate.cli.corosync_peers")
+PEERS_COMMAND: Final = (sys.executable, "-m", "quorate.cli.daemons.corosync_peers")
 PEERS_TIMEOUT: Final = 14.0
 """Two batches of members that do not respond."""
 

@@ -9,7 +9,7 @@ import pytest
 
 from lab.waiting import wait_for
 from quorate.base.settings import Settings
-from quorate.cli import ha_manager
+from quorate.cli.commands.ha_manager import main as ha_manager
 from quorate.ha.fencing import switch
 from quorate.ha.fencing.devices import read_fence_config
 from quorate.ha.fencing.proofs import unproven

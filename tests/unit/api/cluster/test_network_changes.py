@@ -13,7 +13,7 @@ from quorate.api.operations.cluster import network_changes
 from quorate.base.process.commands import CommandError, Result
 from quorate.cfs.client import Cfs
 from quorate.cfs.conf_report import Report
-from quorate.cli import pvecm_network
+from quorate.cli.commands.pvecm import network as pvecm_network
 from quorate.cluster import cluster_rename
 from quorate.cluster.links import link_change
 from quorate.cluster.links.link_plan import plan_addresses

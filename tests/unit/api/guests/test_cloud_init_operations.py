@@ -11,7 +11,8 @@ from urllib.parse import quote
 import pytest
 from pycdlib import PyCdlib
 
-from quorate.cli import operation_commands, qm
+from quorate.cli.commands.qm import tree as qm
+from quorate.cli.framework import operation_commands
 from quorate.config.guest import GuestFile
 from quorate.guests.qemu.cloudinit.cloud_init import Surroundings, disc
 from quorate.guests.qemu.cloudinit.disc_image import disc_image

@@ -9,7 +9,7 @@ import zlib
 
 import pytest
 
-from quorate.cli import qm_disks
+from quorate.cli.commands.qm import disks as qm_disks
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.importing.appliance import import_appliance
 from quorate.storage.content.ova import list_members

@@ -270,7 +270,7 @@ def test_stand_in_is_disarmed_only_by_the_magic_close(unplugged, written, resets
 
 
 def test_multiplexer_loads_none_of_the_cluster_code():
-    program = "import sys, quorate.cli.watchdog_mux; print(*sys.modules)"
+    program = "import sys, quorate.cli.daemons.watchdog_mux; print(*sys.modules)"
     modules = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, text=True, check=True
     ).stdout

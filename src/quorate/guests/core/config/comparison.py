@@ -1,6 +1,6 @@
 """Compares a guest's config with the one that an operation would write, for both guest types. Pure.
 
-`api.operations.nodes.guest.config_rights` authorizes the differences; rollback and restore apply its refusals.
+`nodes.guest.config_rights` authorizes the differences; rollback and restore apply its refusals.
 """
 
 from __future__ import annotations

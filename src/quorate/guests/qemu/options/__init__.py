@@ -1,6 +1,6 @@
 """The options of a VM's config: declarations by topic, privileges, and stored text (guests 1.5, 7.3). Pure.
 
-A declaration checks one value's syntax. `quorate.guests.qemu.config.validation` checks what it means for the VM.
+A declaration checks one value's syntax. `qemu.config.validation` checks what it means for the VM.
 """
 
 from __future__ import annotations

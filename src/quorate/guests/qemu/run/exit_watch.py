@@ -79,7 +79,7 @@ class ExitWatch:
 
 async def run_qm(host: Host, command: str, vmid: int, *arguments: str) -> int:
     """Run a ``qm`` command outside the daemon's sandbox; return its exit status. Raises CommandError."""
-    argv = [*own_command("qm_main"), command, str(vmid), *arguments]
+    argv = [*own_command("commands.qm.main"), command, str(vmid), *arguments]
     unit, description = f"qemu-{command}-{vmid}", f"qm {command} of VM {vmid}"
     process = start(
         unconfined(host.settings, argv, unit=unit, description=description, timeout=CLEANUP_TIMEOUT)

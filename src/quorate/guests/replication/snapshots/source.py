@@ -187,7 +187,7 @@ class _Link:
         meter = Meter(volume, run.log)
         try:
             output = pipe(
-                [*own_command("pvesm"), "export", *stream, *since],
+                [*own_command("commands.pvesm.main"), "export", *stream, *since],
                 run.peer.command(host, *map(shlex.quote, receive)),
                 run.rate,
                 meter,

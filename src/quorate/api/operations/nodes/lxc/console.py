@@ -21,7 +21,7 @@ def _terminal(ctx: Context, node: str, vmid: str) -> dict[str, object]:
         ConfigStore(host_of(ctx), int(vmid), "lxc").read_content(node)
     arguments = ["console", vmid, "--escape", "none"]
     if node == ctx.node:
-        argv = [*own_command("pct.main"), *arguments]
+        argv = [*own_command("commands.pct.main"), *arguments]
     else:
         argv = member_terminal(ssh_to(ctx, node), ["pct", *arguments])
     console = open_console(

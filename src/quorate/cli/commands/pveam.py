@@ -1,0 +1,179 @@
+"""``pveam``: container templates, their sources, and building or downloading them."""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, Final, NoReturn
+
+from quorate.api.operations.nodes.storage.container_templates import CONTENT, OPERATIONS
+from quorate.base.settings import Settings
+from quorate.cfs.client import file_lock_id
+from quorate.cli.commands.qm.declare import own_command
+from quorate.cli.framework.commandtree import Command, CommandFailed, CommandTree
+from quorate.cli.framework.operation_commands import Entry, by_name, operation_command
+from quorate.cli.framework.program import run_command_line
+from quorate.cli.framework.root_commands import run_tree, tree_with_help
+from quorate.config import template_sources as sources
+from quorate.config.lines import encode
+from quorate.node.host import Host
+from quorate.schema import String
+from quorate.storage.content import template_index
+from quorate.storage.names import parse_any_name, parse_volume_id
+from quorate.storage.storages import Storages
+
+PROGRAM: Final = "pveam"
+
+_NAME: Final = String(description="Name of the source.", pattern=sources.NAME_PATTERN)
+_ENTRIES: Final = {
+    "download": Entry("POST /nodes/{node}/aplinfo", ("storage", "template")),
+    "pull": Entry("POST /nodes/{node}/storage/{storage}/oci-registry-pull", ("storage", "reference")),
+}
+
+
+def main(argv: Sequence[str], settings: Settings | None = None) -> int:
+    """Run ``pveam`` with the arguments after its name; return the exit status."""
+    settings = settings or Settings()
+    return run_tree(build_tree(settings), argv, settings)
+
+
+def entry() -> NoReturn:
+    """The console script."""
+    run_command_line(PROGRAM, main)
+
+
+def build_tree(settings: Settings) -> CommandTree:
+    """Return all commands."""
+    section = String(description="Only this section, such as system.", optional=True)
+    storage = String(description="Storage ID.", format="pve-storage-id")
+    volume = String(description="Volume ID, STORAGE:vztmpl/NAME.", max_length=255)
+    url = String(description="URL of the index, without .gz.", pattern=sources.URL_PATTERN, max_length=2048)
+    key = String(description="File with the OpenPGP public key that signs the index.")
+    commands = [
+        _build_command(settings),
+        own_command(settings, "update", "Fetch and verify the indexes of all sources.", _update, ()),
+        own_command(
+            settings, "available", "List the templates of all sources.", _available, (), section=section
+        ),
+        *(
+            operation_command(settings, name, entry, by_name(OPERATIONS)[entry.operation])
+            for name, entry in _ENTRIES.items()
+        ),
+        own_command(
+            settings, "list", "List the templates on a storage.", _list, ("storage",), storage=storage
+        ),
+        own_command(
+            settings, "remove", "Delete a template.", _remove, ("template_path",), template_path=volume
+        ),
+    ]
+    source_commands = [
+        own_command(settings, "source list", "List the cluster's sources of templates.", _list_sources, ()),
+        own_command(
+            settings,
+            "source set",
+            "Add or change a source, after verifying its index.",
+            _set_source,
+            ("source", "url", "key"),
+            source=_NAME,
+            url=url,
+            key=key,
+        ),
+        own_command(settings, "source remove", "Remove a source.", _remove_source, ("source",), source=_NAME),
+    ]
+    return tree_with_help(PROGRAM, [*commands, *(replace(command, group=1) for command in source_commands)])
+
+
+def _build_command(settings: Settings) -> Command:
+    """Unlike the API's path, the command has a default for the storage."""
+    entry = Entry("POST /nodes/{node}/storage/{storage}/build-template", silent=True)
+    command = operation_command(settings, "build", entry, by_name(OPERATIONS)[entry.operation])
+    storage = replace(command.parameters["storage"], optional=True, default="local")
+    return replace(
+        command,
+        parameters={**command.parameters, "storage": storage},
+        run=lambda params: command.run({"storage": storage.default, **params}),
+    )
+
+
+def _update(settings: Settings, params: dict[str, Any]) -> int:
+    host = Host(settings=settings)
+    if template_index.update_indexes(host):
+        print("update successful")
+    else:
+        print(template_index.missing_index_advice(host), file=sys.stderr)
+    return 0
+
+
+def _available(settings: Settings, params: dict[str, Any]) -> int:
+    host = Host(settings=settings)
+    templates = template_index.available_templates(host).values()
+    rows = [
+        (item.fields.get("section", ""), item.name, item.fields.get("architecture", "")) for item in templates
+    ]
+    for section, name, architecture in sorted(rows):
+        if params.get("section") in (None, section):
+            print(f"{section:<15} {name:<60} {architecture}")
+    if not rows:
+        print(template_index.missing_index_advice(host), file=sys.stderr)
+    return 0
+
+
+def _list(settings: Settings, params: dict[str, Any]) -> int:
+    storages = Storages(Host(settings=settings))
+    storages.directory(params["storage"], CONTENT)  # refuses a storage without this content
+    print(f"{'NAME':<60} SIZE")
+    for volume in sorted(storages.volumes(params["storage"], content=CONTENT), key=lambda v: str(v["volid"])):
+        print(f"{volume['volid']!s:<60} {int(str(volume['size'])) / (1 << 20):.2f}MB")
+    return 0
+
+
+def _remove(settings: Settings, params: dict[str, Any]) -> int:
+    volid = params["template_path"]
+    if parse_any_name(parse_volume_id(volid).name).content != CONTENT:
+        raise CommandFailed(f"'{volid}' is not a container template")
+    if not Storages(Host(settings=settings)).free(volid):
+        raise CommandFailed(f"template '{volid}' does not exist")
+    return 0
+
+
+def _list_sources(settings: Settings, params: dict[str, Any]) -> int:
+    configured, problems = template_index.configured_sources(Host(settings=settings))
+    for source in configured:
+        print(f"{source.name:<20} {source.url}")
+    for problem in problems:
+        print(problem, file=sys.stderr)
+    return 0
+
+
+def _set_source(settings: Settings, params: dict[str, Any]) -> int:
+    try:
+        with Path(params["key"]).open("rb") as file:
+            keyring = sources.parse_keyring(file.read(sources.MAX_KEYRING + 1))
+    except (OSError, ValueError) as err:
+        raise CommandFailed(f"unable to read '{params['key']}': {getattr(err, 'strerror', err)}") from err
+    host = Host(settings=settings)
+    source = sources.Source(params["source"], re.sub(r"\.gz$", "", params["url"]), keyring)
+    count = template_index.update_index(host, source)
+    _change_sources(host, lambda text: sources.with_source(text, source))
+    print(f"source '{source.name}': {count} templates; other nodes list them after their next 'pveam update'")
+    return 0
+
+
+def _remove_source(settings: Settings, params: dict[str, Any]) -> int:
+    try:
+        _change_sources(Host(settings=settings), lambda text: sources.without_source(text, params["source"]))
+    except KeyError:
+        raise CommandFailed(f"there is no source '{params['source']}': see 'pveam source list'") from None
+    return 0
+
+
+def _change_sources(host: Host, change: Callable[[str], str]) -> None:
+    with host.cfs.lock(file_lock_id(sources.FILE), waiting=host.out.error):
+        host.cfs.write(sources.FILE, encode(change(template_index.cluster_text(host, sources.FILE))))
+
+
+if __name__ == "__main__":
+    entry()

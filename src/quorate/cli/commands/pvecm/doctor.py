@@ -1,0 +1,77 @@
+"""Shows what `pvecm doctor` found, for people and as a plugin of a monitoring system."""
+
+from __future__ import annotations
+
+import textwrap
+from collections.abc import Mapping
+from typing import Any, Final, cast
+
+from quorate.api.operations.nodes.doctor import DOCTOR
+from quorate.base.settings import Settings
+from quorate.cli.framework.operation_commands import call, show
+
+WIDTH: Final = 80
+UNKNOWN: Final = 3
+STATUS: Final = {"ok": (0, "OK"), "warning": (1, "WARNING"), "error": (2, "CRITICAL")}
+"""Exit status and first word, as Nagios, Icinga, Zabbix and others read them."""
+STATUSES: Final = {
+    0: "OK, no known trouble",
+    1: "WARNING, the cluster works, but something should be done",
+    2: "CRITICAL, something does not work",
+    UNKNOWN: "UNKNOWN, no trouble was found, but not everything could be looked at",
+}
+"""For the help."""
+
+
+def doctor(settings: Settings, params: Mapping[str, Any]) -> int:
+    """The exit status is 3 if there is nothing to complain about, but not everything could be looked at."""
+    from quorate.tasks import local_node
+
+    given = {key: params[key] for key in ("timeout",) if key in params}
+    result = cast(dict[str, Any], call(settings, DOCTOR, {"node": local_node(), **given}))
+    if params.get("output-format", "text") == "text":
+        print(to_text(result), end="")
+    else:
+        show(DOCTOR, result, params)
+    return UNKNOWN if _is_unknown(result) else STATUS[result["status"]][0]
+
+
+def to_text(result: Mapping[str, Any]) -> str:
+    """One line that says it all, then each trouble with its evidence, its meaning and the way out."""
+    lines = [summary(result)]
+    by_title: dict[str, list[Mapping[str, Any]]] = {}
+    for trouble in result["troubles"]:
+        by_title.setdefault(f"{trouble['severity'].upper()}: {trouble['title']}", []).append(trouble)
+    for title, troubles in by_title.items():
+        lines += ["", title]
+        for trouble in troubles:  # each has its own commands; their common meaning is printed once
+            lines += _wrapped(trouble["evidence"], "  ")
+            lines += _wrapped(trouble["meaning"], "  ") if trouble is troubles[0] else []
+            lines += [f"      {command}" for command in trouble["commands"]]
+    if result["unchecked"]:
+        lines += ["", "Not looked at:"]
+        for text in result["unchecked"]:
+            lines += _wrapped(text, "  ")
+    return "\n".join([*lines, ""])
+
+
+def summary(result: Mapping[str, Any]) -> str:
+    if _is_unknown(result):
+        return "UNKNOWN: not everything could be looked at"
+    word = STATUS[result["status"]][1]
+    titles = [*dict.fromkeys(trouble["title"] for trouble in result["troubles"])]
+    return f"{word}: {'; '.join(titles) or 'no known trouble found'}"
+
+
+def _is_unknown(result: Mapping[str, Any]) -> bool:
+    return result["status"] == "ok" and bool(result["unchecked"])
+
+
+def _wrapped(text: str, indent: str) -> list[str]:
+    return [
+        line
+        for paragraph in text.splitlines()
+        for line in textwrap.wrap(
+            paragraph, WIDTH, initial_indent=indent, subsequent_indent=indent, break_on_hyphens=False
+        )
+    ]

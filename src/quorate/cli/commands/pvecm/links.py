@@ -1,0 +1,29 @@
+"""Shows the links of all nodes to each other."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, cast
+
+from quorate.api.operations.cluster.links import LINKS
+from quorate.base.settings import Settings
+from quorate.cli.framework.operation_commands import call, show
+from quorate.doctor.link_matrix import Way, to_text
+
+
+def links(settings: Settings, params: Mapping[str, Any]) -> int:
+    result = cast(dict[str, Any], call(settings, LINKS, {}))
+    if params.get("output-format", "text") != "text":
+        show(LINKS, result, params)
+        return 0
+    if not result["nodes"]:
+        print("This node is in no cluster: there are no links")
+        return 0
+    print(to_text(result["nodes"], [Way(**way) for way in result["links"]]))
+    for silent in result["silent"]:
+        print(f"{silent['node']} does not tell its links: {silent['reason']}")
+    for remark in result["remarks"]:
+        print(f"! {remark}")
+    if not result["remarks"]:
+        print("No link is down, slow or unsteady")
+    return 0

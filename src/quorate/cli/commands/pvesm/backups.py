@@ -1,0 +1,96 @@
+"""The commands of ``pvesm`` for backups: ``prune-backups``, ``extractconfig`` and ``verify-backup``."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator, Mapping
+from functools import partial
+from typing import Any, Final, cast
+
+from quorate.base.settings import Settings
+from quorate.cli.framework.commandtree import Command
+from quorate.cli.framework.operation_commands import by_name, call, task_of
+from quorate.cli.framework.taskoutput import follow
+from quorate.config.backup.options import RETENTION
+from quorate.schema import Boolean, Operation, Parameters, String
+from quorate.tasks import local_node
+
+_GROUP: Final = 4
+_PRUNE: Final = "/nodes/{node}/storage/{storage}/prunebackups"
+_ARCHIVE: Final[Parameters] = {
+    "volume": String(description="Volume ID or path of the backup.", max_length=4096)
+}
+_PRUNE_PARAMETERS: Final[Parameters] = {
+    "storage": String(description="Name of the storage.", format="pve-storage-id"),
+    "dry-run": Boolean(description="Only show what would be removed.", optional=True),
+    "type": String(description="Only backups of this guest type.", enum=("qemu", "lxc"), optional=True),
+    "vmid": String(description="Only backups of this guest.", format="pve-vmid", optional=True),
+    **RETENTION.keys,
+}
+
+
+def backup_commands(settings: Settings) -> Iterator[Command]:
+    yield Command(
+        name="prune-backups",
+        group=_GROUP,
+        run=partial(_prune, settings),
+        positionals=("storage",),
+        parameters=_PRUNE_PARAMETERS,
+        description="Remove the backups that the given rules, or else the storage's, do not keep.",
+    )
+    yield Command(
+        name="extractconfig",
+        group=_GROUP,
+        run=partial(_extract_config, settings),
+        positionals=("volume",),
+        parameters=_ARCHIVE,
+        description="Print the guest's configuration that is stored in a backup.",
+    )
+    yield Command(
+        name="verify-backup",
+        group=_GROUP,
+        run=partial(_run_task, settings, "POST /nodes/{node}/vzdump/verify"),
+        positionals=("volume",),
+        parameters=_ARCHIVE,
+        description="Check a backup against its checksum, and read it to the end.",
+    )
+
+
+def _operation(name: str) -> Operation:
+    from quorate.api.operations.nodes.guest import vzdump  # other commands do not need them
+    from quorate.api.operations.nodes.storage import prune as storage_prune
+
+    return by_name([*storage_prune.OPERATIONS, *vzdump.OPERATIONS])[name]
+
+
+def _run_task(settings: Settings, name: str, values: Mapping[str, Any]) -> int:
+    operation = _operation(name)
+    task = task_of(operation, call(settings, operation, {**values, "node": local_node()}))
+    assert task is not None
+    return follow(task, settings, sys.stdout)
+
+
+def _extract_config(settings: Settings, params: dict[str, Any]) -> int:
+    operation = _operation("GET /nodes/{node}/vzdump/extractconfig")
+    print(str(call(settings, operation, {**params, "node": local_node()})).rstrip("\n"))
+    return 0
+
+
+def _prune(settings: Settings, params: dict[str, Any]) -> int:
+    is_dry_run = params.pop("dry-run", False)
+    if rules := {key: params.pop(key) for key in RETENTION.keys if key in params}:
+        params["prune-backups"] = RETENTION.to_text(rules)
+    if not is_dry_run:
+        return _run_task(settings, f"DELETE {_PRUNE}", params)
+    result = call(settings, _operation(f"GET {_PRUNE}"), {**params, "node": local_node()})
+    rows = cast("list[dict[str, Any]]", result)
+    if not rows:
+        print("No backups found")
+        return 0
+    print("NOTE: this is only a preview. Backups that are added or removed meanwhile change the result.\n")
+    width = max(len(row["volid"]) for row in rows)
+    print(f"{'Backup':<{width}} {'Backup-ID':>15} {'Prune-Mark':>10}")
+    for row in sorted(rows, key=lambda row: (row.get("vmid", 0), row["ctime"], row["volid"])):
+        guest = f"{row['type']}/{row['vmid']}" if "vmid" in row else row["type"]
+        print(f"{row['volid']:<{width}} {guest:>15} {row['mark']:>10}")
+    return 0

@@ -1,0 +1,382 @@
+"""``pvesm``: the cluster's storages and the volumes on them, as root@pam.
+
+What a command takes and does is said by the operation of the API that it calls; here stand the names, what
+prints in a form of its own, and what only makes sense on the node itself: paths and streams.
+"""
+
+from __future__ import annotations
+
+import re
+import socket
+import sys
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, Final, NoReturn
+
+from quorate.api.operations.nodes.storage.content import OPERATIONS as CONTENT
+from quorate.api.operations.nodes.storage.volumes import OPERATIONS as VOLUMES, SIZE_PATTERN, size_in_bytes
+from quorate.api.operations.storage import OPERATIONS as STORAGES
+from quorate.api.operations.storage_changes import OPERATIONS as CHANGES
+from quorate.base.settings import Settings
+from quorate.cfs.client import CfsError
+from quorate.cli.commands.pvesm.backups import backup_commands
+from quorate.cli.commands.pvesm.scan import scan_commands
+from quorate.cli.framework.commandtree import Command, CommandFailed, CommandTree
+from quorate.cli.framework.operation_commands import Entry, by_name, call, operation_command, task_of
+from quorate.cli.framework.program import run_command_line
+from quorate.cli.framework.root_commands import run_tree, tree_with_help
+from quorate.cli.framework.tables import terminal_width
+from quorate.cli.framework.taskoutput import follow
+from quorate.config.lines import decode
+from quorate.config.storage import FILE, parse_storages
+from quorate.node.host import Host
+from quorate.node.usage import Space
+from quorate.schema import Boolean, Parameters, String
+from quorate.storage.names import StorageError, parse_volume_id
+from quorate.storage.status import measure
+from quorate.storage.storages import Storages
+from quorate.storage.transfer.flushing import flush_open_file
+from quorate.storage.transfer.streams import FORMATS, NATIVE_FORMATS
+from quorate.storage.usage import Status
+from quorate.tasks import local_node
+
+PROGRAM: Final = "pvesm"
+API_VERSION: Final = (15, 6)
+"""Of the original's storage plugins: version, and how many older ones go on working."""
+CLIENT_SECONDS: Final = 30.0
+"""An import from a socket waits for its only client so long."""
+
+_CONTENT: Final = "/nodes/{node}/storage/{storage}/content"
+COMMANDS: Final[Mapping[str, Entry]] = {
+    "add": Entry("POST /storage", ("type", "storage"), silent=True, files=("keyring",)),
+    "set": Entry("PUT /storage/{storage}", ("storage",), silent=True, files=("keyring",)),
+    "remove": Entry("DELETE /storage/{storage}", ("storage",)),
+}
+_BY_NAME: Final = by_name([*STORAGES, *CHANGES, *CONTENT, *VOLUMES])
+_ALLOCATE: Final = _BY_NAME[f"POST {_CONTENT}"]
+_LIST: Final = _BY_NAME[f"GET {_CONTENT}"]
+_STATUS: Final = _BY_NAME["GET /nodes/{node}/storage"]
+_REMOVE: Final = _BY_NAME[f"DELETE {_CONTENT}/{{volume}}"]
+
+_VOLUME: Final[Parameters] = {"volume": String(description="Volume ID, STORAGE:NAME.", max_length=1024)}
+_SNAPSHOTS: Final = Boolean(description="The stream contains the image's snapshots.", optional=True)
+_STREAM: Final[Parameters] = {
+    **_VOLUME,
+    "format": String(description="Format of the stream.", enum=(*FORMATS, *NATIVE_FORMATS)),
+    "with-snapshots": _SNAPSHOTS,
+}
+
+
+_SNAPSHOT_NAME: Final = r"[A-Za-z0-9_][A-Za-z0-9_-]{0,79}"
+_BASE: Final = String(
+    description="Btrfs, ZFS: the stream has only the changes since this snapshot.",
+    pattern=_SNAPSHOT_NAME,
+    optional=True,
+)
+
+
+def main(argv: Sequence[str], settings: Settings | None = None) -> int:
+    """Run ``pvesm`` with the words behind its name; returns the exit status."""
+    settings = settings or Settings()
+    return run_tree(build_tree(settings), argv, settings)
+
+
+def entry() -> NoReturn:
+    """The console script."""
+    run_command_line(PROGRAM, main)
+
+
+def build_tree(settings: Settings) -> CommandTree:
+    """All commands, bound to ``settings``."""
+    return tree_with_help(
+        PROGRAM,
+        [
+            *(
+                operation_command(settings, name, each, _BY_NAME[each.operation])
+                for name, each in COMMANDS.items()
+            ),
+            *_own_commands(settings),
+            *scan_commands(settings),
+            *backup_commands(settings),
+        ],
+        older=(*COMMANDS, *(command.name for command in _own_commands(settings)), "help"),
+    )
+
+
+def _own_commands(settings: Settings) -> Iterator[Command]:
+    def command(
+        group: int,
+        name: str,
+        run: Callable[[Settings, dict[str, Any]], int],
+        description: str,
+        parameters: Parameters,
+        positionals: tuple[str, ...] = ("volume",),
+    ) -> Command:
+        return Command(
+            name=name,
+            group=group,
+            run=lambda params: _failing(run, settings, params),
+            positionals=positionals,
+            description=description,
+            parameters={key: each for key, each in parameters.items() if key != "node"},
+            mounted=name != "apiinfo",
+        )
+
+    yield command(0, "status", _status, "Show the storages of this node.", _STATUS.parameters, ())
+    words = ("storage", "vmid", "filename", "size")
+    yield command(1, "alloc", _allocate, _ALLOCATE.description, _ALLOCATE.parameters, words)
+    removal = {key: _REMOVE.parameters[key] for key in ("delay", "force")}
+    yield command(1, "free", _free, _REMOVE.description, {**removal, **_VOLUME})
+    yield command(1, "list", _list, "Show the volumes of a storage.", _LIST.parameters, ("storage",))
+    yield command(1, "path", _path, "Print the path of a volume.", _VOLUME)
+    size = String(description="New size in KiB, or with M or G in MiB or GiB.", pattern=SIZE_PATTERN)
+    text = "Grow a disk that no running guest uses. 'qm resize' also does it for one that runs."
+    yield command(1, "resize", _resize, text, {**_VOLUME, "size": size}, ("volume", "size"))
+    streams = ("volume", "format", "filename")
+    target = String(description="File to write, or '-' for standard output.", min_length=1)
+    text = "Write a volume as a stream, for 'pvesm import'."
+    snapshot = String(description="Write it as it was then.", pattern=_SNAPSHOT_NAME, optional=True)
+    names = String(
+        description="Btrfs: the snapshots to include, oldest first, separated by commas.",
+        pattern=rf"(?:{_SNAPSHOT_NAME}(?:,{_SNAPSHOT_NAME})*)?",
+        optional=True,
+    )
+    own = {"filename": target, "snapshot": snapshot, "base": _BASE, "snapshot-list": names}
+    yield command(2, "export", _export, text, {**_STREAM, **own}, streams)
+    source = String(description="File to read, '-' for standard input, or unix://PATH.", min_length=1)
+    rename = Boolean(description="Take another name if there is such a volume already.", optional=True)
+    text = "Make a volume from a stream of 'pvesm export'."
+    taken: Parameters = {
+        "filename": source,
+        "allow-rename": rename,
+        "base": _BASE,
+        "snapshot": String(
+            description="The newest snapshot in the stream.", pattern=_SNAPSHOT_NAME, optional=True
+        ),
+        "replica": Boolean(description="Internal: the stream belongs to a replication run.", optional=True),
+        "delete-snapshot": String(
+            description="Delete this snapshot after the import.", pattern=_SNAPSHOT_NAME, optional=True
+        ),
+    }
+    yield command(2, "import", _import, text, {**_STREAM, **taken}, streams)
+    formats = Boolean(description="Also list the stream formats that this node can import.", optional=True)
+    text = "Show the version of the storage interface."
+    yield command(3, "apiinfo", _api_info, text, {"formats": formats}, ())
+
+
+def _failing(
+    run: Callable[[Settings, dict[str, Any]], int], settings: Settings, params: dict[str, Any]
+) -> int:
+    try:
+        return run(settings, params)
+    except (StorageError, CfsError) as err:
+        raise CommandFailed(str(err)) from err
+
+
+def _storages(settings: Settings) -> Storages:
+    return Storages(Host(settings=settings, node=local_node()))
+
+
+def _status(settings: Settings, params: dict[str, Any]) -> int:
+    given = {key: ",".join(value) if isinstance(value, list) else value for key, value in params.items()}
+    rows: Any = call(settings, _STATUS, {"node": local_node(), **given})
+    found = _measured(settings)
+    lines: list[tuple[str, ...]] = [
+        ("Name", "Type", "Status", "Total (KiB)", "Used (KiB)", "Available (KiB)", "%")
+    ]
+    for row in sorted(rows, key=lambda row: str(row["storage"])):
+        name, status = row["storage"], found.get(row["storage"])
+        space = status.space if status is not None else None
+        total, used = (space.total >> 10, space.used >> 10) if isinstance(space, Space) else (0, 0)
+        share = f"{used * 100 / total if total else 0:7.2f}%" if row["enabled"] else "N/A"
+        state = "disabled" if not row["enabled"] else "active" if isinstance(space, Space) else "inactive"
+        lines.append((name, row["type"], state, str(total), str(used), str(total - used), share))
+        if isinstance(space, Exception):
+            print(f"storage '{name}' is not available: {space}", file=sys.stderr)
+        elif status is not None and status.warning:
+            print(f"warning: storage '{name}': {status.warning}", file=sys.stderr)
+    if terminal_width(sys.stdout) is not None:
+        lines = [(*others, share.strip()) for *others, share in lines]
+    widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
+    if terminal_width(sys.stdout) is None:  # as programs know it
+        widths = [widths[0] + 1, *map(max, widths[1:], (10, 10, 15, 15, 15, 8))]
+    for first, *others in lines:
+        print(
+            first.ljust(widths[0]),
+            *(text.rjust(width) for text, width in zip(others, widths[1:], strict=True)),
+        )
+    return 0
+
+
+def _measured(settings: Settings) -> dict[str, Status]:
+    """The space of each storage now; the API tells what the node measured last."""
+    try:
+        text = decode((settings.mountpoint / FILE).read_bytes())
+    except FileNotFoundError:
+        text = ""
+    return {status.storage.name: status for status in measure(settings, local_node(), parse_storages(text))}
+
+
+def _list(settings: Settings, params: dict[str, Any]) -> int:
+    rows: Any = call(settings, _LIST, {"node": local_node(), **params})
+    names = max((len(row["volid"]) for row in rows), default=0)
+    sizes = max((len(str(row["size"])) for row in rows), default=0)
+    form = f"{{:<{names}}} {{:<7}} {{:<9}} {{:>{sizes}}}"
+    print(f"{form.format('Volid', 'Format', 'Type', 'Size')} VMID")
+    owned = [row for row in rows if "vmid" in row]
+    for row in sorted(owned, key=lambda row: str(row["volid"])):
+        print(f"{form.format(row['volid'], row['format'], row['content'], row['size'])} {row['vmid']}")
+    others = [row for row in rows if "vmid" not in row]
+    for row in sorted(others, key=lambda row: (str(row["format"]), str(row["volid"]))):
+        print(form.format(row["volid"], row["format"], row["content"], row["size"]))
+    return 0
+
+
+def _allocate(settings: Settings, params: dict[str, Any]) -> int:
+    print(f"successfully created '{call(settings, _ALLOCATE, {'node': local_node(), **params})}'")
+    return 0
+
+
+def _free(settings: Settings, params: dict[str, Any]) -> int:
+    storage = parse_volume_id(params["volume"]).storage
+    upid = task_of(_REMOVE, call(settings, _REMOVE, {"node": local_node(), "storage": storage, **params}))
+    return 0 if upid is None else follow(upid, settings, sys.stdout)
+
+
+def _path(settings: Settings, params: dict[str, Any]) -> int:
+    print(_storages(settings).path(params["volume"]))
+    return 0
+
+
+def _resize(settings: Settings, params: dict[str, Any]) -> int:
+    _storages(settings).resize(params["volume"], size_in_bytes(params["size"]))
+    return 0
+
+
+def _export(settings: Settings, params: dict[str, Any]) -> int:
+    def send(out: int) -> None:
+        _storages(settings).send(
+            params["volume"],
+            params["format"],
+            out,
+            with_snapshots=bool(params.get("with-snapshots")),
+            snapshot=params.get("snapshot"),
+            base=params.get("base"),
+            snapshot_list=tuple(filter(None, params.get("snapshot-list", "").split(","))),
+        )
+
+    if params["filename"] == "-":
+        sys.stdout.flush()
+        send(1)
+        return 0
+    target = Path(params["filename"])
+    with _opening(target):
+        file = target.open("wb")
+    try:
+        with file:
+            send(file.fileno())
+            if target.is_file():
+                try:
+                    flush_open_file(file.fileno(), target.resolve())
+                except OSError as err:
+                    raise StorageError(f"unable to write '{target}': {err.strerror}") from err
+    except BaseException:
+        if target.is_file():
+            target.unlink()
+        raise
+    return 0
+
+
+def _import(settings: Settings, params: dict[str, Any]) -> int:
+    from quorate.guests.migration.created import announce_import
+    from quorate.guests.qemu.config.drives import Drive
+
+    storages = _storages(settings)
+    # Older nodes allow it for every volume, but only its name makes a volume a cloud-init drive.
+    allow_rename = bool(params.get("allow-rename")) and not Drive(params["volume"]).is_cloud_init
+    with _replica_guard(settings, params), _source(params["filename"]) as source:
+        if "base" not in params:
+            announce_import(Host(settings=settings), params["volume"], allow_rename=allow_rename)
+        volid = storages.receive(
+            params["volume"],
+            params["format"],
+            source,
+            with_snapshots=bool(params.get("with-snapshots")),
+            allow_rename=allow_rename,
+            snapshot=params.get("snapshot"),
+            base=params.get("base"),
+        )
+    if "delete-snapshot" in params:
+        try:
+            storages.snapshot(volid, "delete", params["delete-snapshot"])
+        except StorageError as err:  # the volume is complete, and the sender needs its name
+            print(f"warning: {err}", file=sys.stderr)
+    print(f"successfully imported '{volid}'")
+    return 0
+
+
+@contextmanager
+def _replica_guard(settings: Settings, params: dict[str, Any]) -> Iterator[None]:
+    """Let the stream of a replication run change a volume only while that is a replica."""
+    from quorate.guests.core.replicas.snapshots.model import REPLICATION_PREFIX
+
+    if not (params.get("replica") or params.get("snapshot", "").startswith(REPLICATION_PREFIX)):
+        yield
+        return
+    from quorate.guests.core.replicas.errors import ReplicationError
+    from quorate.guests.core.replicas.snapshots.target import importing
+
+    try:
+        with importing(Host(settings=settings), params["volume"], params.get("base")):
+            yield
+    except ReplicationError as err:
+        raise StorageError(str(err)) from err
+
+
+@contextmanager
+def _source(name: str) -> Iterator[int]:
+    """The descriptor of what is imported."""
+    if name == "-":
+        yield 0
+    elif name.startswith("unix://"):
+        place = Path(name.removeprefix("unix://"))
+        with _opening(place), socket.socket(socket.AF_UNIX) as listener:
+            listener.bind(str(place))
+            try:
+                listener.listen(1)
+                listener.settimeout(CLIENT_SECONDS)
+                print("ready", flush=True)
+                client = listener.accept()[0]
+            finally:
+                place.unlink()
+        with client:
+            client.settimeout(None)
+            yield client.fileno()
+    elif re.match(r"[a-z]+://", name):
+        raise StorageError(f"unable to import from '{name}': volumes come from files, pipes and SSH alone")
+    else:
+        with _opening(Path(name)):
+            file = Path(name).open("rb")  # noqa: SIM115 - closed below
+        with file:
+            yield file.fileno()
+
+
+@contextmanager
+def _opening(path: Path) -> Iterator[None]:
+    try:
+        yield
+    except OSError as err:
+        raise StorageError(f"unable to open '{path}': {err.strerror or 'nobody connected'}") from err
+
+
+def _api_info(settings: Settings, params: dict[str, Any]) -> int:
+    version, age = API_VERSION
+    print(f"APIVER {version}\nAPIAGE {age}")
+    if params.get("formats"):
+        print("FORMATS", *FORMATS, *NATIVE_FORMATS)
+    return 0
+
+
+if __name__ == "__main__":
+    entry()

@@ -1,0 +1,57 @@
+"""``pveversion``: the version of the API, and of the packages that matter for a cluster."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Sequence
+from typing import Final, NoReturn
+
+import quorate
+from quorate.api.operations.root import version_info
+from quorate.base.process.commands import NOT_FOUND, Runner, run_command
+from quorate.cli.framework.program import run_command_line
+from quorate.node.apt.packages import CLUSTER_PACKAGES
+
+PACKAGES: Final = CLUSTER_PACKAGES
+USAGE: Final = "USAGE: pveversion [--verbose]"
+
+
+def main(argv: Sequence[str], run: Runner = run_command) -> int:
+    """One line that programs for the original parse; with ``--verbose`` the versions of all packages."""
+    words = [word.lstrip("-") for word in argv]
+    if any(not word or not "verbose".startswith(word) for word in words):
+        print(USAGE, file=sys.stderr)
+        return 255
+    info = version_info()
+    kernel = os.uname().release
+    if not words:
+        print(f"pve-manager/{info['version']}/{info['repoid']} (running kernel: {kernel})")
+        return 0
+    print(f"pve-manager: {info['version']} (running version: {info['version']}/{info['repoid']})")
+    print(f"running kernel: {kernel}")
+    installed = _installed(run)
+    print(f"quorate: {installed.pop('quorate', quorate.__version__)}")
+    for name, version in installed.items():
+        print(f"{name}: {version}")
+    return 0
+
+
+def _installed(run: Runner) -> dict[str, str]:
+    """Versions of the packages that are installed; none on a host without dpkg."""
+    argv = ["dpkg-query", "--showformat", "${db:Status-Status} ${Package} ${Version}\n", "--show", *PACKAGES]
+    result = run(argv, check=False)  # fails where one of them is missing
+    if result.status == NOT_FOUND:
+        return {}
+    lines = (line.split() for line in result.stdout.splitlines())
+    found = {line[1]: line[2] for line in lines if len(line) == 3 and line[0] == "installed"}
+    return {name: found[name] for name in PACKAGES if name in found}
+
+
+def entry() -> NoReturn:
+    """The console script."""
+    run_command_line("pveversion", main)
+
+
+if __name__ == "__main__":
+    entry()

@@ -1,0 +1,124 @@
+"""The commands of ``qm`` that show VMs: in the form that scripts read."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from collections.abc import Iterator
+from dataclasses import replace
+from functools import partial
+from typing import Any, Final
+
+from quorate.api.operations.nodes.guest.status import OPERATIONS as STATUS
+from quorate.api.operations.nodes.qemu.cloudinit import OPERATIONS as CLOUD_INIT
+from quorate.api.operations.nodes.qemu.config import OPERATIONS as CONFIG
+from quorate.base.settings import Settings
+from quorate.cli.commands.qm.declare import own_command
+from quorate.cli.commands.qm.status import status_command
+from quorate.cli.framework.commandtree import Command, CommandFailed
+from quorate.cli.framework.guest_output import one_line, print_pending
+from quorate.cli.framework.operation_commands import by_name, call
+from quorate.cli.framework.snapshot_tree import print_snapshot_tree
+from quorate.doctor.checks.passthrough import preview_devices
+from quorate.guests.core.config.api_view import snapshots
+from quorate.guests.qemu.config.configuration import read_config
+from quorate.guests.qemu.run.command import build, pretty
+from quorate.guests.qemu.run.launch import machine_of
+from quorate.guests.qemu.run.runtime import running_pid
+from quorate.guests.qemu.state.saved_state import SavedState
+from quorate.node.host import Host
+from quorate.schema import Boolean, String
+from quorate.tasks import local_node
+
+LIST_FORM: Final = "{:>10} {:<20} {:<10} {:<10} {:>12} {:<10}"
+"""As scripts read it; blanks at the end belong to it."""
+
+_VM: Final = "/nodes/{node}/qemu/{vmid}"
+_BY_NAME: Final = by_name([*STATUS, *CONFIG, *CLOUD_INIT])
+_SNAPSHOT: Final = String(description="Configuration of this snapshot.", format="pve-configid", optional=True)
+
+
+def show_commands(settings: Settings) -> Iterator[Command]:
+    yield own_command(
+        settings,
+        "list",
+        "List the VMs of this node.",
+        _list,
+        positionals=(),
+        full=Boolean(description="Show the state as reported by QEMU.", optional=True),
+    )
+    yield status_command(settings)
+    yield own_command(
+        settings,
+        "config",
+        "Show the configuration.",
+        _config,
+        current=Boolean(description="Without changes that apply from the next start.", optional=True),
+        snapshot=_SNAPSHOT,
+    )
+    yield own_command(settings, "listsnapshot", "Show the snapshots of a VM.", _snapshots)
+    text = "Show the configuration with the changes that apply from the next start."
+    yield own_command(settings, "pending", text, _pending)
+    text = "Show the cloud-init options on the drive, and the changes that have not reached it."
+    yield own_command(settings, "cloudinit pending", text, partial(_pending, resource="cloudinit"))
+    yield own_command(
+        settings,
+        "showcmd",
+        "Show the command line of QEMU.",
+        _show_command,
+        pretty=Boolean(description="One option a line.", optional=True),
+        snapshot=_SNAPSHOT,
+    )
+
+
+def _snapshots(settings: Settings, params: dict[str, Any]) -> int:
+    """As a tree: each below the one that it was made from."""
+    found: Any = call(settings, _BY_NAME[f"GET {_VM}/snapshot"], {"node": local_node(), **params})
+    print_snapshot_tree(found)
+    return 0
+
+
+def _list(settings: Settings, params: dict[str, Any]) -> int:
+    rows: Any = call(settings, _BY_NAME["GET /nodes/{node}/qemu"], {"node": local_node()})
+    if rows:
+        print(LIST_FORM.format("VMID", "NAME", "STATUS", "MEM(MB)", "BOOTDISK(GB)", "PID"))
+    for row in rows:
+        vmid = int(row["vmid"])
+        pid = running_pid(settings, vmid)
+        state = "stopped" if pid is None else row["qmpstatus"] if params.get("full") else "running"
+        memory, disk = int(row["maxmem"]) >> 20, f"{int(row['maxdisk']) / (1 << 30):.2f}"
+        print(LIST_FORM.format(vmid, row["name"], state, memory, disk, pid or 0))
+    return 0
+
+
+def _config(settings: Settings, params: dict[str, Any]) -> int:
+    found: Any = call(settings, _BY_NAME[f"GET {_VM}/config"], {"node": local_node(), **params})
+    for key, value in sorted(found.items()):
+        if key != "digest":
+            print(f"{key}: {one_line(value) if key == 'description' else value}")
+    return 0
+
+
+def _pending(settings: Settings, params: dict[str, Any], resource: str = "pending") -> int:
+    rows: Any = call(settings, _BY_NAME[f"GET {_VM}/{resource}"], {"node": local_node(), **params})
+    print_pending(rows)
+    return 0
+
+
+def _show_command(settings: Settings, params: dict[str, Any]) -> int:
+    host, vmid = Host(settings=settings), int(params["vmid"])
+    file, snapshot = read_config(host, vmid), params.get("snapshot")
+    if snapshot is not None and snapshot not in snapshots(file):
+        raise CommandFailed(f"snapshot '{snapshot}' does not exist")
+    conf = file[snapshot] if snapshot is not None else file.current
+    # A saved state is loaded into the hardware that it was taken from
+    state = SavedState.of(conf.values)
+    node = (
+        machine_of(host, machine=state.machine or None, cpu=state.cpu or None) if state else machine_of(host)
+    )
+    devices, problems = preview_devices(host, vmid, conf.values)
+    command = build(vmid, conf.values, replace(node, resumes=state is not None, devices=devices))
+    print(pretty(command.argv) if params.get("pretty") else shlex.join(command.argv), flush=True)
+    for note in (*command.notes, *problems.values()):
+        print(note, file=sys.stderr)
+    return 0

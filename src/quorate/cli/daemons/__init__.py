@@ -1,0 +1,1 @@
+"""The programs that systemd and the daemons start."""

@@ -1,0 +1,1 @@
+"""What all commands share: parsing, help, completion and output."""

@@ -1,0 +1,221 @@
+"""Commands that stand for operations of the API and call them on this node, as root@pam.
+
+What such a command takes, checks and returns is said by the operation; a program adds the names and the order
+of the arguments. What costs time to load is loaded when a command runs.
+"""
+
+from __future__ import annotations
+
+import re
+import sys
+from codecs import BOM_UTF16_BE, BOM_UTF16_LE
+from collections.abc import Iterable, Mapping, Set
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, cast
+
+from quorate.base.settings import Settings
+from quorate.cli.framework.commandtree import Command, CommandFailed
+from quorate.schema import (
+    ApiError,
+    Boolean,
+    Context,
+    Null,
+    Operation,
+    Parameter,
+    Parameters,
+    PropertyString,
+    String,
+)
+
+if TYPE_CHECKING:
+    from quorate.cli.framework.tables import OutputFormat, Style
+    from quorate.tasks import Upid
+
+ROOT: Final = "root@pam"
+ASK: Final = "-"
+"""In the place of a password: ask for it."""
+PASSWORDS: Final = ("password", "cipassword")
+
+OUTPUT: Final[Parameters] = {
+    "output-format": String(
+        optional=True,
+        default="text",
+        enum=("text", "json", "json-pretty", "yaml"),
+        description="Output format.",
+    ),
+    "noborder": Boolean(optional=True, default=False, description="Do not draw borders (for 'text' format)."),
+    "noheader": Boolean(
+        optional=True, default=False, description="Do not show column headers (for 'text' format)."
+    ),
+}
+
+
+@dataclass(frozen=True)
+class Entry:
+    """A command and the operation that it calls. ``fixed``: parameters that the command itself means;
+    ``silent``: the result is not shown; ``files``: parameters for which a file is named that has the value.
+
+    The ``node`` of a path is always this one.
+    """
+
+    operation: str
+    positionals: tuple[str, ...] = ()
+    fixed: Mapping[str, object] = field(default_factory=dict)
+    silent: bool = False
+    files: tuple[str, ...] = ()
+
+
+def by_name(operations: Iterable[Operation]) -> dict[str, Operation]:
+    """Operations as an `Entry` names them: ``GET /access/users``."""
+    return {f"{operation.method} {operation.path}": operation for operation in operations}
+
+
+def operation_command(
+    settings: Settings, name: str, entry: Entry, operation: Operation, *, group: int = 0
+) -> Command:
+    """The command ``name``, which calls ``operation`` and shows its result; a task is followed to its end."""
+    local = "{node}" in operation.path and "node" not in entry.positionals
+    parameters = _offered(operation, {*entry.fixed, *(["node"] if local else [])})
+    if not (entry.silent or isinstance(operation.returns, Null)):
+        parameters = {**OUTPUT, **parameters}
+
+    def run(params: dict[str, Any]) -> int:
+        from quorate.tasks import local_node
+
+        fixed = {**entry.fixed, **({"node": local_node()} if local else {})}
+        output = {key: params.pop(key) for key in OUTPUT if key in params and key not in operation.parameters}
+        for key in PASSWORDS:
+            if params.get(key) == ASK:
+                params[key] = new_password()
+        for key in entry.files:
+            if key in params:
+                params[key] = _content(params[key])
+        result = call(settings, operation, {**_as_given(params, operation), **fixed})
+        if (task := task_of(operation, result)) is not None:
+            from quorate.cli.framework.taskoutput import follow
+
+            return follow(task, settings, sys.stdout)
+        if not entry.silent:
+            show(operation, result, output)
+        return 0
+
+    return Command(
+        name=name,
+        group=group,
+        run=run,
+        positionals=entry.positionals,
+        description=operation.description,
+        parameters=parameters,
+        new_names=_new_names(operation, entry.positionals),
+    )
+
+
+def _new_names(operation: Operation, positionals: Iterable[str]) -> frozenset[str]:
+    """Parameters that name what the operation makes: those that a POST to a collection begins with."""
+    in_path = set(re.findall(r"{([\w-]+)}", operation.path))
+    makes = operation.method == "POST" and in_path <= {"node"} and "target" not in positionals
+    return frozenset({"newid", *(set(positionals) - in_path if makes else ())})
+
+
+def call(settings: Settings, operation: Operation, values: Mapping[str, object]) -> object:
+    """The result as plain data; raises CommandFailed with what was wrong."""
+    from quorate.api.dispatch import calls
+    from quorate.api.http.protocol import plain
+    from quorate.api.http.results import Page
+    from quorate.tasks import local_node
+
+    context = Context(settings=settings, user=ROOT, node=local_node())
+    try:
+        result = calls.run_operation(operation, context, values, words=True)
+    except ApiError as err:
+        raise CommandFailed(refusal(err)) from err
+    return plain(result.data if isinstance(result, Page) else result)
+
+
+def refusal(error: ApiError) -> str:
+    """An error of the API as commands show it."""
+    lines = [error.message.rstrip()]
+    if error.errors:
+        lines[0] = f"{error.status} {lines[0]}"
+    return "\n".join(
+        [*lines, *(f"{name}: {text.rstrip()}" for name, text in sorted((error.errors or {}).items()))]
+    )
+
+
+def show(operation: Operation, result: object, output: Mapping[str, Any]) -> None:
+    """Print a result in the form that the options of `OUTPUT` ask for."""
+    from quorate.cli.framework.tables import render
+
+    form = cast("OutputFormat", output.get("output-format", "text"))
+    if result is not None:
+        sys.stdout.write(render(result, operation.returns, form, style_of(output)))
+
+
+def style_of(output: Mapping[str, Any]) -> Style:
+    """How tables look on this standard output."""
+    from quorate.cli.framework.tables import ASCII, UNICODE, Style, terminal_width
+
+    unicode_terminal = (sys.stdout.encoding or "").lower().replace("-", "") == "utf8"
+    border = None if output.get("noborder") else UNICODE if unicode_terminal else ASCII
+    return Style(border=border, header=not output.get("noheader"), width=terminal_width(sys.stdout))
+
+
+def new_password() -> str:
+    """Ask for a new password; on a terminal twice."""
+    from quorate.cli.framework.prompt import PromptError, read_password
+
+    try:
+        password = read_password("Enter new password: ")
+        if sys.stdin.isatty() and read_password("Retype new password: ") != password:
+            raise CommandFailed("the passwords do not match: nothing was changed")
+    except PromptError as err:
+        raise CommandFailed(str(err)) from err
+    return password
+
+
+def task_of(operation: Operation, data: object) -> Upid | None:
+    """The task that a call started; None if it started none."""
+    from quorate.tasks import Upid, UpidError
+
+    if operation.method == "GET" or not isinstance(data, str) or not data.startswith("UPID:"):
+        return None
+    try:
+        return Upid.parse(data)
+    except UpidError:
+        return None
+
+
+def _offered(operation: Operation, fixed: Set[str]) -> dict[str, Parameter]:
+    parameters: dict[str, Parameter] = {
+        name: parameter for name, parameter in operation.parameters.items() if name not in fixed
+    }
+    if isinstance(password := parameters.get("password"), String):
+        # The operation checks its length; here it may be the sign that it is to be asked for.
+        text = (
+            f"{password.description} '{ASK}': ask for it, so that it does not show in the list of processes."
+        )
+        parameters["password"] = replace(password, min_length=None, description=text)
+    return parameters
+
+
+def _content(name: str) -> str:
+    try:
+        data = Path(name).read_bytes()
+        # PowerShell's '>' writes UTF-16.
+        text = data.decode("utf-16" if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8-sig")
+        return re.sub(r"\r\n?", "\n", text)
+    except (OSError, ValueError) as err:
+        raise CommandFailed(f"unable to read '{name}': {getattr(err, 'strerror', None) or err}") from err
+
+
+def _as_given(params: Mapping[str, Any], operation: Operation) -> dict[str, object]:
+    """Values as the operation checks them again: lists and property strings are text there."""
+    values: dict[str, object] = {}
+    for key, value in params.items():
+        declared = operation.parameters[key]
+        if isinstance(declared, PropertyString) and isinstance(value, Mapping):
+            values[key] = declared.to_text(value)
+        else:
+            values[key] = ",".join(value) if isinstance(value, list) else value
+    return values

@@ -1,0 +1,83 @@
+"""What programs have in common whose commands are root's, on a node whose /etc/pve is mounted."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Collection, Sequence
+from typing import Any, Final
+
+from quorate.base.settings import Settings
+from quorate.cli.framework.commandtree import Command, CommandFailed, CommandTree, complete_from_environment
+from quorate.cli.framework.known_names import KnownNames
+from quorate.cli.framework.options import UsageError, full_help, parse, usage_line
+from quorate.schema import Array, Boolean
+
+NOT_MOUNTED: Final = "pve configuration filesystem (pmxcfs) not mounted"
+
+
+def tree_with_help(program: str, commands: Sequence[Command], older: Collection[str] = ()) -> CommandTree:
+    """The commands, and ``help`` behind them. ``older``: see `CommandTree`."""
+
+    def show_help(params: dict[str, Any]) -> int:
+        try:
+            print(tree.help(params.get("extra-args") or [], verbose=params.get("verbose")), end="")
+        except UsageError as err:
+            name = " ".join(params["extra-args"])
+            raise CommandFailed(f"ERROR: unknown command '{name}'\n{tree.short_usage()}") from err
+        return 0
+
+    last = Command(
+        name="help",
+        group=max(command.group for command in commands) + 1,
+        run=show_help,
+        mounted=False,
+        positionals=("extra-args",),
+        description="Get help about specified command.",
+        parameters={
+            "extra-args": Array(optional=True, description="Shows help for a specific command"),
+            "verbose": Boolean(optional=True, description="Verbose output format."),
+        },
+    )
+    tree = CommandTree(program, [*commands, last], older)
+    return tree
+
+
+def run_tree(tree: CommandTree, argv: Sequence[str], settings: Settings, guests: str | None = None) -> int:
+    """Run the command in ``argv``, or complete a line for the shell; the exit status.
+
+    ``guests``: the kind of guests that the program deals with, on this node.
+    """
+    if argv and argv[0] == "bashcomplete":
+        return complete_from_environment(tree, os.environ, KnownNames(settings, guests))
+
+    return tree.run(argv, prepare=lambda command: _prepare(command, settings))
+
+
+def run_single(command: Command, argv: Sequence[str], settings: Settings) -> int:
+    """Run a program without subcommands, whose name is that of ``command``; return the exit status."""
+    signature = (command.name, command.parameters, command.positionals)
+    try:
+        if list(argv) in (["help"], ["--help"], ["-h"]):
+            print(full_help(command.name, command.description, *signature[1:]), end="")
+            return 0
+        try:
+            values = parse(argv, command.parameters, command.positionals)
+        except UsageError as err:
+            lines = [*err.lines, f"400 {err.message}", *err.details, usage_line(*signature)]
+            raise CommandFailed("\n".join(lines)) from err
+        _prepare(command, settings)
+        return command.run(values)
+    except CommandFailed as err:
+        if str(err):
+            print(str(err).rstrip("\n"), file=sys.stderr)
+        return err.status
+
+
+def _prepare(command: Command, settings: Settings) -> None:
+    if command.name == "help":
+        return
+    if os.geteuid() != 0:
+        raise CommandFailed("please run as root")
+    if command.mounted and not (settings.mountpoint / "local").is_symlink():
+        raise CommandFailed(NOT_MOUNTED)

@@ -1,0 +1,137 @@
+"""Results as people and programs read them: tables, JSON, YAML (pvecm 6.10). Pure: data in, text out."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from datetime import datetime
+from typing import Final, Literal
+
+from quorate.cli.framework.grid import (
+    ASCII as ASCII,
+    UNICODE as UNICODE,
+    Lines as Lines,
+    Style as Style,
+    fits,
+    table as table,
+    terminal_width as terminal_width,
+)
+from quorate.schema import Array, Boolean, Integer, Number, Object, Parameter
+
+OutputFormat = Literal["text", "json", "json-pretty", "yaml"]
+
+_BYTES: Final = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
+
+
+def render(data: object, declared: Parameter, form: OutputFormat, style: Style) -> str:
+    """The whole output, with its last newline; empty when there is nothing to show as text."""
+    if form == "json":
+        return json.dumps(data, sort_keys=True, ensure_ascii=False) + "\n"
+    if form == "json-pretty":
+        return json.dumps(data, sort_keys=True, ensure_ascii=False, indent=3) + "\n"
+    if form == "yaml":
+        import yaml  # only when asked for: it costs half the start-up
+
+        return str(yaml.safe_dump(data, allow_unicode=True, explicit_start=True))
+    return _text(data, declared, style)
+
+
+def _text(data: object, declared: Parameter, style: Style) -> str:
+    if data is None:
+        return ""
+    if isinstance(data, Mapping):
+        shown = declared if isinstance(declared, Object) else Object()
+        rows = [
+            [str(key), _cell(data[key], shown.properties.get(key), style)]
+            for key in sorted(data)
+            if not _is_file(str(key), [data], shown)
+        ]
+        return table(["key", "value"], rows, style)
+    if isinstance(data, list):
+        items = declared.items if isinstance(declared, Array) else None
+        if not all(isinstance(element, Mapping) for element in data):
+            return "".join(f"{_cell(element, items, style)}\n" for element in data)
+        shown = items if isinstance(items, Object) else Object()
+        names = [name for name in _columns(data, shown.properties) if not _is_file(name, data, shown)]
+        rows = _cells(data, names, shown, style)
+        if shown.columns and not fits(names, rows, style):
+            names = [name for name in shown.columns if name in names]
+            rows = _cells(data, names, shown, style)
+        return table(names, rows, style, below=shown.below) if names else ""
+    return f"{_cell(data, declared, style)}\n"
+
+
+def _cells(
+    data: Sequence[Mapping[str, object]], names: Sequence[str], declared: Object, style: Style
+) -> list[list[str]]:
+    return [[_cell(row.get(name), declared.properties.get(name), style) for name in names] for row in data]
+
+
+def _is_file(name: str, rows: Sequence[Mapping[str, object]], declared: Object) -> bool:
+    """Whether the values are whole files, such as certificates: no table needs them."""
+    return (
+        bool(declared.columns)
+        and name not in declared.columns
+        and any("\n" in str(row.get(name)) for row in rows)
+    )
+
+
+def _columns(rows: Sequence[Mapping[str, object]], properties: Mapping[str, Parameter]) -> list[str]:
+    """Properties that every element has come first, then the others; each by name."""
+    present = {str(key) for row in rows for key in row}
+    always = {name for name in present if name in properties and not properties[name].optional}
+    return [*sorted(always), *sorted(present - always)]
+
+
+def _cell(value: object, declared: Parameter | None, style: Style) -> str:
+    if value is None:
+        return ""
+    if style.width is not None and isinstance(value, list) and all(isinstance(each, str) for each in value):
+        return _printable(", ".join(value))
+    if isinstance(value, Mapping | list):
+        return json.dumps(value, sort_keys=True, ensure_ascii=False)
+    if style.human and isinstance(value, int | float):
+        return _human(value, declared)
+    return _printable(str(int(value) if isinstance(value, bool) else value))
+
+
+def _human(value: float, declared: Parameter | None) -> str:
+    unit = declared.unit if isinstance(declared, Integer | Number) else None
+    if isinstance(declared, Boolean) or isinstance(value, bool):
+        return str(int(value))
+    if unit == "bytes":
+        return human_bytes(value)
+    if unit == "seconds":
+        return human_duration(int(value))
+    if unit == "epoch":
+        try:
+            return datetime.fromtimestamp(value).astimezone().isoformat(sep=" ", timespec="seconds")
+        except (ValueError, OverflowError):
+            return str(value)  # milliseconds, for example, are a year that there is not
+    if unit == "fraction":
+        return f"{value * 100:.2f}%"
+    return str(value)
+
+
+def human_bytes(value: float) -> str:
+    """``1536`` -> ``1.50 KiB``"""
+    for unit in _BYTES[:-1]:
+        if abs(value) < 1024:
+            return f"{value:.0f} B" if unit == "B" else f"{value:.2f} {unit}"
+        value /= 1024
+    return f"{value:.2f} {_BYTES[-1]}"
+
+
+def human_duration(seconds: int) -> str:
+    """``93784`` -> ``1d 2h 3m 4s``"""
+    parts: list[str] = []
+    for unit, length in (("d", 86400), ("h", 3600), ("m", 60)):
+        count, seconds = divmod(seconds, length)
+        if count or parts:
+            parts.append(f"{count}{unit}")
+    return " ".join([*parts, f"{seconds}s"])
+
+
+def _printable(text: str) -> str:
+    """Nothing that moves the cursor or colours the screen: texts come from files and other nodes."""
+    return "".join(char if char.isprintable() or char == "\n" else "?" for char in text)
