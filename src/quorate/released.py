@@ -729,7 +729,7 @@ NAMES: Final = {
     "quorate.scheduler.kinds:Spawner": "quorate.scheduler.planner:Spawner",
     "quorate.guests.power:GuestError": "quorate.guests.core.errors:GuestError",
     "quorate.guests.startup:is_true": "quorate.config.guest:is_true",
-    "quorate.node.host:ClusterError": "quorate.node.errors:ClusterError",
+    "quorate.node.host:ClusterError": "quorate.base.errors:ClusterError",
     **_moved(
         "quorate.storage.drivers.zfs_streams", "quorate.storage.backends.zfs.increments", "receive_increment"
     ),

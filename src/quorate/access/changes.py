@@ -22,13 +22,14 @@ from quorate.access.users import (
     is_acl_path as is_acl_path,
     split_token,
 )
+from quorate.base.errors import QuorateError
 
 _UNSAFE_IN_USERID: Final = re.compile(r"[,;!%\"'\x00-\x20\x7f]|^[@#]")
 """What the formats of files, lists and tickets give a meaning of its own: a name with a comma would be two
 members of a group, one with a percent sign another user in a ticket."""
 
 
-class ChangeError(Exception):
+class ChangeError(QuorateError):
     """A change was refused; the text says why."""
 
 

@@ -7,6 +7,8 @@ import secrets
 from functools import cache
 from typing import Any, Final
 
+from quorate.base.errors import QuorateError
+
 _SALT_CHARACTERS: Final = "./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
 _SALT_LENGTH = 8
 _LIBRARY = "libcrypt.so.1"
@@ -14,7 +16,7 @@ _MAX_PASSWORD = 512
 """libcrypt refuses longer ones."""
 
 
-class CryptError(Exception):
+class CryptError(QuorateError):
     """The system's crypt(3) is missing or refused the hash; the text never holds a password."""
 
 

@@ -17,6 +17,7 @@ from quorate.access.permissions import AccountError
 from quorate.access.secrets import parse_token_secrets, token_matches
 from quorate.access.tickets import TicketError
 from quorate.access.users import UserConfig, parse_user_config, split_token
+from quorate.base.errors import QuorateError, raising
 from quorate.base.settings import Settings
 from quorate.config.lines import decode
 from quorate.schema.formats import FormatError, check_format
@@ -24,7 +25,7 @@ from quorate.schema.formats import FormatError, check_format
 _log = logging.getLogger(__name__)
 
 
-class AuthenticationError(Exception):
+class AuthenticationError(QuorateError):
     """Credentials were refused; the text is for the log only."""
 
 
@@ -63,17 +64,13 @@ class Directory:
 
     def check_account(self, auth_id: str) -> None:
         """Raises `AuthenticationError` if the user or token is unknown, disabled or expired."""
-        try:
+        with raising(AuthenticationError, AccountError):
             permissions.check_account(self.users, auth_id, int(self._clock()))
-        except AccountError as err:
-            raise AuthenticationError(str(err)) from err
 
     def user_of_ticket(self, ticket: str) -> str:
         """The user of a valid login ticket. Raises `AuthenticationError`, and `KeyFileError` without keys."""
-        try:
+        with raising(AuthenticationError, TicketError):
             user = self.keys.verify_login_ticket(ticket)
-        except TicketError as err:
-            raise AuthenticationError(str(err)) from err
         self.check_account(user)
         return user
 

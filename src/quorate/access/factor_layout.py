@@ -13,6 +13,7 @@ import re
 from typing import Any, Final
 
 from quorate.access.totp import TotpError, TotpKey
+from quorate.base.errors import QuorateError
 
 TOTP: Final = "totp"
 RECOVERY: Final = "recovery"
@@ -23,7 +24,7 @@ LOCKED_UNTIL: Final = "tfa-locked-until"
 _OLD_LINE: Final = re.compile(r"([^:\s]+):([a-z0-9]+):([A-Za-z0-9+/=]*)")
 
 
-class FactorError(Exception):
+class FactorError(QuorateError):
     """A change was refused or the file cannot be used; the text holds no secret."""
 
 

@@ -16,6 +16,7 @@ from quorate.access import second_factor
 from quorate.access.factors import FactorError, Factors
 from quorate.access.second_factor import Attempts, SecondFactorError, Verdict
 from quorate.base.durable import write_file
+from quorate.base.errors import raising
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, CfsError, HeldLock, file_lock_id
@@ -200,8 +201,8 @@ def _store_local(settings: Settings, user: str, attempts: Attempts) -> None:
 
 @contextmanager
 def _local_lock(settings: Settings) -> Iterator[None]:
-    try:
-        with file_lock(settings.state_dir / ".tfa-attempts.lock", LOCAL_LOCK_SECONDS, mode=PRIVATE):
-            yield
-    except LockTimeoutError as err:
-        raise SecondFactorError(str(err)) from err
+    with (
+        raising(SecondFactorError, LockTimeoutError),
+        file_lock(settings.state_dir / ".tfa-attempts.lock", LOCAL_LOCK_SECONDS, mode=PRIVATE),
+    ):
+        yield

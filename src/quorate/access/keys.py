@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
 from quorate.access import tickets
 from quorate.access.tickets import TicketError
+from quorate.base.errors import QuorateError
 from quorate.base.settings import Settings
 
 if TYPE_CHECKING:  # imported on use: root's commands need no keys, and would start 50 ms later
@@ -28,7 +29,7 @@ MAX_FILE = 1 << 20
 T = TypeVar("T")
 
 
-class KeyFileError(Exception):
+class KeyFileError(QuorateError):
     """A key file is missing or unusable; the text says which and what makes it."""
 
 

@@ -16,6 +16,7 @@ from quorate.access.second_factor import SecondFactorError
 from quorate.access.secrets import parse_shadow
 from quorate.access.tickets import LOGIN_PREFIX, TicketError
 from quorate.access.users import ROOT
+from quorate.base.errors import raising
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
 from quorate.config.lines import decode
@@ -50,10 +51,8 @@ def authenticate(
             raise AuthenticationError(f"ticket of '{owner}' cannot renew a login of '{userid}'")
         return userid
     if realm.type == "pam":
-        try:
+        with raising(AuthenticationError, pam.PamError):
             pam_check(name, password, client_ip)
-        except pam.PamError as err:
-            raise AuthenticationError(str(err)) from err
     elif realm.type == "pve":
         _check_shadow(settings, name, password)
     else:
@@ -71,19 +70,15 @@ def challenge_of(settings: Settings, directory: Directory, user: str) -> dict[st
     entry = directory.users.users.get(user)
     realm = directory.realms.get(user.rpartition("@")[2])
     demanded = realm.second_factor if realm is not None else ""
-    try:
+    with raising(AuthenticationError, FactorError, SecondFactorError, CfsError):
         factors = factor_store.read_factors(settings)
         return second_factor.required(factors, user, entry.keys if entry else "", demanded)
-    except (FactorError, SecondFactorError, CfsError) as err:
-        raise AuthenticationError(str(err)) from err
 
 
 def check_answer(settings: Settings, user: str, answer: str) -> None:
     """Check ``TYPE:VALUE`` as the second factor. Raises `AuthenticationError`."""
-    try:
+    with raising(AuthenticationError, SecondFactorError):
         factor_store.check(settings, user, answer)
-    except SecondFactorError as err:
-        raise AuthenticationError(str(err)) from err
 
 
 def answer_challenge(
@@ -91,10 +86,8 @@ def answer_challenge(
 ) -> str:
     """The second step: the user whose password was shown for ``ticket``. Raises `AuthenticationError`."""
     userid, _ = _known_user(directory, username)
-    try:
+    with raising(AuthenticationError, TicketError):
         directory.keys.verify_challenge_ticket(ticket, userid)
-    except TicketError as err:
-        raise AuthenticationError(str(err)) from err
     check_answer(settings, userid, answer)
     return userid
 
@@ -131,10 +124,8 @@ def _check_shadow(settings: Settings, name: str, password: str) -> None:
     except OSError as err:
         raise AuthenticationError(f"unable to read shadow.cfg: {err.strerror}") from err
     stored = parse_shadow(text).get(name)
-    try:
+    with raising(AuthenticationError, CryptError):
         matches = check_password(password, stored or _DUMMY_HASH)
-    except CryptError as err:
-        raise AuthenticationError(str(err)) from err
     if not stored:
         raise AuthenticationError("no password set")
     if not matches:

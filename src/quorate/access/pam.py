@@ -11,6 +11,8 @@ from typing import Any, Final
 
 from cffi import FFI
 
+from quorate.base.errors import QuorateError
+
 SERVICE: Final = "proxmox-ve-auth"
 _LIBRARY = "libpam.so.0"
 _SUCCESS = 0
@@ -42,7 +44,7 @@ char *strdup(const char *text);
 """
 
 
-class PamError(Exception):
+class PamError(QuorateError):
     """PAM refused, or cannot be used; the text is PAM's, for the log."""
 
 

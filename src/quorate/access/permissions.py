@@ -9,11 +9,12 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from quorate.access.roles import ADMINISTRATOR, NO_ACCESS, PRIVILEGES
 from quorate.access.users import ROOT, AclEntry, RoleGrants, UserConfig, split_token
+from quorate.base.errors import QuorateError
 
 DEFAULT_PATHS = ("/", "/access", "/access/groups", "/nodes", "/pool", "/sdn", "/storage", "/vms")
 
 
-class AccountError(Exception):
+class AccountError(QuorateError):
     """A user or token is unknown, disabled or expired; the text is for the log."""
 
 

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from quorate.access.factors import RECOVERY, TOTP, Factors
 from quorate.base.clock import EARLIEST
+from quorate.base.errors import QuorateError
 
 MAX_TOTP_FAILURES: Final = 8
 """Wrong codes in a row after which TOTP is locked until a recovery key or an administrator opens it: an
@@ -29,7 +30,7 @@ def is_marked(keys: str) -> bool:
     return keys.partition("!")[0] == MARKER
 
 
-class SecondFactorError(Exception):
+class SecondFactorError(QuorateError):
     """The second factor does not let this user in; the text is for the log."""
 
 

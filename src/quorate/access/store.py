@@ -16,6 +16,7 @@ from quorate.access.domains import Realm, change_domains_text, parse_domains
 from quorate.access.secrets import change_shadow, change_token_secrets
 from quorate.access.user_file import change_text
 from quorate.access.users import UserConfig, parse_user_config
+from quorate.base.errors import QuorateError
 from quorate.base.process.commands import NOT_FOUND, CommandError, run_command
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, HeldLock, file_lock_id
@@ -30,7 +31,7 @@ CHPASSWD_SECONDS: Final = 20.0
 _HOST_USER: Final = re.compile(r"[a-zA-Z0-9_][a-zA-Z0-9_.-]{0,31}\$?")
 
 
-class PasswordError(Exception):
+class PasswordError(QuorateError):
     """A password could not be set; the text holds neither it nor its hash."""
 
 

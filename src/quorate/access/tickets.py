@@ -13,6 +13,8 @@ import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 from urllib.parse import unquote
 
+from quorate.base.errors import QuorateError
+
 if TYPE_CHECKING:  # imported on use, as in `keys`
     from cryptography.hazmat.primitives.asymmetric.rsa import RSAPrivateKey, RSAPublicKey
 
@@ -28,7 +30,7 @@ _SIGNED = re.compile(r"(\S+)::([^:\s]+)")
 _CSRF = re.compile(r"([A-Z0-9]{8}):(\S+)")
 
 
-class TicketError(Exception):
+class TicketError(QuorateError):
     """A ticket or token is not valid; the text is for the log, never for the client."""
 
 

@@ -16,6 +16,8 @@ from urllib.parse import parse_qs, quote, unquote, urlencode, urlsplit
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.twofactor.totp import TOTP
 
+from quorate.base.errors import QuorateError
+
 MAX_URI: Final = 2048
 """Longest URI looked at; real ones have about 150 characters."""
 STEPS_AROUND: Final = 1
@@ -32,7 +34,7 @@ _ALGORITHMS: Final[dict[str, _Algorithm]] = {
 }
 
 
-class TotpError(ValueError):
+class TotpError(ValueError, QuorateError):
     """A URI is not usable; the text never holds the secret."""
 
 

@@ -10,11 +10,12 @@ from pathlib import Path
 from typing import Final
 
 from quorate.base.clock import Clock
+from quorate.base.errors import QuorateError
 
 POLL_SECONDS: Final = 0.05
 
 
-class LockTimeoutError(Exception):
+class LockTimeoutError(QuorateError):
     """Another process holds the lock; the text names the file."""
 
 

@@ -7,10 +7,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from quorate.base.errors import QuorateError
 from quorate.base.lock import try_lock
 
 
-class AlreadyRunningError(Exception):
+class AlreadyRunningError(QuorateError):
     """Another process holds the lock; the text names it."""
 
 

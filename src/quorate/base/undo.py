@@ -7,11 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 
-from quorate.base.process.commands import CommandError
-from quorate.cfs.client import CfsError
-from quorate.node.errors import ClusterError
-
-_EXPECTED = (ClusterError, CommandError, CfsError, OSError)
+from quorate.base.errors import ClusterError, QuorateError
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +40,7 @@ class UndoList:
                     report(f"undo: {entry.what}")
                 try:
                     entry.action()
-                except _EXPECTED as e:
+                except (QuorateError, OSError) as e:
                     left.append(f"{entry.what} failed ({e}): {entry.by_hand}")
         return left
 

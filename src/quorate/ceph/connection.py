@@ -8,13 +8,13 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any, Final
 
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import Result
 from quorate.ceph.inventory import all_daemons
 from quorate.ceph.monitor_addresses import names_monitors
 from quorate.cfs.client import HeldLock, file_lock_id
 from quorate.config.ceph import FILE, CephConf, CephConfError
 from quorate.config.lines import decode, encode
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from quorate.storage.backends.ceph.client import TIMEOUT, own_cluster, parse_json
 from quorate.storage.backends.lvm.report import read_report

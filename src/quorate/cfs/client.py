@@ -18,6 +18,7 @@ from typing import Any, Final, TypeVar
 
 from quorate.base.clock import Clock
 from quorate.base.durable import write_file
+from quorate.base.errors import QuorateError
 from quorate.base.settings import Settings
 from quorate.ipc.client import Client, IpcError, IpcUnavailableError
 from quorate.ipc.operations import LockState
@@ -41,7 +42,7 @@ DISCONNECTED: Final = frozenset({errno.ENOTCONN, errno.ECONNABORTED})
 T = TypeVar("T")
 
 
-class CfsError(Exception):
+class CfsError(QuorateError):
     """The cluster file system did not do what was asked; the text names file and reason."""
 
 

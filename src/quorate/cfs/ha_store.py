@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.cfs.client import LOCK_ACQUIRE_SECONDS, Cfs, HeldLock
 from quorate.config.availability import ha, ha_changes, ha_commands
 from quorate.config.availability.ha import HaError
@@ -52,10 +53,8 @@ class ResourceStore:
     def queue_command(self, line: str) -> None:
         """Append a command for the master, such as ``stop vm:100 60``."""
         with self.locked():
-            try:
+            with raising(HaError, ValueError):
                 text = ha_commands.append_command(self.text(ha.COMMANDS_FILE), line)
-            except ValueError as err:
-                raise HaError(str(err)) from err
             self.write(ha.COMMANDS_FILE, text)
 
     def remove_commands(self, lines: Sequence[str], *, timeout: float = 0) -> None:

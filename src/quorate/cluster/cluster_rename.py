@@ -7,6 +7,7 @@ Only a QDevice needs the new name in use; its setup sees to that (`running_name`
 
 from __future__ import annotations
 
+from quorate.base.errors import ClusterError
 from quorate.cfs.log import record
 from quorate.cluster import conffile
 from quorate.cluster.ha_guard import ha_disarmed
@@ -16,7 +17,6 @@ from quorate.cluster.quorum import require_quorum
 from quorate.corosync.conf import CorosyncConf, to_text
 from quorate.corosync.conf_changes import mark_of
 from quorate.corosync.conf_edit import rename_cluster
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from quorate.node.locks import config_change_lock
 from quorate.tasks.steps import Steps

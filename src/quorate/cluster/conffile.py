@@ -5,12 +5,12 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from quorate.base.errors import ClusterError, raising
 from quorate.cfs.client import CfsError
 from quorate.cluster.links.link_move import noting, under_way
 from quorate.corosync.conf import ConfError, CorosyncConf, parse, to_text
 from quorate.corosync.conf_edit import raise_version
 from quorate.corosync.config_check import refusal
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 
 CONF: Final = "corosync.conf"
@@ -34,11 +34,9 @@ def activate(host: Host, conf: CorosyncConf) -> CorosyncConf:
     """Raise the version and put the file in place; the caller holds the lock. Returns what was written."""
     if (move := under_way(conf)) is not None:
         conf = noting(conf, move)  # the votes in it depend on the nodes
-    try:
+    with raising(ClusterError, ConfError):
         raised = raise_version(conf)
         text = to_text(raised)
-    except ConfError as e:
-        raise ClusterError(str(e)) from e
     if (reason := refusal(text, host.run)) is not None:
         raise ClusterError(_refused(host, reason))
     host.cfs.write(CONF_NEW, text)

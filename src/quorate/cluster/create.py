@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from quorate.base import findings
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.base.undo import uninterrupted
 from quorate.cfs.client import CfsError
@@ -16,7 +17,6 @@ from quorate.cluster.joining.preflight_probes import watching_own_ports
 from quorate.cluster.keys import nodefiles, ssh
 from quorate.cluster.links.own_links import resolve_own_links
 from quorate.corosync.conf_edit import Link, NewNode, new_cluster
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from quorate.node.locks import local_lock
 from quorate.tasks.steps import Steps

@@ -6,6 +6,7 @@ import re
 from collections.abc import Collection
 from typing import Final
 
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.cfs.client import CfsError
 from quorate.cluster import conffile
@@ -16,7 +17,6 @@ from quorate.corosync.conf import ConfError, parse, text_of
 from quorate.corosync.conf_changes import device_votes, node_votes
 from quorate.corosync.expected_votes import COUNT_ANEW, STATUS, parse_status
 from quorate.corosync.quorumtool import voters_of
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 
 TIMER: Final = "pve-expected-votes"

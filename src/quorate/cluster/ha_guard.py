@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Final, Literal
 
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.cfs.client import CfsError
 from quorate.cfs.ha_store import ResourceStore
@@ -14,7 +15,6 @@ from quorate.config.availability import ha
 from quorate.config.availability.ha_commands import command_lines
 from quorate.config.availability.ha_state import ManagerStatus, parse_agent_status, parse_manager_status
 from quorate.config.lines import decode
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 
 DISARM_SECONDS: Final = 90.0

@@ -6,13 +6,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.cfs.ha_store import ResourceStore
 from quorate.cluster import ha_guard
 from quorate.cluster.keys import ssh
 from quorate.config.availability import fence, ha
 from quorate.config.lines import decode, encode
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 
 DAEMONS: Final = ("pve-ha-lrm", "pve-ha-crm")

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from quorate.base import findings
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.base.settings import JOIN_API_VERSION
 from quorate.base.undo import UndoList, taken_back
@@ -26,7 +27,6 @@ from quorate.corosync.conf import CorosyncConf, Section, node_links, text_of
 from quorate.corosync.conf_changes import node_votes
 from quorate.corosync.conf_edit import NewNode, add_node, find_node, remove_node
 from quorate.corosync.conf_verify import verify
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from quorate.node.locks import config_change_lock
 

@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.base.undo import UndoList, taken_back
 from quorate.ceph import node_changes as ceph
@@ -31,7 +32,6 @@ from quorate.config.lines import encode
 from quorate.corosync.conf import CorosyncConf, node_links
 from quorate.corosync.conf_edit import rename_node
 from quorate.hostsetup.ownaddress import name_address
-from quorate.node.errors import ClusterError
 from quorate.node.files import HostFileError, changing, editable, read_file, replace_file
 from quorate.node.host import Host
 from quorate.node.locks import config_change_lock

@@ -7,9 +7,9 @@ from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final, NamedTuple
 
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.cluster.keys import ssh
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 
 SECONDS: Final = 15.0

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from quorate.base.errors import ClusterError
 from quorate.cfs.client import CfsError, NoQuorumError
 from quorate.cluster import conffile
 from quorate.cluster.votes import lost_quorum_hint
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 
 NOT_READY = "cluster not ready - no quorum?"

@@ -10,9 +10,9 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final
 
+from quorate.base.errors import ClusterError
 from quorate.cluster.ha_guard import wait_until
 from quorate.cluster.keys import ssh
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 
 QUERY: Final = "corosync-cmapctl -g totem.cluster_name"

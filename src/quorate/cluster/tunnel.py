@@ -6,9 +6,9 @@ import re
 import sys
 from collections.abc import Sequence
 
+from quorate.base.errors import ClusterError
 from quorate.config import datacenter
 from quorate.config.lines import decode
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host, Output
 from quorate.node.net.addresses import parse_links
 

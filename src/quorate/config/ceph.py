@@ -9,6 +9,7 @@ import re
 from dataclasses import dataclass, field
 from typing import Final
 
+from quorate.base.errors import QuorateError
 from quorate.config.lines import split_mark
 
 FILE: Final = "ceph.conf"
@@ -20,7 +21,7 @@ _ENTRY: Final = re.compile(
 )
 
 
-class CephConfError(ValueError):
+class CephConfError(ValueError, QuorateError):
     """A line of ceph.conf is invalid."""
 
 

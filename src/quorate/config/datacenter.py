@@ -11,6 +11,7 @@ import re
 from collections.abc import Collection, Mapping
 from typing import Final
 
+from quorate.base.errors import QuorateError, raising
 from quorate.config.keyvalue import KeyValues
 from quorate.schema import (
     UNKNOWN_PARAMETER,
@@ -47,7 +48,7 @@ LANGUAGES: Final = tuple(
 CONSOLES: Final = ("applet", "vv", "html5", "xtermjs")
 
 
-class DatacenterError(ValueError):
+class DatacenterError(ValueError, QuorateError):
     """The options do not fit together; the text says which rule is broken."""
 
 
@@ -297,10 +298,8 @@ def change(text: str, given: Mapping[str, object], delete: Collection[str] = ())
     if "description" in gone or "description" in values:
         content.notes = None if "description" in gone else str(values.pop("description"))
     for key, value in values.items():
-        try:
+        with raising(DatacenterError, ValueError):
             content.values[key] = option_text(key, value)
-        except ValueError as err:
-            raise DatacenterError(str(err)) from err
     for key in gone:
         content.values.pop(key, None)
     changed = content.to_text()

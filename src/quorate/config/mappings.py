@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
+from quorate.base.errors import QuorateError
 from quorate.config.lines import Grammar, Line
 from quorate.config.sections import Section, SectionFile
 from quorate.schema import Boolean, Integer, Parameter, PropertyString, PropertyStringError, String
@@ -29,7 +30,7 @@ _PCI_ADDRESS: Final = r"(?:[0-9A-Fa-f]{4,8}:)?[0-9A-Fa-f]{2}:[0-9A-Fa-f]{2}(?:\.
 PCI_ADDRESSES: Final = rf"{_PCI_ADDRESS}(?:;{_PCI_ADDRESS})*"
 
 
-class MappingError(Exception):
+class MappingError(QuorateError):
     """A mapping cannot be read, changed or used."""
 
 

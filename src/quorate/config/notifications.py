@@ -11,6 +11,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from quorate.base.errors import QuorateError
 from quorate.config.lines import Grammar, Line
 from quorate.config.notification_keys import KINDS, MATCHER, NAME
 from quorate.config.notification_syntax import parse_field_rule, parse_pair
@@ -52,7 +53,7 @@ _GRAMMAR: Final = Grammar(
 )
 
 
-class NotificationConfigError(Exception):
+class NotificationConfigError(QuorateError):
     """A change was refused. ``key``: the parameter at fault, if there is one."""
 
     def __init__(self, message: str, key: str | None = None) -> None:

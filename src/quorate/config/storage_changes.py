@@ -11,6 +11,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import Final
 
+from quorate.base.errors import QuorateError
 from quorate.config.sections import Section, SectionFile
 from quorate.config.storage import KINDS, LOCAL, LOCAL_PATH, declared_keys, parse_storages, read_storages
 from quorate.schema import MISSING_PARAMETER, Integer, Parameter, PropertyString
@@ -81,7 +82,7 @@ OPTIONS: Final[Mapping[str, Parameter]] = {
 """Of all types."""
 
 
-class StorageChangeError(ValueError):
+class StorageChangeError(ValueError, QuorateError):
     """A change was refused. ``key``: the option that is the reason, if it is one."""
 
     def __init__(self, text: str, key: str | None = None) -> None:

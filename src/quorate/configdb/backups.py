@@ -8,6 +8,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from quorate.base.errors import QuorateError, raising
 from quorate.configdb import files
 from quorate.configdb.dump import DumpError, Summary, open_reader, read_summary, write_dump
 from quorate.configdb.journal import read_journal
@@ -18,7 +19,7 @@ SUFFIX: Final = ".sql.gz"
 KEEP: Final = files.KEEP
 
 
-class BackupError(Exception):
+class BackupError(QuorateError):
     """The database could not be saved; the text says why."""
 
 
@@ -93,7 +94,5 @@ def find(directory: Path, name: str) -> Path:
 
 def summary(path: Path) -> Summary:
     """Read a backup to its end. Raises BackupError."""
-    try:
+    with raising(BackupError, DumpError):
         return read_summary(path)
-    except DumpError as error:
-        raise BackupError(str(error)) from error

@@ -17,6 +17,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
 
+from quorate.base.errors import QuorateError
 from quorate.configdb.journal import Record, left_after
 from quorate.configdb.rows import Row
 
@@ -44,7 +45,7 @@ class Text(bytes):
     __slots__ = ()
 
 
-class DumpError(Exception):
+class DumpError(QuorateError):
     """A database cannot be dumped, or a dump cannot be read; the text says which and why."""
 
 

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
+from quorate.base.errors import QuorateError
 from quorate.base.lock import try_lock
 
 LOCKFILE: Final = ".pmxcfs.lockfile"
@@ -21,11 +22,11 @@ _LOCK_BYTES: Final = 512
 """Where SQLite's locks on a database file lie."""
 
 
-class InUseError(Exception):
+class InUseError(QuorateError):
     """A daemon uses the database; the text says what to do."""
 
 
-class UnsafeReadError(Exception):
+class UnsafeReadError(QuorateError):
     """Reading the database would do harm; the text says what to do."""
 
 

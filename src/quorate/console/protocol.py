@@ -10,6 +10,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.errors import QuorateError
+
 ACCEPTED: Final = b"OK"
 MAX_LOGIN: Final = 1024
 """Bytes of the first line: a name of 128 and a ticket of 512 at most."""
@@ -23,7 +25,7 @@ _MAX_NUMBER: Final = 8
 _INPUT, _RESIZE, _ALIVE = b"0", b"1", b"2"
 
 
-class ProtocolError(Exception):
+class ProtocolError(QuorateError):
     """The client says something else than this protocol; nothing it says later can be understood."""
 
 

@@ -14,6 +14,7 @@ import time
 from collections.abc import Callable
 from typing import Final, NoReturn
 
+from quorate.base.errors import QuorateError
 from quorate.console.protocol import (
     ACCEPTED,
     Input,
@@ -45,7 +46,7 @@ FAREWELL: Final = "\x1b[?1049l\x1b[0m\r\n*** This console is closed: {reason}. *
 STUCK: Final = "the program has not read its input for too long"
 
 
-class ConsoleError(Exception):
+class ConsoleError(QuorateError):
     """A console was not used, or not rightly; the text is for the task's log and holds no ticket."""
 
 

@@ -12,6 +12,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from quorate.base.errors import QuorateError
+
 _BARE_RETURN: Final = re.compile(r"\r(?!\r*\n|\r*\Z)")
 _MARKS: Final = re.compile(r"\A(?:\xef\xbb\xbf)+")
 """Byte-order marks of UTF-8, as the text is read: one character for each byte."""
@@ -32,7 +34,7 @@ _PIECE: Final = re.compile(
 _ODD_BLANK: Final = re.compile("\xc2\xa0|[\f\v]")
 
 
-class ConfError(ValueError):
+class ConfError(ValueError, QuorateError):
     """corosync.conf cannot be read or written as it stands; the text says where and why."""
 
 

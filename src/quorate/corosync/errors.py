@@ -9,6 +9,8 @@ from __future__ import annotations
 import enum
 from typing import ClassVar, Final
 
+from quorate.base.errors import QuorateError
+
 CS_OK: Final = 1
 CS_ERR_TRY_AGAIN: Final = 6
 
@@ -21,11 +23,11 @@ class SendResult(enum.Enum):
     """Flow control: nothing was sent. The caller waits (core 5.6: 100 ms) and tries again, bounded."""
 
 
-class MissingLibraryError(Exception):
+class MissingLibraryError(QuorateError):
     """A client library of Corosync cannot be loaded on this host; the text names the Debian package."""
 
 
-class CsError(Exception):
+class CsError(QuorateError):
     """A call into a client library returned something else than CS_OK.
 
     ``call`` is the C function, ``code`` the number, ``name`` its symbol in ``corotypes.h``.

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
+from quorate.base.errors import QuorateError
 from quorate.corosync._ffi import ffi
 from quorate.corosync._service import Service
 from quorate.corosync.errors import CS_OK, error_for
@@ -15,7 +16,7 @@ CS_TRACK_CHANGES: Final = 2
 Notify = Callable[[bool, int], None]
 
 
-class NoQuorumProviderError(Exception):
+class NoQuorumProviderError(QuorateError):
     """Corosync runs without a quorum provider; core 8.1 requires one."""
 
     def __init__(self) -> None:

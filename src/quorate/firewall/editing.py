@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from typing import Any, Literal, get_args
 
+from quorate.base.errors import QuorateError
 from quorate.base.process.commands import COMMAND_PATH
 from quorate.config.fw.firewall import format_firewall, parse_firewall
 from quorate.config.fw.model import CLUSTER_FILE, FirewallFile, Level, host_file, shown
@@ -21,7 +22,7 @@ from quorate.node.host import Host
 Kind = Literal["alias", "ipset", "group"]
 
 
-class EditError(Exception):
+class EditError(QuorateError):
     """The change was refused, and nothing was written."""
 
 

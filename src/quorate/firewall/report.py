@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from itertools import product
 from typing import Final
 
+from quorate.base.errors import QuorateError, raising
 from quorate.config.fw.model import CLUSTER_FILE, DIRECTIONS, ICMP, ICMPV6, Level, Rule, RuleList, guest_file
 from quorate.config.fw.values import parse_icmp_type, parse_network, parse_protocol
 from quorate.firewall import environment, netlink
@@ -30,7 +31,7 @@ _EXAMPLES: Final = {4: ("100.100.1.2", "100.200.3.4"), 6: ("2001:db8:1::2", "200
 """The default source and destination outside of the node."""
 
 
-class SimulationError(Exception):
+class SimulationError(QuorateError):
     """The packet cannot exist."""
 
 
@@ -127,7 +128,7 @@ def ask(host: Host, question: Question, plan: Plan | None = None) -> Answer:
     sender, receiver = _zone(host, question.sender), _zone(host, question.receiver)
     ports = [zone.port for zone in (sender, receiver) if zone.port is not None]
     plan = plan or Planner(host).plan(Texts.read(host, ports), environment.collect(host))
-    try:
+    with raising(SimulationError, ValueError):
         protocol = parse_protocol(question.protocol)
         is_ipv6 = ":" in f"{question.source}{question.dest}" or protocol == ICMPV6
         version = 6 if is_ipv6 else 4
@@ -140,8 +141,6 @@ def ask(host: Host, question: Question, plan: Plan | None = None) -> Answer:
             question.dest or _default_address(host, plan, receiver, version, source) or _EXAMPLES[version][1]
         )
         packet = _packet(question, protocol, source, dest)
-    except ValueError as err:
-        raise SimulationError(str(err)) from err
     if question.sender == "outside":
         sender = _outside(host, receiver, source)
     if question.receiver == "outside":

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import errno as _errno
 
+from quorate.base.errors import QuorateError
 
-class FuseError(Exception):
+
+class FuseError(QuorateError):
     """Base of everything this package raises."""
 
 

@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.cfs.client import CfsError, Guest
 from quorate.cfs.state import State, number
 from quorate.config.availability.ha import resource_id
@@ -113,14 +114,12 @@ class GuestFacts:
             return False
         vmid, guest = self._guests[sid]
         file = GuestFile(decode(self._cfs.read_fresh(path_of(guest.node, guest.kind, vmid)) or b""), vmid)
-        try:
+        with raising(CfsError, StorageError):
             return any(
                 lacks_snapshots(self._host, file, each)
                 for each in replicas_of(self._cfs, vmid)
                 if each.node == node
             )
-        except StorageError as err:
-            raise CfsError(str(err)) from err
 
     def startup_order(self) -> dict[str, StartupOrder]:
         """Return the ``startup`` option of this node's guests that have a valid one."""

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Final, Literal
 
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.corosync.expected_votes import STATUS, Count, parse_status
 from quorate.corosync.quorumtool import voters_of
@@ -18,7 +19,6 @@ from quorate.ha.fencing.status import FencingStatus, read_fencing_status
 from quorate.ha.fencing.votes import read_vote_config
 from quorate.ha.guest_facts import GuestFacts
 from quorate.ha.view_reader import ViewReader
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 
 VOTES_SECONDS: Final = 5.0

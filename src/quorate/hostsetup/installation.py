@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from quorate.base.durable import write_file, write_link
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.hostsetup.lvm_filter import remove_filter
 from quorate.hostsetup.plan import (
@@ -26,7 +27,6 @@ from quorate.hostsetup.plan import (
     startable_units,
 )
 from quorate.hostsetup.preparation import prepare, release
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 
 APT_SECONDS: Final = 1800.0

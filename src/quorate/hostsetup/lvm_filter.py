@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from quorate.base.durable import write_file
+from quorate.base.errors import QuorateError
 from quorate.node.host import Host
 
 FILES: Final = ("/etc/lvm/lvmlocal.conf", "/etc/lvm/lvm.conf")
@@ -35,7 +36,7 @@ _BLOCK: Final = re.compile(r"\n# BEGIN quorate:.*?\n# END quorate\n", re.DOTALL)
 _TOKEN: Final = re.compile(r"""#[^\n]*|"(?:[^"\\]|\\.)*"|'[^']*'|[{}\[\],=]|[^\s#"'{}\[\],=]+""")
 
 
-class FilterError(ValueError):
+class FilterError(ValueError, QuorateError):
     """The patterns cannot be added; the text says why."""
 
 

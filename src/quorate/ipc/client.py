@@ -16,6 +16,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Final, Self
 
+from quorate.base.errors import QuorateError
 from quorate.base.settings import Settings
 from quorate.ipc import codec, logtext, operations
 from quorate.ipc.operations import LockState, Op
@@ -35,7 +36,7 @@ _REPEATABLE: Final = frozenset(Op) - {Op.LOG_CLUSTER_MSG}
 _LOST: Final = (errno.ENOTCONN, errno.ECONNREFUSED, errno.ECONNRESET, errno.EPIPE)
 
 
-class IpcError(OSError):
+class IpcError(OSError, QuorateError):
     """A call failed; ``errno`` is the daemon's answer, or the reason for which there was none."""
 
 

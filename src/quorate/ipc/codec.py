@@ -10,6 +10,8 @@ import struct
 from enum import IntEnum
 from typing import Final, NamedTuple
 
+from quorate.base.errors import QuorateError
+
 SERVICE: Final = "pve2"
 
 AUTHENTICATE: Final = -1
@@ -46,7 +48,7 @@ RESPONSE_BYTES: Final = _RESPONSE.size
 _NAME_BYTES: Final = 4096
 
 
-class CodecError(ValueError):
+class CodecError(ValueError, QuorateError):
     """Bytes that are not what the protocol says; the text names the first fault."""
 
 

@@ -7,25 +7,11 @@ import time
 from collections.abc import Callable
 from typing import Final, Generic, TypeVar
 
-from quorate.base.process.commands import CommandError
-from quorate.cfs.client import CfsError
-from quorate.corosync.errors import CsError, MissingLibraryError
-from quorate.node.errors import ClusterError
-from quorate.storage.names import StorageError
+from quorate.base.errors import QuorateError
 
 T = TypeVar("T")
 
 HANGS: Final = "no answer in time"
-_FAILURES: Final = (
-    OSError,
-    CfsError,
-    ClusterError,
-    CommandError,
-    CsError,
-    MissingLibraryError,
-    StorageError,
-    ValueError,
-)
 
 
 class Look(Generic[T]):
@@ -55,5 +41,5 @@ class Look(Generic[T]):
     def _run(self) -> None:
         try:
             self._outcome = self._look(), ""
-        except _FAILURES as err:
+        except (QuorateError, OSError, ValueError) as err:
             self._outcome = None, str(err) or type(err).__name__

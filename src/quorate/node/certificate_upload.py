@@ -16,6 +16,7 @@ from cryptography.hazmat.primitives.serialization import (
     load_pem_private_key,
 )
 
+from quorate.base.errors import QuorateError
 from quorate.cfs.client import Cfs, CfsError, file_lock_id
 
 CERTIFICATE: Final = "nodes/{}/pveproxy-ssl.pem"
@@ -24,7 +25,7 @@ KEY: Final = "nodes/{}/pveproxy-ssl.key"
 _KEY_BLOCK: Final = re.compile(r"-----BEGIN ([A-Z ]*PRIVATE KEY)-----.*?-----END \1-----", re.DOTALL)
 
 
-class UploadError(ValueError):
+class UploadError(ValueError, QuorateError):
     """The certificate or the key is no use; ``parameter`` says which of them."""
 
     def __init__(self, parameter: str, text: str) -> None:

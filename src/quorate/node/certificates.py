@@ -9,8 +9,10 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.serialization import Encoding
 
+from quorate.base.errors import QuorateError
 
-class CertificateError(Exception):
+
+class CertificateError(QuorateError):
     """A file holds no readable certificate; the text names it."""
 
 

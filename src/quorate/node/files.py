@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from quorate.base.durable import write_file, write_link
+from quorate.base.errors import QuorateError
 from quorate.base.settings import Settings
 from quorate.config.lines import decode, split_mark
 from quorate.node.host import Host
@@ -25,7 +26,7 @@ DEFAULT_MODE: Final = 0o644
 CHANGED: Final = "detected modified configuration - file changed by other user? Try again."
 
 
-class HostFileError(Exception):
+class HostFileError(QuorateError):
     """A file of the host could not be read or replaced; the text names file and reason."""
 
 

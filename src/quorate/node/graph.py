@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from quorate.base.errors import raising
 from quorate.base.settings import Settings
 from quorate.node.files import HostFileError, replace_file
 from quorate.node.history import HistoryError, Subject, span, written
@@ -44,10 +45,8 @@ def draw(
     """The image of known sources, and where it is kept. Raises HistoryError."""
     file = written(settings, subject)
     start, end = span(timeframe, now)
-    try:
+    with raising(HistoryError, LibrrdError):
         content = librrd.graph(graph_arguments(file, sources, start, end, function))
-    except LibrrdError as err:
-        raise HistoryError(str(err)) from err
     what = "\0".join([subject.kind.name, subject.name, timeframe, function, *sources])
     name = hashlib.sha1(what.encode(), usedforsecurity=False).hexdigest()[:16]
     path = settings.graph_dir / f"{subject.name.replace('/', '-')}-{timeframe}-{name}.png"

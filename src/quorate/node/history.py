@@ -6,6 +6,7 @@ import math
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from quorate.base.errors import QuorateError, raising
 from quorate.base.settings import Settings
 from quorate.rrd import librrd
 from quorate.rrd.layout import GUEST, NODE, STORAGE, Kind
@@ -13,7 +14,7 @@ from quorate.rrd.librrd import LibrrdError, Rows
 from quorate.rrd.rrdcached import Rrdcached, RrdcachedError
 
 
-class HistoryError(Exception):
+class HistoryError(QuorateError):
     """There is no history, or it cannot be read; the text says why."""
 
 
@@ -64,10 +65,8 @@ def history(
     """One object per point, oldest first: ``time`` and what is known then. Raises HistoryError."""
     path = written(settings, subject)
     start, end = span(timeframe, now)
-    try:
+    with raising(HistoryError, LibrrdError):
         return points(librrd.fetch(str(path), function, start, end, TIMEFRAMES[timeframe].step))
-    except LibrrdError as err:
-        raise HistoryError(str(err)) from err
 
 
 def written(settings: Settings, subject: Subject) -> Path:

@@ -13,11 +13,11 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from quorate.base.clock import Clock
+from quorate.base.errors import ClusterError
 from quorate.base.nodename import node_name
 from quorate.base.process.commands import Runner, run_command
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, CfsError
-from quorate.node.errors import ClusterError
 
 if TYPE_CHECKING:
     from quorate.corosync.conf_verify import Lookup

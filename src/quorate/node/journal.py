@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice, takewhile
 from typing import Any, Final, Self
 
+from quorate.base.errors import QuorateError
 from quorate.base.process.commands import CommandError, start
 from quorate.node.services import unit_of
 
@@ -26,7 +27,7 @@ READ_SECONDS: Final = 20.0
 _COMMAND: Final = ("journalctl", "--no-pager", "--quiet")
 
 
-class JournalError(Exception):
+class JournalError(QuorateError):
     """journalctl is missing or failed; the text holds what it said."""
 
 

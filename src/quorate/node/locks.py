@@ -7,9 +7,9 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final
 
+from quorate.base.errors import ClusterError, raising
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.cfs.client import HeldLock, file_lock_id
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 
 LOCAL_LOCK_SECONDS: Final = 10.0
@@ -27,13 +27,10 @@ def local_lock(host: Host, path: Path, *, timeout: float = LOCAL_LOCK_SECONDS) -
         waited = True
         host.out.error("trying to acquire lock...")
 
-    try:
-        with file_lock(path, timeout, clock=host.clock, waiting=waiting):
-            if waited:
-                host.out.error(" OK")
-            yield
-    except LockTimeoutError as err:
-        raise ClusterError(str(err)) from err
+    with raising(ClusterError, LockTimeoutError), file_lock(path, timeout, clock=host.clock, waiting=waiting):
+        if waited:
+            host.out.error(" OK")
+        yield
 
 
 @contextmanager

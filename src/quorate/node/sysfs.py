@@ -6,13 +6,14 @@ import subprocess
 from pathlib import Path
 from typing import Final
 
+from quorate.base.errors import QuorateError
 from quorate.base.process.commands import CommandError, start
 
 WRITE_TIMEOUT: Final = 60.0
 """Seconds. Unbinding a storage controller flushes its disks; some GPUs take half a minute to reset."""
 
 
-class DeviceError(Exception):
+class DeviceError(QuorateError):
     """A device is missing or in use, or the kernel refused to change it."""
 
 

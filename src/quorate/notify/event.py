@@ -7,6 +7,8 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final
 
+from quorate.base.errors import QuorateError
+
 EVENT_TYPES: Final = (
     "fencing",
     "package-updates",
@@ -42,5 +44,5 @@ class Event:
     time: float = field(kw_only=True)
 
 
-class DeliveryError(Exception):
+class DeliveryError(QuorateError):
     """A target did not accept a notification. The text gives the reason."""

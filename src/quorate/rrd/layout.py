@@ -10,6 +10,8 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
+from quorate.base.errors import QuorateError
+
 STEP: Final = 60
 """Seconds of one row of the finest archive."""
 HEARTBEAT: Final = 120
@@ -24,7 +26,7 @@ ARCHIVES: Final = tuple(
 )
 
 
-class RrdError(ValueError):
+class RrdError(ValueError, QuorateError):
     """A value that can't be written to any file; the text says why."""
 
 

@@ -9,6 +9,7 @@ import time
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
+from quorate.base.errors import QuorateError
 from quorate.base.foreign import Declarations
 
 SONAME: Final = "librrd.so.8"
@@ -42,7 +43,7 @@ _missing: tuple[float, str] | None = None
 """Until when (monotonic), and why."""
 
 
-class LibrrdError(Exception):
+class LibrrdError(QuorateError):
     """librrd is missing, or a call of it failed; the text is librrd's."""
 
 

@@ -8,6 +8,8 @@ from pathlib import Path
 from types import TracebackType
 from typing import Final, Self
 
+from quorate.base.errors import QuorateError
+
 ANSWER_SECONDS: Final = 3.0
 """For the whole of one update. rrdcached answers from memory; one that does not is stopped or broken."""
 MAX_LINE: Final = 4096
@@ -15,7 +17,7 @@ MAX_LINES: Final = 256
 """In one answer; to an update there is one line."""
 
 
-class RrdcachedError(Exception):
+class RrdcachedError(QuorateError):
     """rrdcached is not there, or refused; the text says what."""
 
 

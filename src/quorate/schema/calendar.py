@@ -14,6 +14,8 @@ from datetime import UTC, date, datetime, timedelta, timezone, tzinfo
 from functools import lru_cache
 from typing import Final, NamedTuple
 
+from quorate.base.errors import QuorateError
+
 MAX_LENGTH: Final = 256
 """Characters; the API accepts half as many."""
 LAST_YEAR: Final = 2199
@@ -35,7 +37,7 @@ _WORDS: Final = {
 _ITEM: Final = re.compile(r"([0-9]{1,4})(?:\.\.([0-9]{1,4}))?(?:/([0-9]{1,4}))?")
 
 
-class CalendarError(ValueError):
+class CalendarError(ValueError, QuorateError):
     """A schedule cannot be parsed; the text says which part is wrong."""
 
 

@@ -10,6 +10,8 @@ import re
 from collections.abc import Callable
 from typing import Final
 
+from quorate.base.errors import QuorateError, raising
+
 REALM_PATTERN: Final = r"[A-Za-z][A-Za-z0-9.\-_]+"
 _NAME: Final = r"[A-Za-z0-9._-]+"
 _POOL: Final = rf"{_NAME}(/{_NAME}){{0,2}}"
@@ -22,7 +24,7 @@ SHORTEST_PREFIX: Final = 8
 """Networks wider than /8 are refused: nobody means them."""
 
 
-class FormatError(ValueError):
+class FormatError(ValueError, QuorateError):
     """A value does not have its format; the text says so as users of the original know it."""
 
 
@@ -136,10 +138,8 @@ def _gateway(version: int) -> Callable[[str], None]:
 def _calendar_event(value: str) -> None:
     from quorate.schema.calendar import CalendarError, parse_schedule  # most programs never need it
 
-    try:
+    with raising(FormatError, CalendarError):
         parse_schedule(value)
-    except CalendarError as err:
-        raise FormatError(str(err)) from err
 
 
 def _user_id(value: str) -> None:

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final, Literal
 
+from quorate.base.errors import QuorateError
 from quorate.schema.formats import FormatError, check_format, split_list
 from quorate.schema.properties import property_parts
 
@@ -20,7 +21,7 @@ TRUE_WORDS: Final = frozenset({"1", "on", "yes", "true"})
 FALSE_WORDS: Final = frozenset({"0", "off", "no", "false"})
 
 
-class ApiError(Exception):
+class ApiError(QuorateError):
     """A refusal that reaches the caller: HTTP status, text, and texts per parameter."""
 
     def __init__(self, status: int, message: str, errors: Mapping[str, str] | None = None) -> None:
@@ -30,7 +31,7 @@ class ApiError(Exception):
         self.errors: dict[str, str] | None = dict(errors) if errors is not None else None
 
 
-class PropertyStringError(ValueError):
+class PropertyStringError(ValueError, QuorateError):
     """A property string was refused; the text is complete, several lines if several keys are wrong."""
 
 

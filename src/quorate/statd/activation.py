@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable, Mapping, Set
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.base.process.commands import CommandError, start
 from quorate.base.process.unconfined import unconfined
 from quorate.base.settings import Settings
@@ -78,10 +79,8 @@ class Activator:
             is_due = name not in self._running and name not in self._attempts
             if is_due and storage.kind in KINDS and not missing_tools(storage):
                 self._attempts[name] = self._last[name] = now
-                try:
+                with raising(OSError, CommandError):
                     self._running[name] = start(self._command(name))
-                except CommandError as err:
-                    raise OSError(str(err)) from err
 
     def _command(self, name: str) -> list[str]:
         return unconfined(

@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.access.keys import is_quorate
+from quorate.base.errors import raising
 from quorate.base.process.commands import CommandError, Runner, run_command
 from quorate.base.settings import Settings
 
@@ -33,7 +34,5 @@ class LostQuorum:
             return
         self._rounds += 1
         if self._rounds % EVERY == FIRST:
-            try:
+            with raising(OSError, CommandError):
                 self._run(["systemctl", "start", "--no-block", UNIT])
-            except CommandError as error:
-                raise OSError(str(error)) from error

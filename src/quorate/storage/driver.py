@@ -21,6 +21,7 @@ from enum import Enum, auto
 from pathlib import Path
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.cfs.client import CfsError
 from quorate.config.storage import Storage, disk_formats
@@ -406,7 +407,7 @@ class Driver(ABC):
     def lock(self) -> Iterator[None]:
         """Hold the storage's lock, which is cluster-wide if the storage is shared. Not reentrant."""
         path = self.host.settings.at(f"/var/lock/pve-manager/pve-storage-{self.name}")
-        try:
+        with raising(StorageError, CfsError, LockTimeoutError):
             if self.storage.shared:
                 name = f"storage-{self.name}"
                 with self.host.cfs.lock(name, timeout=LOCK_SECONDS, waiting=self.host.out.error):
@@ -414,5 +415,3 @@ class Driver(ABC):
             else:
                 with file_lock(path, LOCK_SECONDS, clock=self.host.clock):
                     yield
-        except (CfsError, LockTimeoutError) as err:
-            raise StorageError(str(err)) from err

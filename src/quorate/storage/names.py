@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from quorate.base.errors import QuorateError
 from quorate.config.storage_layout import PLACES as PLACES
 from quorate.storage.archive_names import EXTENSION, parse_archive_name
 
@@ -34,7 +35,7 @@ FILES: Final = {
 """By content, how its files are named."""
 
 
-class StorageError(Exception):
+class StorageError(QuorateError):
     """A storage or volume cannot be used as asked; the text says why."""
 
 

@@ -10,6 +10,7 @@ import sys
 from pathlib import Path
 from typing import Final
 
+from quorate.base.errors import QuorateError
 from quorate.base.process.prober import Answer, Question
 from quorate.node.usage import Space
 from quorate.storage.backends.lvm.report import SKIP_SUSPENDED, parse_report, report_options
@@ -40,7 +41,7 @@ THIN_POOLS: Final = Question(
 """One call for all groups. Neither takes LVM's locks, so it neither waits for them nor hangs with them."""
 
 
-class SpaceError(Exception):
+class SpaceError(QuorateError):
     """The space is not known; the text says why.
 
     ``absent``: there is nothing of which it could be known. ``late``: it may be known soon.

@@ -12,13 +12,15 @@ import signal
 import socket
 from typing import Final
 
+from quorate.base.errors import QuorateError
+
 ANSWER_SECONDS: Final = 80.0
 """Systemd gives a reload 90 s."""
 _DONE: Final = b"done"
 _FAILED: Final = b"failed"
 
 
-class RestartError(Exception):
+class RestartError(QuorateError):
     """No new worker serves; the text says what to do."""
 
 

@@ -26,6 +26,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from quorate.base.errors import QuorateError
 from quorate.base.notification import tell_ready
 from quorate.base.pidfile import name_process, names_process
 from quorate.supervisor import kept_socket
@@ -53,7 +54,7 @@ _PR_SET_PDEATHSIG: Final = 1
 Tell = Callable[[], None]
 
 
-class ServiceError(Exception):
+class ServiceError(QuorateError):
     """The service cannot run; the text says why and what to do."""
 
 

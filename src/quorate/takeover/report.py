@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby
 from typing import Final
 
+from quorate.base.errors import QuorateError
 from quorate.base.settings import Settings
 from quorate.guests.qemu.hardware.machine_type import QemuVersion
 from quorate.node.os_release import read_os_release
@@ -18,7 +19,7 @@ DEBIAN_QEMU: Final = {"12": (7, 2, 0), "13": (10, 0, 0)}
 """By Debian release. The installed QEMU says nothing: it is Proxmox VE's."""
 
 
-class CheckError(Exception):
+class CheckError(QuorateError):
     """The host cannot be checked; the message says why and what to do."""
 
 

@@ -15,6 +15,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from quorate.base.durable import write_file
+from quorate.base.errors import QuorateError
 from quorate.base.lock import lock_within
 from quorate.base.settings import GROUP, Settings
 from quorate.tasks.guarded import make_directory, open_below, open_log
@@ -36,7 +37,7 @@ _ACTIVE_LINE = re.compile(r"(UPID:\S+) ([01])(?: ([0-9A-F]{8})(?: (.*))?)?")
 _INDEX_LINE = re.compile(r"(UPID:\S+) ([0-9A-F]{8})(?: (.*))?")
 
 
-class TaskStoreError(Exception):
+class TaskStoreError(QuorateError):
     """The task directory cannot be used; the text says what was tried and why it failed."""
 
 

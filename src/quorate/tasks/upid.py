@@ -9,6 +9,7 @@ import re
 from pathlib import Path
 from typing import NamedTuple
 
+from quorate.base.errors import QuorateError
 from quorate.base.nodename import node_name
 
 _UPID = re.compile(
@@ -22,7 +23,7 @@ _STAT_STARTTIME = 19
 """Indexes in /proc/PID/stat counted after the closing parenthesis of the command (fields 3 and 22)."""
 
 
-class UpidError(ValueError):
+class UpidError(ValueError, QuorateError):
     """A text is no UPID, or the parts do not make one."""
 
 

@@ -21,6 +21,7 @@ from pathlib import Path
 from types import FrameType
 from typing import NoReturn
 
+from quorate.base.errors import QuorateError
 from quorate.base.settings import Settings
 from quorate.cfs.log import record
 from quorate.tasks.guarded import open_log
@@ -52,7 +53,7 @@ _FINAL_LINE = re.compile(rb"TASK (OK|ERROR: .*|WARNINGS: \d+)\n?$")
 _warnings = 0
 
 
-class TaskError(Exception):
+class TaskError(QuorateError):
     """A task failed, or could not be started; the text is what the user reads."""
 
 

@@ -173,7 +173,8 @@ def test_a_command_that_loads_alone_behaves_as_in_the_whole_program(api, capsys,
 
 
 def test_status_loads_neither_the_api_nor_the_storage_drivers() -> None:
-    imports = "import sys, quorate.cli.commands.qm.main, quorate.cli.commands.qm.status, quorate.guests.qemu.qmp.monitor"
+    imports = "import sys, quorate.cli.commands.qm.main, quorate.cli.commands.qm.status"
+    imports += ", quorate.guests.qemu.qmp.monitor"
     done = subprocess.run(
         [sys.executable, "-c", f"{imports}; print(*sys.modules)"], capture_output=True, check=True
     )

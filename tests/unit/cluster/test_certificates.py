@@ -13,9 +13,9 @@ import pytest
 from cryptography import x509
 from cryptography.x509.oid import ExtensionOID
 
+from quorate.base.errors import ClusterError
 from quorate.cfs.client import Cfs, CfsError, LockError
 from quorate.cluster.keys import certificates as certs, nodefiles, ssh
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from tests.unit.cluster.joinstand import NOW, Node
 

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from quorate.base.errors import ClusterError
 from quorate.cluster.create import COROSYNC_KEYGEN, CreateRequest, create_cluster
 from quorate.cluster.keys import certificates as certs
 from quorate.corosync.conf_edit import Link
-from quorate.node.errors import ClusterError
 from quorate.tasks.steps import tell_steps_to
 from tests.unit.cluster.joinstand import Node
 

@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import Result
 from quorate.base.settings import Settings
 from quorate.cluster.expected import cost_of_absence, end_after, expect, loss_of_quorum, seconds_of
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 
 

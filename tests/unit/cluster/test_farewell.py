@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from quorate.api.operations.cluster import node_cleanup as operations
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import Result
 from quorate.cli.commands.pvecm import delnode as pvecm_delnode
 from quorate.cli.commands.pvecm.delnode import plan_text
@@ -18,7 +19,6 @@ from quorate.cluster import membership
 from quorate.cluster.keys import certificates as certs
 from quorate.cluster.removal import node_cleanup, node_references
 from quorate.cluster.removal.node_references import Trace
-from quorate.node.errors import ClusterError
 from tests.unit.api.cluster_world import Api
 from tests.unit.cluster.joinstand import Node
 

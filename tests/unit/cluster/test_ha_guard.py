@@ -6,12 +6,12 @@ from dataclasses import replace
 
 import pytest
 
+from quorate.base.errors import ClusterError
 from quorate.cluster import ha_nodes, membership, node_rename
 from quorate.cluster.ha_guard import ha_disarmed
 from quorate.cluster.removal import node_cleanup
 from quorate.corosync.conf import parse
 from quorate.corosync.conf_edit import NewNode
-from quorate.node.errors import ClusterError
 from tests.unit.cluster.joinstand import Node
 
 CONF = b"""totem { version: 2 secauth: on cluster_name: lab config_version: 4 interface { linknumber: 0 } }

@@ -10,13 +10,13 @@ from pathlib import Path
 
 import pytest
 
+from quorate.base.errors import ClusterError
 from quorate.cluster.joining.join import JoinRequest, join
 from quorate.cluster.joining.joincheck import LEFT_OVER
 from quorate.cluster.joining.joinlocal import JoinSteps
 from quorate.cluster.joining.peer import Peer
 from quorate.cluster.keys import certificates as certs
 from quorate.corosync.conf_edit import Link
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from quorate.tasks.steps import tell_steps_to
 from tests.unit.cluster.joinstand import AUTHKEY, CONF, NOW, Cluster, Node, serve, usual_answers

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError, Result
 from quorate.base.settings import Settings
 from quorate.base.undo import UndoList
 from quorate.cluster.joining import join_ssh
 from quorate.cluster.joining.join import JoinRequest
 from quorate.corosync.conf_edit import Link
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from quorate.node.locks import local_lock
 from tests.unit.cluster.joinstand import Node

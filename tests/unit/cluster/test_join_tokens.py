@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from quorate.api.operations.cluster import join_tokens as operations
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import Result
 from quorate.cli.commands.pvecm import tokens as pvecm_tokens
 from quorate.cli.framework.commandtree import CommandFailed
@@ -24,7 +25,6 @@ from quorate.cluster.joining.join_tokens import FILE
 from quorate.cluster.joining.peer import Peer
 from quorate.cluster.keys import certificates as certs
 from quorate.corosync.conf_edit import Link
-from quorate.node.errors import ClusterError
 from quorate.schema import ApiError
 from tests.unit.api.cluster_world import Api
 from tests.unit.cluster.joinstand import CONF, NOW, Cluster, Node, serve, usual_answers

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from quorate.base.errors import ClusterError
 from quorate.cfs.client import LockError, file_lock_id
 from quorate.cluster import cluster_rename, conffile, membership
 from quorate.cluster.joining.backup import KEPT_BACKUPS, backup_database
@@ -16,7 +17,6 @@ from quorate.cluster.links import link_change
 from quorate.cluster.links.link_plan import plan_addresses
 from quorate.corosync.conf import CorosyncConf, parse, to_text
 from quorate.corosync.conf_edit import NewNode
-from quorate.node.errors import ClusterError
 from quorate.node.host import AddressError, Host
 from quorate.node.locks import local_lock
 from tests.unit.cluster.joinstand import Node

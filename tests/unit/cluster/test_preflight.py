@@ -11,13 +11,13 @@ from pathlib import Path
 import pytest
 
 from quorate.api.operations.cluster import preflight as operations
+from quorate.base.errors import ClusterError
 from quorate.base.findings import Severity
 from quorate.cluster.joining import preflight_probes
 from quorate.cluster.joining.peer import PeerError
 from quorate.cluster.joining.preflight import Facts, Link, judge
 from quorate.cluster.joining.preflight_probes import look_at_member, port_of, probe, refuse_if_unreachable
 from quorate.corosync.conf_edit import Link as OwnLink
-from quorate.node.errors import ClusterError
 from quorate.node.net.udp_echo import Echo, Place, try_places
 from tests.unit.api.cluster_world import Api
 from tests.unit.cluster.joinstand import Node

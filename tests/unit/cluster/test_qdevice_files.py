@@ -16,11 +16,11 @@ from cryptography.hazmat.primitives.serialization import pkcs12
 from cryptography.x509.oid import NameOID
 
 from quorate.api.operations.cluster import qdevice as operations
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import Result
 from quorate.cluster.keys.certificates import load_key, new_key
 from quorate.cluster.quorum_device import qdevice_setup
 from quorate.cluster.quorum_device.qdevice_files import KEY_FILE, NICKNAME, make_request, read_answer
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from quorate.schema import ApiError, Context
 from tests.support.cluster.qdevice_node import Reloading, node

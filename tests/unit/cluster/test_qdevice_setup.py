@@ -10,11 +10,11 @@ from typing import Any
 
 import pytest
 
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError, Result
 from quorate.cluster.quorum_device import qdevice_setup, qdevice_update
 from quorate.corosync.conf import parse, to_text
 from quorate.corosync.conf_edit import remove_node
-from quorate.node.errors import ClusterError
 from tests.support.cluster.qdevice_node import CONF, START, Reloading, node as node
 from tests.unit.cluster.joinstand import Node
 

@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 
 from quorate.api.operations.cluster import quorum_and_links
+from quorate.base.errors import ClusterError
 from quorate.base.settings import Settings
 from quorate.cluster.quorum_device import qdevice
 from quorate.cluster.quorum_device.qdevice import STATUS_KEYS, configured, daemon_status, parse_status
-from quorate.node.errors import ClusterError
 from quorate.schema import ApiError
 from tests.unit.api.cluster_world import Api
 from tests.unit.cluster.joinstand import Node

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
+from quorate.base.errors import ClusterError
 from quorate.cluster import cluster_rename, node_rename
 from quorate.cluster.links.link_plan import plan_addresses
 from quorate.cluster.node_rename import Names, Part, listed_name, parts
 from quorate.cluster.removal import node_references
 from quorate.corosync.conf import parse, to_text
 from quorate.corosync.conf_edit import raise_version, rename_cluster, rename_node
-from quorate.node.errors import ClusterError
 from quorate.node.rename import has_host, in_hosts, in_names, in_postfix
 from quorate.rrd.rename import rename_node as rename_files
 from tests.unit.cluster.joinstand import Node

@@ -13,9 +13,9 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from cryptography.x509.oid import NameOID
 
+from quorate.base.errors import ClusterError
 from quorate.cli.daemons import pveupdate
 from quorate.cluster.keys import certificates as certs, nodefiles, renewal
-from quorate.node.errors import ClusterError
 from quorate.tasks import TaskStore, TaskStoreError
 from tests.unit.cluster.joinstand import NOW, Node
 

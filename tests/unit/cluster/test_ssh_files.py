@@ -12,9 +12,9 @@ from typing import Any
 
 import pytest
 
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import Result
 from quorate.cluster.keys import ssh
-from quorate.node.errors import ClusterError
 from tests.unit.cluster.joinstand import Node
 
 

@@ -7,8 +7,8 @@ import signal
 
 import pytest
 
+from quorate.base.errors import ClusterError
 from quorate.base.undo import UndoList, taken_back
-from quorate.node.errors import ClusterError
 
 
 def test_a_full_disk_under_the_log_does_not_end_the_taking_back() -> None:

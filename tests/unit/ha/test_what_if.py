@@ -6,6 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from quorate.base.errors import ClusterError
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsUnavailableError
 from quorate.cli.commands.ha_manager.what_if import what_if_command
@@ -22,7 +23,6 @@ from quorate.doctor.problems import Kind
 from quorate.ha import preview as preview_module, stop_impact
 from quorate.ha.engine.view import GuestLoad, QuorumTrust
 from quorate.ha.watchdog.resets import Reset
-from quorate.node.errors import ClusterError
 from tests.support.cluster.what_if import GIB, NOW, Cluster
 from tests.unit.api.cluster_world import Api
 

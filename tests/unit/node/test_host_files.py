@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from quorate.base.errors import ClusterError
 from quorate.base.settings import Settings
 from quorate.node import files
-from quorate.node.errors import ClusterError
 from quorate.node.files import (
     HostFileError,
     changing,

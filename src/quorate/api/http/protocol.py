@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 from urllib.parse import unquote, unquote_plus
 
 from quorate.api.http.results import Download, Encoded, Image, Page
+from quorate.base.errors import QuorateError
 from quorate.schema import VERIFICATION_FAILED, ApiError, Array, Operation, Proof, String
 
 if TYPE_CHECKING:
@@ -95,7 +96,7 @@ class Address:
     path: str
 
 
-class Refusal(Exception):
+class Refusal(QuorateError):
     """The request is answered before any operation; the reason is also the plain body unless unwanted."""
 
     def __init__(self, status: int, reason: str, *, body: bool = True) -> None:

@@ -34,6 +34,7 @@ from quorate.api.http.protocol import (
 )
 from quorate.api.http.relay import Relay
 from quorate.api.http.streams import SILENCE_SECONDS, Pieces, RequestBody
+from quorate.base.errors import raising
 
 _log = logging.getLogger(__name__)
 _http_log = logging.getLogger(f"{__name__}.http")
@@ -351,10 +352,8 @@ def _ask_for_body(request: web.BaseRequest) -> None:
 
 def _body_stream(request: web.BaseRequest, headers: dict[str, str]) -> RequestBody:
     async def read() -> bytes:
-        try:
+        with raising(ConnectionResetError, ClientPayloadError):
             return await request.content.readany()
-        except ClientPayloadError as err:
-            raise ConnectionResetError(str(err)) from err
 
     length = int(headers.get("content-length", "0"))
     return RequestBody(length, read, partial(_ask_for_body, request) if _waits(headers) else None)

@@ -14,6 +14,7 @@ from enum import IntEnum
 from typing import Final
 
 from quorate.api.http.protocol import Refusal
+from quorate.base.errors import QuorateError
 
 VERSION: Final = "13"
 SUBPROTOCOL: Final = "binary"
@@ -43,7 +44,7 @@ class CloseCode(IntEnum):
     TOO_LARGE = 1009
 
 
-class FrameError(Exception):
+class FrameError(QuorateError):
     """A client's frame was refused; nothing that follows it is looked at."""
 
     def __init__(self, code: CloseCode, text: str) -> None:

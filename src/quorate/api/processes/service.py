@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from quorate.api.http.sockets import open_local_socket, open_socket
 from quorate.api.pveproxy.tls import TlsError, read_proxy_config
+from quorate.base.errors import raising
 from quorate.base.settings import API_PORT, GROUP, Settings
 from quorate.supervisor import command
 from quorate.supervisor.supervisor import Service, ServiceError, Tell, run_service
@@ -64,10 +65,8 @@ def run_front(settings: Settings, port: int = API_PORT, host: str | None = None)
     """Serve HTTPS until SIGTERM; gives up root's rights first. Raises `ServiceError`."""
 
     def place() -> str:
-        try:
+        with raising(ServiceError, TlsError):
             return host or read_proxy_config(settings, complain=False).listen_ip or ""
-        except TlsError as err:
-            raise ServiceError(str(err)) from err
 
     def serve(listening: socket.socket, tell: Tell) -> None:
         with _loading():

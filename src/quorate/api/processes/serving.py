@@ -33,6 +33,7 @@ from quorate.api.pveproxy.listener import Listener, client_address
 from quorate.api.pveproxy.memberaddresses import MemberAddresses
 from quorate.api.pveproxy.proxyconfig import ProxyConfig
 from quorate.api.pveproxy.tls import read_proxy_config, tls_context
+from quorate.base.errors import raising
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
 from quorate.supervisor.supervisor import ServiceError, is_only_worker
@@ -57,10 +58,8 @@ Tell = Callable[[], None]
 
 def serve_privileged(settings: Settings, listening: socket.socket, tell: Tell) -> None:
     """Serve as root on the local socket. Raises `ServiceError`."""
-    try:
+    with raising(ServiceError, TaskStoreError):
         TaskStore(settings).prepare()
-    except TaskStoreError as err:
-        raise ServiceError(str(err)) from err
     node = local_node()
     router = make_router()
     for name in _PRELOADED:

@@ -23,6 +23,7 @@ from typing import Any, Final, NoReturn, Self
 
 from quorate.api.http.results import PIECES
 from quorate.api.http.streams import BodyLostError
+from quorate.base.errors import QuorateError
 
 _log = logging.getLogger(__name__)
 
@@ -43,7 +44,7 @@ Job = dict[str, Any]
 Work = Callable[[Job], Job]
 
 
-class ExecutorError(Exception):
+class ExecutorError(QuorateError):
     """A call got no result: too many are waiting, it took too long, or its process died."""
 
 

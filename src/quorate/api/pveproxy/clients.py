@@ -8,6 +8,8 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.errors import QuorateError
+
 MAX_CONNECTIONS: Final = 500
 MAX_PER_CLIENT: Final = 48
 """It takes eleven clients to fill pveproxy. A browser opens six, another node's pveproxy 16."""
@@ -41,7 +43,7 @@ class Held:
     idle: bool
 
 
-class NoRoomError(Exception):
+class NoRoomError(QuorateError):
     """The new connection is not taken."""
 
 

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from quorate.api.pveproxy.proxyconfig import ProxyConfig, parse_proxy_config
+from quorate.base.errors import QuorateError
 from quorate.base.settings import Settings
 from quorate.config.lines import decode
 
@@ -18,7 +19,7 @@ CIPHERS: Final = "ECDHE+AESGCM:ECDHE+CHACHA20:DHE+AESGCM"
 MAX_CONFIG: Final = 64 * 1024
 
 
-class TlsError(Exception):
+class TlsError(QuorateError):
     """pveproxy cannot speak TLS; the text says why and what to do."""
 
 

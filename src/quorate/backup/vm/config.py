@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from quorate.backup.source import BackupError, VolumeChoice
+from quorate.base.errors import raising
 from quorate.config.guest import GRAMMAR, GuestFile, is_true
 from quorate.config.lines import BOM, Line, split_lines, split_mark
 from quorate.guests.qemu.config.drives import DISKS, DRIVES, Drive, drive_of
@@ -95,10 +96,8 @@ def restored_config(text: str, vmid: int, restored: Collection[str]) -> GuestFil
 
 
 def _drives(values: Mapping[str, str]) -> list[tuple[str, Drive]]:
-    try:
+    with raising(BackupError, ValueError):
         return [(key, drive_of(key, values[key])) for key in DISKS if key in values]
-    except ValueError as err:
-        raise BackupError(str(err)) from err
 
 
 def _lasting_lines(text: str) -> Iterator[tuple[str, str | None]]:

@@ -12,6 +12,7 @@ from contextlib import ExitStack, contextmanager
 from typing import Final
 
 from quorate.backup.restoring import replacing_firewall
+from quorate.base.errors import raising
 from quorate.base.process.watcher import watched
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile, is_true, path_of
@@ -151,7 +152,5 @@ def _is_medium(value: str) -> bool:
 
 
 def _unused_key(file: GuestFile) -> str:
-    try:
+    with raising(GuestError, ValueError):
         return free_unused(file.current.values)
-    except ValueError as err:
-        raise GuestError(str(err)) from err

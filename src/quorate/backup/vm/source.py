@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import uuid
-from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Mapping
+from contextlib import AbstractContextManager, ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
@@ -20,6 +20,7 @@ from quorate.backup.vm.run_state import RunState
 from quorate.backup.vma.layout import Device, Header
 from quorate.backup.vma.writer import VmaWriter
 from quorate.base.clock import Clock
+from quorate.base.errors import raising
 from quorate.config.guest import GuestFile
 from quorate.config.lines import encode
 from quorate.guests.core.config.sizes import render_bytes
@@ -184,9 +185,5 @@ def _rate(count: int, seconds: float) -> str:
     return f"{render_bytes(int(count / max(seconds, 0.001)))}/s"
 
 
-@contextmanager
-def _as_backup_error() -> Iterator[None]:
-    try:
-        yield
-    except MonitorError as err:
-        raise BackupError(str(err)) from err
+def _as_backup_error() -> AbstractContextManager[None]:
+    return raising(BackupError, MonitorError)

@@ -10,6 +10,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import IO, Final, Protocol
 
+from quorate.base.errors import QuorateError
+
 DEFAULT_TIMEOUT: Final = 30.0
 """Seconds; enough for every tool that only works on this node."""
 NOT_FOUND: Final = 127
@@ -29,7 +31,7 @@ class Result:
         return self.status if self.status >= 0 else 128 - self.status
 
 
-class CommandError(Exception):
+class CommandError(QuorateError):
     """A program failed, could not be started or took too long; the text holds what it said."""
 
     def __init__(self, argv: Sequence[str], reason: str, stderr: str = "") -> None:

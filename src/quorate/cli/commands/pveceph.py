@@ -12,6 +12,7 @@ from quorate.api.operations.nodes.storage.ceph import OPERATIONS as DAEMONS
 from quorate.api.operations.nodes.storage.ceph_common import rows
 from quorate.api.operations.nodes.storage.ceph_osds import OPERATIONS as OSDS
 from quorate.api.operations.nodes.storage.ceph_pools import OPERATIONS as POOLS
+from quorate.base.errors import ClusterError, raising
 from quorate.base.process.commands import CommandError
 from quorate.base.settings import Settings
 from quorate.ceph import setup
@@ -21,7 +22,6 @@ from quorate.cli.framework.commandtree import Command, CommandFailed, CommandTre
 from quorate.cli.framework.operation_commands import OUTPUT, Entry, by_name, call, operation_command, show
 from quorate.cli.framework.program import run_command_line
 from quorate.cli.framework.root_commands import run_tree, tree_with_help
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from quorate.schema import Boolean, Integer, String
 from quorate.tasks import local_node
@@ -95,10 +95,8 @@ def build_tree(settings: Settings) -> CommandTree:
 
     def bound(function: Callable[[Host, dict[str, Any]], None]) -> Callable[[dict[str, Any]], int]:
         def run(params: dict[str, Any]) -> int:
-            try:
+            with raising(CommandFailed, ClusterError, CfsError, CommandError):
                 function(Host(settings=settings), params)
-            except (ClusterError, CfsError, CommandError) as err:
-                raise CommandFailed(str(err)) from err
             return 0
 
         return run

@@ -15,6 +15,7 @@ from urllib.parse import unquote
 
 from quorate.api.operations.access.index import OPERATIONS
 from quorate.api.operations.access.tfa import remove_factor
+from quorate.base.errors import raising
 from quorate.base.settings import Settings
 from quorate.cli.framework.commandtree import Command, CommandFailed, CommandTree
 from quorate.cli.framework.operation_commands import (
@@ -211,7 +212,7 @@ def _passwd(settings: Settings, params: dict[str, Any]) -> int:
 def _ticket(settings: Settings, params: dict[str, Any]) -> int:
     operation = _BY_NAME["POST /access/ticket"]
     username = params["username"]
-    try:
+    with raising(CommandFailed, PromptError):
         password = read_password("Enter password: ")
         result = cast(dict[str, Any], call(settings, operation, {"username": username, "password": password}))
         if result.get("NeedTFA"):
@@ -221,8 +222,6 @@ def _ticket(settings: Settings, params: dict[str, Any]) -> int:
                 "tfa-challenge": result["ticket"],
             }
             result = cast(dict[str, Any], call(settings, operation, answer))
-    except PromptError as err:
-        raise CommandFailed(str(err)) from err
     print(result["ticket"])
     return 0
 

@@ -10,13 +10,13 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NoReturn
 
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.base.settings import Settings
 from quorate.cli.framework.program import run_command_line
 from quorate.hostsetup.installation import Installation
 from quorate.hostsetup.lvm_filter import install_filter
 from quorate.hostsetup.preparation import prepare, release, web_interface_notice
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from quorate.takeover.report import CheckError, check_host
 

@@ -9,10 +9,10 @@ import sys
 from collections.abc import Sequence
 from typing import Final, NoReturn
 
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.cli.framework.program import run_command_line
 from quorate.cluster import conf_update
-from quorate.node.errors import ClusterError
 from quorate.node.files import HostFileError
 from quorate.node.host import Host
 

@@ -10,10 +10,10 @@ import re
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.cluster.keys import ssh
 from quorate.cluster.parallel_ssh import AT_ONCE
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 
 QUERY: Final = "corosync-cmapctl -g totem.config_version; stat -c 'mode %A' /etc/pve/local"

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import NoReturn
 
 from quorate.base import compiled
+from quorate.base.errors import QuorateError
 from quorate.base.process.title import set_process_name
 from quorate.base.settings import Settings
 
@@ -28,7 +29,7 @@ EXIT_USAGE = 1
 EXIT_FAILURE = 255
 
 
-class UsageError(Exception):
+class UsageError(QuorateError):
     """The command line is invalid; the text gives the reason, ``code`` is the exit code."""
 
     def __init__(self, text: str, code: int) -> None:

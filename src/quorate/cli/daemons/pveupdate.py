@@ -7,13 +7,13 @@ import sys
 from collections.abc import Callable, Sequence
 
 from quorate.base.durable import remove_temporary
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
 from quorate.config.lines import decode
 from quorate.config.storage import FILE as STORAGE_FILE, parse_storages
 from quorate.guests.lxc.run import output_log
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from quorate.rrd.leftovers import remove_leftovers
 from quorate.storage.names import StorageError

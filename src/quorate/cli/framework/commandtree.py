@@ -10,6 +10,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from quorate.base.errors import QuorateError
 from quorate.cli.framework.completion import complete_arguments, print_completions, split_at_cursor
 from quorate.cli.framework.known_names import KnownNames
 from quorate.cli.framework.options import UsageError, full_help, parse, usage_line
@@ -20,7 +21,7 @@ _HELP: Final = ("--help", "-h")
 """No options of any command, so they are looked at only when the others were not understood."""
 
 
-class CommandFailed(Exception):
+class CommandFailed(QuorateError):
     """A command did not succeed: the text is shown as it is; ``status`` is the exit status."""
 
     def __init__(self, text: str, status: int = FAILED) -> None:
@@ -76,6 +77,9 @@ class CommandTree:
             if str(e):
                 _error(str(e).rstrip("\n"))
             return e.status
+        except QuorateError as e:
+            _error(str(e).rstrip("\n"))
+            return FAILED
 
     def short_usage(self, prefix: str = "") -> str:
         """The usage of all commands, or of those whose name begins with ``prefix``."""

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, cast
 
+from quorate.base.errors import raising
 from quorate.base.settings import Settings
 from quorate.cli.framework.commandtree import Command, CommandFailed
 from quorate.schema import (
@@ -165,12 +166,10 @@ def new_password() -> str:
     """Ask for a new password; on a terminal twice."""
     from quorate.cli.framework.prompt import PromptError, read_password
 
-    try:
+    with raising(CommandFailed, PromptError):
         password = read_password("Enter new password: ")
         if sys.stdin.isatty() and read_password("Retype new password: ") != password:
             raise CommandFailed("the passwords do not match: nothing was changed")
-    except PromptError as err:
-        raise CommandFailed(str(err)) from err
     return password
 
 

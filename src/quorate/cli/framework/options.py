@@ -10,6 +10,7 @@ import textwrap
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from quorate.base.errors import QuorateError
 from quorate.schema import (
     VERIFICATION_FAILED,
     Array,
@@ -28,7 +29,7 @@ CONTINUED: Final = " " * 13
 _INDEXED: Final = re.compile(r"(.*?)(\d+)$")
 
 
-class UsageError(Exception):
+class UsageError(QuorateError):
     """The words do not fit the command. ``lines`` go before the error, ``details`` after it."""
 
     def __init__(self, message: str, *, lines: Sequence[str] = (), details: Sequence[str] = ()) -> None:

@@ -10,13 +10,15 @@ import tty
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
 
+from quorate.base.errors import QuorateError
+
 if TYPE_CHECKING:
     from quorate.cluster.joining.peer import Peer
 
 MAX_PASSWORD_BYTES: Final = 4096
 
 
-class PromptError(Exception):
+class PromptError(QuorateError):
     """No answer was given."""
 
 

@@ -7,8 +7,15 @@ import sys
 from collections.abc import Collection, Sequence
 from typing import Any, Final
 
+from quorate.base.errors import QuorateError
 from quorate.base.settings import Settings
-from quorate.cli.framework.commandtree import Command, CommandFailed, CommandTree, complete_from_environment
+from quorate.cli.framework.commandtree import (
+    FAILED,
+    Command,
+    CommandFailed,
+    CommandTree,
+    complete_from_environment,
+)
 from quorate.cli.framework.known_names import KnownNames
 from quorate.cli.framework.options import UsageError, full_help, parse, usage_line
 from quorate.schema import Array, Boolean
@@ -72,6 +79,9 @@ def run_single(command: Command, argv: Sequence[str], settings: Settings) -> int
         if str(err):
             print(str(err).rstrip("\n"), file=sys.stderr)
         return err.status
+    except QuorateError as err:
+        print(str(err).rstrip("\n"), file=sys.stderr)
+        return FAILED
 
 
 def _prepare(command: Command, settings: Settings) -> None:

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final
 
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.base.settings import JOIN_API_VERSION
 from quorate.base.undo import UndoList, taken_back
@@ -29,7 +30,6 @@ from quorate.cluster.links.own_links import resolve_own_links
 from quorate.cluster.quorum_device.qdevice_update import update_after_join
 from quorate.corosync.conf import node_links, parse
 from quorate.corosync.conf_edit import Link
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from quorate.node.locks import local_lock
 

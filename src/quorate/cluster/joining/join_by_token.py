@@ -7,12 +7,12 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Any, Final
 
+from quorate.base.errors import ClusterError
 from quorate.cluster.joining.join import JoinRequest
 from quorate.cluster.joining.join_token import JoinToken, JoinTokenError, MemberAddress, own_links
 from quorate.cluster.joining.peer import Peer, PeerError
 from quorate.cluster.requests import join_request
 from quorate.corosync.conf_edit import Link
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from quorate.node.net.addresses import parse_links
 

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.base.undo import UndoList
 from quorate.cluster.joining import joinlocal
@@ -19,7 +20,6 @@ from quorate.cluster.keys import ssh
 from quorate.cluster.links.own_links import resolve_own_links
 from quorate.corosync.conf import ConfError, parse
 from quorate.corosync.conf_edit import Link
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from quorate.node.locks import local_lock
 

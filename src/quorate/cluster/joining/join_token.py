@@ -16,13 +16,15 @@ from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass, field
 from typing import Any, Final
 
+from quorate.base.errors import QuorateError
+
 PREFIX: Final = "QUORATE1."
 """By which people and programs recognise it; the number is its format."""
 MAX_TEXT: Final = 16 * 1024
 _BROKEN: Final = "this is no join token, or not all of it: 'pvecm token create' on a member prints one line"
 
 
-class JoinTokenError(Exception):
+class JoinTokenError(QuorateError):
     """A text is no token, or the token does not fit."""
 
 

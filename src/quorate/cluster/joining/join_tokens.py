@@ -12,6 +12,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any, Final
 
+from quorate.base.errors import ClusterError
 from quorate.cfs.client import file_lock_id
 from quorate.cfs.log import record
 from quorate.cluster import conffile
@@ -20,7 +21,6 @@ from quorate.cluster.keys import certificates as certs
 from quorate.cluster.membership import NOT_CLUSTERED, NotClusteredError, node_fingerprint
 from quorate.cluster.quorum import require_quorum
 from quorate.corosync.conf import CorosyncConf, node_links
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 
 FILE: Final = "priv/join-tokens.json"

@@ -6,11 +6,11 @@ from collections.abc import Mapping
 from typing import Final
 
 from quorate.base import findings
+from quorate.base.errors import ClusterError
 from quorate.base.findings import Report
 from quorate.cfs.client import CfsError
 from quorate.cluster.links.own_links import check_links
 from quorate.corosync.conf_edit import Link
-from quorate.node.errors import ClusterError
 from quorate.node.host import AddressError, Host
 
 FAILED = "Check if node may join a cluster failed!"

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from quorate.base.durable import write_file
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.base.undo import UndoList
 from quorate.cfs.client import CfsError
@@ -15,7 +16,6 @@ from quorate.cluster.joining.backup import BackupError, backup_database
 from quorate.configdb.asides import move_aside
 from quorate.configdb.parts import PARTS
 from quorate.corosync.config_check import refusal
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from quorate.tasks.steps import Steps
 

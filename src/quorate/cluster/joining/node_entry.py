@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
+from quorate.base.errors import ClusterError
 from quorate.cluster.joining.peer import Peer, PeerError
 from quorate.corosync.conf import node_links
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 
 NOT_KNOWN: Final = "is not a known host of the cluster"

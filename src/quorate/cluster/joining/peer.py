@@ -16,9 +16,9 @@ from email.utils import parsedate_to_datetime
 from typing import Any, Final
 from urllib.parse import quote, unquote, urlencode
 
+from quorate.base.errors import ClusterError
 from quorate.base.settings import API_PORT
 from quorate.base.tls_client import client_context
-from quorate.node.errors import ClusterError
 from quorate.schema.formats import is_ip
 
 REQUEST_SECONDS: Final = 60.0

@@ -11,6 +11,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from quorate.base import findings
+from quorate.base.errors import ClusterError
 from quorate.base.findings import Report
 from quorate.base.settings import API_VERSION
 from quorate.cluster import conffile
@@ -20,7 +21,6 @@ from quorate.cluster.links.link_addresses import Interface, are_mixed_up, option
 from quorate.corosync.conf import Section, node_links, text_of
 from quorate.corosync.conf_edit import Link
 from quorate.corosync.signature import is_signed_with
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from quorate.node.net.addresses import parse_links
 from quorate.node.net.ping import Echoes, Target, ping

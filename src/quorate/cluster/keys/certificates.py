@@ -16,8 +16,8 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, rsa
 from cryptography.hazmat.primitives.asymmetric.types import CertificateIssuerPrivateKeyTypes
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from quorate.base.errors import ClusterError
 from quorate.cfs.client import Cfs, file_lock_id
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from quorate.node.names import parse_resolv_conf
 

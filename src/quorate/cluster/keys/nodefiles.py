@@ -9,11 +9,11 @@ from contextlib import suppress
 from shutil import move
 from typing import Final
 
+from quorate.base.errors import ClusterError
 from quorate.cfs.client import CfsError, file_lock_id
 from quorate.cluster.api_reload import reload_api
 from quorate.cluster.keys import ssh
 from quorate.config import storage, storage_changes
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 
 UPDATE_SECONDS: Final = 80.0

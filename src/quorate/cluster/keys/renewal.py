@@ -12,9 +12,9 @@ from cryptography.x509.oid import NameOID
 
 from quorate.access.clocks import is_clock_agreed, other_clocks
 from quorate.base.clock import EARLIEST
+from quorate.base.errors import ClusterError
 from quorate.cluster.api_reload import reload_api
 from quorate.cluster.keys import certificates as certs
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 
 SHORT: Final = datetime.timedelta(days=14)

@@ -17,10 +17,10 @@ from pathlib import Path
 from typing import Final
 
 from quorate.base.durable import write_file, write_link
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.cfs.client import CfsError, file_lock_id
 from quorate.config.lines import decode, split_mark
-from quorate.node.errors import ClusterError
 from quorate.node.host import AddressError, Host
 from quorate.schema.formats import is_ip
 

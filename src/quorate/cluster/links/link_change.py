@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from quorate.base import findings
+from quorate.base.errors import ClusterError
 from quorate.ceph.node_changes import readdress_warnings
 from quorate.cfs.client import CfsError
 from quorate.cfs.conf_report import KEY, Report
@@ -20,7 +21,6 @@ from quorate.cluster.quorum import require_quorum
 from quorate.corosync.conf import CorosyncConf, node_links, parse, to_text
 from quorate.corosync.conf_changes import mark_of
 from quorate.corosync.conf_verify import verify
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from quorate.node.locks import config_change_lock
 from quorate.schema.formats import is_ip

@@ -8,11 +8,11 @@ from collections.abc import Iterable, Mapping
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Final
 
+from quorate.base.errors import ClusterError
 from quorate.cluster.links.link_plan import Connected, all_pairs
 from quorate.cluster.parallel_ssh import ask_nodes
 from quorate.cluster.tunnel import parse_ip
 from quorate.corosync.conf import CorosyncConf, node_links, text_of
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from quorate.schema.formats import is_ip
 

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.cfs.client import CfsError
 from quorate.cluster.api_reload import reload_api
@@ -18,7 +19,6 @@ from quorate.cluster.links.link_move import under_way
 from quorate.cluster.node_rename import QUORUM_SECONDS, SERVICE_SECONDS, change_host_file
 from quorate.corosync.conf import CorosyncConf, node_links
 from quorate.hostsetup.ownaddress import name_address
-from quorate.node.errors import ClusterError
 from quorate.node.files import HostFileError
 from quorate.node.host import AddressError, Host
 from quorate.node.rename import has_host, with_address

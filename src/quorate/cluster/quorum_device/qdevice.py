@@ -8,9 +8,9 @@ import stat
 from pathlib import Path
 from typing import Final
 
+from quorate.base.errors import ClusterError
 from quorate.cluster import conffile
 from quorate.corosync.conf import CorosyncConf, Section, text_of
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 
 SOCKET_SECONDS: Final = 10.0

@@ -11,9 +11,9 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.serialization import pkcs12
 from cryptography.x509.oid import NameOID
 
+from quorate.base.errors import ClusterError
 from quorate.cluster import conffile
 from quorate.cluster.keys.certificates import load_key, new_key
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 
 KEY_FILE: Final = "priv/qdevice.key"

@@ -9,6 +9,7 @@ import shutil
 from collections.abc import Sequence
 from typing import Final
 
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError, Result
 from quorate.base.undo import UndoList, taken_back
 from quorate.cfs.client import Members
@@ -19,7 +20,6 @@ from quorate.cluster.quorum_device.qdevice_files import KEY_FILE, read_answer
 from quorate.cluster.votes import count
 from quorate.corosync.conf import CorosyncConf, Section
 from quorate.firewall.temporary import allow_server
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from quorate.node.locks import COROSYNC_LOCK
 

@@ -11,6 +11,7 @@ import binascii
 import re
 from typing import Final
 
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.cfs.client import CfsError
 from quorate.cluster import conffile
@@ -30,7 +31,6 @@ from quorate.cluster.votes import Votes, count
 from quorate.corosync.conf import CorosyncConf
 from quorate.corosync.expected_votes import COUNT_ANEW, STATUS, parse_status
 from quorate.corosync.quorumtool import voters_of
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 
 STORE: Final = "/etc/corosync/qdevice/net/nssdb"

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from quorate.access import rotation
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.base.undo import UndoList, taken_back
 from quorate.ceph.node_changes import removal_notice
@@ -24,7 +25,6 @@ from quorate.cluster.removal.reference_files import change_files, read_files
 from quorate.cluster.votes import plan_removal
 from quorate.corosync.conf import node_links
 from quorate.corosync.conf_edit import find_node, remove_node
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 
 KEY_BYTES: Final = 256

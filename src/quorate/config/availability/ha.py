@@ -10,6 +10,7 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
+from quorate.base.errors import QuorateError
 from quorate.config.availability.ha_sections import Entry, Format, HaFile
 from quorate.config.parse_warnings import complain
 from quorate.config.sections import SectionType
@@ -52,7 +53,7 @@ _RULES: Final = {
 _GROUP: Final = SectionType({"nodes": _NODES, "restricted": _SWITCH, "nofailback": _SWITCH, "comment": _TEXT})
 
 
-class HaError(Exception):
+class HaError(QuorateError):
     """An HA operation was refused; the message says why."""
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.config.availability import ha
 from quorate.config.availability.ha import HaError
 from quorate.config.availability.ha_files import build_config
@@ -17,10 +18,8 @@ GROUP_RULE_PREFIX: Final = "ha-group-"
 def add_entry(declared: Format, text: str, kind: str, name: str, values: Mapping[str, object]) -> str:
     """Append a resource, rule or group; the caller has checked that it is new. Raises HaError."""
     file = HaFile(declared, text)
-    try:
+    with raising(HaError, ValueError):
         file.create(kind, name, values)
-    except ValueError as err:
-        raise HaError(str(err)) from err
     return _checked(file, f"{kind}:{name}" if declared.typed_ids else name)
 
 
@@ -34,10 +33,8 @@ def update_entry(file: HaFile, key: str, values: Mapping[str, object], delete: C
         raise HaError(f"cannot set and delete property '{both[0]}' at the same time")
     if entry.damaged:
         _check_repair(file, key, entry, values)
-    try:
+    with raising(HaError, ValueError):
         file.update(entry, values, delete)
-    except ValueError as err:
-        raise HaError(str(err)) from err
     return _checked(file, key)
 
 

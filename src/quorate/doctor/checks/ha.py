@@ -5,12 +5,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.errors import ClusterError
 from quorate.config.availability.ha import RESOURCES_FILE
 from quorate.doctor.checks.ha_rules import HaFacts, diagnose
 from quorate.doctor.problems import Trouble
 from quorate.ha.preview import Preview, list_names
 from quorate.ha.watchdog.resets import last_reset
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 
 CHECKUP_SECONDS: Final = 15.0

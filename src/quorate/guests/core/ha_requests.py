@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.cfs.client import Cfs, CfsError
 from quorate.cfs.ha_store import ResourceStore
 from quorate.config.availability import ha
@@ -161,9 +161,5 @@ def _read(cfs: Cfs, path: str) -> str:
     return decode(ResourceStore(cfs).content(path))
 
 
-@contextmanager
-def _as_guest_error() -> Iterator[None]:
-    try:
-        yield
-    except (CfsError, ha.HaError) as err:
-        raise GuestError(str(err)) from err
+def _as_guest_error() -> AbstractContextManager[None]:
+    return raising(GuestError, CfsError, ha.HaError)

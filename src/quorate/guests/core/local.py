@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from quorate.base.errors import ClusterError
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, CfsError, Guest
 from quorate.config.availability.ha import RESOURCES_FILE
@@ -13,7 +14,6 @@ from quorate.config.lines import decode, encode
 from quorate.guests.core.config.sizing import current_section
 from quorate.guests.core.config.store import lock_path
 from quorate.guests.core.startup import LocalGuest, Startup, StartupError, parse_managed, parse_startup
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from quorate.node.locks import local_lock
 from quorate.schema.properties import property_parts

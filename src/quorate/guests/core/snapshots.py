@@ -7,10 +7,11 @@ is done to the volumes. Hold the guest's lock. Everything raises GuestError.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.config.guest import LOST_SNAPSHOT, PENDING, GuestFile, is_true
 from quorate.config.keyvalue import KeyValues
 from quorate.config.lines import Line
@@ -272,9 +273,5 @@ def _is_raw(line: Line) -> bool:
     return line.key is None and line.text.lstrip().startswith("lxc.")
 
 
-@contextmanager
-def _failing() -> Iterator[None]:
-    try:
-        yield
-    except StorageError as err:
-        raise GuestError(str(err)) from err
+def _failing() -> AbstractContextManager[None]:
+    return raising(GuestError, StorageError)

@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from quorate.base.errors import QuorateError
 from quorate.schema.properties import property_parts
 
 UNORDERED: Final = (1 << 63) - 1
@@ -20,7 +21,7 @@ MAX_SECONDS: Final = 24 * 3600
 _KINDS: Final = {"qemu": "VM", "lxc": "CT"}
 
 
-class StartupError(ValueError):
+class StartupError(ValueError, QuorateError):
     """A guest's ``startup`` is not what it must be."""
 
 

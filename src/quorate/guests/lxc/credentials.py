@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from quorate.access.crypt import CryptError, hash_password
+from quorate.base.errors import raising
 from quorate.base.process.commands import CommandError, start
 from quorate.guests.core.config.ssh_keys import check_public_keys
 from quorate.guests.core.errors import GuestError
@@ -38,10 +39,8 @@ def password_hash(password: str | None) -> str:
     """Hash a password, unless it is a hash already. Raises ValueError."""
     if password is None or _HASH.fullmatch(password):
         return password or "*"
-    try:
+    with raising(ValueError, CryptError):
         return hash_password(password, sha512=True)
-    except CryptError as err:
-        raise ValueError(str(err)) from err
 
 
 def public_keys(text: str | None) -> tuple[str, ...]:

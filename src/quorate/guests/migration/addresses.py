@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.cluster.keys.ssh import member_command
 from quorate.cluster.tunnel import migration_ip, parse_ip
@@ -13,7 +14,6 @@ from quorate.config import datacenter
 from quorate.config.lines import decode
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.tunnel import ALIVE
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 
 TYPES: Final = ("secure", "insecure", "tls")

@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.config.guest import LOST_SNAPSHOT, GuestFile, is_true
 from quorate.config.keyvalue import KeyValues
 from quorate.config.lines import decode
@@ -111,10 +112,8 @@ def local_storages(host: Host) -> list[str]:
 def disks_of(file: GuestFile, storages: Mapping[str, Storage]) -> list[Disk]:
     """All that the file names, also in pending changes and snapshots; empty drives are left out. Raises
     MigrationError for a line that is wrong."""
-    try:
+    with raising(MigrationError, ValueError):
         return _disks_of(file, storages)
-    except ValueError as err:
-        raise MigrationError(str(err)) from err
 
 
 def _disks_of(file: GuestFile, storages: Mapping[str, Storage]) -> list[Disk]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from enum import IntEnum
 from typing import Protocol
 
+from quorate.base.errors import raising
 from quorate.guests.migration.protocol import Answer, CleanupError, MigrationError, Place
 
 
@@ -116,10 +117,8 @@ class Incoming:
         if stage is Stage.OWNED:
             raise MigrationError("the guest belongs to the target")
         if stage is not Stage.NONE:
-            try:
+            with raising(CleanupError, MigrationError):
                 self._clear()
-            except MigrationError as err:
-                raise CleanupError(str(err)) from err
 
     def decide(self) -> bool:
         """Without the source: do what follows from the place of the file. False: ask again later."""

@@ -22,8 +22,10 @@ from contextlib import suppress
 from enum import Enum, StrEnum
 from typing import Protocol
 
+from quorate.base.errors import QuorateError
 
-class MigrationError(Exception):
+
+class MigrationError(QuorateError):
     """A step failed; the text is what the user reads."""
 
 

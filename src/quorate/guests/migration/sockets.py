@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import Iterator
+from contextlib import AbstractContextManager
 from pathlib import Path
 
+from quorate.base.errors import raising
 from quorate.cfs.client import CfsError
 from quorate.guests.core.errors import GuestError
 from quorate.guests.migration.protocol import MigrationError
@@ -39,10 +39,6 @@ def release_volumes(host: Host, vmid: int) -> None:
             host.out.warning(f"the volumes of VM {vmid} are still active on node '{host.node}': {err}")
 
 
-@contextlib.contextmanager
-def failing() -> Iterator[None]:
+def failing() -> AbstractContextManager[None]:
     """Errors of the rooms below, as a migration's."""
-    try:
-        yield
-    except (GuestError, MonitorError, StorageError, CfsError) as err:
-        raise MigrationError(str(err)) from err
+    return raising(MigrationError, GuestError, MonitorError, StorageError, CfsError)

@@ -12,6 +12,7 @@ from collections.abc import Callable, Collection, Mapping
 from contextlib import AbstractContextManager, ExitStack, nullcontext
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.config.guest import GuestFile, path_of
 from quorate.guests.core import lifecycle
 from quorate.guests.core.config.cluster_defaults import new_mac as new_mac
@@ -90,7 +91,7 @@ def with_volumes(
     """The options with volumes for disks that are to be made (``local:4``), MAC addresses and a new
     ``vmgenid`` for ``1``. What is made is added to ``made``. ``known``: the volume IDs that the VM has."""
     storages, found = Storages(host), dict(values)
-    try:
+    with raising(GuestError, StorageError, ValueError):
         for key in DISKS:
             if key not in values:
                 continue
@@ -132,8 +133,6 @@ def with_volumes(
                 problem = f"'{key}': '{drive.file}' does not exist on node '{host.node}'"
                 host.out.warning(f"VM {vmid} will not start until this is fixed: {problem}")
             found[key] = drive.to_text()
-    except (StorageError, ValueError) as err:
-        raise GuestError(str(err)) from err
     for key in NICS:
         if key in values and (nic := Nic.parse(values[key])).mac is None:
             found[key] = Nic(nic.model, new_mac(host), nic.options).to_text()

@@ -5,13 +5,13 @@ from __future__ import annotations
 import shlex
 from typing import Final
 
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.cluster.tunnel import migration_ip, parse_ip
 from quorate.config import datacenter
 from quorate.config.lines import decode
 from quorate.guests.core.replicas.errors import ReplicationError
 from quorate.guests.core.replicas.method import Peer
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 
 QUERY_TIMEOUT: Final = 60.0

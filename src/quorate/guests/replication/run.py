@@ -8,6 +8,7 @@ from contextlib import nullcontext, suppress
 from dataclasses import replace
 from typing import Final
 
+from quorate.base.errors import ClusterError, raising
 from quorate.base.process.commands import CommandError
 from quorate.cfs.client import CfsError
 from quorate.config.replication import Job, remove_job
@@ -32,7 +33,6 @@ from quorate.guests.replication.job_log import JobLog, log_path
 from quorate.guests.replication.network import find_peer, replication_network
 from quorate.guests.replication.snapshots.source import SnapshotMethod
 from quorate.guests.replication.status import read_layout
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
@@ -76,10 +76,8 @@ class Runner:
         """
         settings, clock = self._host.settings, self._host.clock
         self._check_unlocked(job)
-        try:
+        with raising(BusyError, CfsError):
             changed, layout = last_change(self._host.cfs, job.guest), read_layout(self._host, job.guest)
-        except CfsError as err:
-            raise BusyError(str(err)) from err
         if int(clock.now()) in (States(settings).of(job).last_sync, changed):  # both have whole seconds
             clock.sleep(1 - clock.now() % 1)
         started, begin = int(clock.now()), clock.monotonic()

@@ -11,6 +11,7 @@ from functools import partial
 from typing import Final
 
 from quorate.base.clock import Clock
+from quorate.base.errors import QuorateError
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.power import GuestPower, Job
 from quorate.guests.core.startup import Group, LocalGuest, pause, stop_limit
@@ -28,7 +29,7 @@ STOP_SECONDS: Final = 60.0
 """Beyond the limit of a guest, for ending it by force."""
 
 
-class BulkError(Exception):
+class BulkError(QuorateError):
     """The whole was given up; what was not dealt with yet stays as it is."""
 
 

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from contextlib import AbstractContextManager
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.guest import Action, GuestVolume, MigrationOptions, StartOptions
@@ -111,10 +112,8 @@ class Container:
             return
         from quorate.guests.migration import recovery
 
-        try:
+        with raising(GuestError, MigrationError):
             if unattended:
                 recovery.settle_owned(host, vmid, self.kind)
             else:
                 recovery.discard_after_recovery(host, vmid)
-        except MigrationError as err:
-            raise GuestError(str(err)) from err

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.cfs.client import Cfs, CfsError
 from quorate.config.guest import DIRECTORIES, GuestFile, path_of
 from quorate.config.lines import decode, encode
@@ -53,10 +54,8 @@ def take_over(
     old, new = (path_of(node, guest.kind, vmid) for node in (source, target))
     removed = _remove_lock(host, vmid, old, is_moving=True)
     text = decode(cfs.read_fresh(old) or b"", errors="surrogateescape")
-    try:
+    with raising(GuestError, StorageError):
         losses = fit_to_replica(host, file := GuestFile(text, vmid), source, target)
-    except StorageError as err:
-        raise GuestError(str(err)) from err
     if losses and file.to_text() != text:
         cfs.write(old, encode(file.to_text()))
     for loss in losses:

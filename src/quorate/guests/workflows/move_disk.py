@@ -12,6 +12,7 @@ from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
+from quorate.base.errors import raising
 from quorate.base.process.watcher import watched
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile
@@ -102,7 +103,7 @@ def move_disk(
     """``form``: of the new disk, else as before. ``delete``: the old one goes, else it stays as an unused
     one. Raises GuestError; then the VM has its old disk, unless the message says otherwise."""
     with opened(host, vmid, digest, skiplock=skiplock) as file, without_views(host, vmid):
-        try:
+        with raising(GuestError, StorageError, MonitorError, ValueError):
             drive = _movable_drive(host, vmid, file, disk, form)
             storages = Storages(host)
             form = form or storages.disk_format(storage, drive.format)
@@ -111,8 +112,6 @@ def move_disk(
                 warn_of_lost_snapshots(host, drive.file, stored_snapshots(storages, drive.file))
             stem = f"vm-{vmid}-cloudinit" if drive.is_cloud_init else None
             new = storages.allocate(storage, vmid, size, format=form, stem=stem, thin=True)
-        except (StorageError, MonitorError, ValueError) as err:
-            raise GuestError(str(err)) from err
         host.out.line(f"create full clone of drive {disk} ({drive.file})")
         move = _Move(host, vmid, disk, drive, new, size, file.to_text(), was_executing, limit)
         try:

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final, TypeVar
 
+from quorate.base.errors import raising
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError, is_disconnect
 from quorate.guests.core.errors import GuestError
@@ -214,10 +215,8 @@ def _outlasting_pmxcfs(host: Host, work: Callable[[], T]) -> T:
 
 
 def _begin(task: Callable[[], Upid]) -> Upid:
-    try:
+    with raising(GuestError, TaskError, CfsError):
         return task()
-    except (TaskError, CfsError) as err:
-        raise GuestError(str(err)) from err
 
 
 def _log_left_to_ha(guests: Sequence[LocalGuest]) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.cfs.client import CfsError
 from quorate.config.guest import DIRECTORIES, path_of
 from quorate.guests.core.errors import GuestError
@@ -49,8 +50,6 @@ def _find_kind(host: Host, vmid: int) -> str | None:
     for kind in DIRECTORIES:
         if host.cfs.exists(path_of(host.node, kind, vmid)):
             return kind
-    try:
+    with raising(GuestError, CfsError):
         entry = host.cfs.guests_fresh().get(vmid)
-    except CfsError as err:
-        raise GuestError(str(err)) from err
     return entry.kind if entry is not None else None

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from collections.abc import Mapping
+from contextlib import AbstractContextManager, nullcontext
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.guest import Action, GuestVolume, MigrationOptions, StartOptions
@@ -125,9 +126,5 @@ class VirtualMachine:
         task.run(self._host, self.vmid, options, lambda phase: MigrationSteps[phase.name].begin(), self)
 
 
-@contextmanager
-def _as_guest_error() -> Iterator[None]:
-    try:
-        yield
-    except MigrationError as err:
-        raise GuestError(str(err)) from err
+def _as_guest_error() -> AbstractContextManager[None]:
+    return raising(GuestError, MigrationError)

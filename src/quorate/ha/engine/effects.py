@@ -10,6 +10,7 @@ from collections.abc import Callable, Generator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, Generic, Literal, TypeAlias, TypeVar
 
+from quorate.base.errors import QuorateError
 from quorate.config.availability.ha_state import AgentStatus, ExitCode, ManagerStatus
 from quorate.ha.engine.view import ClusterView, Load
 
@@ -27,7 +28,7 @@ def agent_lock(node: str) -> str:
     return f"ha_agent_{node}_lock"
 
 
-class EffectError(Exception):
+class EffectError(QuorateError):
     """An effect could not be carried out; the message says why."""
 
 

@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 
+from quorate.base.errors import raising
 from quorate.cfs.client import Cfs
 from quorate.cfs.ha_store import HA_LOCK
 from quorate.config.availability.fence import (
@@ -58,10 +59,8 @@ def read_fence_files(cfs: Cfs) -> FenceFiles:
     """Return the devices and their secrets; only root can. Raises CfsError or FenceError."""
     # In the reverse order of writing, so that a new address is never paired with the old password.
     content = _read(cfs, FENCE_FILE)
-    try:
+    with raising(FenceError, ValueError):
         secrets = parse_secrets(_read(cfs, SECRETS_FILE))
-    except ValueError as err:
-        raise FenceError(str(err)) from err
     text = decode(content)
     digest = hashlib.sha1(content, usedforsecurity=False).hexdigest()
     return FenceFiles(text, _parse(cfs, text), secrets, digest)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from quorate.base.errors import QuorateError
 
-class FenceError(Exception):
+
+class FenceError(QuorateError):
     """A fencing request was refused or failed. The message says why, and contains no secret."""

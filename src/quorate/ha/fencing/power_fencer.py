@@ -11,6 +11,7 @@ import sys
 from contextlib import suppress
 from typing import Any, Final
 
+from quorate.base.errors import raising
 from quorate.base.process.commands import CommandError, start
 from quorate.cfs.client import CfsError
 from quorate.cfs.lease import Lease
@@ -96,10 +97,8 @@ class PowerFencer:
             self._cfs.remove(leaving)
 
     def _perform(self, effect: Effect[Any]) -> object:
-        try:
+        with raising(EffectError, CfsError, FenceError, CommandError):
             return self._dispatch(effect)
-        except (CfsError, FenceError, CommandError) as err:
-            raise EffectError(str(err)) from err
 
     def _dispatch(self, effect: Effect[Any]) -> object:
         match effect:

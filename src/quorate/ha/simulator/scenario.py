@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final, get_args
 
+from quorate.base.errors import QuorateError
 from quorate.config.availability.ha_model import (
     Group,
     HaConfig,
@@ -25,7 +26,7 @@ from quorate.ha.engine.view import GuestLoad
 DEFAULT_VERSION: Final = "9.0.0~2"
 
 
-class ScenarioError(Exception):
+class ScenarioError(QuorateError):
     """The inputs cannot be simulated; the message says why."""
 
 

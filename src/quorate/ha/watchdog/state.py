@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from quorate.base.durable import write_file
+from quorate.base.errors import QuorateError
 from quorate.base.settings import Settings
 
 FRESH_SECONDS: Final = 5.0
@@ -15,7 +16,7 @@ FRESH_SECONDS: Final = 5.0
 RECORD_PATTERN: Final = "boot-*.json"
 
 
-class WatchdogError(Exception):
+class WatchdogError(QuorateError):
     """This node has no working watchdog; the message says why."""
 
 

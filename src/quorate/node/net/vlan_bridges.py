@@ -9,8 +9,8 @@ import json
 import re
 from typing import Any, Final
 
+from quorate.base.errors import ClusterError, QuorateError
 from quorate.base.process.commands import CommandError
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from quorate.node.locks import local_lock
 
@@ -23,7 +23,7 @@ Link = dict[str, Any]
 """An entry of ``ip -json -details address``."""
 
 
-class BridgeError(ValueError):
+class BridgeError(ValueError, QuorateError):
     """A port cannot be set up; the text says why and what to do."""
 
 

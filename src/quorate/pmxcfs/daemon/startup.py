@@ -12,6 +12,7 @@ import time
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from quorate.base.errors import QuorateError
 from quorate.base.lock import lock_within
 from quorate.base.nodename import node_name
 from quorate.base.pidfile import name_process
@@ -26,7 +27,7 @@ NAME_SERVER_SECONDS: Final = 20.0
 _POLL_SECONDS: Final = 0.5
 
 
-class StartupError(Exception):
+class StartupError(QuorateError):
     """The daemon can't start; the text says why and what to do."""
 
 

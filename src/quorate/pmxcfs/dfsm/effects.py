@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from quorate.base.errors import QuorateError
 from quorate.corosync.address import Address
 from quorate.pmxcfs.base.wire import MessageType
 from quorate.pmxcfs.tree.takeover import LostEntry
@@ -238,9 +239,9 @@ class Commit:
     """Whether an own message that still waits was meant for something that is another thing now."""
 
 
-class StateError(Exception):
+class StateError(QuorateError):
     """A received state is malformed; the text says whose and how. Fatal for every receiver (core 4.3)."""
 
 
-class TakeOverError(Exception):
+class TakeOverError(QuorateError):
     """A foreign state could not be taken over; the own one is unchanged. The text says why."""

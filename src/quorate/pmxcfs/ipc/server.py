@@ -17,6 +17,7 @@ import socket
 from pathlib import Path
 from typing import Final
 
+from quorate.base.errors import QuorateError
 from quorate.ipc import codec
 from quorate.pmxcfs.base.loop import RANK_IPC, Loop
 from quorate.pmxcfs.ipc.connection import ERROR_FOREIGN, Connection, Handler, Peer
@@ -52,7 +53,7 @@ REFUSALS_PERIOD: Final = 10.0
 _QUIET: Final = (BlockingIOError, InterruptedError)
 
 
-class IpcServerError(Exception):
+class IpcServerError(QuorateError):
     """The service can't be offered; the text says why and what to do."""
 
 

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple, Protocol
 
+from quorate.base.errors import QuorateError
 from quorate.corosync.member_name import member_name
 from quorate.pmxcfs.dfsm.copies import Voters
 
@@ -25,7 +26,7 @@ TIE_BREAKERS: Final = (
 Value = int | float | str | bytes
 
 
-class ClusterInfoError(Exception):
+class ClusterInfoError(QuorateError):
     """Corosync's map does not describe a cluster; what was known before stays valid."""
 
 

@@ -8,6 +8,8 @@ from __future__ import annotations
 import errno
 from typing import Final, NamedTuple
 
+from quorate.base.errors import QuorateError
+
 KEY_FIELD: Final = 256
 MAX_KEY: Final = KEY_FIELD - 1
 MAX_VALUE: Final = 32768
@@ -25,7 +27,7 @@ RRD_LIFETIME: Final = 300
 RRD_CACHE_SECONDS: Final = 2
 
 
-class UpdateError(ValueError):
+class UpdateError(ValueError, QuorateError):
     """An UPDATE payload that is to be ignored; the text says why."""
 
 

@@ -10,6 +10,8 @@ import struct
 from functools import cmp_to_key, lru_cache
 from typing import Any, Final, NamedTuple
 
+from quorate.base.errors import QuorateError
+
 HEADER: Final = struct.Struct("<IIIIQQIBBBBI")
 """prev, next, uid, time, digests of node and ident, pid, priority, lengths of node, ident, tag, message."""
 
@@ -26,7 +28,7 @@ _U64: Final = 0xFFFFFFFFFFFFFFFF
 _FILTER_RESERVE: Final = 7
 
 
-class EntryError(ValueError):
+class EntryError(ValueError, QuorateError):
     """Bytes that are no entry; the text says why."""
 
 

@@ -12,6 +12,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from quorate.base.errors import QuorateError
 from quorate.configdb import backups
 from quorate.configdb.backups import BackupError
 from quorate.configdb.dump import Text, open_reader, rows_of
@@ -42,7 +43,7 @@ _COLUMNS: Final = ", ".join(column.name for column in COLUMNS)
 _REPLACE: Final = f"INSERT OR REPLACE INTO tree ({_COLUMNS}) VALUES (?, ?, ?, ?, ?, ?, CAST(? AS TEXT), ?)"
 
 
-class RepairError(Exception):
+class RepairError(QuorateError):
     """The repair failed; nothing was changed. The text says why."""
 
 

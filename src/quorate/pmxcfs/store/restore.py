@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from quorate.base.durable import sync_directory, sync_file
+from quorate.base.errors import QuorateError
 from quorate.cfs.client import Cfs, CfsError
 from quorate.configdb import backups
 from quorate.configdb.asides import move_aside
@@ -35,7 +36,7 @@ SAVED_PREFIX: Final = "before-restore-"
 _TEMPORARY: Final = ".restore"
 
 
-class RestoreError(Exception):
+class RestoreError(QuorateError):
     """Nothing, or not all, was restored; the text says what and why."""
 
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from quorate.base.errors import QuorateError
 from quorate.pmxcfs.tree.entry import DIRECTORY, REGULAR, Entry
 from quorate.pmxcfs.tree.rows import ROOT_NAME, Row
 
@@ -22,7 +23,7 @@ _ADVICE = (
 )
 
 
-class DatabaseError(Exception):
+class DatabaseError(QuorateError):
     """The database cannot be used. ``faults`` has every reason; the text lists them and says what to do."""
 
     def __init__(self, faults: Sequence[str], *, advice: str = _ADVICE) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from quorate.base.errors import QuorateError
 from quorate.pmxcfs.base import wire
 from quorate.pmxcfs.base.wire import Update, WireError
 from quorate.pmxcfs.tree import load
@@ -18,7 +19,7 @@ from quorate.pmxcfs.tree.tree import Tree
 _MAX_SHOWN = 5
 
 
-class CommitError(Exception):
+class CommitError(QuorateError):
     """The leader's tree could not be taken over. The old tree is untouched; the node has to leave."""
 
 

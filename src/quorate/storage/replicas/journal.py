@@ -15,6 +15,8 @@ import zlib
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
+from quorate.base.errors import QuorateError
+
 MAGIC: Final = b"QRJOURN1"
 MAX_DATA: Final = 1 << 20
 
@@ -22,7 +24,7 @@ _FIELDS: Final = struct.Struct("<cHQQ")
 _CRC: Final = struct.Struct("<I")
 
 
-class DamagedJournalError(ValueError):
+class DamagedJournalError(ValueError, QuorateError):
     """The journal is not what was written."""
 
 

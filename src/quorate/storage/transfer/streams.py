@@ -17,6 +17,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, Final
 
+from quorate.base.errors import raising
 from quorate.base.process.commands import CommandError, run_connected
 from quorate.storage.images import InvalidImageError, check_self_contained
 from quorate.storage.names import StorageError, VolumeName
@@ -228,10 +229,8 @@ def _check_image(path: Path, form: str, size: int, *, verified: bool) -> None:
 
 
 def _run(words: list[str], *, stdin: int = subprocess.DEVNULL, stdout: int = subprocess.DEVNULL) -> None:
-    try:
+    with raising(StorageError, CommandError):
         run_connected(words, stdin=stdin, stdout=stdout)
-    except CommandError as err:
-        raise StorageError(str(err)) from err
 
 
 def enlarge_pipe(fd: int) -> None:

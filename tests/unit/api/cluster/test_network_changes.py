@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from quorate.api.operations.cluster import network_changes
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError, Result
 from quorate.cfs.client import Cfs
 from quorate.cfs.conf_report import Report
@@ -19,7 +20,6 @@ from quorate.cluster.links import link_change
 from quorate.cluster.links.link_plan import plan_addresses
 from quorate.corosync.conf import node_links, parse
 from quorate.corosync.conf_changes import mark_of, undoing
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from quorate.schema import ApiError, Context
 from quorate.tasks.worker import TaskInterrupted

@@ -170,10 +170,10 @@ def host_of(ctx: Context) -> Host:
 
 def refusing(call: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
     """Call, and make of a refusal what HTTP clients know."""
+    from quorate.base.errors import ClusterError
     from quorate.base.process.commands import CommandError
     from quorate.cfs.client import CfsError
     from quorate.cluster.membership import NotClusteredError, RefusedError
-    from quorate.node.errors import ClusterError
 
     try:
         return call(*args, **kwargs)

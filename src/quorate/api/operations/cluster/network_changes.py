@@ -19,7 +19,6 @@ from quorate.api.operations.cluster.config import (
 )
 from quorate.schema import (
     ROOT_ONLY,
-    ApiError,
     Array,
     Boolean,
     Context,
@@ -41,10 +40,10 @@ TASK: Final = "clusternetwork"
 
 
 def plan_add(host: Host, params: Mapping[str, Any]) -> PlannedChange:
+    from quorate.base.errors import ClusterError
     from quorate.cluster.links import link_plan
     from quorate.cluster.links.link_change import planned
     from quorate.cluster.links.link_state import addresses_in
-    from quorate.node.errors import ClusterError
 
     addresses = dict(pair.split("=", 1) for pair in params.get("addresses", ()))
     if ("network" in params) == bool(addresses):
@@ -72,11 +71,11 @@ def plan_remove(host: Host, params: Mapping[str, Any]) -> PlannedChange:
 
 
 def plan_readdress(host: Host, params: Mapping[str, Any]) -> PlannedChange:
+    from quorate.base.errors import ClusterError
     from quorate.cluster import conffile
     from quorate.cluster.links import node_address
     from quorate.cluster.links.link_change import planned
     from quorate.cluster.links.link_plan import plan_addresses
-    from quorate.node.errors import ClusterError
 
     addresses = {n: params[f"link{n}"] for n in range(LINK_COUNT) if f"link{n}" in params}
     if not addresses:
@@ -102,27 +101,17 @@ def plan_rename_cluster(host: Host, params: Mapping[str, Any]) -> PlannedChange:
 
 
 def _list(ctx: Context) -> list[dict[str, Any]]:
-    from quorate.cfs.client import CfsError
     from quorate.cluster import conffile
     from quorate.cluster.links.link_plan import listed
-    from quorate.node.errors import ClusterError
 
-    try:
-        return listed(conffile.read(host_of(ctx)))
-    except (ClusterError, CfsError) as e:
-        raise ApiError(500, str(e)) from e
+    return listed(conffile.read(host_of(ctx)))
 
 
 def _unfinished(ctx: Context) -> dict[str, Any]:
-    from quorate.cfs.client import CfsError
     from quorate.cluster import conffile
     from quorate.cluster.links.link_plan import begun
-    from quorate.node.errors import ClusterError
 
-    try:
-        left = begun(conffile.read(host_of(ctx)))
-    except (ClusterError, CfsError) as e:
-        raise ApiError(500, str(e)) from e
+    left = begun(conffile.read(host_of(ctx)))
     if left is None:
         return {}
     found = {"node": left.node, "link": left.link, "address": left.address}

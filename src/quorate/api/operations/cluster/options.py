@@ -125,19 +125,16 @@ def _set(ctx: Context, delete: list[str] | None = None, **params: object) -> Non
         except DatacenterError as err:
             raise ApiError(400, VERIFICATION_FAILED, {"crs": str(err)}) from err
     cfs = Cfs(ctx.settings)
-    try:
-        with cfs.lock(file_lock_id(FILE)) as lock:
-            try:
-                text = decode(cfs.read(FILE), errors="surrogateescape")
-            except FileNotFoundError:
-                text = ""
-            if given.get("console") == "applet":
-                given["console"] = "html5"
-            content = encode(change(text, given, delete or ()))
-            lock.remaining()
-            cfs.write(FILE, content)
-    except (CfsError, DatacenterError) as err:
-        raise ApiError(500, str(err)) from err
+    with cfs.lock(file_lock_id(FILE)) as lock:
+        try:
+            text = decode(cfs.read(FILE), errors="surrogateescape")
+        except FileNotFoundError:
+            text = ""
+        if given.get("console") == "applet":
+            given["console"] = "html5"
+        content = encode(change(text, given, delete or ()))
+        lock.remaining()
+        cfs.write(FILE, content)
 
 
 def _result_of(key: str, declared: Parameter) -> Parameter:

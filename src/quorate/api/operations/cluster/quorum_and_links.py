@@ -64,8 +64,8 @@ def _device(configured: Mapping[str, object], seen: Mapping[str, object]) -> dic
 
 def _configured(ctx: Context) -> dict[str, object]:
     """``configured``, and what corosync.conf says of the QDevice; empty where it cannot be read."""
+    from quorate.base.errors import ClusterError
     from quorate.cluster.quorum_device.qdevice import configured
-    from quorate.node.errors import ClusterError
     from quorate.node.host import Host
 
     try:
@@ -79,17 +79,13 @@ def _configured(ctx: Context) -> dict[str, object]:
 
 def _qdevice(ctx: Context, node: str) -> dict[str, Any]:
     from quorate.cluster.quorum_device.qdevice import configured, daemon_status
-    from quorate.node.errors import ClusterError
     from quorate.node.host import Host
 
     host = Host(settings=ctx.settings, node=ctx.node)
-    try:
-        device = configured(host)
-        if device is None:
-            return {"configured": False}
-        daemon = daemon_status(host)
-    except (ClusterError, CfsError) as err:
-        raise ApiError(500, str(err)) from err
+    device = configured(host)
+    if device is None:
+        return {"configured": False}
+    daemon = daemon_status(host)
     known = _quorum(ctx).get("qdevice", {})
     return {name: value for name, value in known.items() if name in _DEVICE} | {"daemon": daemon}
 

@@ -11,8 +11,8 @@ from typing import Any, Final
 
 from quorate.access.users import split_token
 from quorate.api.dispatch.caller import Caller
-from quorate.cfs.client import Cfs, CfsError
-from quorate.schema import All, ApiError, Array, Context, Integer, Object, Operation, String
+from quorate.cfs.client import Cfs
+from quorate.schema import All, Array, Context, Integer, Object, Operation, String
 from quorate.tasks.tasklist import KEY
 
 DEFAULT_ENTRIES: Final = 50
@@ -21,10 +21,7 @@ MAX_ENTRIES: Final = 10_000
 
 
 def _tasks(ctx: Context) -> list[dict[str, Any]]:
-    try:
-        values = Cfs(ctx.settings).status_of_all(KEY)
-    except CfsError as err:
-        raise ApiError(500, str(err)) from err
+    values = Cfs(ctx.settings).status_of_all(KEY)
     sees_all = Caller.of(ctx).may("/", "Sys.Audit")
     return [task for task in all_tasks(values) if sees_all or _owns(ctx.user, task)]
 
@@ -59,10 +56,7 @@ def _owns(caller: str, task: Mapping[str, Any]) -> bool:
 
 def _log(ctx: Context, max: int = DEFAULT_ENTRIES) -> list[dict[str, Any]]:  # noqa: A002 - the parameter's name
     sees_all = Caller.of(ctx).may("/", "Sys.Syslog")
-    try:
-        entries = Cfs(ctx.settings).cluster_log(min(max, MAX_ENTRIES), "" if sees_all else ctx.user)
-    except CfsError as err:
-        raise ApiError(500, str(err)) from err
+    entries = Cfs(ctx.settings).cluster_log(min(max, MAX_ENTRIES), "" if sees_all else ctx.user)
     return [{**entry, "id": f"{entry['uid']}:{entry['node']}"} for entry in entries]
 
 

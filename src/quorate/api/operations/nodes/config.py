@@ -44,16 +44,13 @@ def _set(
         raise ApiError(400, VERIFICATION_FAILED, {"delete": f"unknown setting '{unknown[0]}'"})
     cfs = Cfs(ctx.settings)
     path = path_of(ctx.node)
-    try:
-        with cfs.lock(file_lock_id(path)) as lock:
-            content = _read(ctx)
-            if digest is not None and digest.lower() != digest_of(content):
-                raise ApiError(500, CHANGED)
-            changed = change(decode(content, errors="surrogateescape"), given, delete or ())
-            lock.remaining()
-            cfs.write(path, encode(changed))
-    except (CfsError, ValueError) as err:
-        raise ApiError(500, str(err)) from err
+    with cfs.lock(file_lock_id(path)) as lock:
+        content = _read(ctx)
+        if digest is not None and digest.lower() != digest_of(content):
+            raise ApiError(500, CHANGED)
+        changed = change(decode(content, errors="surrogateescape"), given, delete or ())
+        lock.remaining()
+        cfs.write(path, encode(changed))
     record(ctx.settings, f"changed the settings of node '{ctx.node}'", user=ctx.user)
 
 

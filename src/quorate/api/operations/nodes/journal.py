@@ -50,10 +50,7 @@ def _syslog(
     arguments = range_arguments(since=since, until=until, service=service)
     if start is None and since is not None:
         start = 0
-    try:
-        total, found = lines(arguments, start, min(limit or MAX_ENTRIES, MAX_ENTRIES))
-    except JournalError as err:
-        raise ApiError(500, str(err)) from err
+    total, found = lines(arguments, start, min(limit or MAX_ENTRIES, MAX_ENTRIES))
     return Page(found, total)
 
 

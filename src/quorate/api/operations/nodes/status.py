@@ -60,10 +60,7 @@ def _power(ctx: Context, node: str, command: str, keep_quorum: bool = False) -> 
 
 
 def _report(ctx: Context, node: str) -> str:
-    try:
-        return make_report(ctx.settings, ctx.node, run_command, time.time())
-    except CommandError as err:
-        raise ApiError(500, str(err)) from err
+    return make_report(ctx.settings, ctx.node, run_command, time.time())
 
 
 KEEP_QUORUM: Final = Boolean(

@@ -23,10 +23,8 @@ from quorate.schema import (
     String,
 )
 from quorate.tasks import (
-    TaskError,
     TaskRecord,
     TaskStore,
-    TaskStoreError,
     Upid,
     UpidError,
     read_log,
@@ -77,10 +75,7 @@ def _list_tasks(
             and (not kinds or kind in kinds)
         )
 
-    try:
-        found = [record for record in _records(ctx, source) if wanted(record)]
-    except TaskStoreError as err:
-        raise ApiError(500, str(err)) from err
+    found = [record for record in _records(ctx, source) if wanted(record)]
     found.sort(key=lambda record: record.upid.starttime, reverse=True)
     chosen = found[start:] if limit == 0 else found[start : start + limit]
     return Page([_entry(record, node) for record in chosen], len(found))
@@ -157,10 +152,7 @@ def _whole_log(store: TaskStore, task: Upid) -> Download:
 
 def _stop(ctx: Context, node: str, upid: str) -> None:
     task = _task(ctx, upid, "Sys.Modify")
-    try:
-        stop_task(task, ctx.settings)
-    except TaskError as err:
-        raise ApiError(500, str(err)) from err
+    stop_task(task, ctx.settings)
 
 
 def _task(ctx: Context, text: str, privilege: str) -> Upid:

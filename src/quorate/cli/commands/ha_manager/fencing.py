@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any, Final, cast
 
 from quorate.api.operations.cluster.availability.ha_fencing import OPERATIONS
+from quorate.base.errors import raising
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
 from quorate.cli.framework.commandtree import Command, CommandFailed
@@ -123,19 +124,15 @@ def _with_secret(option: str, device: str) -> str:
     name, _, value = option.partition("=")
     if value != ASK or not is_secret(option_name(name)):
         return option
-    try:
+    with raising(CommandFailed, PromptError):
         return f"{name}={read_password(f'Enter the {name} for {device}: ')}"
-    except PromptError as err:
-        raise CommandFailed(str(err)) from err
 
 
 def _confirm_off(settings: Settings, operation: Operation, params: dict[str, Any]) -> int:
     node = params["node"]
     if sys.stdin.isatty():
-        try:
+        with raising(CommandFailed, FenceError, CfsError):
             require_confirmable(Host(settings=settings), node)
-        except (FenceError, CfsError) as err:
-            raise CommandFailed(str(err)) from err
         print(f"If '{node}' is still running, its guests will run twice and their disks will be corrupted.")
         print(f"Have you verified that '{node}' is switched off (yes/no)? ", end="", flush=True)
         if sys.stdin.readline().strip().lower() != "yes":

@@ -9,6 +9,7 @@ import syslog
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
+from quorate.base.errors import ClusterError, raising
 from quorate.base.pidfile import AlreadyRunningError
 from quorate.base.process.commands import CommandError
 from quorate.base.process.title import set_process_name
@@ -17,7 +18,6 @@ from quorate.cfs.client import CfsError
 from quorate.cli.framework.program import run_command_line
 from quorate.firewall.daemon import UNIT, serve
 from quorate.firewall.state import State, read_json, store_json
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from quorate.node.net.vlan_bridges import BridgeError
 
@@ -55,10 +55,8 @@ def build_tree(settings: Settings) -> CommandTree:
         name: str, text: str, function: Callable[[Host, dict[str, Any]], int], **more: Any
     ) -> Command:
         def run(params: dict[str, Any]) -> int:
-            try:
+            with raising(CommandFailed, BridgeError, CfsError, ClusterError, CommandError, OSError):
                 return function(Host(settings=settings), params)
-            except (BridgeError, CfsError, ClusterError, CommandError, OSError) as err:
-                raise CommandFailed(str(err)) from err
 
         return Command(name=name, group=int("mounted" not in more), run=run, description=text, **more)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from typing import Any
 
+from quorate.base.errors import raising
 from quorate.cli.framework.commandtree import CommandFailed
 from quorate.config.fw.model import CLUSTER_FILE, Addresses, Network, host_file
 from quorate.firewall import environment, report
@@ -82,10 +83,8 @@ def simulate(host: Host, params: dict[str, Any]) -> int:
     question = report.Question(
         sender=sender, receiver=params.get("to", "outside" if sender == "host" else "host"), **packet
     )
-    try:
+    with raising(CommandFailed, report.SimulationError):
         answer = report.ask(host, question)
-    except report.SimulationError as err:
-        raise CommandFailed(str(err)) from err
     _warn(answer.findings)
     shown = {"from": sender, "to": question.receiver, "proto": question.protocol, "source": answer.source}
     print("Test packet:")

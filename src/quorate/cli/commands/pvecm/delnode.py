@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from typing import Any, cast
 
 from quorate.api.operations.cluster.node_cleanup import TRACES
+from quorate.base.errors import ClusterError
 from quorate.base.settings import Settings
 from quorate.cli.framework.operation_commands import call
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 
 

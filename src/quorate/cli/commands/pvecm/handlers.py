@@ -11,11 +11,11 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.base.settings import JOIN_API_VERSION, Settings
 from quorate.cfs.client import CfsError
 from quorate.cli.framework.commandtree import FAILED, CommandFailed
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host, Output
 from quorate.schema import ApiError
 from quorate.tasks import TaskError, run_foreground

@@ -108,10 +108,10 @@ def _changing(settings: Settings, planner: Plan) -> Callable[[dict[str, Any]], i
 
 def _rename_elsewhere(host: Host, params: Mapping[str, Any]) -> int | None:
     """The same command on the node that is to be renamed; None if that is this one."""
+    from quorate.base.errors import ClusterError
     from quorate.base.process.commands import CommandError
     from quorate.cluster import node_rename
     from quorate.cluster.keys import ssh
-    from quorate.node.errors import ClusterError
     from quorate.node.host import AddressError
 
     old, new = params["node"], params["name"]

@@ -10,6 +10,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NoReturn
 
+from quorate.base.errors import raising
 from quorate.base.process.commands import NOT_FOUND, CommandError, Result, run_command
 from quorate.base.settings import Settings
 from quorate.cli.framework.commandtree import CommandFailed
@@ -88,22 +89,20 @@ def expect(settings: Settings, params: Mapping[str, Any]) -> int:
 
 def ok_to_stop(settings: Settings, params: Mapping[str, Any]) -> int:
     """The exit status is 1 if the cluster would lose its quorum or Ceph objects, 255 if that is unknown."""
+    from quorate.base.errors import ClusterError
     from quorate.ceph.connection import READ_TIMEOUT, Ceph
     from quorate.ceph.health import stop_objections
     from quorate.cluster.expected import cost_of_absence
     from quorate.ha.stop_impact import describe_stop
     from quorate.node.background_call import Look
-    from quorate.node.errors import ClusterError
     from quorate.node.host import Host
 
     host, nodes = Host(settings=settings), params.get("nodes") or []
     names = ", ".join(f"'{name}'" for name in nodes or [host.node])
     ceph = Look(partial(stop_objections, Ceph(host, READ_TIMEOUT), nodes or [host.node]))
     deadline = time.monotonic() + 2 * READ_TIMEOUT  # it locates the daemons, then asks about them
-    try:
+    with raising(CommandFailed, ClusterError):
         cost = cost_of_absence(host, f"stopping {names}", nodes)
-    except ClusterError as e:
-        raise CommandFailed(str(e)) from e
     print(cost or f"stopping {names} does not cost the cluster its quorum")
     for line in describe_stop(host, nodes or [host.node]):
         print(line)

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any, Final, cast
 
 from quorate.api.operations.cluster import join_tokens
+from quorate.base.errors import raising
 from quorate.base.settings import Settings
 from quorate.cli.framework.commandtree import CommandFailed
 from quorate.cli.framework.operation_commands import call
@@ -68,10 +69,8 @@ def read(given: str) -> JoinToken:
                 text = file.read(MAX_TEXT + 1)
         except OSError as err:
             raise CommandFailed(f"unable to read the join token from '{given}' - {err.strerror}") from err
-    try:
+    with raising(CommandFailed, JoinTokenError):
         return read_token(text)
-    except JoinTokenError as err:
-        raise CommandFailed(str(err)) from err
 
 
 def _from_input() -> str:
@@ -79,7 +78,5 @@ def _from_input() -> str:
         return sys.stdin.read(MAX_TEXT + 1)
     from quorate.cli.framework.prompt import PromptError, read_password
 
-    try:
+    with raising(CommandFailed, PromptError):
         return read_password("Join token: ")
-    except PromptError as err:
-        raise CommandFailed(str(err)) from err

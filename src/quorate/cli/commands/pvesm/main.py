@@ -18,6 +18,7 @@ from quorate.api.operations.nodes.storage.content import OPERATIONS as CONTENT
 from quorate.api.operations.nodes.storage.volumes import OPERATIONS as VOLUMES, SIZE_PATTERN, size_in_bytes
 from quorate.api.operations.storage import OPERATIONS as STORAGES
 from quorate.api.operations.storage_changes import OPERATIONS as CHANGES
+from quorate.base.errors import raising
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
 from quorate.cli.commands.pvesm.backups import backup_commands
@@ -168,10 +169,8 @@ def _own_commands(settings: Settings) -> Iterator[Command]:
 def _failing(
     run: Callable[[Settings, dict[str, Any]], int], settings: Settings, params: dict[str, Any]
 ) -> int:
-    try:
+    with raising(CommandFailed, StorageError, CfsError):
         return run(settings, params)
-    except (StorageError, CfsError) as err:
-        raise CommandFailed(str(err)) from err
 
 
 def _storages(settings: Settings) -> Storages:
@@ -327,11 +326,11 @@ def _replica_guard(settings: Settings, params: dict[str, Any]) -> Iterator[None]
     from quorate.guests.core.replicas.errors import ReplicationError
     from quorate.guests.core.replicas.snapshots.target import importing
 
-    try:
-        with importing(Host(settings=settings), params["volume"], params.get("base")):
-            yield
-    except ReplicationError as err:
-        raise StorageError(str(err)) from err
+    with (
+        raising(StorageError, ReplicationError),
+        importing(Host(settings=settings), params["volume"], params.get("base")),
+    ):
+        yield
 
 
 @contextmanager

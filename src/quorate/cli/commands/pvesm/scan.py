@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any, Final
 
 from quorate.api.operations.nodes.storage.scan import OPERATIONS
+from quorate.base.errors import raising
 from quorate.base.settings import Settings
 from quorate.cli.framework.commandtree import Command, CommandFailed
 from quorate.cli.framework.operation_commands import ASK, call
@@ -50,7 +51,5 @@ def _scan(settings: Settings, operation: Operation, params: dict[str, Any]) -> i
 def _ask_password() -> str:
     from quorate.cli.framework.prompt import PromptError, read_password
 
-    try:
+    with raising(CommandFailed, PromptError):
         return read_password("Enter password: ")
-    except PromptError as err:
-        raise CommandFailed(str(err)) from err

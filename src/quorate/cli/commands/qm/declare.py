@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
+from quorate.base.errors import ClusterError
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
 from quorate.cli.framework.commandtree import Command, CommandFailed
 from quorate.cli.framework.operation_commands import Entry
 from quorate.guests.core.errors import GuestError
-from quorate.node.errors import ClusterError
 from quorate.schema import Parameter, String
 
 VMID: Final = String(description="ID of the VM.", format="pve-vmid")

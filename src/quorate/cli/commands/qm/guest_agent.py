@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Final
 
+from quorate.base.errors import raising
 from quorate.base.settings import Settings
 from quorate.cli.commands.qm.declare import own_command
 from quorate.cli.framework.commandtree import Command, CommandFailed
@@ -138,11 +139,11 @@ def _set_password(settings: Settings, params: dict[str, Any]) -> int:
 
 @contextmanager
 def _agent(settings: Settings, params: dict[str, Any]) -> Iterator[AgentChannel]:
-    try:
-        with guest_agent.connect(Host(settings=settings), int(params["vmid"])) as agent:
-            yield agent
-    except AgentError as err:
-        raise CommandFailed(str(err)) from err
+    with (
+        raising(CommandFailed, AgentError),
+        guest_agent.connect(Host(settings=settings), int(params["vmid"])) as agent,
+    ):
+        yield agent
 
 
 def _as_text(content: guest_agent.Content) -> tuple[str, bool]:

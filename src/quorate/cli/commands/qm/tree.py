@@ -20,6 +20,7 @@ from quorate.api.operations.nodes.qemu.disks import OPERATIONS as DISKS
 from quorate.api.operations.nodes.qemu.migration import OPERATIONS as MIGRATION
 from quorate.api.operations.nodes.qemu.power import OPERATIONS as POWER
 from quorate.api.operations.nodes.qemu.snapshots import OPERATIONS as SNAPSHOTS
+from quorate.base.errors import raising
 from quorate.base.settings import Settings
 from quorate.cli.commands.qm.declare import POWER_COMMANDS, own_command
 from quorate.cli.commands.qm.disks import disk_commands
@@ -149,10 +150,8 @@ def _tunnel(settings: Settings, params: dict[str, Any]) -> int:
 
 
 def _stop_nbd(settings: Settings, params: dict[str, Any]) -> int:
-    try:
+    with raising(CommandFailed, MonitorError):
         ask(settings, int(params["vmid"]), "nbd-server-stop")
-    except MonitorError as err:
-        raise CommandFailed(str(err)) from err
     return 0
 
 

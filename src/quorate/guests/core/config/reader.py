@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile, path_of
 from quorate.config.lines import decode
@@ -39,12 +40,10 @@ class ConfigReader:
     def read_content(self, node: str | None = None) -> bytes:
         """Return the file's bytes. The error names the owner if the guest is on another node."""
         path = path_of(node or self.host.node, self.kind, self.vmid)
-        try:
+        with raising(GuestError, CfsError):
             content = self.host.cfs.read_fresh(path)
             if content is not None:
                 return content
             owner = self.owner()
-        except CfsError as err:
-            raise GuestError(str(err)) from err
         where = f" - {self.label} {self.vmid} belongs to node '{owner}': do this there, or migrate it first"
         raise GuestError(f"Configuration file '{path}' does not exist{where if owner else ''}")

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from quorate.base.errors import ClusterError, raising
 from quorate.base.lock import LockTimeoutError, try_lock
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError, LockError
@@ -22,7 +23,6 @@ from quorate.config.lines import encode
 from quorate.guests.core.config.reader import LABELS, ConfigReader
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.replicas.recovery import recover_replica
-from quorate.node.errors import ClusterError
 from quorate.node.files import digest_of
 from quorate.node.host import Host
 from quorate.node.locks import local_lock
@@ -71,10 +71,8 @@ class ConfigStore(ConfigReader):
     def opened(self, *, skiplock: bool = False, digest: str | None = None) -> Iterator[GuestFile]:
         """Hold `lock` and yield the config, after checking quorum, the ``lock`` key and the ``digest``."""
         with self.lock():
-            try:
+            with raising(GuestError, CfsError):
                 self.host.cfs.require_quorate()
-            except CfsError as err:
-                raise GuestError(str(err)) from err
             if digest is not None and digest != digest_of(self.read_content()):
                 raise GuestError(CHANGED_MEANWHILE)
             file = self.read()

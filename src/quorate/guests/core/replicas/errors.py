@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from quorate.base.errors import QuorateError
 
-class ReplicationError(Exception):
+
+class ReplicationError(QuorateError):
     """A replication job could not be run or changed; the text says why and what to do."""
 
 

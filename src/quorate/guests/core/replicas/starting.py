@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from quorate.base.errors import raising
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile
 from quorate.config.replication import FILE
@@ -15,22 +16,18 @@ def before_start(host: Host, vmid: int, kind: str, file: GuestFile) -> None:
         return
     from quorate.guests.core.replicas.marks import Mark, clear_marks, read_marks
 
-    try:
+    with raising(GuestError, CfsError):
         if (recovered := read_marks(host.cfs, vmid).get(Mark.RECOVERED)) is not None:
             from quorate.guests.core.replicas.failover import finish_recovery
 
             finish_recovery(host, kind, file, recovered)
         clear_marks(host.cfs, vmid, keep=Mark.ROLLBACK)
-    except CfsError as err:
-        raise GuestError(str(err)) from err
 
 
 def before_offline_writes(host: Host, vmid: int) -> None:
     """The run after a guest's stop no longer has all its data. Raises GuestError."""
     from quorate.guests.core.replicas.marks import STOPS, Mark, mark_change, read_marks
 
-    try:
+    with raising(GuestError, CfsError):
         if read_marks(host.cfs, vmid, STOPS):
             mark_change(host, vmid, Mark.STOP)
-    except CfsError as err:
-        raise GuestError(str(err)) from err

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from quorate.base.errors import raising
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile
 from quorate.guests.core.errors import GuestError
@@ -18,10 +19,8 @@ from quorate.storage.storages import Storages
 
 def check_new_volumes(host: Host, vmid: int, kind: str, values: Mapping[str, str]) -> None:
     """Refuse config values whose volumes a job of this node's guest could not copy. Raises GuestError."""
-    try:
+    with raising(GuestError, CfsError):
         jobs = [job for job in jobs_of(host.cfs, vmid) if not job.remove_job]
-    except CfsError as err:
-        raise GuestError(str(err)) from err
     if not jobs:
         return
     from quorate.guests.core.replicas.volumes import EXCLUDE, select_volumes

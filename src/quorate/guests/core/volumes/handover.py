@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from quorate.base.errors import raising
 from quorate.base.process.watcher import watched
 from quorate.config.guest import GuestFile
 from quorate.guests.core.config.store import ConfigStore
@@ -44,10 +45,8 @@ class Handover:
     new: str
 
     def run(self) -> None:
-        try:
+        with raising(GuestError, StorageError):
             check_unshared(self.source.host, self.source.vmid, self.old, "rename")
-        except StorageError as err:
-            raise GuestError(str(err)) from err
         with watched(self._recover, handled=(), log=self.source.host.out.line):
             target, source = GuestFile(self.target_before), GuestFile(self.source_after)
             conf = target.current.values
@@ -58,10 +57,8 @@ class Handover:
             self.target.write(target)
             self.source.write(source)
             release_volume_name(self.source.host, self.old)
-            try:
+            with raising(GuestError, StorageError):
                 Storages(self.source.host).rename(self.old, self.new)
-            except StorageError as err:
-                raise GuestError(str(err)) from err
             self.source.write(GuestFile(self.source_after))
 
     def _recover(self) -> None:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
+from quorate.base.errors import raising
 from quorate.cfs.client import CfsError
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
@@ -46,14 +47,12 @@ def delete_strays(
 def _find(config: ConfigStore, volids: Iterable[str], name: str) -> list[str]:
     """List a volume once for each snapshot of that name. Refuses if one belongs to another guest."""
     storages = Storages(config.host)
-    try:
+    with raising(GuestError, StorageError):
         strays = [v for v in dict.fromkeys(volids) for _ in range(storages.snapshots(v).count(name))]
         for volid in strays:
             for each in all_references(config.host, volid):
                 if each.snapshot == name and each.vmid != config.vmid:
                     raise GuestError(f"snapshot name '{name}' already used: '{volid}' {each.describe(volid)}")
-    except StorageError as err:
-        raise GuestError(str(err)) from err
     return strays
 
 

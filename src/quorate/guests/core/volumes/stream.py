@@ -12,6 +12,7 @@ from contextlib import ExitStack, suppress
 from tempfile import TemporaryFile
 from typing import IO, Final
 
+from quorate.base.errors import QuorateError, raising
 from quorate.base.process.commands import CommandError, start
 from quorate.guests.core.config.sizes import render_bytes
 from quorate.storage.stall import POLL_INTERVAL, Watchdog, kill_process
@@ -29,7 +30,7 @@ PIPE_SIZE: Final = 1 << 20
 """The default of 64 KiB costs 16 times as many context switches."""
 
 
-class StreamError(Exception):
+class StreamError(QuorateError):
     """The sender or the receiver failed; the text has their last messages."""
 
 
@@ -94,10 +95,8 @@ def _exits(process: subprocess.Popen[bytes], timeout: float) -> bool:
 def _start(
     words: list[str], stdin: int | IO[bytes], stdout: int | IO[bytes], stderr: IO[bytes]
 ) -> subprocess.Popen[bytes]:
-    try:
+    with raising(StreamError, CommandError):
         return start([*WITH_US, *words], stdin=stdin, stdout=stdout, stderr=stderr)
-    except CommandError as err:
-        raise StreamError(str(err)) from err
 
 
 def _end_of(file: IO[bytes]) -> str:

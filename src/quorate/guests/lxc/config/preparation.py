@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from quorate.base.errors import raising
 from quorate.guests.core.config.cluster_defaults import new_mac, styled_tags
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.hook_scripts import script_command
@@ -18,7 +19,7 @@ def prepare_values(host: Host, values: Mapping[str, str], before: Mapping[str, s
     without ``hwaddr`` keeps its address.
     """
     result = dict(values)
-    try:
+    with raising(GuestError, ValueError):
         for key in (key for key in NICS if values.get(key)):
             nic = Nic.parse(key, values[key])
             hwaddr = nic.hwaddr or _old_hwaddr(key, before) or new_mac(host)
@@ -28,8 +29,6 @@ def prepare_values(host: Host, values: Mapping[str, str], before: Mapping[str, s
             _check_unique("interface name", {nic.key: nic.name for nic in nics(after)}, values)
         if any(key.startswith("mp") and value for key, value in values.items()):
             _check_unique("directory", {mount.key: mount.path for mount in mount_points(after)}, values)
-    except ValueError as err:
-        raise GuestError(str(err)) from err
     if values.get("tags"):
         result["tags"] = styled_tags(host, values["tags"])
     if values.get("hookscript") and values["hookscript"] != before.get("hookscript"):

@@ -16,6 +16,8 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
+from quorate.base.errors import QuorateError
+
 _GET_STATUS, _SET_CAPACITY, _CONFIGURE, _GET_FREE = 0x4C05, 0x4C07, 0x4C0A, 0x4C82
 _READ_ONLY, _AUTOCLEAR = 1, 4
 _INFO: Final = struct.Struct("5Q4I64s64s32s2Q")
@@ -27,7 +29,7 @@ _ATTEMPTS: Final = 100
 """Another process can take a free device before we configure it."""
 
 
-class ImageBusyError(OSError):
+class ImageBusyError(OSError, QuorateError):
     """Another node or program has locked the image."""
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import ExitStack
 
+from quorate.base.errors import raising
 from quorate.cfs.client import CfsError
 from quorate.config.guest import PENDING, GuestFile, is_true
 from quorate.guests.core.bandwidth import Limit, copy_speed
@@ -150,10 +151,8 @@ def _other_users(host: Host, slot: Slot, file: GuestFile, volid: str) -> Iterato
             if volume.volid == volid and (name, volume.key) != ("", slot.key):
                 yield f"'{volume.key}'" if name in ("", PENDING["lxc"]) else f"snapshot '{name}'"
     is_shared = Storages(host).storage(parse_volume_id(volid).storage).shared
-    try:
+    with raising(GuestError, CfsError):
         other = user_of_disk(host.cfs, volid, None if is_shared else host.node, ignore=slot.vmid)
-    except CfsError as err:
-        raise GuestError(str(err)) from err
     if other is not None:
         yield f"guest {other[0]}"
 

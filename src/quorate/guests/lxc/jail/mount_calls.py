@@ -15,6 +15,8 @@ from enum import IntFlag
 from pathlib import Path
 from typing import Final
 
+from quorate.base.errors import QuorateError
+
 # These numbers are the same on all architectures
 _OPEN_TREE, _MOVE_MOUNT, _FSOPEN, _FSCONFIG, _FSMOUNT, _MOUNT_SETATTR = 428, 429, 430, 431, 432, 442
 _SET_FLAG, _SET_STRING, _CREATE = 0, 1, 6
@@ -44,7 +46,7 @@ class Attribute(IntFlag):
     NOSYMFOLLOW = 0x200000
 
 
-class RejectedOptionError(OSError):
+class RejectedOptionError(OSError, QuorateError):
     """The file system does not know the option in ``filename``."""
 
 

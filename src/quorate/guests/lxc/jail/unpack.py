@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.base.packages import PACKAGES
 from quorate.base.process.commands import COMMAND_PATH
 from quorate.guests.core.errors import GuestError
@@ -139,10 +140,8 @@ class Guard:
             space = os.statvfs(path)
             if space.f_bavail < blocks or space.f_favail < inodes:
                 raise GuestError("it would fill the storage: free some space, or use another storage")
-        try:
+        with raising(GuestError, StalledError):
             self._watchdog.check((unpacked, process_counters(pid)))
-        except StalledError as err:
-            raise GuestError(str(err)) from err
         if time.monotonic() - self._reported >= REPORT_INTERVAL:
             self._reported = time.monotonic()
             self._out.line(f"{unpacked >> 20} MiB unpacked")

@@ -5,10 +5,11 @@ from __future__ import annotations
 import hashlib
 import mmap
 import os
-from contextlib import ExitStack
+from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass
 from functools import partial
 
+from quorate.base.errors import raising
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc.jail.confined import KILL_TIMEOUT, TIMEOUT, jailed, printable, run_confined
 from quorate.guests.lxc.jail.unpack import Destination, Guard, decompressor, detect_compression
@@ -67,14 +68,12 @@ def unpack_image(
 
     def settings() -> object:
         tree = Tree(RootFiles())
-        try:
+        with raising(GuestError, ValueError, SetupError):
             found = image_settings(
                 image.config, tree.read("/etc/passwd") or "", tree.read("/etc/group") or ""
             )
             for directory in found.directories:
                 tree.make_directory(directory)
-        except (ValueError, SetupError) as err:
-            raise GuestError(str(err)) from err
         return found
 
     try:
@@ -110,10 +109,8 @@ def _apply(
         unpacked[:] = (int.from_bytes(unpacked[:]) + size).to_bytes(8)
 
     def work(stream: int) -> object:
-        try:
+        with raising(GuestError, LayerError):
             return apply_layer(stream, count, ignore_errors=ignore_errors)
-        except LayerError as err:
-            raise GuestError(str(err)) from err
 
     root, id_map = destination.root, destination.id_map
     with ExitStack() as stack:

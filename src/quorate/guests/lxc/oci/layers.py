@@ -15,6 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import IO, Final, cast
 
+from quorate.base.errors import QuorateError
 from quorate.guests.lxc.jail.unpack import MAX_MESSAGES, no_space_error
 
 _WHITEOUT: Final = ".wh."
@@ -25,7 +26,7 @@ _NODES: Final = {tarfile.FIFOTYPE: stat.S_IFIFO, tarfile.CHRTYPE: stat.S_IFCHR, 
 _PIECE: Final = 1 << 16
 
 
-class LayerError(Exception):
+class LayerError(QuorateError):
     """The layer is damaged, or a member cannot be created."""
 
 

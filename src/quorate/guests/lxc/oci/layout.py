@@ -9,6 +9,8 @@ import re
 import tarfile
 from typing import Any, Final, NamedTuple
 
+from quorate.base.errors import QuorateError
+
 MAX_JSON: Final = 2 << 20
 MAX_MEMBERS: Final = 10_000
 MAX_LAYERS: Final = 256
@@ -29,7 +31,7 @@ _ARCHITECTURES: Final = {
 _TRUNCATED: Final = "it is truncated or damaged: get a complete copy"
 
 
-class LayoutError(Exception):
+class LayoutError(QuorateError):
     """The archive is an OCI image that cannot be used."""
 
 

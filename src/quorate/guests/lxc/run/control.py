@@ -9,6 +9,7 @@ import syslog
 from contextlib import ExitStack, suppress
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.cfs.client import CfsError
 from quorate.config.guest import PENDING, GuestFile, is_true
 from quorate.guests.core.config.store import ConfigStore
@@ -131,10 +132,8 @@ def reboot(host: Host, vmid: int, *, timeout: int | None = None) -> None:
     with config.lock():
         _check_lock(config, config.read())
         require_running(host, vmid)
-        try:
+        with raising(GuestError, CfsError):
             host.cfs.require_quorate()  # else it would stop and not start again
-        except CfsError as err:
-            raise GuestError(str(err)) from err
         shutdown_locked(host, vmid, timeout=timeout, force=True)
         start_locked(host, vmid)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
+from quorate.base.errors import raising
 from quorate.base.process.commands import CommandError
 from quorate.config.keyvalue import KeyValues
 from quorate.guests.core.errors import GuestError
@@ -90,8 +91,5 @@ def _change_nic(host: Host, network: LiveNetwork, old: Nic | None, new: Nic | No
 
 @contextmanager
 def _failing() -> Iterator[None]:
-    with failing():
-        try:
-            yield
-        except CommandError as err:
-            raise GuestError(str(err)) from err
+    with failing(), raising(GuestError, CommandError):
+        yield

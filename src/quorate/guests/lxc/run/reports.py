@@ -6,6 +6,7 @@ import os
 from contextlib import suppress
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile
 from quorate.guests.core.config.sizing import container
@@ -35,10 +36,8 @@ def announce(host: Host, vmid: int, file: GuestFile | None) -> None:
 
 def require_stopped_elsewhere(host: Host, vmid: int) -> None:
     """Raise GuestError if another reachable node runs the container."""
-    try:
+    with raising(GuestError, CfsError):
         nodes = wait_for_reports(host, vmid, KEY, "CT")
-    except CfsError as err:
-        raise GuestError(str(err)) from err
     if nodes:
         raise GuestError(
             f"CT {vmid} still runs on node '{nodes[0]}', although its configuration is on this one. Shut it"

@@ -10,6 +10,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.base.process.commands import CommandError
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc.run import cgroups, paths
@@ -56,10 +57,8 @@ def start(host: Host, vmid: int, *, debug: bool) -> None:
         files.starting.write_text("debug" if debug else "")
         files.messages.write_text("")
         try:
-            try:
+            with raising(GuestError, CommandError):
                 host.run(["systemctl", "start", paths.unit(vmid)], timeout=START_TIMEOUT)
-            except CommandError as err:
-                raise GuestError(str(err)) from err
             _wait_for_init(host, files)
         except BaseException as err:  # also when the task is stopped: no start may go on without the lock
             _abort(host, vmid)

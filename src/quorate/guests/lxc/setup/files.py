@@ -5,11 +5,13 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import Final, Protocol
 
+from quorate.base.errors import QuorateError
+
 BEGIN: Final = "# --- BEGIN PVE ---"
 END: Final = "# --- END PVE ---"
 
 
-class SetupError(Exception):
+class SetupError(QuorateError):
     """A step of the setup failed; the text names the file inside the container."""
 
 

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from contextlib import closing
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.config.guest import GuestFile
 from quorate.guests.core.bandwidth import Limit, copy_speed
 from quorate.guests.core.config.store import ConfigStore
@@ -136,14 +137,12 @@ def _storage_blockers(host: Host, plan: Plan) -> list[str]:
 
 def _replicated(host: Host, vmid: int, target: str) -> list[str]:
     """Return the volumes that a replication job keeps on the target."""
-    try:
+    with raising(MigrationError, ReplicationError):
         if (job := jobs.job_to(host, vmid, target)) is None:
             return []
         if job.remove_job:
             raise MigrationError("refusing to migrate a CT whose replication job is marked for removal")
         return list(replicated_volumes(host, vmid).volumes)
-    except ReplicationError as err:
-        raise MigrationError(str(err)) from err
 
 
 def _replication(host: Host, guest: Guest, target: str, say: Say) -> Callable[[], None]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.guests.core.replicas.errors import ReplicationError
 from quorate.guests.core.replicas.snapshots.target import after_direct_writes, before_direct_writes
 from quorate.guests.migration.protocol import MigrationError
@@ -28,11 +29,8 @@ class ArrivingReplica:
 
     def allow_patches(self, job: str, volumes: Sequence[str]) -> None:
         """Note that a replica of snapshots gets changes without a journal, which a failover must revert."""
-        try:
-            with failing():
-                before_direct_writes(self._host, self._vmid, job, volumes)
-        except ReplicationError as err:
-            raise MigrationError(str(err)) from err
+        with raising(MigrationError, ReplicationError), failing():
+            before_direct_writes(self._host, self._vmid, job, volumes)
 
     def claim(self, conf: Mapping[str, str]) -> None:
         """Take the volumes out of the record, before QEMU gets the rest of the guest and can run it."""
@@ -42,11 +40,8 @@ class ArrivingReplica:
 
     def complete(self) -> None:
         """Note that the volumes are one state, which must not be reverted."""
-        try:
-            with failing():
-                after_direct_writes(self._host, self._vmid)
-        except ReplicationError as err:
-            raise MigrationError(str(err)) from err
+        with raising(MigrationError, ReplicationError), failing():
+            after_direct_writes(self._host, self._vmid)
 
     @property
     def is_claimed(self) -> bool:

@@ -6,6 +6,7 @@ from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from typing import Any
 
+from quorate.base.errors import ClusterError
 from quorate.guests.core.volumes.deletion import delete_volume
 from quorate.guests.migration.copy import copy_disk
 from quorate.guests.migration.disks import Plan, entries_of, rename_volumes, restore_entries, target_of
@@ -49,7 +50,6 @@ from quorate.guests.qemu.run.control import end_process
 from quorate.guests.qemu.run.run_state import reactivate_disks
 from quorate.guests.qemu.run.running_guests import tell
 from quorate.guests.qemu.run.runtime import RuntimeFiles, running_pid
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from quorate.storage.backends.files.volume_files import BLOCK
 from quorate.storage.names import StorageError

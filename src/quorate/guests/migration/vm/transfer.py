@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, Protocol
 
 from quorate.base.clock import Clock
+from quorate.base.errors import raising
 from quorate.guests.core.config.sizes import render_bytes
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.sockets import failing
@@ -142,11 +143,9 @@ def send_memory(
     say(f"start migrate command to {uri}")
     started = clock.monotonic()
     monitor.execute("migrate", {"uri": uri})
-    try:
+    with raising(MigrationError, BlockJobError):
         jobs = BlockJobs(monitor, clock, say, devices)
         answer = _follow(monitor, jobs, check, say, clock, replica, has_mirrors=bool(devices))
-    except BlockJobError as err:
-        raise MigrationError(str(err)) from err
     for line in summary(answer, clock.monotonic() - started):
         say(line)
     say("migration status: completed")

@@ -11,6 +11,8 @@ import math
 from collections.abc import Mapping
 from typing import Final
 
+from quorate.base.errors import QuorateError
+
 MAX_RESPONSE_BYTES: Final = 4 << 20
 """Enough for `guest-get-memory-blocks` of a guest with 8 TiB."""
 MAX_ELEMENTS: Final = 300_000
@@ -20,7 +22,7 @@ MAX_DEPTH: Final = 12
 MAX_REASON: Final = 300
 
 
-class AgentError(Exception):
+class AgentError(QuorateError):
     """A command for the guest agent failed. The message never contains the command's arguments."""
 
 

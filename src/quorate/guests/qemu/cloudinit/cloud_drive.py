@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.cloudinit.cloud_init import Surroundings, disc, documents
 from quorate.guests.qemu.cloudinit.cloud_options import stored_problems
@@ -158,10 +159,8 @@ def _recreate_if_missing(host: Host, vmid: int, drive: Drive) -> None:
 
 def check_ownership(vmid: int, conf: Mapping[str, str]) -> None:
     """Raise GuestError if a cloud-init drive of the VM holds a volume that is not its own."""
-    try:
+    with raising(GuestError, ValueError):
         problems = _foreign_drives(vmid, conf).values()
-    except ValueError as err:
-        raise GuestError(str(err)) from err
     if problems:
         raise GuestError("; ".join(problems))
 
@@ -177,7 +176,7 @@ def _foreign_drives(vmid: int, conf: Mapping[str, str]) -> dict[str, str]:
 
 def update(host: Host, vmid: int, conf: Mapping[str, str]) -> None:
     """Rewrite the cloud-init drives of a running VM. Raises GuestError."""
-    try:
+    with raising(GuestError, MonitorError, StorageError, ValueError):
         storages, found = Storages(host), dict(drives(conf))
         chosen = [key for key, drive in found.items() if drive.is_cloud_init]
         if not chosen:
@@ -192,8 +191,6 @@ def update(host: Host, vmid: int, conf: Mapping[str, str]) -> None:
                 medium = {"id": key, "filename": storages.path(drive.file), "format": drive.format}
                 medium["read-only-mode"] = "read-only"
                 ask(host.settings, vmid, "blockdev-change-medium", {**medium, "force": True})
-    except (MonitorError, StorageError, ValueError) as err:
-        raise GuestError(str(err)) from err
 
 
 def dump(host: Host, vmid: int, conf: Mapping[str, str], part: str, *, password: str | None = None) -> str:
@@ -201,11 +198,9 @@ def dump(host: Host, vmid: int, conf: Mapping[str, str], part: str, *, password:
 
     ``password``: shown instead of the real one.
     """
-    try:
+    with raising(GuestError, StorageError, ValueError):
         around = _with_id_scheme(host, conf, surroundings(host, vmid, conf))
         text = documents(conf, around, shown_password=password)[part]
-    except (StorageError, ValueError) as err:
-        raise GuestError(str(err)) from err
     return text.encode("utf-8", "surrogateescape").decode("utf-8", "replace")
 
 

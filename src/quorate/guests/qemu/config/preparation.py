@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
+from quorate.base.errors import raising
 from quorate.base.packages import install_advice, missing_programs
 from quorate.config.guest import GuestFile
 from quorate.guests.core.config.cluster_defaults import styled_tags
@@ -37,11 +38,9 @@ from quorate.tasks.caller_warnings import warn_caller
 def prepare_new(host: Host, values: Mapping[str, str]) -> dict[str, str]:
     """Return the options of a new VM, without empty ones, with a boot order and a pinned machine."""
     conf = _styled(host, {key: value for key, value in values.items() if value})
-    try:
+    with raising(GuestError, ValueError):
         # Recipes name the boot disk first, and import it in a later command.
         check_values(conf, conf, {"boot": conf.get("boot", "")})
-    except ValueError as err:
-        raise GuestError(str(err)) from err
     _check_on_node(host, conf, {})
     for device in missing_boot_devices(conf):
         host.out.line(f"note: the boot order names '{device}', which the VM does not have yet")
@@ -58,12 +57,10 @@ def prepare_change(
     """Return ``values`` with the boot order and machine version that the change leads to."""
     prepared = _styled(host, values)
     before, trial = coming(file), GuestFile(file.to_text())
-    try:
+    with raising(GuestError, ValueError):
         put_pending(trial, prepared, delete, revert)
         after = coming(trial)
         check_values(prepared, after, before)
-    except ValueError as err:
-        raise GuestError(str(err)) from err
     _check_on_node(host, prepared, before)
     named = {*prepared, *revert, *(key.removeprefix(FORCED) for key in delete)}
     if "boot" not in named and (boot := updated_boot(file.current.values, before, after, revert)):

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.config.guest import GuestFile, is_true
 from quorate.config.lines import decode
 from quorate.guests.core.config.sizes import parse_size, size_text
@@ -184,7 +185,7 @@ def resize(
         drive = Drive.parse(file.current.values[disk])
         if drive.volume is None or drive.is_cdrom:
             raise GuestError(f"disk '{disk}' is no volume on a storage: it cannot be resized")
-        try:
+        with raising(GuestError, StorageError, ValueError):
             if running_pid(host.settings, vmid) is not None:
                 drive.require_lasting(disk)
             if Feature.RESIZE not in Storages(host).features(drive.volume):
@@ -192,8 +193,6 @@ def resize(
                     f"disk '{disk}' cannot be resized: its storage does not support that for '{drive.volume}'"
                 )
             size = _wanted_size(Storages(host).info(drive.volume).size, text)
-        except (StorageError, ValueError) as err:
-            raise GuestError(str(err)) from err
         before = file.current.values[disk]
         file.current.values[disk] = drive.with_options(size=size_text(size)).to_text()
         write_config(host, vmid, file)

@@ -9,6 +9,7 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.guests.core.startup import parse_startup
 from quorate.guests.qemu.cloudinit import cloud_options
 from quorate.guests.qemu.config.boot_order import explicit_order
@@ -100,10 +101,8 @@ def _check_nic(key: str, nic: Nic) -> None:
         return
     if nic.model == "virtio" and 1 < int(nic.options.get("mtu", "1")) < MIN_MTU:
         raise ValueError(f"mtu must be at least {MIN_MTU}, or 1 for the bridge's")
-    try:
+    with raising(ValueError, BridgeError):
         Port.of(key, nic.options)
-    except BridgeError as err:
-        raise ValueError(str(err)) from err
 
 
 def _check_tags(tags: str, old: str) -> None:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
+from quorate.base.errors import raising
 from quorate.guests.qemu.config.drives import Drive
 from quorate.guests.qemu.disk_view import graph
 from quorate.guests.qemu.disk_view.disk import CLUSTER, Disk, MemoryDisk, NbdDisk, Range
@@ -156,11 +157,9 @@ class RunningView:
 
     @contextmanager
     def _monitor(self) -> Iterator[KeptMonitor]:
-        try:
+        with raising(ViewError, MonitorError):
             if self._shared_monitor is not None:
                 yield self._shared_monitor
             else:
                 with closing(KeptMonitor(self._host, self._vmid)) as monitor:
                     yield monitor
-        except MonitorError as err:
-            raise ViewError(str(err)) from err

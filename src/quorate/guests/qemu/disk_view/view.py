@@ -12,10 +12,11 @@ The guest never waits for the reader. If scratch space runs out or the reader di
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
 from typing import Final, Protocol
 
+from quorate.base.errors import raising
 from quorate.guests.qemu.disk_view.disk import Disk, Range
 from quorate.guests.qemu.disk_view.graph import DriveNode
 from quorate.guests.qemu.disk_view.locks import Purpose, ViewError, purpose_lock
@@ -73,12 +74,8 @@ def open_view(
         yield view
 
 
-@contextmanager
-def _nbd_errors() -> Iterator[None]:
-    try:
-        yield
-    except NbdError as err:
-        raise ViewError(str(err)) from err
+def _nbd_errors() -> AbstractContextManager[None]:
+    return raising(ViewError, NbdError)
 
 
 class _StoppedView:

@@ -9,6 +9,7 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
+from quorate.base.errors import raising
 from quorate.config.guest import GuestFile
 from quorate.guests.core.config.sizes import size_text
 from quorate.guests.core.errors import GuestError
@@ -77,11 +78,9 @@ def rescan(host: Host, vmid: int, *, dry_run: bool = False) -> None:
     """Note the real sizes of the VM's disks, and add volumes of its number that it does not name."""
     with opened(host, vmid, None, skiplock=True) as file:
         before = file.to_text()
-        try:
+        with raising(GuestError, StorageError, ValueError):
             for line in (*_correct_sizes(host, file), *_add_volumes(host, vmid, file)):
                 host.out.line(f"VM {vmid} {line}")
-        except (StorageError, ValueError) as err:
-            raise GuestError(str(err)) from err
         if file.to_text() != before and not dry_run:
             write_config(host, vmid, file)
 

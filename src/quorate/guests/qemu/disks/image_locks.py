@@ -20,6 +20,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.cfs.client import CfsError
 from quorate.config.guest import is_true
 from quorate.guests.core import recovery_notes
@@ -46,7 +47,7 @@ def excused_locks(host: Host, vmid: int, conf: Mapping[str, str]) -> list[str]:
     These are the locked disks, if HA took the VM from a fenced node that is still offline. Locks that the
     storage can take from that node are removed instead. Refuses disks that an unfenced node still uses.
     """
-    try:
+    with raising(GuestError, CfsError):
         fenced = recovery_notes.fenced_nodes(host.cfs, vmid, host.node)
         if not fenced:
             _check_offline_users(host, vmid, conf)
@@ -57,8 +58,6 @@ def excused_locks(host: Host, vmid: int, conf: Mapping[str, str]) -> list[str]:
             recovery_notes.hand_over(host.cfs, vmid, host.node, None)  # any later lock has another holder
             return []
         members = host.cfs.members().nodes
-    except CfsError as err:
-        raise GuestError(str(err)) from err
     offline = [node for node in fenced if node not in members or not members[node].online]
     keys = [key for key, path in locked.items() if offline and not _is_open_here(host, path)]
     if keys:
@@ -95,7 +94,7 @@ def _break_storage_locks(host: Host, vmid: int, conf: Mapping[str, str]) -> None
 def _check_offline_users(host: Host, vmid: int, conf: Mapping[str, str]) -> None:
     """Guard disks without file locks against a node that left the cluster while it ran the VM, unfenced."""
     storages = Storages(host)
-    try:
+    with raising(GuestError, StorageError):
         volumes = [
             volume
             for volume in _exclusive_volumes(vmid, conf)
@@ -111,8 +110,6 @@ def _check_offline_users(host: Host, vmid: int, conf: Mapping[str, str]) -> None
                     f"'{volume}' is still open, and VM {vmid} ran on node '{node}' when that left the"
                     f" cluster. Power '{node}' off; its connection to the storage expires within a minute"
                 )
-    except StorageError as err:
-        raise GuestError(str(err)) from err
     if unchecked := [volume for volume in volumes if not storages.has_shared_locks(volume)]:
         host.out.warning(
             f"VM {vmid} ran on node '{node}' when that left the cluster. Unless '{node}' is off, both write"

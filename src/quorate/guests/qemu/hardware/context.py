@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import Final
 
+from quorate.base.errors import QuorateError
 from quorate.config.cpu_models import CustomModel
 from quorate.config.guest import is_true
 from quorate.guests.qemu.config.drives import Drive, Nic, drive_of
@@ -21,7 +22,7 @@ MAX_COUNT: Final = 1024
 """Of sockets, cores or vCPUs."""
 
 
-class CommandLineError(ValueError):
+class CommandLineError(ValueError, QuorateError):
     """The config cannot be run; the message names the option and says why."""
 
 

@@ -13,11 +13,11 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final
 
+from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.hardware.memory import Backend, hugetlbfs
 from quorate.guests.qemu.run.runtime import RuntimeFiles
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from quorate.node.locks import local_lock
 

@@ -9,6 +9,7 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.base.settings import Settings
 from quorate.guests.qemu.hardware.machine_type import parse_machine
 from quorate.guests.qemu.run.paths import PROGRAM
@@ -51,13 +52,11 @@ def _query(settings: Settings, node: str, _installed_at: int) -> bytes:
     from quorate.node.host import Host
 
     host = Host(settings=settings, node=node)
-    try:
+    with raising(ValueError, GuestError, CommandError):
         # Not the monitor: a machine needs executable memory, which pvestatd's sandbox denies
         listing = host.run([PROGRAM, "-cpu", "help"]).stdout.partition("\n\n")[0]
         models = re.findall(r"^(?:x86| ) (\S+)", listing, re.MULTILINE)
         return json.dumps({"version": qemu_version(host), "cpus": models}).encode() + b"\0"
-    except (GuestError, CommandError) as err:
-        raise ValueError(str(err)) from err
 
 
 @lru_cache(maxsize=16)

@@ -9,9 +9,9 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final
 
+from quorate.base.errors import ClusterError
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.run.runtime import DIRECTORY, RuntimeFiles
-from quorate.node.errors import ClusterError
 from quorate.node.host import Host
 from quorate.node.locks import local_lock
 

@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final, Protocol
 
+from quorate.base.errors import QuorateError, raising
 from quorate.config.guest import GuestFile
 from quorate.guests.qemu.config.changes import apply_partly, apply_pending, coming
 from quorate.guests.qemu.hotplug.parts import (
@@ -42,7 +43,7 @@ PLUG_STATES: Final = (RUNNING, "paused", "prelaunch", "postmigrate")
 """In ``io-error`` a disk holds unwritten requests, and in ``suspended`` the guest misses events."""
 
 
-class StepError(Exception):
+class StepError(QuorateError):
     """An operation failed and had no effect. Any other exception leaves its outcome unknown."""
 
 
@@ -234,13 +235,11 @@ class Engine:
         self._save(replace(self._journal, key=None, wanted=None))
 
     def _plan(self, key: str, wanted: str | None, *, force: bool = False) -> Step:
-        try:
+        with raising(StepError, ValueError):
             step = next_step(self._conf, key, wanted, self._vm.describe, force=force)
             self._advance(
                 GuestFile(self._file.to_text(), self._vmid), step
             )  # a trial: it must not fail later
-        except ValueError as err:
-            raise StepError(str(err)) from err
         return step
 
     def _check(self, step: Step, wanted: str | None) -> None:

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final
 
+from quorate.base.errors import QuorateError
 from quorate.config.guest import is_true
 from quorate.guests.core.config.sizing import DEFAULT_MEMORY, MIB, default_value
 from quorate.guests.qemu.config.drives import DRIVES, Drive, image_id
@@ -49,7 +50,7 @@ Describe = Callable[[Conf], Hardware]
 """Returns the hardware of a config in the running QEMU's layout. Raises ValueError."""
 
 
-class DeferredError(Exception):
+class DeferredError(QuorateError):
     """The change has to wait for the next start; the text gives the reason."""
 
 

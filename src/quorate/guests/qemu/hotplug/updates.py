@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.base.process.commands import CommandError
 from quorate.config.guest import is_true
 from quorate.firewall.port_protection import protect_port
@@ -87,10 +88,8 @@ def _set_cpu_share(host: Host, vmid: int, step: Step) -> None:
         return  # as at a start
     given = processor_share({} if step.value is None else {step.key: step.value})
     setting = given[0].removeprefix("--property=") if given else f"{_SCOPE_PROPERTIES[step.key]}="
-    try:
+    with raising(StepError, CommandError):
         host.run(["systemctl", "set-property", "--runtime", f"{vmid}.scope", setting], timeout=SCOPE_SECONDS)
-    except CommandError as err:
-        raise StepError(str(err)) from err
 
 
 def _set_balloon(monitor: KeptMonitor, conf: Conf) -> None:

@@ -7,6 +7,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.base.process.watcher import watched
 from quorate.cfs.client import CfsError
 from quorate.config.guest import is_true
@@ -149,10 +150,8 @@ def _local_user(host: Host, source: str) -> int | None:
     """Return the VM of this node that has the volume attached."""
     if Drive(source).content != "images":
         return None
-    try:
+    with raising(GuestError, CfsError):
         user = user_of_disk(host.cfs, source, host.node)
-    except CfsError as err:
-        raise GuestError(str(err)) from err
     return user[0] if user is not None and user[1].kind == "qemu" else None
 
 

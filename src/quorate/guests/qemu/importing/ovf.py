@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from quorate.base.errors import QuorateError, raising
 from quorate.guests.qemu.config.drives import DRIVES, NICS
 from quorate.guests.qemu.importing.ovf_systems import guess_ostype
 from quorate.guests.qemu.importing.xml_tree import Element, XmlError, parse_xml
@@ -40,7 +41,7 @@ _NIC_MODELS: Final = {"e1000e": "e1000e", "vmxnet3": "vmxnet3", "virtio": "virti
 _SCSI_MODELS: Final = {"virtualscsi": "pvscsi", "virtio": "virtio-scsi-pci"}
 
 
-class OvfError(ValueError):
+class OvfError(ValueError, QuorateError):
     """The descriptor cannot be imported."""
 
 
@@ -71,10 +72,8 @@ class Appliance:
 
 def parse_ovf(data: bytes) -> Appliance:
     """Return the descriptor's one VM, in its default deployment configuration. Raises OvfError."""
-    try:
+    with raising(OvfError, XmlError):
         envelope = parse_xml(data)
-    except XmlError as err:
-        raise OvfError(str(err)) from err
     system = _virtual_system(envelope)
     items = list(_hardware_items(envelope, system))
     appliance = Appliance(options=_general_options(system))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import ExitStack
 
+from quorate.base.errors import raising
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile, is_true
 from quorate.guests.core.config.store import ConfigStore
@@ -74,10 +75,8 @@ def _detachable_drive(host: Host, source: Slot, file: GuestFile) -> Drive:
             if image_id(volume) == image_id(drive.volume) and (name, other) != ("", key):
                 user = f"'{other}'" if name in ("", SECTION) else f"snapshot '{name}'"
                 raise GuestError(f"{what}: {user} also uses its volume")
-    try:
+    with raising(GuestError, CfsError):
         guest = user_of_disk(host.cfs, drive.volume, _scope(host, drive.volume), ignore=vmid)
-    except CfsError as err:
-        raise GuestError(str(err)) from err
     if guest is not None:
         raise GuestError(f"{what}: guest {guest[0]} also uses its volume, as '{guest[2]}'")
     return drive

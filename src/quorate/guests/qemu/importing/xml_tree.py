@@ -10,13 +10,15 @@ from dataclasses import dataclass, field
 from typing import Final
 from xml.parsers import expat
 
+from quorate.base.errors import QuorateError
+
 MAX_BYTES: Final = 4 << 20
 """Descriptors with translated licence texts reach about 1 MiB."""
 MAX_ELEMENTS: Final = 50_000
 MAX_DEPTH: Final = 64
 
 
-class XmlError(ValueError):
+class XmlError(ValueError, QuorateError):
     """The document is malformed or exceeds a limit."""
 
 

@@ -19,6 +19,7 @@ from typing import Any, Final, Self, TypeVar
 
 from qemu.qmp import ExecuteError, QMPClient, QMPError
 
+from quorate.base.errors import QuorateError
 from quorate.base.settings import Settings
 from quorate.guests.qemu.agent.channel import AgentChannel
 from quorate.guests.qemu.agent.protocol import AgentError, AgentRefusedError
@@ -48,7 +49,7 @@ SLOW_COMMANDS: Final = {
 T = TypeVar("T")
 
 
-class MonitorError(Exception):
+class MonitorError(QuorateError):
     """A VM's monitor could not be reached, or did not answer; the text says what was tried."""
 
 

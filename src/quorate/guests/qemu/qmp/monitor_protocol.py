@@ -11,6 +11,7 @@ import re
 from dataclasses import dataclass
 from typing import Any, Final
 
+from quorate.base.errors import QuorateError
 from quorate.guests.core.usage import DiskTraffic
 
 MAX_BYTES: Final = 1 << 20
@@ -29,7 +30,7 @@ _POLLING: Final = "guest-stats-polling-interval"
 _STATUS: Final = re.compile(r"[a-z][a-z-]{0,31}")
 
 
-class QmpError(Exception):
+class QmpError(QuorateError):
     """The monitor does not keep to the protocol; the text says what it did."""
 
 

@@ -13,6 +13,7 @@ import uuid
 from collections.abc import Callable, Mapping
 from typing import Final, TypeVar
 
+from quorate.base.errors import raising
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile, is_true
 from quorate.guests.core import recovery_notes
@@ -209,7 +210,7 @@ def _forget_state(host: Host, vmid: int, file: GuestFile) -> list[str]:
 def activate_volumes(host: Host, conf: Mapping[str, str]) -> None:
     """Check that every disk exists; `launch` activates them. A cloud-init volume is created if missing."""
     storages = Storages(host)
-    try:
+    with raising(GuestError, StorageError, ValueError):
         for key, drive in drives(conf):
             if drive.volume is not None and not drive.is_cloud_init:
                 try:
@@ -217,8 +218,6 @@ def activate_volumes(host: Host, conf: Mapping[str, str]) -> None:
                 except VolumeMissingError as err:
                     advice = f": upload it, or empty the drive with 'qm set VMID --{key} none,media=cdrom'"
                     raise GuestError(f"'{key}': {err}{advice if drive.content == 'iso' else ''}") from err
-    except (StorageError, ValueError) as err:
-        raise GuestError(str(err)) from err
 
 
 def stop(
@@ -309,7 +308,7 @@ def resume(host: Host, vmid: int, *, skiplock: bool = False, nocheck: bool = Fal
             check_lock(file)
         _require_running(host, vmid)
         standby = RuntimeFiles(host.settings, vmid).standby
-        try:
+        with raising(GuestError, MonitorError, CfsError):
             if standby.exists() and recovery_notes.is_outdated(host.cfs, vmid, host.node):
                 raise GuestError(
                     f"VM {vmid} cannot be resumed: its process holds outdated memory from a migration"
@@ -317,8 +316,6 @@ def resume(host: Host, vmid: int, *, skiplock: bool = False, nocheck: bool = Fal
                 )
             with Monitor(host.settings, vmid) as monitor:
                 resume_guest(monitor)
-        except (MonitorError, CfsError) as err:
-            raise GuestError(str(err)) from err
         standby.unlink(missing_ok=True)
         if file is not None:
             announce(host, vmid, file.current.values, "running")
@@ -387,10 +384,8 @@ def _limit(file: GuestFile) -> int:
 
 
 def _known_state(host: Host, vmid: int) -> str:
-    try:
+    with raising(GuestError, MonitorError):
         return state_of(host.settings, vmid)
-    except MonitorError as err:
-        raise GuestError(str(err)) from err
 
 
 def _state(host: Host, vmid: int) -> str | None:

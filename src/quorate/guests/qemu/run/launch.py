@@ -13,6 +13,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.base.process.commands import CommandError, Result
 from quorate.guests.core.config.sizing import MIB
 from quorate.guests.core.errors import GuestError
@@ -131,7 +132,7 @@ def _start(
     more_arguments: Sequence[str],
 ) -> int:
     """``unlocked``: None unless the process is the target of a migration."""
-    try:
+    with raising(GuestError, CommandLineError, StorageError, ValueError):
         offered = replace(offered, supports_io_uring=partial(is_safe_for_io_uring, host))
         command = build(vmid, conf, offered, incoming=incoming)
         if not uses_kvm(conf, available=offered.kvm) and conf.get("kvm") is None:
@@ -144,8 +145,6 @@ def _start(
         bridges = {number: nic for number, nic in nics(conf) if nic.bridge is not None}
         usual = START_SECONDS + max(0, memory_of(conf) // 1024 - START_SECONDS) + 5 * len(bridges)
         usual *= PINNING_FACTOR if offered.devices.pci else 1
-    except (CommandLineError, StorageError, ValueError) as err:
-        raise GuestError(str(err)) from err
     check_taps(host, vmid, conf)
     _check_firmware(host, conf)
     words = without_locking(command.argv, excused_locks(host, vmid, conf) if unlocked is None else unlocked)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.config.guest import is_true
 from quorate.guests.core.config.sizing import MIB
 from quorate.guests.core.errors import GuestError
@@ -83,12 +84,9 @@ def _command(host: Host, vmid: int, command: str, *, skiplock: bool) -> None:
             check_lock(file)
         if running_pid(host.settings, vmid) is None:
             raise not_running(host, vmid)
-        try:
-            with Monitor(host.settings, vmid) as monitor:
-                if "lock" not in file.current.values:  # a reset would hide that the disks are inactive
-                    reactivate_disks(monitor, host.settings, vmid)
-                monitor.execute(command)
-                state = monitor.execute("query-status")["status"]
-        except MonitorError as err:
-            raise GuestError(str(err)) from err
+        with raising(GuestError, MonitorError), Monitor(host.settings, vmid) as monitor:
+            if "lock" not in file.current.values:  # a reset would hide that the disks are inactive
+                reactivate_disks(monitor, host.settings, vmid)
+            monitor.execute(command)
+            state = monitor.execute("query-status")["status"]
         announce(host, vmid, file.current.values, state)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
 from quorate.guests.core.errors import GuestError
@@ -44,10 +45,8 @@ def node_running(host: Host, vmid: int) -> str | None:
 
 def require_stopped_elsewhere(host: Host, vmid: int) -> None:
     """Raises GuestError if the VM runs on another node."""
-    try:
+    with raising(GuestError, CfsError):
         nodes = wait_for_reports(host, vmid, KEY, "VM")
-    except CfsError as err:
-        raise GuestError(str(err)) from err
     if nodes:
         raise GuestError(
             f"VM {vmid} still runs on node '{nodes[0]}', although its configuration is on this one. Shut down"

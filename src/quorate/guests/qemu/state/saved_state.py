@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
+from quorate.base.errors import raising
 from quorate.guests.core.config.sizes import size_text
 from quorate.guests.core.config.sizing import MIB
 from quorate.guests.core.errors import GuestError
@@ -158,12 +159,10 @@ def load(
 
     ``loaded`` is called before the guest goes on: from then on the memory does not fit its disks any more.
     """
-    try:
+    with raising(GuestError, StorageError):
         location, size = Storages(host).location(state.volume), Storages(host).info(state.volume).size
         conf = {**conf, RUNNING_MTUS: state.mtus}
         pid = launch(host, vmid, conf, incoming="defer", machine=state.machine or None, cpu=state.cpu or None)
-    except StorageError as err:
-        raise GuestError(str(err)) from err
     host.out.line(f"loading the saved memory from '{state.volume}'")
     stream = StateStream(host, vmid, state.volume)
     try:

@@ -10,9 +10,11 @@ import contextlib
 import re
 import uuid
 from collections.abc import Iterator, Mapping
+from contextlib import AbstractContextManager
 from functools import partial
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.config.guest import GuestFile, is_true
 from quorate.guests.core.config.comparison import Review, with_fallbacks
 from quorate.guests.core.config.store import ConfigStore
@@ -145,13 +147,9 @@ def disks_of(conf: Mapping[str, str]) -> dict[str, str]:
     }
 
 
-@contextlib.contextmanager
-def failing() -> Iterator[None]:
+def failing() -> AbstractContextManager[None]:
     """Errors of storages and of QEMU, as the VM's."""
-    try:
-        yield
-    except (StorageError, MonitorError, ValueError) as err:
-        raise GuestError(str(err)) from err
+    return raising(GuestError, StorageError, MonitorError, ValueError)
 
 
 def _history(host: Host, vmid: int, file: GuestFile) -> History:

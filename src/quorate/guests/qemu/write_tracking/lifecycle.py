@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.config.drives import DISKS, volumes
 from quorate.guests.qemu.disks import tpm
@@ -32,12 +33,9 @@ def claim(host: Host, vmid: int, conf: Mapping[str, str]) -> dict[str, Entry]:
     """
     used = {key: volid for key, volid in volumes(conf) if key in DISKS}
     store = store_of(host, vmid)
-    try:
-        with store.locked():
-            write_record(runtime_of(host, vmid), Record())
-            claimed = store.claim(used.values())
-    except StorageError as err:
-        raise GuestError(str(err)) from err
+    with raising(GuestError, StorageError), store.locked():
+        write_record(runtime_of(host, vmid), Record())
+        claimed = store.claim(used.values())
     if (volid := used.get(tpm.KEY)) in claimed:  # swtpm writes to it at once
         claimed[volid] = replace(claimed[volid], states={})
     return claimed

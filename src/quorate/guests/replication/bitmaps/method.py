@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.guests.core.config.sizes import render_bytes
 from quorate.guests.core.replicas.method import Peer, ReplicationError, Run
 from quorate.guests.core.replicas.records import withdraw_volumes
@@ -140,9 +141,5 @@ def new_state(job: str) -> str:
     return state_name(job, secrets.token_hex(16))
 
 
-@contextmanager
-def _as_replication_error() -> Iterator[None]:
-    try:
-        yield
-    except MonitorError as err:
-        raise ReplicationError(str(err)) from err
+def _as_replication_error() -> AbstractContextManager[None]:
+    return raising(ReplicationError, MonitorError)

@@ -14,6 +14,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.cfs.client import CfsError
 from quorate.config.ceph import CephConf, CephConfError
 from quorate.config.storage import Storage
@@ -108,11 +109,9 @@ class CephKeys:
         self.publish_keyring()
 
     def remove(self) -> None:
-        try:
+        with raising(StorageError, CfsError):
             for file in self.files():
                 self.host.cfs.remove(file)
-        except CfsError as err:
-            raise StorageError(str(err)) from err
 
     def check_online(self) -> None:
         """Raise unless the storage's Ceph is configured and a monitor accepts connections."""
@@ -183,11 +182,9 @@ class CephKeys:
     def _write(self, file: str, text: str) -> None:
         if text == self._read(file):
             return
-        try:
+        with raising(StorageError, CfsError):
             self.host.cfs.make_directory(KEY_DIRECTORY, mode=0o700)
             self.host.cfs.write(file, text.encode("utf-8", "surrogateescape"), mode=0o600)
-        except CfsError as err:
-            raise StorageError(str(err)) from err
 
 
 def _is_key(text: str) -> bool:

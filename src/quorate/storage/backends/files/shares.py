@@ -8,6 +8,7 @@ import socket
 from pathlib import Path
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.base.packages import PACKAGES
 from quorate.base.process.commands import CommandError
 from quorate.config.storage import Storage, mount_port
@@ -70,10 +71,8 @@ def check_server(server: str) -> None:
 
 def server_port(storage: Storage) -> int:
     """Return the port of the mount option ``port``, or the protocol's default. Raises StorageError."""
-    try:
+    with raising(StorageError, ValueError):
         return mount_port(storage) or PORTS[storage.kind]
-    except ValueError as err:
-        raise StorageError(str(err)) from err
 
 
 def connect(server: str, port: int) -> None:

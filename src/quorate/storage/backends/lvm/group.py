@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.cfs.client import CfsError, HeldLock
 from quorate.config.lines import decode
@@ -185,22 +186,19 @@ class VolumeGroup:
     def lock(self, timeout: float = LOCK_SECONDS) -> Iterator[None]:
         """Hold the locks of all storages on the group, so that a holder of any one of them is excluded."""
         host, held = self.host, []
-        try:
-            with ExitStack() as stack:
-                for name, storage in sorted(self.storages().items()):
-                    if storage.shared:
-                        lock = host.cfs.lock(f"storage-{name}", timeout=timeout, waiting=host.out.error)
-                        held.append(stack.enter_context(lock))
-                    else:
-                        path = host.settings.at(f"/var/lock/pve-manager/pve-storage-{name}")
-                        stack.enter_context(file_lock(path, timeout, clock=host.clock))
-                self._held = held
-                try:
-                    yield
-                finally:
-                    self._held = None
-        except (CfsError, LockTimeoutError) as err:
-            raise StorageError(str(err)) from err
+        with raising(StorageError, CfsError, LockTimeoutError), ExitStack() as stack:
+            for name, storage in sorted(self.storages().items()):
+                if storage.shared:
+                    lock = host.cfs.lock(f"storage-{name}", timeout=timeout, waiting=host.out.error)
+                    held.append(stack.enter_context(lock))
+                else:
+                    path = host.settings.at(f"/var/lock/pve-manager/pve-storage-{name}")
+                    stack.enter_context(file_lock(path, timeout, clock=host.clock))
+            self._held = held
+            try:
+                yield
+            finally:
+                self._held = None
 
 
 def configured_storages(host: Host) -> dict[str, Storage]:

@@ -19,7 +19,6 @@ from quorate.api.operations.nodes.qemu.common import (
     run_task,
 )
 from quorate.api.operations.nodes.qemu.rights import require_clone, require_disks
-from quorate.cfs.client import CfsError
 from quorate.guests.core.config.api_view import snapshots
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu import clone
@@ -70,18 +69,15 @@ def _clone(
     if pool is not None:
         require_pool(ctx, pool)
     host = host_of(ctx)
-    try:
-        host.cfs.require_quorate()
-        if target not in (None, ctx.node) and target not in host.cfs.members().nodes:
-            raise GuestError(f"no such cluster node '{target}'")
-        why = taken(host, int(newid))
-        if why is not None:
-            raise GuestError(f"unable to create VM {newid} - {why}")
-        file = read_config(host, int(vmid))
-        if snapname is not None and snapname not in file:
-            raise GuestError(f"snapshot '{snapname}' does not exist")
-    except (CfsError, GuestError) as err:
-        raise ApiError(500, str(err)) from err
+    host.cfs.require_quorate()
+    if target not in (None, ctx.node) and target not in host.cfs.members().nodes:
+        raise GuestError(f"no such cluster node '{target}'")
+    why = taken(host, int(newid))
+    if why is not None:
+        raise GuestError(f"unable to create VM {newid} - {why}")
+    file = read_config(host, int(vmid))
+    if snapname is not None and snapname not in file:
+        raise GuestError(f"snapshot '{snapname}' does not exist")
     require_clone(ctx, vmid, (file.current if snapname is None else file[snapname]).values, storage)
 
     def work(host: Host, number: int) -> None:
@@ -111,18 +107,15 @@ def _feature(
     ctx: Context, node: str, vmid: str, feature: str, snapname: str | None = None
 ) -> dict[str, object]:
     host = host_of(ctx)
-    try:
-        file = read_config(host, int(vmid))
-        if snapname is not None and snapname not in snapshots(file):
-            raise GuestError(f"snapshot '{snapname}' does not exist")
-        conf = (file.current if snapname is None else file[snapname]).values
-        running = running_pid(host.settings, int(vmid)) is not None
-        return {
-            "hasFeature": has_feature(host, conf, feature, snapname, running=running),
-            "nodes": nodes_with_storages(host, conf, sorted({host.node, *host.cfs.members().nodes})),
-        }
-    except (CfsError, GuestError, ValueError) as err:
-        raise ApiError(500, str(err)) from err
+    file = read_config(host, int(vmid))
+    if snapname is not None and snapname not in snapshots(file):
+        raise GuestError(f"snapshot '{snapname}' does not exist")
+    conf = (file.current if snapname is None else file[snapname]).values
+    running = running_pid(host.settings, int(vmid)) is not None
+    return {
+        "hasFeature": has_feature(host, conf, feature, snapname, running=running),
+        "nodes": nodes_with_storages(host, conf, sorted({host.node, *host.cfs.members().nodes})),
+    }
 
 
 # -- declarations ---------------------------------------------------------------------------------------

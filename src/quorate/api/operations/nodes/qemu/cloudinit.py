@@ -9,9 +9,7 @@ from quorate.access.crypt import CryptError, check_password, hash_password
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.nodes.qemu.common import ONE, PATH, host_of, refusing
 from quorate.api.operations.nodes.storage.access import authorize
-from quorate.cfs.client import CfsError
 from quorate.guests.core.config.api_view import HIDDEN
-from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.cloudinit.cloud_drive import differences, dump
 from quorate.guests.qemu.cloudinit.cloud_init import PASSWORD_HASH, is_windows
 from quorate.guests.qemu.cloudinit.cloud_options import check_plain_password
@@ -90,10 +88,7 @@ def _pending(ctx: Context, node: str, vmid: str) -> list[dict[str, object]]:
 
 
 def _update(ctx: Context, node: str, vmid: str) -> None:
-    try:
-        update_cloud_init(host_of(ctx), int(vmid))
-    except (GuestError, CfsError) as err:
-        raise ApiError(500, str(err)) from err
+    update_cloud_init(host_of(ctx), int(vmid))
 
 
 OPERATIONS: Final = [

@@ -126,19 +126,13 @@ def _set_in_task(
     **given: object,
 ) -> str:
     wanted = _wanted(ctx, vmid, **given)  # type: ignore[arg-type] # checked by the declaration
-    try:
-        # Here for the 400 and 403; again in the task, because the config can change until it is locked.
-        _check(ctx, vmid, wanted, read_config(host_of(ctx), int(vmid)))
-    except GuestError as err:
-        raise ApiError(500, str(err)) from err
+    # Here for the 400 and 403; again in the task, because the config can change until it is locked.
+    _check(ctx, vmid, wanted, read_config(host_of(ctx), int(vmid)))
     return run_task(ctx, "qmconfig", vmid, partial(_apply, ctx, wanted), quorum=True)
 
 
 def _pending(ctx: Context, node: str, vmid: str) -> list[dict[str, object]]:
-    try:
-        return pending_entries(GuestFile(decode(read_content(host_of(ctx), int(vmid))), int(vmid)))
-    except GuestError as err:
-        raise ApiError(500, str(err)) from err
+    return pending_entries(GuestFile(decode(read_content(host_of(ctx), int(vmid))), int(vmid)))
 
 
 def _resize(

@@ -18,7 +18,7 @@ from quorate.console.session import open_console
 from quorate.guests.core.config.sizing import default_value
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.config.configuration import read_config
-from quorate.guests.qemu.qmp.monitor import MonitorError, human_command
+from quorate.guests.qemu.qmp.monitor import human_command
 from quorate.node.certificates import CertificateError, certificate_info
 from quorate.schema import And, ApiError, Boolean, Check, Context, Named, Object, Operation, Or, String
 from quorate.schema.permissions import ROOT, Rights, Values
@@ -73,19 +73,13 @@ def _verify_port(ctx: Context, node: str, vmid: str, port: int, vncticket: str) 
 
 
 def _monitor(ctx: Context, node: str, vmid: str, command: str) -> str:
-    try:
-        read_config(host_of(ctx), int(vmid))
-        return human_command(ctx.settings, int(vmid), command)
-    except (GuestError, MonitorError) as err:
-        raise ApiError(500, str(err)) from err
+    read_config(host_of(ctx), int(vmid))
+    return human_command(ctx.settings, int(vmid), command)
 
 
 def _send_key(ctx: Context, node: str, vmid: str, key: str, skiplock: bool = False) -> None:
-    try:
-        read_config(host_of(ctx), int(vmid))
-        refused = human_command(ctx.settings, int(vmid), f"sendkey {key}")
-    except (GuestError, MonitorError) as err:
-        raise ApiError(500, str(err)) from err
+    read_config(host_of(ctx), int(vmid))
+    refused = human_command(ctx.settings, int(vmid), f"sendkey {key}")
     if refused.strip():
         raise ApiError(500, f"VM {vmid} did not get the key '{key}': {refused.strip()}")
 

@@ -23,10 +23,8 @@ from quorate.api.operations.nodes.qemu.common import (
 from quorate.api.operations.nodes.qemu.rights import require_options
 from quorate.api.operations.nodes.qemu.values import refuse_bad_values
 from quorate.api.operations.nodes.storage.access import may_allocate_space
-from quorate.cfs.client import CfsError
 from quorate.config.guest import is_true
 from quorate.guests.core import references
-from quorate.guests.core.errors import GuestError
 from quorate.guests.core.ha_requests import add_to_ha
 from quorate.guests.core.managed import find_managed
 from quorate.guests.qemu import creation
@@ -78,11 +76,8 @@ def _create(
         return start_restore(ctx, vmid, archive, wanted, pool, then)
     if is_template := values.get("template") == "1":
         del values["template"]  # set when the disks are converted
-    try:
-        host.cfs.require_quorate()
-        why = taken(host, int(vmid))
-    except CfsError as err:
-        raise ApiError(500, str(err)) from err
+    host.cfs.require_quorate()
+    why = taken(host, int(vmid))
     if why is not None:
         raise ApiError(500, f"unable to create VM {vmid} - {why}")
 
@@ -127,13 +122,10 @@ def _destroy(
     force: bool = False,
 ) -> str:
     host = host_of(ctx)
-    try:
-        host.cfs.require_quorate()
-        if not purge:
-            references.check_unreferenced(host, int(vmid))
-        creation.check_removable(host, int(vmid), read_config(host, int(vmid)))
-    except (CfsError, GuestError) as err:
-        raise ApiError(500, str(err)) from err
+    host.cfs.require_quorate()
+    if not purge:
+        references.check_unreferenced(host, int(vmid))
+    creation.check_removable(host, int(vmid), read_config(host, int(vmid)))
 
     def work(host: Host, number: int) -> None:
         def forget() -> None:

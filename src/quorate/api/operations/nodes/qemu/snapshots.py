@@ -7,14 +7,12 @@ from typing import Final
 
 from quorate.api.operations.nodes.qemu.common import ONE, PATH, UPID, host_of, require_privilege, run_task
 from quorate.api.operations.nodes.qemu.rights import require_state_storage, review_rollback
-from quorate.cfs.client import CfsError
-from quorate.guests.core.errors import GuestError
 from quorate.guests.core.managed import find_managed
 from quorate.guests.qemu.run import control
 from quorate.guests.qemu.state import snapshots
 from quorate.guests.workflows import actions
 from quorate.node.host import Host
-from quorate.schema import ApiError, Boolean, Check, Context, Operation, Parameter, String
+from quorate.schema import Boolean, Check, Context, Operation, Parameter, String
 
 
 def _take(
@@ -58,10 +56,7 @@ def _roll_back(ctx: Context, node: str, vmid: str, snapname: str, start: bool = 
 
 
 def _describe(ctx: Context, node: str, vmid: str, snapname: str, description: str = "") -> None:
-    try:
-        snapshots.describe(host_of(ctx), int(vmid), snapname, description)
-    except (GuestError, CfsError) as err:
-        raise ApiError(500, str(err)) from err
+    snapshots.describe(host_of(ctx), int(vmid), snapname, description)
 
 
 # -- declarations ---------------------------------------------------------------------------------------

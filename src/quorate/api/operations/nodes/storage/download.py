@@ -48,10 +48,7 @@ def _download(
     name = clean_name(filename)
     if ENDINGS[content].fullmatch(name) is None:
         raise ApiError(400, VERIFICATION_FAILED, {"filename": "wrong file extension"})
-    try:
-        directory = Storages(Host(settings=ctx.settings, node=ctx.node)).directory(storage, content)
-    except StorageError as err:
-        raise ApiError(500, str(err)) from err
+    directory = Storages(Host(settings=ctx.settings, node=ctx.node)).directory(storage, content)
     target = directory / name
 
     def say(text: str) -> None:
@@ -75,10 +72,7 @@ def _download(
 
 
 def _query(ctx: Context, node: str, url: str, verify_certificates: bool = True) -> dict[str, object]:
-    try:
-        return query_metadata(url, verify=verify_certificates, proxy=_proxy(ctx))
-    except StorageError as err:
-        raise ApiError(500, str(err)) from err
+    return query_metadata(url, verify=verify_certificates, proxy=_proxy(ctx))
 
 
 def _proxy(ctx: Context) -> str:

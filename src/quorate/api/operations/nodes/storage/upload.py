@@ -37,17 +37,14 @@ def _upload(
     name = clean_name(filename)
     if ENDINGS[content].fullmatch(name) is None:
         raise ApiError(400, VERIFICATION_FAILED, {"filename": "wrong file extension"})
-    try:
-        host = Host(settings=ctx.settings, node=ctx.node)
-        directory = Storages(host).directory(storage, content)
-        if (directory / name).exists():
-            _check_replaceable(host, f"{storage}:{content}/{name}")
-        if ctx.file is not None:
-            received = receive(ctx.file, directory, ctx.file_length, checksum_algorithm)
-        else:
-            received = _receive_local(ctx.settings.at(str(tmpfilename)), directory, checksum_algorithm)
-    except StorageError as err:
-        raise ApiError(500, str(err)) from err
+    host = Host(settings=ctx.settings, node=ctx.node)
+    directory = Storages(host).directory(storage, content)
+    if (directory / name).exists():
+        _check_replaceable(host, f"{storage}:{content}/{name}")
+    if ctx.file is not None:
+        received = receive(ctx.file, directory, ctx.file_length, checksum_algorithm)
+    else:
+        received = _receive_local(ctx.settings.at(str(tmpfilename)), directory, checksum_algorithm)
     target = directory / name
 
     def work(_upid: object) -> None:

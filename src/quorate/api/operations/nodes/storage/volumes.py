@@ -58,12 +58,9 @@ def _allocate(
     size: str,
     format: str | None = None,  # noqa: A002
 ) -> str:
-    try:
-        return _storages(ctx).allocate(
-            storage, int(vmid), size_in_bytes(size), format=format, name=filename or None
-        )
-    except StorageError as err:
-        raise ApiError(500, str(err)) from err
+    return _storages(ctx).allocate(
+        storage, int(vmid), size_in_bytes(size), format=format, name=filename or None
+    )
 
 
 def _describe(ctx: Context, node: str, storage: str, volume: str) -> dict[str, object]:

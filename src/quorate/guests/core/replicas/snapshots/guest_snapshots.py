@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Final
 
+from quorate.base.errors import raising
 from quorate.cfs.client import CfsError
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
@@ -26,27 +27,23 @@ RUN_TIMEOUT: Final = 60.0
 def between_runs(config: ConfigStore) -> Iterator[None]:
     """Keep the guest's jobs from running. A run that waits for the config lock gives way."""
     with ExitStack() as stack:
-        try:
+        with raising(GuestError, CfsError, ReplicationError):
             if jobs_of(config.host.cfs, config.vmid):
                 stack.enter_context(guest_lock(config.host, config.vmid, RUN_TIMEOUT))
-        except (CfsError, ReplicationError) as err:
-            raise GuestError(str(err)) from err
         yield
 
 
 def before_rollback(config: ConfigStore) -> None:
     """Keep HA from starting the data that is rolled away, and make the jobs due. Call `between_runs`."""
-    try:
+    with raising(GuestError, CfsError):
         mark_change(config.host, config.vmid, Mark.ROLLBACK)
-    except CfsError as err:
-        raise GuestError(str(err)) from err
 
 
 def check_not_needed(config: ConfigStore, volumes: Iterable[str], name: str) -> None:
     """Refuse to delete a snapshot that may be a job's only base, as after a rollback on ZFS."""
     host, volumes = config.host, list(volumes)
     local = LocalVolumes(host, config.vmid)
-    try:
+    with raising(GuestError, CfsError, ReplicationError):
         for job in jobs_of(host.cfs, config.vmid):
             replica = read_replica(host.cfs, job)
             if replica is None or States(host.settings).of(job).method == "bitmap":
@@ -58,5 +55,3 @@ def check_not_needed(config: ConfigStore, volumes: Iterable[str], name: str) -> 
                         raise GuestError(
                             f"snapshot '{name}' needed by replication job '{job.id}' - run replication first"
                         )
-    except (CfsError, ReplicationError) as err:
-        raise GuestError(str(err)) from err

@@ -15,6 +15,7 @@ from functools import partial
 from typing import Final
 
 from quorate.base.durable import sync_directory, write_file
+from quorate.base.errors import raising
 from quorate.base.lock import lock_within, try_lock
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile
@@ -44,10 +45,8 @@ def prepare(
     vmid = _guest_of(job)
     with _receiving(host, vmid) as receiver:
         existing = LocalVolumes(host, vmid).existing(volumes, scan)
-        try:
+        with raising(ReplicationError, CfsError, StorageError):
             check_replicas_unattached(host, volumes)
-        except (CfsError, StorageError) as err:
-            raise ReplicationError(str(err)) from err
         return receiver.prepare(job, volumes, existing, last_sync=last_sync, now=int(host.clock.now()))
 
 
@@ -151,11 +150,9 @@ class _MarkerFile:
 def _receiving(host: Host, vmid: int, *, is_import: bool = False) -> Iterator[Receiver]:
     """The owner is checked under the lock, which a recovery takes only after the guest has become local."""
     with _locked(host, vmid, is_import=is_import):
-        try:
+        with raising(ReplicationError, CfsError):
             host.cfs.require_quorate()
             guest = host.cfs.guests_fresh().get(vmid)
-        except CfsError as err:
-            raise ReplicationError(str(err)) from err
         if guest is not None and guest.node == host.node:
             raise ReplicationError(f"guest '{vmid}' is on local node")
         yield Receiver(
