@@ -522,6 +522,7 @@ MODULES: Final = {
     "quorate.guests.replication.snapshots.target": "quorate.guests.core.replicas.snapshots.target",
     "quorate.guests.replication.starting": "quorate.guests.core.replicas.starting",
     "quorate.guests.replication.state": "quorate.guests.core.replicas.state",
+    "quorate.guests.replication.throttle": "quorate.base.throttle",
     "quorate.guests.replication.volume_changes": "quorate.guests.core.replicas.volume_changes",
     "quorate.guests.replication.volumes": "quorate.guests.core.replicas.volumes",
     "quorate.guests.rescanning": "quorate.guests.core.volumes.rescanning",

@@ -5,7 +5,6 @@ from __future__ import annotations
 import mmap
 import os
 import signal
-import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
@@ -21,6 +20,7 @@ from quorate.backup.target import Target, open_target
 from quorate.base.durable import write_file
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.base.process.watcher import watched
+from quorate.base.waiting import wait_until
 from quorate.config.backup.jobs import select
 from quorate.config.backup.options import selection_problems
 from quorate.guests.core.config.store import await_quorum
@@ -96,9 +96,7 @@ def stop_backup(host: Host, say: Callable[[str], None]) -> None:
         say(f"{'stopping' if number == signal.SIGTERM else 'killing'} the backup {upid}")
         with suppress(ProcessLookupError):
             os.killpg(os.getpgid(upid.pid), number)
-        deadline = time.monotonic() + STOP_TIMEOUT
-        while upid.is_running() and time.monotonic() < deadline:
-            time.sleep(_POLL_INTERVAL)
+        wait_until(lambda: not upid.is_running(), STOP_TIMEOUT, _POLL_INTERVAL)
     if upid is not None and upid.is_running():
         raise BackupError(f"the backup {upid} did not exit after SIGKILL: it hangs in the kernel")
     recover_if_idle(host, CLEANUP_TIMEOUT)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
+from quorate.base.waiting import wait_until
 from quorate.ceph import managers
 from quorate.ceph.connection import Ceph, CephError
 from quorate.ceph.pool_users import ERASURE, describe_content
@@ -179,11 +180,8 @@ def create_filesystem(ceph: Ceph, name: str, pg_num: int) -> None:
     conf = ceph.conf()
     if any(conf.get(f"mds.{mds}", "mds_standby_replay") == "true" for mds in conf.ids("mds")):
         managers.allow_standby_replay(ceph, name)
-    deadline = host.clock.monotonic() + READY_TIMEOUT
-    while not _is_active(ceph, name):
-        if host.clock.monotonic() > deadline:
-            raise CephError(f"ceph fs '{name}' was created but is not active yet: see 'pveceph status'")
-        host.clock.sleep(POLL_SECONDS)
+    if not wait_until(lambda: _is_active(ceph, name), READY_TIMEOUT, POLL_SECONDS, host.clock):
+        raise CephError(f"ceph fs '{name}' was created but is not active yet: see 'pveceph status'")
     host.out.line(f"created ceph fs '{name}'")
 
 

@@ -10,6 +10,7 @@ from quorate.base import findings
 from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.base.undo import uninterrupted
+from quorate.base.waiting import wait_until
 from quorate.cfs.client import CfsError
 from quorate.cluster import conffile
 from quorate.cluster.joining.joincheck import check_addresses
@@ -120,21 +121,15 @@ def _ensure_corosync_key(host: Host) -> bool:
 
 def _wait_until_usable(host: Host) -> None:
     """So that the next command, here or a join from elsewhere, finds a cluster that accepts it."""
-    end = host.clock.monotonic() + QUORUM_SECONDS
-    while not host.cfs.quorate():
-        if host.clock.monotonic() >= end:
-            host.out.warning(f"the new cluster is not quorate after {QUORUM_SECONDS:g} s, see 'pvecm status'")
-            return
-        host.clock.sleep(QUORUM_POLL_SECONDS)
+    if not wait_until(host.cfs.quorate, QUORUM_SECONDS, QUORUM_POLL_SECONDS, host.clock):
+        host.out.warning(f"the new cluster is not quorate after {QUORUM_SECONDS:g} s, see 'pvecm status'")
+        return
 
 
 def _wait_until_writable(host: Host) -> None:
     """What is not mounted just now has no file to remove, and has it again afterwards."""
-    end = host.clock.monotonic() + BACK_SECONDS
-    while not host.cfs.quorate():
-        if host.clock.monotonic() >= end:
-            raise ClusterError(f"'{host.cfs.root}' is not writable after {BACK_SECONDS:g} s")
-        host.clock.sleep(QUORUM_POLL_SECONDS)
+    if not wait_until(host.cfs.quorate, BACK_SECONDS, QUORUM_POLL_SECONDS, host.clock):
+        raise ClusterError(f"'{host.cfs.root}' is not writable after {BACK_SECONDS:g} s")
 
 
 def _take_back(host: Host, *, made_key: bool, restarted: bool) -> str:

@@ -13,6 +13,7 @@ from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.base.settings import JOIN_API_VERSION
 from quorate.base.undo import UndoList, taken_back
+from quorate.base.waiting import wait_until
 from quorate.ceph.node_changes import removal_notice
 from quorate.cfs.client import CfsError, Members
 from quorate.cfs.log import record
@@ -328,6 +329,4 @@ def _regain_quorum(host: Host, leaving: str) -> None:
     others = [section for name, section in conf.nodes.items() if name != leaving]
     votes = sum(map(node_votes, others))
     host.run(["corosync-quorumtool", "-e", str(max(votes, 1))])
-    end = host.clock.monotonic() + TAKE_BACK_QUORUM_SECONDS
-    while not host.cfs.quorate() and host.clock.monotonic() < end:
-        host.clock.sleep(_POLL_SECONDS)
+    wait_until(host.cfs.quorate, TAKE_BACK_QUORUM_SECONDS, _POLL_SECONDS, host.clock)

@@ -23,6 +23,7 @@ from typing import NoReturn
 
 from quorate.base.errors import QuorateError
 from quorate.base.settings import Settings
+from quorate.base.waiting import wait_until
 from quorate.cfs.log import record
 from quorate.tasks.guarded import open_log
 from quorate.tasks.log import STATUS_TAIL_BYTES, task_status
@@ -166,11 +167,10 @@ def _wait_while_telling(upid: Upid, store: TaskStore) -> None:
 
 def _wait_until_writing(upid: Upid, store: TaskStore) -> None:
     """A task that has just been started takes a moment to turn to its log."""
-    deadline = time.monotonic() + STOP_SECONDS
-    while upid.is_running() and not _is_writing(upid, store):
-        if time.monotonic() >= deadline:
-            raise TaskError(f"process {upid.pid} was not ended: it does not write the log of task '{upid}'")
-        time.sleep(STOP_POLL_SECONDS)
+    if not wait_until(
+        lambda: not (upid.is_running() and (not _is_writing(upid, store))), STOP_SECONDS, STOP_POLL_SECONDS
+    ):
+        raise TaskError(f"process {upid.pid} was not ended: it does not write the log of task '{upid}'")
 
 
 def _is_writing(upid: Upid, store: TaskStore) -> bool:

@@ -93,7 +93,7 @@ class Trial:
     def kill_qemu(self):
         def sender(**options):
             with self._monkeypatch.context() as patch:
-                patch.setattr("quorate.guests.replication.throttle.Throttle.wait", lambda *_: self.vm.kill())
+                patch.setattr("quorate.base.throttle.Throttle.wait", lambda *_: self.vm.kill())
                 return self.replica.replicate(**options)
 
         self.run(sender=sender)

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import os
 import shutil
-import time
 from collections.abc import Sequence
 from typing import Final, Self
 
 from quorate.backup.source import BackupError
+from quorate.base import throttle
 from quorate.base.packages import PACKAGES
 from quorate.base.process.commands import COMMAND_PATH, CommandError, start
 from quorate.storage.stall import has_exited, kill_process
@@ -61,15 +61,8 @@ class Stage:
         return message or (f"killed by signal {-status}" if status < 0 else f"exit code {status}")
 
 
-class Throttle:
-    """Delays its caller to so many KiB/s; 0 for no limit."""
+class Throttle(throttle.Throttle):
+    """Applies ``bwlimit``: KiB/s, 0 for no limit."""
 
     def __init__(self, kib_per_second: int) -> None:
-        self._rate = kib_per_second * 1024
-        self._free_at = time.monotonic()
-
-    def wait(self, count: int) -> None:
-        if self._rate:
-            now = time.monotonic()
-            self._free_at = max(self._free_at, now - MAX_BURST) + count / self._rate
-            time.sleep(max(0.0, self._free_at - now))
+        super().__init__(kib_per_second * 1024, burst=MAX_BURST)

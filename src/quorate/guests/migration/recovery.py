@@ -7,6 +7,7 @@ from contextlib import closing
 from typing import Final
 
 from quorate.base.settings import Settings
+from quorate.base.waiting import wait_until
 from quorate.cfs.client import CfsError
 from quorate.guests.core import recovery_notes
 from quorate.guests.core.config.store import ConfigStore
@@ -68,11 +69,13 @@ def settle_owned(host: Host, vmid: int, kind: str = "qemu") -> None:
         host.cfs.require_quorate()
         ConfigStore(host, vmid, kind).read_content()
     discard_after_recovery(host, vmid)
-    deadline = host.clock.monotonic() + AGENT_SECONDS
-    while Arriving.path(host.settings, vmid).exists() and is_served(host.settings, vmid):
-        if host.clock.monotonic() >= deadline:
-            raise MigrationError(f"a migration of VM {vmid} to this node has not finished")
-        host.clock.sleep(POLL_SECONDS)
+    if not wait_until(
+        lambda: not (Arriving.path(host.settings, vmid).exists() and is_served(host.settings, vmid)),
+        AGENT_SECONDS,
+        POLL_SECONDS,
+        host.clock,
+    ):
+        raise MigrationError(f"a migration of VM {vmid} to this node has not finished")
     _settle(host, vmid)
 
 

@@ -17,6 +17,7 @@ from typing import Final
 from quorate.base.errors import ClusterError, raising
 from quorate.base.lock import LockTimeoutError, try_lock
 from quorate.base.settings import Settings
+from quorate.base.waiting import wait_until
 from quorate.cfs.client import CfsError, LockError
 from quorate.config.guest import GuestFile, path_of
 from quorate.config.lines import encode
@@ -162,10 +163,7 @@ def await_quorum(host: Host) -> bool:
     if host.cfs.quorate():
         return True
     host.out.line(f"waiting up to {QUORUM_SECONDS:g} s for quorum")
-    deadline = host.clock.monotonic() + QUORUM_SECONDS
-    while not host.cfs.quorate() and host.clock.monotonic() < deadline:
-        host.clock.sleep(0.5)
-    return host.cfs.quorate()
+    return wait_until(host.cfs.quorate, QUORUM_SECONDS, 0.5, host.clock)
 
 
 def check_lock(kind: str, file: GuestFile) -> None:

@@ -19,6 +19,7 @@ from typing import Final
 
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.base.settings import Settings
+from quorate.base.waiting import wait_until
 from quorate.guests.lxc.disks.loop_devices import find_loop_device
 from quorate.node.host import Host
 from quorate.storage.location import Directory
@@ -81,11 +82,8 @@ def release(host: Host, vmid: int, volume: ActiveVolume) -> bool:
         path = _read(record)[1]
         if path is not None and is_mounted(path):
             return False
-        deadline = host.clock.monotonic() + CLOSE_TIMEOUT
-        while not _deactivate(host, volume, path):
-            if host.clock.monotonic() > deadline:
-                raise VolumeInUseError(f"volume '{volume.volid}' is unmounted, but a program has it open")
-            host.clock.sleep(POLL_INTERVAL)
+        if not wait_until(lambda: _deactivate(host, volume, path), CLOSE_TIMEOUT, POLL_INTERVAL, host.clock):
+            raise VolumeInUseError(f"volume '{volume.volid}' is unmounted, but a program has it open")
         record.unlink(missing_ok=True)
     return True
 

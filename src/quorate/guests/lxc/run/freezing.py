@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from quorate.base.process.watcher import watched
+from quorate.base.waiting import wait_until
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc.config.options import MountPoint, mount_points
@@ -91,14 +92,11 @@ def _flush(roots: dict[int, MountPoint]) -> None:
 
 
 def _wait_until_frozen(host: Host, vmid: int, events: Path) -> None:
-    deadline = host.clock.monotonic() + FREEZE_TIMEOUT
-    while "frozen 1" not in events.read_text():
-        if host.clock.monotonic() > deadline:
-            raise GuestError(
-                f"unable to freeze CT {vmid} within {FREEZE_TIMEOUT:g} s: one of its processes is blocked,"
-                " usually on a network or FUSE mount"
-            )
-        host.clock.sleep(POLL_INTERVAL)
+    if not wait_until(lambda: "frozen 1" in events.read_text(), FREEZE_TIMEOUT, POLL_INTERVAL, host.clock):
+        raise GuestError(
+            f"unable to freeze CT {vmid} within {FREEZE_TIMEOUT:g} s: one of its processes is blocked,"
+            " usually on a network or FUSE mount"
+        )
 
 
 def _resume(switch: Path) -> None:

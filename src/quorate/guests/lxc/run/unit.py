@@ -12,6 +12,7 @@ from typing import Final
 
 from quorate.base.errors import raising
 from quorate.base.process.commands import CommandError
+from quorate.base.waiting import wait_until
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc.run import cgroups, paths
 from quorate.guests.lxc.run.runtime import RunFiles, init_pid, is_running
@@ -86,23 +87,13 @@ def stop(host: Host, vmid: int, *, timeout: float, force: bool, has_init_system:
 
 def wait_until_inactive(host: Host, vmid: int) -> None:
     """Wait for the unit's cleanup after the last run, which must not remove parts of the next one."""
-    deadline = host.clock.monotonic() + CLEANUP_TIMEOUT
-    while _is_active(host, vmid):
-        if host.clock.monotonic() > deadline:
-            raise GuestError(
-                f"CT {vmid} is still being cleaned up: see 'systemctl status {paths.unit(vmid)}'"
-            )
-        host.clock.sleep(POLL_INTERVAL)
+    if not wait_until(lambda: not _is_active(host, vmid), CLEANUP_TIMEOUT, POLL_INTERVAL, host.clock):
+        raise GuestError(f"CT {vmid} is still being cleaned up: see 'systemctl status {paths.unit(vmid)}'")
 
 
 def wait_for_exit(host: Host, vmid: int, seconds: float) -> bool:
     """Return whether the container stops within this time."""
-    deadline = host.clock.monotonic() + seconds
-    while is_running(host.settings, vmid):
-        if host.clock.monotonic() >= deadline:
-            return False
-        host.clock.sleep(POLL_INTERVAL * 2)
-    return True
+    return wait_until(lambda: not is_running(host.settings, vmid), seconds, POLL_INTERVAL * 2, host.clock)
 
 
 def is_held(path: Path) -> bool:

@@ -8,6 +8,7 @@ from typing import Any, Final, Protocol
 
 from quorate.base.clock import Clock
 from quorate.base.errors import raising
+from quorate.base.waiting import wait_until
 from quorate.guests.core.config.sizes import render_bytes
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.sockets import failing
@@ -219,9 +220,9 @@ def cancel(monitor: KeptMonitor) -> None:
 
 def wait_until_cancelled(monitor: KeptMonitor, clock: Clock) -> None:
     """Wait, but not for ever, until the migration has ended, and remove its mirror jobs."""
-    end = clock.monotonic() + CANCEL_SECONDS
-    while monitor.execute("query-migrate").get("status") not in ENDED and clock.monotonic() < end:
-        clock.sleep(POLL_SECONDS)
+    wait_until(
+        lambda: monitor.execute("query-migrate").get("status") in ENDED, CANCEL_SECONDS, POLL_SECONDS, clock
+    )
     disconnect_targets(monitor)
     jobs = [job["device"] for job in monitor.execute("query-block-jobs")]
     with contextlib.suppress(BlockJobError):  # the guest must continue; the next mirror removes the job

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from quorate.base.errors import raising
+from quorate.base.waiting import wait_until
 from quorate.guests.core.config.sizes import size_text
 from quorate.guests.core.config.sizing import MIB
 from quorate.guests.core.errors import GuestError
@@ -171,11 +172,13 @@ def load(
             source = f"exec:cat {shlex.quote(filename(location))}" if is_file else stream.feed(monitor)
             monitor.execute("migrate-incoming", {"uri": source})
             timeout = STALLED_SECONDS + size // MIN_LOAD_RATE
-            deadline = host.clock.monotonic() + timeout
-            while monitor.execute("query-status")["status"] == _LOADING:
-                if host.clock.monotonic() >= deadline:
-                    raise MonitorError(f"not read within {timeout:g} s: check its storage")
-                host.clock.sleep(POLL_SECONDS)
+            if not wait_until(
+                lambda: monitor.execute("query-status")["status"] != _LOADING,
+                timeout,
+                POLL_SECONDS,
+                host.clock,
+            ):
+                raise MonitorError(f"not read within {timeout:g} s: check its storage")
             loaded()
             monitor.execute("cont")
     except (MonitorError, StorageError) as err:
@@ -253,11 +256,13 @@ def _cancel(host: Host, monitor: Monitor) -> None:
 
 def _restore(host: Host, vmid: int, monitor: Monitor, *, was_running: bool) -> None:
     # QEMU reports the end of a migration before it leaves this state, in which it refuses 'cont'.
-    deadline = host.clock.monotonic() + CANCEL_SECONDS
-    while monitor.execute("query-status")["status"] == _FINISHING:
-        if host.clock.monotonic() >= deadline:
-            raise MonitorError(f"QEMU is still in state '{_FINISHING}'")
-        host.clock.sleep(FINISH_POLL_SECONDS)
+    if not wait_until(
+        lambda: monitor.execute("query-status")["status"] != _FINISHING,
+        CANCEL_SECONDS,
+        FINISH_POLL_SECONDS,
+        host.clock,
+    ):
+        raise MonitorError(f"QEMU is still in state '{_FINISHING}'")
     if was_running:
         monitor.execute("cont")
     else:

@@ -8,6 +8,7 @@ from contextlib import AbstractContextManager, contextmanager
 from typing import Final
 
 from quorate.base.errors import raising
+from quorate.base.throttle import Throttle
 from quorate.guests.core.config.sizes import render_bytes
 from quorate.guests.core.replicas.method import Peer, ReplicationError, Run
 from quorate.guests.core.replicas.records import withdraw_volumes
@@ -19,7 +20,6 @@ from quorate.guests.replication.bitmaps import sender
 from quorate.guests.replication.bitmaps.receiver import free_replicas
 from quorate.guests.replication.bitmaps.remote import RESPONSE_TIMEOUT, RemoteTarget
 from quorate.guests.replication.bitmaps.source import VmSource
-from quorate.guests.replication.throttle import Throttle
 from quorate.node.host import Host
 from quorate.storage.replicas.paths import has_record
 from quorate.storage.replicas.record import job_of, state_name

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from quorate.base.mounttable import unescaped
+from quorate.base.waiting import wait_until
 from quorate.node.host import Host
 from quorate.storage.backends.zfs import datasets as zfs
 from quorate.storage.device_users import is_in_use
@@ -58,14 +59,11 @@ def wait_for_device(host: Host, dataset: str, what: str) -> None:
     _check_key(values, what)
     if values["type"] != "volume" or values["volmode"] == "none":
         raise StorageError(f"{what}: '{dataset}' has no device: it is no zvol, or its volmode is 'none'")
-    deadline = host.clock.monotonic() + DEVICE_TIMEOUT
-    while not has_device(dataset):
-        if host.clock.monotonic() > deadline:
-            raise StorageError(
-                f"{what}: '{device_path(dataset)}' did not appear within {DEVICE_TIMEOUT:g} s:"
-                " check that systemd-udevd is running"
-            )
-        host.clock.sleep(POLL_INTERVAL)
+    if not wait_until(lambda: has_device(dataset), DEVICE_TIMEOUT, POLL_INTERVAL, host.clock):
+        raise StorageError(
+            f"{what}: '{device_path(dataset)}' did not appear within {DEVICE_TIMEOUT:g} s:"
+            " check that systemd-udevd is running"
+        )
 
 
 def is_device_open(dataset: str, what: str) -> bool:

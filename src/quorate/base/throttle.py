@@ -1,4 +1,4 @@
-"""Limits the rate at which a replication run sends."""
+"""Limits the rate of a transfer."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ BURST: Final = 0.25
 class Throttle:
     """``rate``: bytes per second, 0 for no limit."""
 
-    def __init__(self, rate: int, clock: Clock | None = None) -> None:
-        self._rate = rate
+    def __init__(self, rate: int, clock: Clock | None = None, burst: float = BURST) -> None:
+        self._rate, self._burst = rate, burst
         self._clock = clock or Clock()
         self._due = self._clock.monotonic()
 
@@ -22,5 +22,5 @@ class Throttle:
         """Account for ``count`` bytes, and sleep until they fit the rate."""
         if self._rate:
             now = self._clock.monotonic()
-            self._due = max(self._due, now - BURST) + count / self._rate
+            self._due = max(self._due, now - self._burst) + count / self._rate
             self._clock.sleep(max(0.0, self._due - now))
