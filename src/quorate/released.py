@@ -154,7 +154,7 @@ MODULES: Final = {
     "quorate.base.commands": "quorate.base.process.commands",
     "quorate.base.prober": "quorate.base.process.prober",
     "quorate.base.processname": "quorate.base.process.title",
-    "quorate.base.unconfined": "quorate.base.process.unconfined",
+    "quorate.base.unconfined": "quorate.base.process.units",
     "quorate.cli.commandtree": "quorate.cli.framework.commandtree",
     "quorate.cli.completion": "quorate.cli.framework.completion",
     "quorate.cli.corosync_conf_update": "quorate.cli.daemons.corosync_conf_update",

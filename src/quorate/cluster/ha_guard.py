@@ -9,6 +9,7 @@ from typing import Final, Literal
 
 from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
+from quorate.base.process.units import in_unit
 from quorate.cfs.client import CfsError
 from quorate.cfs.ha_store import ResourceStore
 from quorate.config.availability import ha
@@ -57,9 +58,9 @@ def disarm_until_quorate(host: Host) -> None:
     if not disarm(host, "freeze", JOIN_DISARM_SECONDS):
         return
     script = f"sleep {JOIN_SECONDS}; until ha-manager crm-command {ARM} 2> /dev/null; do sleep 2; done"
-    options = ["--collect", "--description=Arm HA after a join", f"--property=RuntimeMaxSec={JOIN_LIMIT}"]
+    options = ["--description=Arm HA after a join", f"--property=RuntimeMaxSec={JOIN_LIMIT}"]
     try:
-        host.run(["systemd-run", *options, "/bin/sh", "-c", script])
+        host.run(in_unit(["/bin/sh", "-c", script], *options))
     except CommandError as err:
         arm(host, wait=False)
         raise ClusterError(

@@ -13,6 +13,8 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import Final, NoReturn
 
+from quorate.base.process.fork import fork_child
+
 COLUMNS: Final = 80
 ROWS: Final = 20
 """Until the client says how large its window is."""
@@ -32,9 +34,7 @@ class Terminal:
     def __init__(self, argv: Sequence[str], environment: Mapping[str, str]) -> None:
         self.fd, slave = os.openpty()
         fcntl.ioctl(slave, termios.TIOCSWINSZ, _size(COLUMNS, ROWS))
-        self.pid = os.fork()
-        if self.pid == 0:
-            _become(slave, argv, environment)
+        self.pid = fork_child(lambda: _become(slave, argv, environment))
         os.close(slave)
         os.set_blocking(self.fd, False)
         self.exited = os.pidfd_open(self.pid)

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from quorate.base.mounttable import unescaped
+from quorate.base.process.syscalls import libc
 from quorate.fuse.errors import MountError
 
 log = logging.getLogger(__name__)
@@ -28,10 +29,6 @@ PROBE_SECONDS: Final = 5.0
 """How long a mount found at start may take to answer before it counts as alive but stuck."""
 MAX_STACKED: Final = 16
 """Dead mounts taken away at one place: each crash leaves at most one."""
-
-_libc = ctypes.CDLL(None, use_errno=True)
-_libc.mount.argtypes = (ctypes.c_char_p, ctypes.c_char_p, ctypes.c_char_p, ctypes.c_ulong, ctypes.c_char_p)
-_libc.umount2.argtypes = (ctypes.c_char_p, ctypes.c_int)
 
 
 class MountEntry(NamedTuple):
@@ -63,7 +60,7 @@ def mounts_at(path: Path, table: str | None = None) -> list[MountEntry]:
 
 def mount_fuse(fd: int, path: Path, source: str, options: str) -> MountEntry:
     """Mount the open /dev/fuse ``fd`` at ``path``; the new line of the mount table. Raises MountError."""
-    if _libc.mount(source.encode(), os.fsencode(path), b"fuse", MS_NOSUID | MS_NODEV, options.encode()) != 0:
+    if libc.mount(source.encode(), os.fsencode(path), b"fuse", MS_NOSUID | MS_NODEV, options.encode()) != 0:
         code = ctypes.get_errno()
         hint = {
             errno.EPERM: "run it as root",
@@ -84,7 +81,7 @@ def unmount_lazily(path: Path, *, force: bool = False) -> None:
     ``force`` also aborts the connection: every waiting request fails.
     """
     flags = MNT_DETACH | UMOUNT_NOFOLLOW | (MNT_FORCE if force else 0)
-    if _libc.umount2(os.fsencode(path), flags) != 0:
+    if libc.umount2(os.fsencode(path), flags) != 0:
         code = ctypes.get_errno()
         raise MountError(f"cannot unmount {path}: {os.strerror(code)}; try: umount -l {path}")
 

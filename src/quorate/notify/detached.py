@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from quorate.base.process.commands import CommandError, start
-from quorate.base.process.unconfined import unconfined
+from quorate.base.process.units import unconfined
 from quorate.base.settings import Settings
 from quorate.notify.event import Event
 

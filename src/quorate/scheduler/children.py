@@ -12,6 +12,8 @@ from contextlib import suppress
 from types import FrameType
 from typing import Final, NoReturn
 
+from quorate.base.process.fork import fork_child
+
 _log = logging.getLogger(__name__)
 
 STOP_TIMEOUT: Final = 75.0
@@ -34,9 +36,7 @@ class Children:
         # Blocked until the child has its own handlers
         mask = signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
         try:
-            pid = os.fork()
-            if pid == 0:
-                _run_child(name, work)
+            pid = fork_child(lambda: _run_child(name, work))
         finally:
             signal.pthread_sigmask(signal.SIG_SETMASK, mask)
         with suppress(OSError):  # the child does the same, whichever comes first

@@ -13,7 +13,7 @@ from typing import Final
 
 from quorate.base.errors import raising
 from quorate.base.process.commands import CommandError, start
-from quorate.base.process.unconfined import unconfined
+from quorate.base.process.units import unconfined
 from quorate.base.settings import Settings
 from quorate.config.storage import Storage
 from quorate.storage.attempts import Attempt, fingerprint

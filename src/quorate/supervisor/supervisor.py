@@ -12,7 +12,6 @@ What is imported here stays in memory twice: it is little.
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import errno
 import json
 import logging
@@ -29,6 +28,7 @@ from typing import Any, Final
 from quorate.base.errors import QuorateError
 from quorate.base.notification import tell_ready
 from quorate.base.pidfile import name_process, names_process
+from quorate.base.process.syscalls import libc
 from quorate.supervisor import kept_socket
 from quorate.supervisor.restarting import answer
 from quorate.supervisor.supervision import Answer, Effect, Exit, Renew, Send, Spawn, Workers
@@ -93,7 +93,7 @@ def is_only_worker() -> bool:
 
 def _work(service: Service, fd: int, supervisor: int) -> None:
     # Nobody would replace or end a worker without its supervisor, and its socket would be in the way.
-    ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+    libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
     if os.getppid() != supervisor:
         raise ServiceError("the supervisor has gone")
     listening = socket.socket(fileno=fd)

@@ -22,6 +22,7 @@ from types import FrameType
 from typing import NoReturn
 
 from quorate.base.errors import QuorateError
+from quorate.base.process.fork import detach, fork_child
 from quorate.base.settings import Settings
 from quorate.base.waiting import wait_until
 from quorate.cfs.log import record
@@ -201,11 +202,10 @@ def _launch(
     sys.stderr.flush()
     name_read, name_write = os.pipe()
     go_read, go_write = os.pipe()
-    pid = os.fork()
-    if pid == 0:
-        os.close(name_read)
-        os.close(go_write)
-        _child(name_write, go_read, func, settings, foreground=foreground, keep=keep)
+    pid = fork_child(
+        lambda: _child(name_write, go_read, func, settings, foreground=foreground, keep=keep),
+        close=[name_read, go_write],
+    )
     os.close(name_write)
     os.close(go_read)
     registered = False
@@ -260,9 +260,7 @@ def _child(
         if foreground:
             os.setpgid(0, 0)
         else:
-            if os.fork() != 0:
-                os._exit(0)  # the worker becomes a child of init: no zombie, no dependence on the caller
-            os.setsid()
+            detach()
         os.write(name_write, str(os.getpid()).encode())
         name = os.read(go_read, 4096).decode()
         if name:

@@ -19,11 +19,13 @@ import signal
 import socket
 import struct
 from collections.abc import AsyncIterable, Callable, Iterable, Iterator
+from functools import partial
 from typing import Any, Final, NoReturn, Self
 
 from quorate.api.http.results import PIECES
 from quorate.api.http.streams import BodyLostError
 from quorate.base.errors import QuorateError
+from quorate.base.process.fork import fork_child
 
 _log = logging.getLogger(__name__)
 
@@ -63,12 +65,7 @@ class Executor:
         """Fork the helper, which closes ``not_its``. Call it while this process has one thread, and no event
         loop."""
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        self.pid = os.fork()
-        if self.pid == 0:
-            ours.close()
-            for each in not_its:
-                each.close()
-            _serve(theirs, self._work)
+        self.pid = fork_child(lambda: _serve(theirs, self._work), close=[ours, *not_its])
         theirs.close()
         self._control = ours
 
@@ -230,13 +227,10 @@ def _serve(control: socket.socket, work: Work) -> NoReturn:
             if not data:
                 break
             try:
-                pid = os.fork()
+                fork_child(partial(_run, control, fds, work))
             except OSError as err:
                 # Out of processes or memory now: this call fails, the next one may have more luck.
                 _log.warning("unable to start the process of a call: %s", err.strerror)
-                pid = -1
-            if pid == 0:
-                _run(control, fds, work)
             for fd in fds:
                 os.close(fd)
     finally:

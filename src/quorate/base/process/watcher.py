@@ -5,10 +5,10 @@ from __future__ import annotations
 import os
 import signal
 import sys
-import traceback
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from typing import NoReturn
+
+from quorate.base.process.fork import fork_child
 
 Errors = type[Exception] | tuple[type[Exception], ...]
 
@@ -22,10 +22,7 @@ def watched(recover: Callable[[], object], *, handled: Errors, log: Callable[[st
     """
     reader, writer = os.pipe()
     sys.stdout.flush()
-    pid = os.fork()
-    if pid == 0:
-        os.close(writer)
-        _watch(reader, recover, handled, log)
+    pid = fork_child(lambda: _watch(reader, recover, handled, log), close=[writer])
     os.close(reader)
     is_done = False
     try:
@@ -42,23 +39,19 @@ def watched(recover: Callable[[], object], *, handled: Errors, log: Callable[[st
         os.waitpid(pid, 0)
 
 
-def _watch(
-    reader: int, recover: Callable[[], object], handled: Errors, log: Callable[[str], None]
-) -> NoReturn:
-    status = 1
+def outlive_task() -> None:
+    """Let this process survive the stop of its task, which signals the whole process group."""
+    os.setsid()
+    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+        signal.signal(number, signal.SIG_IGN)
+
+
+def _watch(reader: int, recover: Callable[[], object], handled: Errors, log: Callable[[str], None]) -> None:
     try:
-        os.setsid()  # stopping a task signals its whole process group
-        for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-            signal.signal(number, signal.SIG_IGN)
+        outlive_task()
         if not os.read(reader, 1):
             recover()
-        status = 0
     except handled as err:
         log(f"ERROR: {err}")
-    except BaseException:  # noqa: BLE001 - this process has no caller that could report it
-        traceback.print_exc()
     finally:
-        try:
-            sys.stdout.flush()
-        finally:
-            os._exit(status)
+        sys.stdout.flush()

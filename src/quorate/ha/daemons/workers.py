@@ -8,6 +8,7 @@ import signal
 from dataclasses import dataclass
 from typing import Final, NoReturn
 
+from quorate.base.process.fork import fork_child
 from quorate.config.availability.ha_state import ExitCode
 from quorate.ha.daemons.jobs import immediate_result, run_job
 from quorate.ha.engine.effects import FinishedJob, Job
@@ -60,9 +61,7 @@ class Workers:
     def _fork(self, job: Job) -> None:
         reader, writer = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
         try:
-            pid = os.fork()
-            if pid == 0:
-                _work(self._host, job, writer)
+            pid = fork_child(lambda: _work(self._host, job, writer))
         except OSError:
             os.close(reader)
             raise

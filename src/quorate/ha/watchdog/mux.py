@@ -20,6 +20,7 @@ from typing import Final
 
 from quorate.base.durable import sync_directory
 from quorate.base.notification import tell_ready
+from quorate.base.process.syscalls import libc
 from quorate.base.settings import Settings
 from quorate.ha.watchdog.background import BackgroundWriter
 from quorate.ha.watchdog.device import Device, open_device
@@ -313,6 +314,6 @@ def _check_no_client_was_armed(settings: Settings, output: Output) -> None:
 
 def _lock_memory(output: Output) -> None:
     """Keep the loop from waiting for swap, or for program pages on a stuck disk."""
-    if ctypes.CDLL(None, use_errno=True).mlockall(_MCL_CURRENT_AND_FUTURE) != 0:
+    if libc.mlockall(_MCL_CURRENT_AND_FUTURE) != 0:
         reason = os.strerror(ctypes.get_errno())
         output.log(WARNING, f"cannot lock memory ({reason}): heavy swapping can reset this node")

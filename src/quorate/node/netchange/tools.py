@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from quorate.base.process.units import in_unit, is_systemd_running
 from quorate.config.lines import decode
 from quorate.node.files import HostFileError, replace_file
 from quorate.node.host import Host
@@ -69,8 +70,7 @@ def switch(host: Host, before: bytes, after: bytes, *, is_rollback: bool = False
 def _run(host: Host, argv: Sequence[str], *, check: bool = True) -> None:
     host.out.line(" ".join([Path(argv[0]).name, *argv[1:]]))
     # In a scope of its own, a DHCP client outlives the service or the session that started it.
-    has_systemd = host.settings.at("/run/systemd/system").is_dir()
-    scope = ["systemd-run", "--scope", "--quiet", "--collect", "--"] if has_systemd else []
+    scope = in_unit((), "--scope") if is_systemd_running(host.settings) else []
     host.run([*scope, *argv], timeout=TOOL_SECONDS, check=check, echo=True)
 
 

@@ -19,6 +19,7 @@ from typing import Final
 from quorate.base.durable import sync_directory, write_file
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.base.process.commands import CommandError
+from quorate.base.process.units import in_unit, is_systemd_running
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
 from quorate.config.lines import decode
@@ -151,11 +152,11 @@ def _ports(host: Host) -> list[Port]:
 
 
 def _start_guard(host: Host) -> None:
-    if not host.settings.at("/run/systemd/system").is_dir():
+    if not is_systemd_running(host.settings):
         return
-    unit = ["systemd-run", "--quiet", "--collect", "--description=Roll back an abandoned network change"]
+    argv = [sys.executable, "-m", "quorate.node.netchange.trial"]
     try:
-        host.run([*unit, "--", sys.executable, "-m", "quorate.node.netchange.trial"])
+        host.run(in_unit(argv, "--description=Roll back an abandoned network change"))
     except CommandError as err:
         raise HostFileError(f"cannot prepare the rollback, so nothing was changed: {err}") from err
 

@@ -9,6 +9,7 @@ import sys
 import threading
 from typing import Final
 
+from quorate.base.process.fork import fork_child
 from quorate.base.settings import Settings
 from quorate.pmxcfs.base import logs
 from quorate.pmxcfs.daemon.runtime import Daemon
@@ -54,17 +55,17 @@ def _detach(settings: Settings, identity: Identity, *, local: bool) -> int:
     reader, writer = os.pipe()
     sys.stdout.flush()
     sys.stderr.flush()
-    pid = os.fork()
-    if pid == 0:
-        os.close(reader)
-        code = EXIT_FAILURE
+
+    def serve() -> int:
         try:
-            code = _serve(settings, identity, local=local, ready=writer)
+            return _serve(settings, identity, local=local, ready=writer)
         except StartupError as error:
             logs.domain("main").critical("%s", error)
         finally:
             logging.shutdown()
-            os._exit(code)
+        return EXIT_FAILURE
+
+    pid = fork_child(serve, close=[reader])
     os.close(writer)
     answer = os.read(reader, 1)
     os.close(reader)

@@ -5,7 +5,6 @@ A single fsync of a large image can take an hour without any sign of life.
 
 from __future__ import annotations
 
-import ctypes
 import errno
 import os
 from collections.abc import Iterator
@@ -13,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from quorate.base.durable import sync_directory
+from quorate.base.process.syscalls import check_result, libc
 from quorate.storage.stall import BackgroundSteps
 
 WINDOW: Final = 16 << 20
@@ -21,8 +21,6 @@ SYNCFS_TIMEOUT: Final = 3600.0
 """A directory tree is flushed by one call, which reports no progress."""
 
 _WAIT_BEFORE, _WRITE, _WAIT_AFTER = 1, 2, 4
-_libc = ctypes.CDLL(None, use_errno=True)
-_libc.sync_file_range.argtypes = (ctypes.c_int, ctypes.c_int64, ctypes.c_int64, ctypes.c_uint)
 
 
 def flush_volume(path: Path) -> None:
@@ -68,7 +66,7 @@ def write_back_in_background(fd: int) -> BackgroundSteps:
 
 def limit_dirty_data(fd: int) -> None:
     """Wait for the write-back that the previous call started, and start the next. Raises OSError."""
-    _check(_libc.sync_file_range(fd, 0, 0, _WAIT_BEFORE | _WRITE))
+    check_result(libc.sync_file_range(fd, 0, 0, _WAIT_BEFORE | _WRITE))
 
 
 def flush_directory(directory: Path) -> None:
@@ -127,20 +125,14 @@ def _write_back_and_close(fd: int) -> Iterator[None]:
 def _write_back(fd: int) -> Iterator[None]:
     # Neither fstat nor SEEK_DATA: on NFS, both first write out the whole file
     for offset in range(0, os.lseek(fd, 0, os.SEEK_END), WINDOW):
-        _check(_libc.sync_file_range(fd, offset, WINDOW, _WAIT_BEFORE | _WRITE | _WAIT_AFTER))
+        check_result(libc.sync_file_range(fd, offset, WINDOW, _WAIT_BEFORE | _WRITE | _WAIT_AFTER))
         yield
 
 
 def _sync_file_system(path: Path) -> Iterator[None]:
     fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        _check(_libc.syncfs(fd))
+        check_result(libc.syncfs(fd))
     finally:
         os.close(fd)
     yield
-
-
-def _check(result: int) -> None:
-    if result != 0:
-        code = ctypes.get_errno()
-        raise OSError(code, os.strerror(code))

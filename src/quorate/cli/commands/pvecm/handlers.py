@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
+from quorate.base.process.fork import fork_child
 from quorate.base.settings import JOIN_API_VERSION, Settings
 from quorate.cfs.client import CfsError
 from quorate.cli.framework.commandtree import FAILED, CommandFailed
@@ -163,9 +164,7 @@ def updatecerts(settings: Settings, params: dict[str, Any]) -> int:
     sys.stdout.flush()
     sys.stderr.flush()
     silent = bool(params.get("silent"))
-    pid = os.fork()
-    if pid == 0:
-        os._exit(_updatecerts_child(settings, params))
+    pid = fork_child(lambda: _updatecerts_child(settings, params))
     end = time.monotonic() + UPDATE_LIMIT_SECONDS
     while True:
         done, status = os.waitpid(pid, os.WNOHANG)

@@ -24,6 +24,8 @@ from pathlib import Path
 from typing import Any, Final, NoReturn
 
 from quorate.base.process.commands import COMMAND_PATH
+from quorate.base.process.fork import fork_child
+from quorate.base.process.syscalls import call_libc
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc.config.idmap import IdMap
 from quorate.guests.lxc.jail.mount_calls import (
@@ -52,8 +54,6 @@ _SET_PARENT_DEATH_SIGNAL: Final = 1
 _SET_CHILD_SUBREAPER: Final = 36
 _DATA_ONLY: Final = Attribute.NODEV | Attribute.NOEXEC | Attribute.NOSUID
 _MAP_REQUEST: Final = b"\0"
-
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 def run_confined(
@@ -218,11 +218,11 @@ def printable(text: str, limit: int = 1000) -> str:
 
 @contextmanager
 def _adopting_orphans() -> Iterator[None]:
-    _call("prctl", _SET_CHILD_SUBREAPER, ctypes.c_ulong(1), 0, 0, 0)
+    call_libc("prctl", _SET_CHILD_SUBREAPER, ctypes.c_ulong(1), 0, 0, 0)
     try:
         yield
     finally:
-        _call("prctl", _SET_CHILD_SUBREAPER, ctypes.c_ulong(0), 0, 0, 0)
+        call_libc("prctl", _SET_CHILD_SUBREAPER, ctypes.c_ulong(0), 0, 0, 0)
 
 
 @contextmanager
@@ -232,9 +232,7 @@ def _child(
     ours, theirs = socket.socketpair()
     with ours:
         with theirs:
-            pid = os.fork()
-            if pid == 0:
-                _child_main(theirs, enter, id_map, run, keep)
+            pid = fork_child(lambda: _child_main(theirs, enter, id_map, run, keep))
         child = Child(pid, ours, id_map)
         try:
             yield child
@@ -258,7 +256,7 @@ def _child_main(
             if id_map:
                 _become_root_of_map(channel)
             # Changing IDs clears this setting, so it comes last.
-            _call("prctl", _SET_PARENT_DEATH_SIGNAL, ctypes.c_ulong(signal.SIGKILL), 0, 0, 0)
+            call_libc("prctl", _SET_PARENT_DEATH_SIGNAL, ctypes.c_ulong(signal.SIGKILL), 0, 0, 0)
             reply = {"result": run() if os.getppid() == parent else None}
         except GuestError as err:
             reply = {"error": str(err)}
@@ -293,15 +291,15 @@ def _enter_root(root: Path | int) -> None:
     """Change to a private copy of the container's mounts, which lasts while its descriptor is open."""
     if isinstance(root, int):
         init = os.pidfd_open(root)
-        _call("setns", init, _NEW_MOUNT_NAMESPACE)
+        call_libc("setns", init, _NEW_MOUNT_NAMESPACE)
         os.close(init)
         root = Path("/")
     os.fchdir(_clone(root, _DATA_ONLY))
 
 
 def _enter_jail(root: Path, with_accounts: bool, extra: Mapping[str, Path]) -> None:
-    _call("unshare", _NEW_MOUNT_NAMESPACE)
-    _call("mount", None, b"/", None, ctypes.c_ulong(_RECURSIVE_SLAVE), None)
+    call_libc("unshare", _NEW_MOUNT_NAMESPACE)
+    call_libc("mount", None, b"/", None, ctypes.c_ulong(_RECURSIVE_SLAVE), None)
     trees = {
         **{name: _clone(path, _DATA_ONLY) for name, path in {TARGET: root, **extra}.items()},
         "/usr": _clone(Path("/usr"), Attribute.RO | Attribute.NODEV | Attribute.NOSUID),
@@ -311,7 +309,7 @@ def _enter_jail(root: Path, with_accounts: bool, extra: Mapping[str, Path]) -> N
     jail = mount_file_system("tmpfs", "jail", ["mode=755"])
     attach_mount(jail, os.open(root, os.O_PATH | os.O_DIRECTORY))
     os.fchdir(jail)
-    _call("pivot_root", b".", b".")
+    call_libc("pivot_root", b".", b".")
     detach_tree(Path())
     os.chdir("/")
     for path, tree in trees.items():
@@ -334,15 +332,9 @@ def _clone(path: Path, attributes: Attribute) -> int:
 
 
 def _become_root_of_map(channel: socket.socket) -> None:
-    _call("unshare", _NEW_USER_NAMESPACE)
+    call_libc("unshare", _NEW_USER_NAMESPACE)
     channel.sendall(_MAP_REQUEST)
     channel.recv(1)
     os.setgroups([])
     os.setresgid(0, 0, 0)
     os.setresuid(0, 0, 0)
-
-
-def _call(function: str, *arguments: object) -> None:
-    if getattr(_libc, function)(*arguments) != 0:
-        code = ctypes.get_errno()
-        raise OSError(code, f"{function}: {os.strerror(code)}")

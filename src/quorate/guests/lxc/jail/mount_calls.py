@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from quorate.base.errors import QuorateError
+from quorate.base.process.syscalls import libc
 
 # These numbers are the same on all architectures
 _OPEN_TREE, _MOVE_MOUNT, _FSOPEN, _FSCONFIG, _FSMOUNT, _MOUNT_SETATTR = 428, 429, 430, 431, 432, 442
@@ -29,9 +30,6 @@ _IDMAP: Final = 0x100000
 _SLAVE: Final = 1 << 19
 _NEW_NAMESPACE: Final = 0x20000
 _DETACH, _NOFOLLOW = 2, 8
-
-_libc = ctypes.CDLL(None, use_errno=True)
-_libc.syscall.restype = ctypes.c_long
 
 
 class Attribute(IntFlag):
@@ -106,7 +104,7 @@ def detach_tree(path: Path) -> bool:
 
     A file system stays in use until its last file is closed.
     """
-    if _libc.umount2(os.fsencode(path), _DETACH | _NOFOLLOW) == 0:
+    if libc.umount2(os.fsencode(path), _DETACH | _NOFOLLOW) == 0:
         return True
     code = ctypes.get_errno()
     if code in (errno.EINVAL, errno.ENOENT):
@@ -116,7 +114,7 @@ def detach_tree(path: Path) -> bool:
 
 def enter_own_namespace() -> None:
     """Give this process a copy of its mount namespace, from which nothing propagates back."""
-    if _libc.unshare(_NEW_NAMESPACE) != 0:
+    if libc.unshare(_NEW_NAMESPACE) != 0:
         code = ctypes.get_errno()
         raise OSError(code, os.strerror(code))
     root = os.open("/", os.O_PATH | os.O_CLOEXEC)
@@ -128,7 +126,7 @@ def enter_own_namespace() -> None:
 
 def sync_file_system(directory: int) -> None:
     """Flush the file system of an open directory, and report its write errors."""
-    if _libc.syncfs(directory) != 0:
+    if libc.syncfs(directory) != 0:
         code = ctypes.get_errno()
         raise OSError(code, os.strerror(code))
 
@@ -140,7 +138,7 @@ def _set(mount: int, add: int, clear: int, propagation: int, namespace: int, fla
 
 def _call(number: int, *arguments: int | bytes | None) -> int:
     values = (ctypes.c_long(value) if isinstance(value, int) else value for value in arguments)
-    result = int(_libc.syscall(ctypes.c_long(number), *values))
+    result = int(libc.syscall(ctypes.c_long(number), *values))
     if result < 0:
         code = ctypes.get_errno()
         raise OSError(code, os.strerror(code))

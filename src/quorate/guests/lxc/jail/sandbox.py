@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NoReturn
 
+from quorate.base.process.fork import fork_child
 from quorate.base.settings import Settings
 from quorate.guests.lxc.jail import mount_calls
 from quorate.guests.lxc.jail.mount_calls import Attribute
@@ -50,9 +51,7 @@ def sandbox(settings: Settings, mounts: Mapping[str, int]) -> Iterator[Sandbox]:
     directory = base.resolve() / secrets.token_hex(8)
     ours, theirs = socket.socketpair()
     with ours, theirs:
-        if (pid := os.fork()) == 0:
-            ours.close()
-            _create(directory, mounts, theirs)
+        pid = fork_child(lambda: _create(directory, mounts, theirs), close=[ours])
         theirs.close()
         try:
             ours.settimeout(TIMEOUT)

@@ -5,17 +5,17 @@ It loads and executes nothing, and so may run in a container's mount namespace.
 
 from __future__ import annotations
 
-import ctypes
 import errno
 import os
 import stat
 from contextlib import suppress
 from typing import Final
 
+from quorate.base.process.syscalls import libc
+
 _FLAGS: Final = os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
-_libc = ctypes.CDLL(None)
-_set_user, _set_group = _libc.setfsuid, _libc.setfsgid
+_set_user, _set_group = libc.setfsuid, libc.setfsgid
 
 
 def open_directory(root: int, path: str, *, create_as: tuple[int, int] | None = None) -> int:

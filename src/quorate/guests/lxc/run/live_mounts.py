@@ -14,6 +14,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final, NoReturn
 
+from quorate.base.process.fork import fork_child
 from quorate.base.process.waiting import wait_for_end
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc.config.idmap import IdMap
@@ -106,9 +107,7 @@ def _in_child(work: Callable[[], None]) -> None:
     reader, writer = os.pipe()
     with ExitStack() as stack:
         stack.callback(os.close, reader)
-        pid = os.fork()
-        if pid == 0:
-            _child_main(work, writer)
+        pid = fork_child(lambda: _child_main(work, writer))
         os.close(writer)
         if not wait_for_end(pid, TIMEOUT):
             os.kill(pid, signal.SIGKILL)

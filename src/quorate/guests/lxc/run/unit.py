@@ -12,6 +12,7 @@ from typing import Final
 
 from quorate.base.errors import raising
 from quorate.base.process.commands import CommandError
+from quorate.base.process.units import is_systemd_running
 from quorate.base.waiting import wait_until
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc.run import cgroups, paths
@@ -48,7 +49,7 @@ class StartError(GuestError):
 def start(host: Host, vmid: int, *, debug: bool) -> None:
     """Start the unit, relay the launcher's messages, and return once init runs. Hold the config lock."""
     files = RunFiles(host.settings, vmid)
-    if not host.settings.at("/run/systemd/system").is_dir():
+    if not is_systemd_running(host.settings):
         raise GuestError(
             f"startup for container '{vmid}' failed: containers need systemd, which is not running"
         )

@@ -11,11 +11,12 @@ import mmap
 import os
 import select
 import signal
-import traceback
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from typing import Final, NoReturn
+from typing import Final
 
+from quorate.base.process.fork import fork_child
+from quorate.base.process.watcher import outlive_task
 from quorate.guests.qemu.disk_view.locks import ViewError
 
 RESERVE: Final = 1 << 30
@@ -36,9 +37,7 @@ def guarded(
     """
     with mmap.mmap(-1, 1) as gave_up:
         reader, writer = os.pipe()
-        pid = os.fork()
-        if pid == 0:
-            _guard(reader, lock, scratch, gave_up, discard, remove)
+        pid = fork_child(lambda: _guard(reader, lock, scratch, gave_up, discard, remove))
         os.close(reader)
         try:
             yield lambda: gave_up[0] == 1
@@ -65,12 +64,9 @@ def _guard(
     gave_up: mmap.mmap,
     discard: Callable[[], None],
     remove: Callable[[], None],
-) -> NoReturn:
-    status = 1
+) -> None:
     try:
-        os.setsid()  # stopping a task signals its whole process group
-        for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-            signal.signal(number, signal.SIG_IGN)
+        outlive_task()
         _close_all_but({reader, lock, *scratch})
         parent = select.poll()
         parent.register(reader, select.POLLIN)
@@ -81,13 +77,8 @@ def _guard(
         if not os.read(reader, 1):
             discard()
             remove()
-        status = 0
     except ViewError as err:
         os.write(2, f"{err}\n".encode())
-    except BaseException:  # noqa: BLE001 - this process has no caller that could report it
-        traceback.print_exc()
-    finally:
-        os._exit(status)
 
 
 def _close_all_but(kept: set[int]) -> None:

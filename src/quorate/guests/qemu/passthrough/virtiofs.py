@@ -12,6 +12,7 @@ from contextlib import suppress
 from typing import Final
 
 from quorate.base.process.commands import command_environment
+from quorate.base.process.units import in_vm_scope, is_systemd_running
 from quorate.guests.qemu.passthrough.syntax import VIRTIOFS_COUNT, Virtiofs
 from quorate.guests.qemu.run.runtime import RuntimeFiles
 from quorate.node.host import Host
@@ -61,11 +62,9 @@ def start_daemon(host: Host, vmid: int, key: str, share: Virtiofs, directory: st
     """
     program, path = find_daemon(host), RuntimeFiles(host.settings, vmid).path(key)
     scope = []
-    if host.settings.at("/run/systemd/system").is_dir():
-        scope = ["systemd-run", "--scope", "--quiet", "--collect", "--slice=qemu"]
-        scope += ["--property=DefaultDependencies=no", f"--description=VM {vmid} {key}", "--"]
+    if is_systemd_running(host.settings):
         # Not --syslog: the C daemon's seccomp filter kills it when it has to connect to /dev/log.
-        scope += ["systemd-cat", "--identifier=virtiofsd"]
+        scope = in_vm_scope(["systemd-cat", "--identifier=virtiofsd"], f"VM {vmid} {key}")
     try:
         with socket.socket(socket.AF_UNIX) as listener:
             os.fchmod(listener.fileno(), 0o600)  # bind gives the file this mode

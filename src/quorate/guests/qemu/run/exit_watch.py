@@ -11,7 +11,7 @@ import logging
 from typing import Final, NoReturn
 
 from quorate.base.process.commands import CommandError, own_command, start
-from quorate.base.process.unconfined import unconfined
+from quorate.base.process.units import unconfined
 from quorate.guests.qemu.config.configuration import is_locked
 from quorate.guests.qemu.disk_view.locks import open_purposes
 from quorate.guests.qemu.run.release import vms_with_records

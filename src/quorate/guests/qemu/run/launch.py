@@ -15,6 +15,7 @@ from typing import Final
 
 from quorate.base.errors import raising
 from quorate.base.process.commands import CommandError, Result
+from quorate.base.process.units import in_vm_scope, is_systemd_running
 from quorate.guests.core.config.sizing import MIB
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.config.drives import DISKS, drive_of, nics
@@ -246,7 +247,7 @@ def processor_share(conf: Mapping[str, str]) -> list[str]:
 
 def has_systemd(host: Host) -> bool:
     """Return whether VMs run in systemd scopes on this node."""
-    return host.settings.at("/run/systemd/system").is_dir()
+    return is_systemd_running(host.settings)
 
 
 def _arm_shutdown(host: Host) -> None:
@@ -265,10 +266,7 @@ def _arm_shutdown(host: Host) -> None:
 def _run(host: Host, unit: str, words: list[str], seconds: float, properties: Sequence[str] = ()) -> Result:
     scope = []
     if has_systemd(host):
-        scope = ["systemd-run", "--scope", "--quiet", "--collect", "--slice=qemu", f"--unit={unit}"]
-        # At the node's shutdown the guests are shut down in their order before CLEANUP_UNIT stops the slice.
-        scope += ["--property=DefaultDependencies=no"]
-        scope += [*properties, f"--description=VM {unit}", "--"]
+        scope = in_vm_scope((), f"VM {unit}", f"--unit={unit}", *properties)
     end = host.clock.monotonic() + SCOPE_SECONDS
     while True:
         with _private_files():

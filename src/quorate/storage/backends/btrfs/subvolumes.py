@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from quorate.base.lock import try_lock
+from quorate.base.process.syscalls import check_result, libc
 from quorate.storage.driver import Driver
 from quorate.storage.names import StorageError
 from quorate.storage.tools import run_tool
@@ -34,7 +35,6 @@ _RECEIVED: Final = struct.Struct("=16sQ176x")
 _READ_ONLY: Final = 1
 _GET_FLAGS, _SET_FLAGS, _NOCOW = 0x80086601, 0x40086602, 0x00800000
 _AT_FDCWD, _RENAME_NOREPLACE, _RENAME_EXCHANGE = -100, 1, 2
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 class Subvolume(NamedTuple):
@@ -52,7 +52,7 @@ class Subvolume(NamedTuple):
 def is_btrfs(path: Path) -> bool:
     """Raises OSError."""
     buffer = ctypes.create_string_buffer(256)  # a struct statfs, which begins with the type
-    _check(_libc.statfs(os.fsencode(path), buffer), path)
+    check_result(libc.statfs(os.fsencode(path), buffer), path)
     return ctypes.c_long.from_buffer(buffer).value & 0xFFFFFFFF == _SUPER_MAGIC
 
 
@@ -114,7 +114,9 @@ def disable_cow(directory: Path) -> None:
 def rename(source: Path, target: Path, *, exchange: bool = False) -> None:
     """Rename without replacing, or swap the two; atomic and flushed. Raises OSError."""
     flags = _RENAME_EXCHANGE if exchange else _RENAME_NOREPLACE
-    _check(_libc.renameat2(_AT_FDCWD, os.fsencode(source), _AT_FDCWD, os.fsencode(target), flags), target)
+    check_result(
+        libc.renameat2(_AT_FDCWD, os.fsencode(source), _AT_FDCWD, os.fsencode(target), flags), target
+    )
     flush_directory(target.parent)
 
 
@@ -169,9 +171,3 @@ def _opened(directory: Path) -> Iterator[int]:
 
 def _run(arguments: list[str], what: str) -> None:
     run_tool(["btrfs", "-q", *arguments], what, timeout=TIMEOUT)
-
-
-def _check(result: int, path: Path) -> None:
-    if result != 0:
-        code = ctypes.get_errno()
-        raise OSError(code, os.strerror(code), str(path))
