@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
+from quorate.base.process.commands import kill_child
 from quorate.storage.names import StorageError
 
 STALL_TIMEOUT: Final = 300.0
@@ -40,11 +41,7 @@ def has_exited(process: subprocess.Popen[bytes], timeout: float) -> bool:
 
 def kill_process(process: subprocess.Popen[bytes]) -> None:
     """Kill a child and reap it, in the background if hanging storage keeps it from exiting."""
-    process.kill()
-    try:
-        process.wait(KILL_TIMEOUT)
-    except subprocess.TimeoutExpired:
-        threading.Thread(target=process.wait, name="storage-reaper", daemon=True).start()
+    kill_child(process, KILL_TIMEOUT)
 
 
 def process_counters(pid: int) -> tuple[str, ...]:

@@ -169,7 +169,7 @@ def _wait_while_telling(upid: Upid, store: TaskStore) -> None:
 def _wait_until_writing(upid: Upid, store: TaskStore) -> None:
     """A task that has just been started takes a moment to turn to its log."""
     if not wait_until(
-        lambda: not (upid.is_running() and (not _is_writing(upid, store))), STOP_SECONDS, STOP_POLL_SECONDS
+        lambda: not upid.is_running() or _is_writing(upid, store), STOP_SECONDS, STOP_POLL_SECONDS
     ):
         raise TaskError(f"process {upid.pid} was not ended: it does not write the log of task '{upid}'")
 

@@ -60,3 +60,18 @@ def test_a_program_that_cannot_be_started():
     with pytest.raises(CommandError, match="No such file or directory") as error:
         start(["/nowhere/program"])
     assert error.value.reason == "No such file or directory"
+
+
+def test_timeout_abandons_a_program_that_cannot_be_killed(monkeypatch):
+    """As one that is blocked on a dead file server."""
+    survivors = []
+    monkeypatch.setattr(subprocess.Popen, "kill", lambda process: survivors.append(process))
+    monkeypatch.setattr("quorate.base.process.commands.KILL_TIMEOUT", 0.05)
+    try:
+        with pytest.raises(CommandError, match="got timeout"):
+            run_command(["sleep", "60"], timeout=0.05)
+        assert [process.returncode for process in survivors] == [None]
+    finally:
+        for process in survivors:
+            process.terminate()
+            process.wait()

@@ -6,6 +6,7 @@ import os
 import shlex
 import subprocess
 import sys
+import threading
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import IO, Final, Protocol
@@ -14,6 +15,8 @@ from quorate.base.errors import QuorateError
 
 DEFAULT_TIMEOUT: Final = 30.0
 """Seconds; enough for every tool that only works on this node."""
+KILL_TIMEOUT: Final = 5.0
+"""Seconds for a killed program to exit. One that is blocked in the kernel is abandoned after that."""
 NOT_FOUND: Final = 127
 """Status of a program that could not be started."""
 COMMAND_PATH: Final = "/sbin:/bin:/usr/sbin:/usr/bin"
@@ -84,16 +87,15 @@ def run_command(
     """Runner for a real node. ``stdin``: for secrets, since everybody on the host can read arguments."""
     sys.stdout.flush()
     sys.stderr.flush()
+    pipe = None if interactive else subprocess.PIPE
     try:
-        done = subprocess.run(
-            argv,
-            input=None if interactive else stdin.encode(),
-            stdout=None if interactive else subprocess.PIPE,
-            stderr=None if interactive else subprocess.PIPE,
-            timeout=timeout,
-            env=command_environment(),
-            check=False,
-        )
+        process = subprocess.Popen(argv, stdin=pipe, stdout=pipe, stderr=pipe, env=command_environment())
+        try:
+            outputs = process.communicate(None if interactive else stdin.encode(), timeout)
+        finally:
+            kill_child(process, KILL_TIMEOUT)
+            for stream in filter(None, (process.stdin, process.stdout, process.stderr)):
+                stream.close()
     except subprocess.TimeoutExpired as e:
         stderr = e.stderr.decode("utf-8", "replace") if isinstance(e.stderr, bytes) else ""
         raise CommandError(argv, f"got timeout ({timeout:g} s)", stderr) from e
@@ -101,11 +103,7 @@ def run_command(
         if check:
             raise CommandError(argv, e.strerror or str(e)) from e
         return Result(NOT_FOUND, "", f"{argv[0]}: {e.strerror}\n")
-    result = Result(
-        done.returncode,
-        (done.stdout or b"").decode("utf-8", "replace"),
-        (done.stderr or b"").decode("utf-8", "replace"),
-    )
+    result = Result(process.returncode, *((output or b"").decode("utf-8", "replace") for output in outputs))
     if echo:
         sys.stdout.write(result.stdout)
         sys.stdout.flush()
@@ -175,6 +173,15 @@ def start_detached(argv: Sequence[str]) -> None:
         subprocess.Popen(argv, stdin=null, stdout=null, stderr=null, start_new_session=True)
     except OSError as e:
         raise CommandError(argv, e.strerror or str(e)) from e
+
+
+def kill_child(process: subprocess.Popen[bytes], timeout: float) -> None:
+    """Kill a child unless it has exited, and reap it: in the background if that exceeds ``timeout``."""
+    process.kill()
+    try:
+        process.wait(timeout)
+    except subprocess.TimeoutExpired:
+        threading.Thread(target=process.wait, name="reaper", daemon=True).start()
 
 
 def _reason(status: int) -> str:
