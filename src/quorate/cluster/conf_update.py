@@ -12,7 +12,6 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from quorate.base.process.commands import CommandError
-from quorate.cluster.keys import ssh
 from quorate.cluster.newer_conf import (
     MEMBER_COMMAND,
     Choice,
@@ -22,6 +21,7 @@ from quorate.cluster.newer_conf import (
     parse_answer,
     removed_text,
 )
+from quorate.cluster.remote import Remote, connect_within
 from quorate.corosync.config_check import NOT_LISTED, refusal
 from quorate.node.files import read_file, replace_file
 from quorate.node.host import Host
@@ -124,10 +124,9 @@ def ask(host: Host, others: Mapping[str, Sequence[str]]) -> list[MemberConf]:
 
 
 def _ask(host: Host, node: str, address: str) -> MemberConf | None:
-    argv = ssh.member_command(host, node, address)
-    argv[1:1] = ["-o", f"ConnectTimeout={CONNECT_SECONDS}"]
+    remote = Remote(host, node, address, connect_within(CONNECT_SECONDS))
     try:
-        return parse_answer(host.run([*argv, MEMBER_COMMAND], timeout=ADDRESS_SECONDS, check=False).stdout)
+        return parse_answer(remote.run(MEMBER_COMMAND, timeout=ADDRESS_SECONDS, check=False).stdout)
     except CommandError:
         return None
 

@@ -10,7 +10,7 @@ from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.cfs.ha_store import ResourceStore
 from quorate.cluster import ha_guard
-from quorate.cluster.keys import ssh
+from quorate.cluster.remote import Remote
 from quorate.config.availability import fence, ha
 from quorate.config.lines import decode, encode
 from quorate.node.host import Host
@@ -203,6 +203,6 @@ def _is_active(host: Host, unit: str) -> bool:
 def _on_node(host: Host, node: str, address: str, verb: str) -> None:
     command = f"systemctl {verb} {' '.join(DAEMONS)}"
     try:
-        host.run([*ssh.member_command(host, node, address), command], timeout=DAEMON_SECONDS)
+        Remote(host, node, address).run(command, timeout=DAEMON_SECONDS)
     except CommandError as err:
         host.out.warning(f"unable to run '{command}' on '{node}': {err.stderr.strip() or err.reason}")

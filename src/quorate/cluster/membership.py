@@ -23,6 +23,7 @@ from quorate.cluster.keys import nodefiles, ssh
 from quorate.cluster.newer_conf import removed_text
 from quorate.cluster.quorum import require_quorum
 from quorate.cluster.quorum_device import qdevice_update
+from quorate.cluster.remote import Remote
 from quorate.cluster.votes import Plan, Votes, count, plan_addition, plan_removal
 from quorate.corosync.conf import CorosyncConf, Section, node_links, text_of
 from quorate.corosync.conf_changes import node_votes
@@ -254,10 +255,9 @@ def _keep_ended(host: Host, node: str, address: str, version: int) -> None:
     it in any more. Its `pvecm status` finds the reason in Corosync's log."""
     fields = ["OBJECT_SYSTEMD_UNIT=corosync.service", "SYSLOG_IDENTIFIER=pvecm"]
     entry = shlex.join(["printf", r"%s\n", *fields, f"MESSAGE={removed_text(node, version)}"])
-    argv = ssh.member_command(host, node, address)
-    argv.append(f"systemctl stop corosync && {{ {entry} | logger --journald || true; }}")
+    command = f"systemctl stop corosync && {{ {entry} | logger --journald || true; }}"
     try:
-        host.run(argv, timeout=LEAVING_SECONDS)
+        Remote(host, node, address).run(command, timeout=LEAVING_SECONDS)
     except CommandError as e:
         host.out.warning(f"unable to stop corosync on '{node}': {e}\nRun there 'systemctl stop corosync'")
 

@@ -24,6 +24,7 @@ from quorate.cluster.keys import nodefiles, ssh
 from quorate.cluster.links.link_plan import unfinished
 from quorate.cluster.planned import PlannedChange
 from quorate.cluster.quorum import require_quorum
+from quorate.cluster.remote import Remote
 from quorate.cluster.removal import node_references
 from quorate.cluster.removal.reference_files import change_files, read_files
 from quorate.config.availability.fence import LEAVING_FILE
@@ -383,7 +384,7 @@ def _tell_others(host: Host, old: str, new: str) -> None:
             continue
         words = f"pvesh create /nodes/{name}/renamed --old {old} --new {new}"
         try:
-            host.run([*ssh.member_command(host, name, member.ip), words], timeout=MEMBER_SECONDS)
+            Remote(host, name, member.ip).run(words, timeout=MEMBER_SECONDS)
         except CommandError as e:
             host.out.warning(
                 f"'{name}' keeps '{old}' in its /etc/hosts and usage history: {e.stderr.strip() or e.reason}"

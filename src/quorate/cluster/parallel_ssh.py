@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
-from quorate.cluster.keys import ssh
+from quorate.cluster.remote import Remote
 from quorate.node.host import Host
 
 SECONDS: Final = 15.0
@@ -30,7 +30,7 @@ def ask_nodes(host: Host, nodes: Iterable[str], command: str) -> dict[str, Said]
         try:
             argv = shlex.split(command)
             if node != host.node:
-                argv = [*ssh.member_command(host, node, host.node_ip(node)), command]
+                argv = Remote(host, node).argv(command)
             return Said(host.run(argv, timeout=SECONDS).stdout)
         except CommandError as e:
             return Said("", e.stderr.strip() or e.reason)

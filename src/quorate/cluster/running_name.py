@@ -12,7 +12,7 @@ from typing import Final
 
 from quorate.base.errors import ClusterError
 from quorate.cluster.ha_guard import wait_until
-from quorate.cluster.keys import ssh
+from quorate.cluster.remote import Remote
 from quorate.node.host import Host
 
 QUERY: Final = "corosync-cmapctl -g totem.cluster_name"
@@ -27,7 +27,7 @@ def restart_outdated(host: Host, nodes: Sequence[str], name: str) -> None:
     Raises ClusterError, CommandError.
     """
     for node in nodes:
-        login = ssh.member_command(host, node, host.node_ip(node))
+        login = Remote(host, node).argv()
         running = re.search(r"= (\S+)$", host.run([*login, QUERY], check=False).stdout.strip())
         if running is None or running[1] == name:
             continue

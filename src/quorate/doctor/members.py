@@ -10,8 +10,8 @@ from dataclasses import replace
 from typing import Final, NamedTuple
 
 from quorate.base.process.commands import CommandError
-from quorate.cluster.keys import ssh
 from quorate.cluster.newer_conf import MEMBER_COMMAND, parse_answer
+from quorate.cluster.remote import Remote, connect_within
 from quorate.corosync.conf import ConfError, CorosyncConf, node_links, parse, text_of
 from quorate.doctor.facts import Answer, Failure, Link
 from quorate.doctor.services import SHOW_UNITS, parse_stopped_units
@@ -70,11 +70,10 @@ def ask(host: Host, node: str, addresses: Sequence[str]) -> Reply:
 
 
 def _query(host: Host, node: str, address: str, connect_timeout: int) -> Answer | Failure:
-    argv = ssh.member_command(host, node, address)
-    argv[1:1] = ["-o", f"ConnectTimeout={connect_timeout}"]
+    remote = Remote(host, node, address, connect_within(connect_timeout))
     before = host.clock.now()
     try:
-        result = host.run([*argv, COMMAND], timeout=ADDRESS_SECONDS, check=False)
+        result = remote.run(COMMAND, timeout=ADDRESS_SECONDS, check=False)
     except CommandError as err:
         return Failure(err.reason, slow=True)
     answer = read_answer(result.stdout, host.node, before, host.clock.now())

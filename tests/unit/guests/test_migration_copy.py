@@ -105,7 +105,7 @@ def migrate(tmp_path: Path, monkeypatch):
     ssh, pvesm = tmp_path / "ssh", tmp_path / "pvesm"
     ssh.write_text(f'#!/bin/sh\nshift\nPATH={tmp_path}:$PATH exec sh -c "$*"\n')
     ssh.chmod(0o755)
-    monkeypatch.setattr(copy, "member_command", lambda *_: [str(ssh), "root@n2"])
+    monkeypatch.setattr("quorate.cluster.keys.ssh.member_command", lambda *_: [str(ssh), "root@n2"])
     monkeypatch.setattr(copy, "ALIVE", ())
     monkeypatch.setattr(copy, "own_command", lambda _: [str(pvesm)])
 

@@ -38,7 +38,7 @@ def connect(monkeypatch: pytest.MonkeyPatch) -> Callable[[str], tunnel.Tunnel]:
     def made(program: str) -> tunnel.Tunnel:
         # What follows the last word of the command is ignored: options of SSH, the remote command
         words = [sys.executable, "-c", program, "n2"]
-        monkeypatch.setattr(tunnel, "member_command", lambda *_: words)
+        monkeypatch.setattr("quorate.cluster.keys.ssh.member_command", lambda *_: words)
         return tunnel.Tunnel(Host(node="n1"), "n2", "10.0.0.2", 106)
 
     return made

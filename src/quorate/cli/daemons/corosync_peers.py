@@ -12,8 +12,8 @@ from typing import Final
 
 from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
-from quorate.cluster.keys import ssh
 from quorate.cluster.parallel_ssh import AT_ONCE
+from quorate.cluster.remote import Remote
 from quorate.node.host import Host
 
 QUERY: Final = "corosync-cmapctl -g totem.config_version; stat -c 'mode %A' /etc/pve/local"
@@ -27,8 +27,7 @@ def query_peers(host: Host) -> dict[str, tuple[int, bool]]:
 
     def query(node: str) -> tuple[int, bool] | None:
         try:
-            argv = [*ssh.member_command(host, node, host.node_ip(node)), "-n", QUERY]
-            output = host.run(argv, timeout=QUERY_SECONDS, check=False).stdout
+            output = Remote(host, node).run("-n", QUERY, timeout=QUERY_SECONDS, check=False).stdout
         except (CommandError, ClusterError):
             return None
         version = re.search(r"^totem\.config_version .*= (\d+)$", output, re.MULTILINE)

@@ -14,9 +14,10 @@ from quorate.base.process.commands import CommandError
 from quorate.cfs.client import CfsError
 from quorate.cluster.api_reload import reload_api
 from quorate.cluster.ha_guard import wait_until
-from quorate.cluster.keys import nodefiles, ssh
+from quorate.cluster.keys import nodefiles
 from quorate.cluster.links.link_move import under_way
 from quorate.cluster.node_rename import QUORUM_SECONDS, SERVICE_SECONDS, change_host_file
+from quorate.cluster.remote import Remote
 from quorate.corosync.conf import CorosyncConf, node_links
 from quorate.hostsetup.ownaddress import name_address
 from quorate.node.files import HostFileError
@@ -82,8 +83,7 @@ def apply_everywhere(host: Host, change: AddressChange) -> None:
             if name == host.node:
                 apply(host, change)
             else:
-                argv = [*ssh.member_command(host, name, host.node_ip(name)), change.command(name)]
-                host.run(argv, timeout=MEMBER_SECONDS, echo=True)
+                Remote(host, name).run(change.command(name), timeout=MEMBER_SECONDS, echo=True)
             del pending[0]
     except (ClusterError, CfsError, CommandError, HostFileError, OSError, TaskInterrupted) as e:
         commands = "; ".join(f"on {name} '{change.command(name)}'" for name in pending)

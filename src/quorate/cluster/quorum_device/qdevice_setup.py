@@ -15,8 +15,8 @@ from quorate.base.undo import UndoList, taken_back
 from quorate.cfs.client import Members
 from quorate.cluster import conffile, running_name
 from quorate.cluster.ha_guard import ha_disarmed
-from quorate.cluster.keys import ssh
 from quorate.cluster.quorum_device.qdevice_files import KEY_FILE, read_answer
+from quorate.cluster.remote import Remote
 from quorate.cluster.votes import count
 from quorate.corosync.conf import CorosyncConf, Section
 from quorate.firewall.temporary import allow_server
@@ -357,7 +357,7 @@ def member_command(host: Host, node: str) -> list[str]:
     member = host.cfs.members().nodes.get(node)
     if member is None or member.ip is None:
         raise ClusterError(f"cannot get the cluster IP for node '{node}'.")
-    return ssh.member_command(host, node, member.ip)
+    return Remote(host, node, member.ip).argv()
 
 
 def _scp(host: Host, source: str, target: str) -> None:

@@ -19,6 +19,7 @@ from quorate.cluster.ha_guard import ha_disarmed
 from quorate.cluster.keys import certificates as certs, ssh
 from quorate.cluster.membership import votes_around_removal
 from quorate.cluster.quorum import require_quorum
+from quorate.cluster.remote import Remote
 from quorate.cluster.removal import node_references
 from quorate.cluster.removal.node_references import Trace
 from quorate.cluster.removal.reference_files import change_files, read_files
@@ -158,7 +159,7 @@ def _on_all(host: Host, others: Mapping[str, str], command: str) -> None:
     """On this node and all others; raises ClusterError with every failure once all have been tried."""
     failures = []
     for node, address in {host.node: "", **others}.items():
-        argv = ["sh", "-c", command] if not address else [*ssh.member_command(host, node, address), command]
+        argv = ["sh", "-c", command] if not address else Remote(host, node, address).argv(command)
         try:
             host.run(argv, timeout=MEMBER_SECONDS)
         except CommandError as err:

@@ -8,7 +8,7 @@ from typing import Final
 
 from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
-from quorate.cluster.keys.ssh import member_command
+from quorate.cluster.remote import Remote
 from quorate.cluster.tunnel import migration_ip, parse_ip
 from quorate.config import datacenter
 from quorate.config.lines import decode
@@ -74,9 +74,8 @@ def check_connection(host: Host, node: str, address: str) -> None:
 
 
 def _run(host: Host, node: str, address: str, words: list[str]) -> str:
-    ssh = member_command(host, node, address)
     try:
-        return host.run([*ssh[:-1], *ALIVE, ssh[-1], *words], timeout=CONNECT_SECONDS).stdout
+        return Remote(host, node, address, ALIVE).run(*words, timeout=CONNECT_SECONDS).stdout
     except CommandError as err:
         said = err.stderr.strip().splitlines()
         raise MigrationError(said[-1] if said else str(err)) from err

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Final
 
 from quorate.base.process.commands import CommandError, own_command
-from quorate.cluster.keys.ssh import member_command
+from quorate.cluster.remote import Remote
 from quorate.guests.core.volumes.stream import Meter, StreamError, pipe
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.routes import Route, file_route
@@ -50,8 +50,7 @@ def copy_disk(
     target deletes the partial volume. ``snapshot``, ``base``: as in `Transfer`; the target has the ``base``.
     """
     route = route or file_route(volume, storage)
-    ssh = member_command(host, node, address)
-    ssh = [*ssh[:-1], *ALIVE, ssh[-1]]
+    ssh = Remote(host, node, address, ALIVE).argv()
     try:
         supported = route.streams if base else _import_formats(host, ssh) or FORMATS.values()
         form = next((form for form in route.streams if form in supported), None)

@@ -19,7 +19,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from quorate.base.process.commands import CommandError, start
-from quorate.cluster.keys.ssh import member_command
+from quorate.cluster.remote import Remote, keep_alive
 from quorate.guests.migration.protocol import MigrationError, UnreachableError
 from quorate.node.host import Host
 
@@ -29,7 +29,7 @@ ANSWER_SECONDS: Final = 60.0
 END_SECONDS: Final = 10.0
 SLICE_SECONDS: Final = 0.5
 """A request to stop is noticed after this at the latest."""
-ALIVE: Final = ("-o", "ServerAliveInterval=3", "-o", "ServerAliveCountMax=3", "-o", "ConnectTimeout=10")
+ALIVE: Final = keep_alive(3, 3)
 """A target that does not answer for 10 s is taken for gone."""
 WITH_US: Final = ("setpriv", "--pdeathsig", "TERM", "--")
 """Before a command: it ends when we are killed, so that what goes through it breaks off."""
@@ -55,11 +55,10 @@ class Tunnel:
     ) -> None:
         """``forwards``: sockets here that lead to sockets there. ``tool``: serves the other end."""
         self._host, self._node = host, node
-        command = member_command(host, node, address)
         options = [*ALIVE, "-o", "ExitOnForwardFailure=yes", "-o", "StreamLocalBindUnlink=yes"]
         for local, remote in forwards:
             options += ["-L", f"{local}:{remote}"]
-        words = [*WITH_US, *command[:-1], *options, command[-1], tool, "mtunnel", str(vmid)]
+        words = [*WITH_US, *Remote(host, node, address, options).argv(tool, "mtunnel", str(vmid))]
         self._errors: deque[str] = deque(maxlen=MAX_NOISE)
         try:
             self._process = start(

@@ -17,7 +17,7 @@ from tempfile import TemporaryFile
 from typing import IO, Final
 
 from quorate.base.process.commands import CommandError, own_command, start
-from quorate.cluster.keys.ssh import member_command
+from quorate.cluster.remote import Remote, keep_alive
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.local import local_guests, managed_guests
 from quorate.guests.core.startup import MAX_SECONDS, Group, LocalGuest, pause, to_start, to_stop
@@ -27,7 +27,7 @@ from quorate.tasks import warn
 
 MAX_ERROR: Final = 1000
 """Characters of a guest's error; its own task has the full log."""
-_SSH_LIMITS: Final = ("-o", "ConnectTimeout=10", "-o", "ServerAliveInterval=15")
+_SSH_LIMITS: Final = keep_alive(15, 3)
 """A node that dies fails its guests' jobs within a minute."""
 
 Options = Callable[[LocalGuest], Mapping[str, object]]
@@ -134,12 +134,7 @@ def _begin(host: Host, user: str, action: Action, options: Options, guest: Local
         member = host.cfs.members().nodes.get(owner.node)
         if member is None or not member.online or member.ip is None:
             raise GuestError(f"node '{owner.node}' is offline")
-        argv = [
-            *member_command(host, owner.node, member.ip),
-            *_SSH_LIMITS,
-            "--",
-            shlex.join(["pvesh", *arguments]),
-        ]
+        argv = Remote(host, owner.node, member.ip, _SSH_LIMITS).argv("--", shlex.join(["pvesh", *arguments]))
     errors = TemporaryFile()  # noqa: SIM115 - the job closes it
     try:
         return _ProcessJob(start(argv, stdout=sys.stdout.fileno(), stderr=errors), errors)

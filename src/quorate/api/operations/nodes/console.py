@@ -12,7 +12,7 @@ from quorate.access.directory import AuthenticationError, directory_of
 from quorate.api.operations.access.login import INVALID_CONSOLE_TICKET, log_refusal
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.base.settings import CONSOLE_PORTS
-from quorate.cluster.keys.ssh import member_command
+from quorate.cluster.remote import Remote
 from quorate.console.command import CEPH_INSTALL, COMMANDS, LOGIN, UPGRADE, local_command, remote_command
 from quorate.console.session import PRIVILEGE, open_console
 from quorate.node.host import Host
@@ -54,7 +54,7 @@ def ssh_to(ctx: Context, node: str) -> list[str]:
     member = host.cfs.members().nodes.get(node)
     if member is None or member.ip is None:
         raise ApiError(500, f"unable to get remote IP address for node '{node}'")
-    return member_command(host, node, member.ip)
+    return Remote(host, node, member.ip).argv()
 
 
 def _no_vnc(ctx: Context, node: str, **_ignored: object) -> None:

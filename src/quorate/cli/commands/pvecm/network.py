@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 from quorate.api.operations.cluster import network_changes as changes
 from quorate.base.settings import Settings
 from quorate.cli.framework.commandtree import Command
+from quorate.cluster.remote import Remote, keep_alive
 from quorate.schema import Operation
 
 if TYPE_CHECKING:
@@ -16,7 +17,7 @@ if TYPE_CHECKING:
 
 GROUP: Final = 2
 RENAME_SECONDS: Final = 600.0
-KEEP_ALIVE: Final = ("-o", "ConnectTimeout=10", "-o", "ServerAliveInterval=5", "-o", "ServerAliveCountMax=6")
+KEEP_ALIVE: Final = keep_alive(5, 6)
 """A node that loses power closes no connection; this notices it after 30 s."""
 FAILED: Final = 255
 """The exit status of a failed pvecm, and of ssh when the connection fails."""
@@ -111,7 +112,6 @@ def _rename_elsewhere(host: Host, params: Mapping[str, Any]) -> int | None:
     from quorate.base.errors import ClusterError
     from quorate.base.process.commands import CommandError
     from quorate.cluster import node_rename
-    from quorate.cluster.keys import ssh
     from quorate.node.host import AddressError
 
     old, new = params["node"], params["name"]
@@ -124,10 +124,10 @@ def _rename_elsewhere(host: Host, params: Mapping[str, Any]) -> int | None:
         f"'{other}' is offline, and the rename runs there: start it and repeat the command"
     )
     try:
-        program, *login = ssh.member_command(host, other, host.node_ip(other))
+        login = Remote(host, other, options=KEEP_ALIVE).argv()
     except AddressError as e:  # the others learn a new name only near the end of the rename
         raise offline if is_offline else e from None
-    argv = [program, *KEEP_ALIVE, *login, "-n", f"{' '.join(command)} || exit 1"]
+    argv = [*login, "-n", f"{' '.join(command)} || exit 1"]
     try:
         status = host.run(argv, timeout=RENAME_SECONDS, check=False, interactive=True).exit_status
     except KeyboardInterrupt:

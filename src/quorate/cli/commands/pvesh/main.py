@@ -234,7 +234,7 @@ class Shell:
 
     def _remote(self, node: str, words: Sequence[str]) -> int:
         from quorate.cfs.client import CfsError
-        from quorate.cluster.keys.ssh import member_command
+        from quorate.cluster.remote import Remote
         from quorate.node.host import Host
 
         host = Host(settings=self._settings, node=self._node)
@@ -246,7 +246,7 @@ class Shell:
             raise CommandFailed(f"500 unable to get remote IP address for node '{node}'")
         remote = shlex.join([PROGRAM, *words, "--noproxy", "1"])
         # Without our input, which a script's loop may read its next line from
-        argv = [*member_command(host, node, member.ip), "-n", "--", remote]
+        argv = Remote(host, node, member.ip).argv("-n", "--", remote)
         try:
             done = host.run(argv, timeout=REMOTE_SECONDS, check=False, interactive=True)
         except CommandError as err:  # without the command, which may hold a password

@@ -11,13 +11,13 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import Final, Literal, Protocol
 
-from quorate.cluster.keys.ssh import member_command
+from quorate.cluster.remote import Remote, keep_alive
 from quorate.guests.core.replicas.errors import ReplicationError as ReplicationError
 from quorate.node.host import Host
 
 MethodName = Literal["snapshot", "bitmap"]
 
-KEEPALIVE: Final = ("-o", "ServerAliveInterval=15", "-o", "ServerAliveCountMax=4", "-o", "ConnectTimeout=10")
+KEEPALIVE: Final = keep_alive(15, 4)
 """A dead target ends a run after a minute. Transfers have no other time limit."""
 
 
@@ -33,8 +33,8 @@ class Peer:
 
         The remote shell parses ``argv``: quote what is not a validated ID.
         """
-        ssh = member_command(host, self.node, self.address)
-        return ["setpriv", "--pdeathsig", "TERM", "--", *ssh[:-1], *KEEPALIVE, ssh[-1], "--", *argv]
+        ssh = Remote(host, self.node, self.address, KEEPALIVE).argv("--", *argv)
+        return ["setpriv", "--pdeathsig", "TERM", "--", *ssh]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

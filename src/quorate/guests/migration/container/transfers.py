@@ -9,7 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
-from quorate.cluster.keys.ssh import member_command
+from quorate.cluster.remote import Remote as RemoteNode
 from quorate.guests.core.config.sizes import render_bytes
 from quorate.guests.lxc.disks import volumes
 from quorate.guests.lxc.disks.tree_copy import SOURCE, Remote, TreeCopy, opened_volume
@@ -87,8 +87,8 @@ class VolumeTransfer:
             size, is_base = Storages(host).info(volume.volid).size, volume_name(volume.volid).is_base
             created = ask(journey, "allocate", storage=self.move.storage, size=size, is_base=is_base)
             self.new = created["volid"]
-            ssh = member_command(host, record.target, record.address)
-            remote = Remote([*ssh[:-1], *ALIVE, ssh[-1]], Sandbox(**created["sandbox"]))
+            ssh = RemoteNode(host, record.target, record.address, ALIVE).argv()
+            remote = Remote(ssh, Sandbox(**created["sandbox"]))
             label = f"'{volume.volid}'"
             self._files = TreeCopy(host, label, speed=self.speed, log=journey.say, remote=remote)
         started = host.clock.monotonic()

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Final
 
 from quorate.base.process.commands import CommandError
-from quorate.cluster.keys.ssh import member_command
+from quorate.cluster.remote import Remote
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.agent import guest_agent
 from quorate.guests.qemu.agent.protocol import AgentError
@@ -37,8 +37,7 @@ def trim_there(
         log("skipping guest fstrim, because VM is paused")
         return
     log("issuing guest fstrim")
-    argv = [*member_command(host, node, address), "qm", "guest", "cmd", str(vmid), "fstrim"]
     try:
-        host.run(argv, timeout=REMOTE_SECONDS)
+        Remote(host, node, address).run("qm", "guest", "cmd", str(vmid), "fstrim", timeout=REMOTE_SECONDS)
     except CommandError as err:
         log(f"fstrim failed - {err.stderr.strip() or err}")
