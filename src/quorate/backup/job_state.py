@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import json
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Final
 from urllib.parse import quote
 
-from quorate.base.durable import write_file
+from quorate.base.records import Record
 from quorate.base.settings import Settings
 
 JOURNAL: Final = "/var/lib/vzdump"
@@ -37,21 +36,17 @@ class JobState:
 
 def read_state(settings: Settings, job: str) -> JobState | None:
     """Return None if the node has not seen the job, or the file is damaged."""
-    try:
-        data = json.loads(_path(settings, job).read_bytes())
-    except (OSError, ValueError):
-        return None
-    if not isinstance(data, dict):
-        return None
-    return JobState(**{key: data[key] for key, kind in _TYPES.items() if isinstance(data.get(key), kind)})
+    return Record(_path(settings, job)).read_if_valid(
+        lambda data: JobState(
+            **{key: data[key] for key, kind in _TYPES.items() if isinstance(data.get(key), kind)}
+        )
+    )
 
 
 def write_state(settings: Settings, job: str, state: JobState) -> None:
     """Raises OSError."""
-    path = _path(settings, job)
-    path.parent.mkdir(parents=True, exist_ok=True)
     data = {key: value for key, value in asdict(state).items() if value is not None}
-    write_file(path, json.dumps(data, sort_keys=True).encode(), mode=0o644)
+    Record(_path(settings, job), mode=0o644).write(dict(sorted(data.items())))
 
 
 def remove_other_states(settings: Settings, jobs: set[str]) -> None:

@@ -17,7 +17,7 @@ from quorate.backup.archives import leftovers
 from quorate.backup.archives.directory import BackupDirectory
 from quorate.backup.job_state import JOURNAL
 from quorate.backup.log import RunLog
-from quorate.base.durable import write_file
+from quorate.base.records import Record
 from quorate.base.settings import Settings
 from quorate.guests.core.config.store import ConfigStore
 from quorate.node.host import Host
@@ -38,9 +38,7 @@ class Entry:
 
 def begin(settings: Settings, entry: Entry) -> None:
     """Raises OSError."""
-    path = _path(settings, entry.vmid)
-    path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    write_file(path, json.dumps({"version": VERSION, **asdict(entry)}).encode(), mode=0o600)
+    Record(_path(settings, entry.vmid), version=VERSION).write(asdict(entry))
 
 
 def end(settings: Settings, vmid: int) -> None:

@@ -17,6 +17,7 @@ from typing import Final
 from quorate.base.durable import write_file, write_link
 from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
+from quorate.base.records import Record
 from quorate.hostsetup.lvm_filter import remove_filter
 from quorate.hostsetup.plan import (
     COMMANDS,
@@ -211,11 +212,7 @@ class Installation:
         return [entry.name for entry in entry_points(group="console_scripts") if _is_ours(entry.value)]
 
     def _written(self) -> dict[str, str]:
-        try:
-            found: dict[str, str] = json.loads(self._record.read_text())
-        except FileNotFoundError:
-            return {}
-        return found
+        return Record(self._record, ClusterError).read(dict) or {}
 
     def _remember(self, written: dict[str, str]) -> None:
         self._record.parent.mkdir(parents=True, exist_ok=True)

@@ -7,12 +7,11 @@ admin or another tool.
 from __future__ import annotations
 
 import hashlib
-import json
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Final
 
-from quorate.base.durable import sync_directory, write_file
+from quorate.base.records import Record
 from quorate.base.settings import Settings
 from quorate.storage.driver import REPLICATION_PREFIX, SnapshotIdentity
 from quorate.storage.names import StorageError
@@ -37,19 +36,12 @@ class OwnSnapshots:
 
     def __init__(self, settings: Settings, place: str) -> None:
         self._place = place
-        self._path = settings.at(DIRECTORY) / hashlib.sha256(place.encode()).hexdigest()[:32]
-        self._names, self._ids, self._has_adopted = set[str](), set[str](), True
-        try:
-            values = json.loads(self._path.read_bytes())
-            if values["version"] == VERSION:
-                self._names, self._ids = set(values["names"]), set(values["ids"])
-                self._has_adopted = bool(values["has_adopted"])
-        except FileNotFoundError:
-            self._has_adopted = False
-        except (ValueError, TypeError, KeyError):
-            pass
-        except OSError as err:
-            raise StorageError(f"unable to read '{self._path}': {err.strerror}") from err
+        path = settings.at(DIRECTORY) / hashlib.sha256(place.encode()).hexdigest()[:32]
+        self._file = Record(path, StorageError, version=VERSION, mode=0o644)
+        self._names, self._ids, self._has_adopted = self._file.read(
+            lambda values: (set(values["names"]), set(values["ids"]), bool(values["has_adopted"])),
+            if_corrupt=(set[str](), set[str](), True),
+        ) or (set(), set(), False)
 
     def __contains__(self, snapshot: SnapshotIdentity) -> bool:
         return snapshot.name.startswith(RESERVED) or snapshot.name in self._names or snapshot.id in self._ids
@@ -85,20 +77,8 @@ class OwnSnapshots:
     def forget(self) -> None:
         """Call once the volume is gone."""
         with suppress(OSError):
-            self._path.unlink()
+            self._file.path.unlink()
 
     def _save(self) -> None:
-        values = {
-            "version": VERSION,
-            "place": self._place,
-            "names": sorted(self._names),
-            "ids": sorted(self._ids),
-            "has_adopted": self._has_adopted,
-        }
-        try:
-            if not self._path.parent.is_dir():
-                self._path.parent.mkdir(parents=True, exist_ok=True)
-                sync_directory(self._path.parent.parent)
-            write_file(self._path, json.dumps(values).encode(), mode=0o644)
-        except OSError as err:
-            raise StorageError(f"unable to write '{self._path}': {err.strerror}") from err
+        values = {"place": self._place, "names": sorted(self._names), "ids": sorted(self._ids)}
+        self._file.write({**values, "has_adopted": self._has_adopted})

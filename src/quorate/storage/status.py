@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import json
 import time
 from collections.abc import Iterable, Mapping, Set
 from contextlib import closing
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from quorate.base.durable import write_file
 from quorate.base.packages import missing_programs
 from quorate.base.process.prober import Answer, Prober, Question
+from quorate.base.records import Record
 from quorate.base.settings import Settings
 from quorate.config.storage import Storage
 from quorate.storage.attempts import fingerprint, read_attempt
@@ -102,23 +101,20 @@ def missing_tools(storage: Storage) -> list[str]:
 
 def read_alerts(settings: Settings) -> Alerts:
     """A missing or damaged file counts as empty; the next round of the status daemon replaces it."""
-    try:
-        saved = json.loads(settings.at(ALERTS_FILE).read_bytes())
-        return Alerts(
+    alerts = Record(settings.at(ALERTS_FILE)).read_if_valid(
+        lambda saved: Alerts(
             {name: str(text) for name, text in saved["warnings"].items()},
             {key: int(level) for key, level in saved["levels"].items()},
         )
-    except (OSError, ValueError, KeyError, TypeError, AttributeError):
-        return Alerts()
+    )
+    return alerts or Alerts()
 
 
 def write_alerts(settings: Settings, alerts: Alerts) -> None:
     """Raises OSError. Readable by all, for the unprivileged API server."""
-    path = settings.at(ALERTS_FILE)
-    path.parent.mkdir(parents=True, exist_ok=True)
-    content = json.dumps({"warnings": alerts.warnings, "levels": alerts.levels})
     # Not flushed: the root file system may be on the very pool that is full
-    write_file(path, content.encode(), mode=0o644, durable=False)
+    record = Record(settings.at(ALERTS_FILE), mode=0o644, durable=False)
+    record.write({"warnings": alerts.warnings, "levels": alerts.levels})
 
 
 def _with_package(status: Status, storage: Storage) -> Status:

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from quorate.base.process.commands import COMMAND_PATH, CommandError, run_connected, start
+from quorate.base.process.commands import COMMAND_PATH, CommandError, run_command, run_connected, start
 
 
 def test_a_program_reads_and_writes_where_it_is_connected(tmp_path):

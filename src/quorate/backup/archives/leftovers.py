@@ -6,14 +6,13 @@ name that this node has reserved. Hold the node's backup lock. Failures are warn
 
 from __future__ import annotations
 
-import json
 from collections.abc import Sequence
 from typing import Final
 
 from quorate.backup.archives.directory import PARTIAL, WORK_DIR, BackupDirectory
 from quorate.backup.log import RunLog
 from quorate.backup.source import BackupError
-from quorate.base.durable import write_file
+from quorate.base.records import Record
 from quorate.base.settings import Settings
 
 FILE: Final = "/var/lib/vzdump/leftovers"
@@ -59,19 +58,12 @@ def report_others(directory: BackupDirectory, prefix: str, log: RunLog) -> None:
 
 
 def _read(settings: Settings) -> list[tuple[str, str]]:
-    try:
-        return [(str(path), str(base)) for path, base in json.loads(settings.at(FILE).read_bytes())]
-    except (OSError, ValueError, TypeError):
-        return []  # `report_others` still names the files
+    record = Record(settings.at(FILE))
+    return record.read_if_valid(lambda pending: [(str(path), str(base)) for path, base in pending]) or []
 
 
 def _write(settings: Settings, pending: Sequence[tuple[str, str]], log: RunLog) -> None:
-    path = settings.at(FILE)
     try:
-        if not pending:
-            path.unlink(missing_ok=True)
-            return
-        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        write_file(path, json.dumps(pending[-MAX_PENDING:]).encode(), mode=0o600)
+        Record(settings.at(FILE)).write(pending[-MAX_PENDING:] or None)
     except OSError as err:
         log.warning(f"unable to write '{FILE}': {err.strerror}")

@@ -5,7 +5,6 @@ Each step is recorded in a runtime file before it is taken.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
@@ -13,6 +12,7 @@ from enum import StrEnum
 from typing import Final
 
 from quorate.backup.source import BackupError, Log
+from quorate.base.records import Record
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.agent.guest_agent import freezes_file_systems
 from quorate.guests.qemu.qmp.monitor import FLUSH_SECONDS, state_of
@@ -93,16 +93,18 @@ class RunState:
 
     def undo(self) -> None:
         """Let the guest run again if a step is recorded. Idempotent."""
+        path = self._files.path(RECORD)
         try:
-            record = json.loads(self._files.path(RECORD).read_text())
-        except FileNotFoundError:
-            return
-        remaining = record["deadline"] - self._host.clock.monotonic()
-        try:
-            if record["version"] == VERSION and remaining > -GRACE:
-                self._undo(Step(record["step"]), record["pid"], max(remaining, 0))
+            record = Record(path, BackupError, version=VERSION).read(
+                lambda values: (Step(values["step"]), int(values["pid"]), float(values["deadline"])),
+                advice=f"check that VM {self._vmid} runs and is not frozen",
+            )
+            if record is not None:
+                step, pid, deadline = record
+                if (remaining := deadline - self._host.clock.monotonic()) > -GRACE:
+                    self._undo(step, pid, max(remaining, 0))
         finally:
-            self._files.path(RECORD).unlink(missing_ok=True)
+            path.unlink(missing_ok=True)
 
     def _undo(self, step: Step, old_pid: int, timeout: float) -> None:
         host, vmid = self._host, self._vmid
@@ -138,8 +140,5 @@ class RunState:
         pid, deadline = running_pid(self._host.settings, self._vmid), self._host.clock.monotonic() + timeout
         if pid is None:
             raise BackupError(f"VM {self._vmid} was stopped meanwhile")
-        record = {"version": VERSION, "step": step, "pid": pid, "deadline": deadline}
-        try:
-            self._files.write(RECORD, json.dumps(record))
-        except OSError as err:
-            raise BackupError(f"unable to write '{self._files.path(RECORD)}': {err.strerror}") from err
+        record = Record(self._files.path(RECORD), BackupError, version=VERSION, durable=False)
+        record.write({"step": step, "pid": pid, "deadline": deadline})

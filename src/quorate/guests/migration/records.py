@@ -8,7 +8,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any, Final, Self
 
-from quorate.base.durable import write_file
+from quorate.base.records import Record as RecordFile
 from quorate.base.settings import Settings
 from quorate.guests.migration.incoming import Stage
 from quorate.guests.migration.protocol import MigrationError
@@ -42,12 +42,7 @@ class Record:
 
     def save(self, settings: Settings) -> None:
         """On disk when it returns."""
-        path = self.path(settings, self.vmid)
-        try:
-            path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            write_file(path, json.dumps(asdict(self)).encode(), mode=0o600)
-        except OSError as err:
-            raise MigrationError(f"unable to write '{path}': {err.strerror}") from err
+        RecordFile(self.path(settings, self.vmid), MigrationError).write(asdict(self))
 
     def update(self, settings: Settings, *, durable: bool) -> None:
         """`save` where a guest waits for it: what has the same length is written in the old one's place.

@@ -9,6 +9,7 @@ from typing import Final, TypeVar
 
 from quorate.base.durable import write_file
 from quorate.base.errors import QuorateError
+from quorate.base.records import Record
 from quorate.base.settings import Settings
 
 FRESH_SECONDS: Final = 5.0
@@ -73,14 +74,11 @@ def read_record(path: Path) -> BootRecord | None:
 
 def write_record(path: Path, record: BootRecord) -> None:
     """Write the record and flush it to disk. Raises OSError."""
-    path.parent.mkdir(parents=True, exist_ok=True)
-    write_file(path, json.dumps(asdict(record)).encode(), mode=0o644)
+    Record(path, mode=0o644).write(asdict(record))
 
 
 def _read(kind: type[T], path: Path) -> T | None:
     """Unknown keys are skipped: the multiplexer keeps running across upgrades and downgrades."""
-    try:
-        values = json.loads(path.read_bytes())
-        return kind(**{key.name: values[key.name] for key in fields(kind) if key.name in values})
-    except (OSError, ValueError, TypeError):
-        return None
+    return Record(path).read_if_valid(
+        lambda values: kind(**{key.name: values[key.name] for key in fields(kind) if key.name in values})
+    )

@@ -12,12 +12,13 @@ import hashlib
 import json
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from quorate.base.lock import LockTimeoutError, file_lock
+from quorate.base.records import Record
 from quorate.base.settings import Settings
 from quorate.base.waiting import wait_until
 from quorate.guests.lxc.disks.loop_devices import find_loop_device
@@ -190,7 +191,9 @@ def _write(record: Path, volume: ActiveVolume, path: Path | None) -> None:
 
 
 def _read(record: Path) -> tuple[ActiveVolume | None, Path | None]:
-    with suppress(FileNotFoundError):
-        fields = json.loads(record.read_text())
-        return ActiveVolume(fields["volid"], fields["snapshot"]), fields["path"] and Path(fields["path"])
-    return None, None
+    return Record(record, StorageError).read(
+        lambda fields: (
+            ActiveVolume(fields["volid"], fields["snapshot"]),
+            fields["path"] and Path(fields["path"]),
+        )
+    ) or (None, None)

@@ -15,6 +15,7 @@ from typing import Final
 
 from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
+from quorate.base.records import Record
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.hardware.memory import Backend, hugetlbfs
 from quorate.guests.qemu.run.runtime import RuntimeFiles
@@ -143,10 +144,7 @@ def _pools_locked(host: Host) -> Iterator[None]:
 
 
 def _read_record(host: Host, vmid: int) -> Counter[str]:
-    try:
-        return Counter(json.loads(RuntimeFiles(host.settings, vmid).path(RECORD).read_text()))
-    except FileNotFoundError:
-        return Counter()
+    return Counter(Record(RuntimeFiles(host.settings, vmid).path(RECORD), GuestError).read(dict))
 
 
 def _write_record(host: Host, vmid: int, grown: Counter[str]) -> None:

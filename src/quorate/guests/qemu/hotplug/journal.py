@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import json
 from typing import Final
 
+from quorate.base.records import Record
 from quorate.base.settings import Settings
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.hotplug.engine import Journal
@@ -15,27 +15,19 @@ SUFFIX: Final = "hotplug"
 
 def read_journal(settings: Settings, vmid: int) -> Journal:
     """A missing or damaged file counts as empty; the comparison with QEMU then finds any stray device."""
-    try:
-        values = json.loads(RuntimeFiles(settings, vmid).path(SUFFIX).read_bytes())
-        return Journal(key=values["key"], wanted=values["wanted"], requested=frozenset(values["requested"]))
-    except (OSError, ValueError, KeyError, TypeError):
-        return Journal()
+    journal = Record(RuntimeFiles(settings, vmid).path(SUFFIX)).read_if_valid(
+        lambda values: Journal(
+            key=values["key"], wanted=values["wanted"], requested=frozenset(values["requested"])
+        )
+    )
+    return journal or Journal()
 
 
 def write_journal(settings: Settings, vmid: int, journal: Journal) -> None:
     """Replace the file atomically, or remove it for an empty journal. Raises GuestError."""
-    path = RuntimeFiles(settings, vmid).path(SUFFIX)
+    record = Record(RuntimeFiles(settings, vmid).path(SUFFIX), GuestError, durable=False)
     values = {"key": journal.key, "wanted": journal.wanted, "requested": sorted(journal.requested)}
-    try:
-        if journal == Journal():
-            path.unlink(missing_ok=True)
-            return
-        draft = path.with_name(f"{path.name}.new")
-        draft.touch(mode=0o600)
-        draft.write_text(json.dumps(values))
-        draft.replace(path)
-    except OSError as err:
-        raise GuestError(f"unable to write '{path}': {err.strerror}") from err
+    record.write(None if journal == Journal() else values)
 
 
 def journaled_vms(settings: Settings) -> list[int]:

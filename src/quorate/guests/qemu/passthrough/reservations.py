@@ -5,15 +5,14 @@ A record counts while its VM runs or a task holds the VM's lock, so one that a c
 
 from __future__ import annotations
 
-import json
 import os
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import asdict
-from typing import Final
+from typing import Any, Final
 
-from quorate.base.durable import write_file
 from quorate.base.lock import LockTimeoutError, file_lock, try_lock
+from quorate.base.records import Record
 from quorate.base.settings import Settings
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.config.configuration import lock_path
@@ -40,30 +39,14 @@ def reservation_lock(host: Host) -> Iterator[None]:
 
 def read_record(settings: Settings, vmid: int) -> dict[str, PciTarget]:
     """Return a VM's PCI devices by option key."""
-    try:
-        record = json.loads(RuntimeFiles(settings, vmid).path(RECORD).read_text())
-    except FileNotFoundError:
-        return {}
-    return {
-        key: PciTarget(
-            functions=tuple(target["functions"]),
-            exclusive=tuple(target["exclusive"]),
-            mdev=target["mdev"],
-            can_migrate_live=target["can_migrate_live"],
-        )
-        for key, target in record.items()
-    }
+    record = Record(RuntimeFiles(settings, vmid).path(RECORD), GuestError)
+    return record.read(lambda targets: {key: _parse_target(each) for key, each in targets.items()}) or {}
 
 
 def write_record(settings: Settings, vmid: int, targets: Mapping[str, PciTarget]) -> None:
     """Not flushed: bindings do not survive a reboot either. Raises GuestError."""
-    path = RuntimeFiles(settings, vmid).path(RECORD)
-    text = json.dumps({key: asdict(target) for key, target in targets.items()})
-    try:
-        path.parent.mkdir(parents=True, exist_ok=True)
-        write_file(path, text.encode(), mode=0o644, durable=False)
-    except OSError as err:
-        raise GuestError(f"unable to write '{path}': {err.strerror}") from err
+    record = Record(RuntimeFiles(settings, vmid).path(RECORD), GuestError, mode=0o644, durable=False)
+    record.write({key: asdict(target) for key, target in targets.items()})
 
 
 def reserved_by_others(settings: Settings, vmid: int) -> dict[str, PciTarget]:
@@ -86,3 +69,12 @@ def _is_locked(settings: Settings, vmid: int) -> bool:
         finally:
             os.close(fd)
     return False
+
+
+def _parse_target(values: Mapping[str, Any]) -> PciTarget:
+    return PciTarget(
+        functions=tuple(values["functions"]),
+        exclusive=tuple(values["exclusive"]),
+        mdev=values["mdev"],
+        can_migrate_live=values["can_migrate_live"],
+    )

@@ -5,11 +5,10 @@ Only these may be deleted as a replica. A job's snapshot proves nothing: ``zfs s
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from quorate.base.durable import sync_directory, write_file
+from quorate.base.records import Record
 from quorate.cfs.client import CfsError
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.replicas.errors import ReplicationError
@@ -28,7 +27,8 @@ class LedgerFile:
     def __init__(self, host: Host, vmid: int) -> None:
         self._host, self._vmid = host, vmid
         self._volumes = LocalVolumes(host, vmid)
-        self._path = host.settings.at(f"{DIRECTORY}/{vmid}.json")
+        path = host.settings.at(f"{DIRECTORY}/{vmid}.json")
+        self._file = Record(path, ReplicationError, version=VERSION, mode=0o644)
 
     def place(self, volume: str) -> str:
         return self._volumes.place(volume)
@@ -42,23 +42,8 @@ class LedgerFile:
 
     def recorded(self) -> Mapping[str, str] | None:
         """A file that is damaged or of a later version records nothing; the next run fills it again."""
-        try:
-            values = json.loads(self._path.read_bytes())
-            return dict(values["volumes"]) if values["version"] == VERSION else {}
-        except FileNotFoundError:
-            return None
-        except (ValueError, TypeError, KeyError):
-            return {}
-        except OSError as err:
-            raise ReplicationError(f"unable to read '{self._path}': {err.strerror}") from err
+        return self._file.read(lambda values: dict(values["volumes"]), if_corrupt={})
 
     def record(self, places: Mapping[str, str]) -> None:
-        if places == self.recorded():
-            return
-        try:
-            if not self._path.parent.is_dir():
-                self._path.parent.mkdir(parents=True, exist_ok=True)
-                sync_directory(self._path.parent.parent)
-            write_file(self._path, json.dumps({"version": VERSION, "volumes": places}).encode(), mode=0o644)
-        except OSError as err:
-            raise ReplicationError(f"unable to write '{self._path}': {err.strerror}") from err
+        if places != self.recorded():
+            self._file.write({"volumes": places})

@@ -5,7 +5,6 @@ Functions raise ReplicationError unless they say otherwise.
 
 from __future__ import annotations
 
-import json
 import os
 import signal
 from collections.abc import Iterator, Sequence
@@ -14,9 +13,9 @@ from dataclasses import asdict
 from functools import partial
 from typing import Final
 
-from quorate.base.durable import sync_directory, write_file
 from quorate.base.errors import raising
 from quorate.base.lock import lock_within, try_lock
+from quorate.base.records import Record
 from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile
 from quorate.guests.core.errors import GuestError
@@ -109,41 +108,21 @@ def recover(host: Host, vmid: int, file: GuestFile) -> None:
 
 class _MarkerFile:
     def __init__(self, host: Host, vmid: int) -> None:
-        self._path = marker_path(host.settings, vmid)
+        self._file = Record(marker_path(host.settings, vmid), ReplicationError, version=VERSION, mode=0o644)
 
     def read(self) -> Marker | None:
-        try:
-            values = json.loads(self._path.read_bytes())
-            if values["version"] != VERSION:
-                raise ValueError(f"version {values['version']}")
-            return Marker(
+        return self._file.read(
+            lambda values: Marker(
                 job=str(values["job"]),
                 volumes=tuple(values["volumes"]),
                 incomplete=tuple(values["incomplete"]),
                 is_torn=bool(values["is_torn"]),
-            )
-        except FileNotFoundError:
-            return None
-        except (OSError, ValueError, TypeError, KeyError) as err:
-            raise ReplicationError(
-                f"unable to read '{self._path}' ({err}): roll the guest's volumes back to a snapshot that all"
-                " of them have, then delete that file"
-            ) from err
+            ),
+            advice="roll the guest's volumes back to a snapshot that all of them have, then delete that file",
+        )
 
     def write(self, marker: Marker | None) -> None:
-        try:
-            if not self._path.parent.is_dir():
-                self._path.parent.mkdir(parents=True, exist_ok=True)
-                sync_directory(self._path.parent.parent)
-            if marker is None:
-                self._path.unlink(missing_ok=True)
-                sync_directory(self._path.parent)
-            else:
-                write_file(
-                    self._path, json.dumps({"version": VERSION, **asdict(marker)}).encode(), mode=0o644
-                )
-        except OSError as err:
-            raise ReplicationError(f"unable to write '{self._path}': {err.strerror}") from err
+        self._file.write(None if marker is None else asdict(marker))
 
 
 @contextmanager
