@@ -49,8 +49,8 @@ mount --bind debs root/mnt
 printf '#!/bin/sh\\nexit 101\\n' > root/usr/sbin/policy-rc.d
 chmod 755 root/usr/sbin/policy-rc.d
 install='dpkg --force-unsafe-io --skip-same-version --install /mnt/*.deb'
-# dpkg does not order Pre-Depends: a second pass installs what the first had to leave out
-chroot root sh -c "$install || {{ $install; dpkg --configure --pending && $install; }}"
+# dpkg does not order Pre-Depends: each pass installs what the one before had to leave out
+chroot root sh -c "$install || {{ $install; $install; $install; dpkg --configure --pending && $install; }}"
 rm root/usr/sbin/policy-rc.d
 units=root/etc/systemd/system
 for unit in {" ".join(DISABLED)}; do rm -f "$units"/*.wants/"$unit"; done
@@ -79,6 +79,11 @@ def ensure_image(root: Path, packages: Sequence[str]) -> Path:
 def ensure_ceph_root(root: Path) -> Path:
     """Return a copy of the cached Debian root ``root`` with Ceph's packages. Raises LabError."""
     return _ensure_built("ceph", "the nodes' root with Ceph", BUILD_ROOT, root, CEPH_PACKAGES, "root")
+
+
+def ensure_root_with(root: Path, packages: Sequence[str]) -> Path:
+    """Return a copy of the cached Debian root ``root`` with these packages. Raises LabError."""
+    return _ensure_built("extended", "the nodes' root with more packages", BUILD_ROOT, root, packages, "root")
 
 
 def _ensure_built(kind: str, what: str, script: str, root: Path, packages: Sequence[str], name: str) -> Path:

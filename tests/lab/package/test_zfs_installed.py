@@ -6,23 +6,27 @@ import pytest
 
 from lab import wait_for
 from lab.cluster import form_cluster, wait_writable
-from lab.local_mirror import seen_mirror, use_mirror
+from lab.images import ensure_root_with
 from lab.package import ensure_package
 from lab.plain import ensure_plain_root
 from lab.releases import node_suite
 from tests.lab.support_ceph import refused
 from tests.lab.support_installed import IDLE_VM, TIMEOUT, has_pattern, sh, write_pattern
-from tests.lab.support_package import SEEN, apt, install_by_readme
+from tests.lab.support_package import SEEN, install
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(4 * 3600)]
+
+PREINSTALLED = ("python3", "librrd8", "libnbd0", "lvm2", "qemu-system-x86", "qemu-utils")
+"""The large packages that these tests need. Unpacking them in an emulated machine is too slow."""
 
 
 @pytest.fixture(scope="module")
 def lab(laboratories):
     """n1 and n2 have the storages "zfs" and, on a dataset of the same pool, "dump". n3 only votes."""
-    seen = {str(ensure_package(node_suite()).parent): SEEN, **seen_mirror(None, ["lvm2"])}
-    with laboratories.lab(nodes=3, kernel="qemu", zfs=True, root=ensure_plain_root(), seen=seen) as lab:
-        install_by_readme(lab.nodes)
+    seen = {str(ensure_package(node_suite()).parent): SEEN}
+    root = ensure_root_with(ensure_plain_root(), PREINSTALLED)
+    with laboratories.lab(nodes=3, kernel="qemu", zfs=True, root=root, seen=seen) as lab:
+        install(lab.nodes, f"--no-install-recommends {SEEN}/quorate_*.deb")
         form_cluster(lab, token=None)
         for node in lab.nodes[:2]:
             pool = f"zpool create -o cachefile=none tank {node.spare_disk}"
@@ -47,9 +51,6 @@ def wait_running(node, vmid):
 
 def test_reboot_mounts_the_pool_and_leaves_a_guests_volume_group_alone(lab):
     node, device = lab.node("n1"), "/dev/zvol/tank/vm-100-disk-1"
-    use_mirror(node)
-    apt(node, "update")
-    apt(node, "install lvm2")
     sh(node, f"qm create 100 {IDLE_VM} --scsi0 zfs:0.01 --scsi1 zfs:0.02 --onboot 1")
     guest = "--config 'devices/global_filter=[\"a|.*|\"]'"
     sh(node, f"vgcreate {guest} guest {device}; lvcreate {guest} -an -Zn -L 4M -n root guest")
