@@ -719,6 +719,22 @@ MODULES: Final = {
 """Modules that are gone, and the module that has their names."""
 
 NAMES: Final = {
+    "quorate.api.operations.nodes.qemu.common:DIGEST": "quorate.api.operations.nodes.guest.common:DIGEST",
+    "quorate.api.operations.nodes.qemu.common:MAY_CLONE": "quorate.api.operations.nodes.guest.common:MAY_CLONE",
+    "quorate.api.operations.nodes.qemu.common:SKIPLOCK": "quorate.api.operations.nodes.guest.common:SKIPLOCK",
+    "quorate.api.operations.nodes.qemu.common:UPID": "quorate.api.operations.nodes.guest.common:UPID",
+    "quorate.api.operations.nodes.qemu.common:add_to_pool": "quorate.api.operations.nodes.guest.common:add_to_pool",
+    "quorate.api.operations.nodes.qemu.common:bandwidth_limit": "quorate.api.operations.nodes.guest.common:bandwidth_limit",
+    "quorate.api.operations.nodes.qemu.common:host_of": "quorate.api.operations.nodes.guest.common:host_of",
+    "quorate.api.operations.nodes.qemu.common:refusing": "quorate.api.operations.nodes.guest.common:refusing",
+    "quorate.api.operations.nodes.qemu.common:require_pool": "quorate.api.operations.nodes.guest.common:require_pool",
+    "quorate.api.operations.nodes.qemu.common:require_privilege": "quorate.api.operations.nodes.guest.common:require_privilege",
+    "quorate.guests.lxc.clone:CloneOptions": "quorate.compat.guest_workflows:CloneOptions",
+    "quorate.guests.lxc.clone:clone": "quorate.compat.guest_workflows:clone_container",
+    "quorate.guests.lxc.destroy:destroy": "quorate.compat.guest_workflows:destroy_container",
+    "quorate.guests.qemu.clone:Copy": "quorate.guests.core.cloning:CloneRequest",
+    "quorate.guests.qemu.clone:clone": "quorate.compat.guest_workflows:clone_vm",
+    "quorate.guests.qemu.creation:destroy": "quorate.compat.guest_workflows:destroy_vm",
     "quorate.cli.qm_main:POWER_COMMANDS": "quorate.cli.commands.qm.declare:POWER_COMMANDS",
     "quorate.firewall.environment:split_endpoint": "quorate.firewall.endpoints:split_endpoint",
     "quorate.firewall.ports:FirewallError": "quorate.firewall.errors:FirewallError",

@@ -10,14 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from quorate.api.operations.nodes.lxc import common
-from quorate.api.operations.nodes.qemu import common as vm_common
 from quorate.cfs.client import Cfs, Guest
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.lxc.config.idmap import id_map
 from quorate.guests.lxc.disks import mounts, volumes
 from quorate.guests.lxc.jail import mount_calls
-from quorate.guests.workflows import actions
 from quorate.node.host import Host
 from quorate.storage.storages import Storages
 from tests.support.guests.vm_api import api as api
@@ -139,8 +136,6 @@ def node(api, monkeypatch):
 
     monkeypatch.setattr(Cfs, "guests_fresh", guests)
     monkeypatch.setattr(Cfs, "guests", guests)
-    monkeypatch.setattr(common, "start_worker", vm_common.start_worker)
-    monkeypatch.setattr(common, "start_worker", actions.start_worker)  # which runs a task at once here
     settings = api.settings
     (settings.mountpoint / "storage.cfg").write_text(STORAGES)
     for name in ("n1", "n2"):

@@ -32,7 +32,7 @@ class Record:
     durable: bool = True
 
     def read(self, parse: Callable[[Any], T], *, if_corrupt: T | None = None, advice: str = "") -> T | None:
-        """Return None if the file is missing. Raise if it is unreadable, or corrupt without ``if_corrupt``."""
+        """Return None for a missing file. Raise if it is unreadable, or corrupt without ``if_corrupt``."""
         try:
             values = json.loads(self.path.read_bytes())
             if self.version is not None and (version := values.pop("version")) != self.version:

@@ -20,7 +20,7 @@ class Remote:
     options: Sequence[str] = ()
 
     def argv(self, *command: str) -> list[str]:
-        """Return the local command line. The remote shell parses ``command``: quote what is not a validated ID."""
+        """Return the local command line. The remote shell parses ``command``: quote users' text."""
         *program, login = ssh.member_command(
             self.host, self.node, self.address or self.host.node_ip(self.node)
         )
@@ -34,7 +34,7 @@ class Remote:
 
 
 def keep_alive(interval: int, count: int) -> tuple[str, ...]:
-    """Return options that close the connection after ``count`` unanswered probes, ``interval`` seconds apart."""
+    """Return options that disconnect after ``count`` unanswered probes, ``interval`` seconds apart."""
     return (
         "-o",
         f"ServerAliveInterval={interval}",

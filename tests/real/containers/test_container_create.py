@@ -14,9 +14,11 @@ from lab.debian_container import ensure_busybox_template
 from quorate.access.crypt import check_password
 from quorate.config.guest import GuestFile
 from quorate.guests.core.errors import GuestError
-from quorate.guests.lxc import create, credentials, destroy
+from quorate.guests.lxc import create, credentials
 from quorate.guests.lxc.config import options
 from quorate.guests.lxc.jail import unpack
+from quorate.guests.workflows.container import Container
+from quorate.guests.workflows.destroy import destroy_guest
 from quorate.storage import stall
 from tests.real.support_templates import (
     BASE,
@@ -225,7 +227,7 @@ def test_links_on_an_existing_volume_do_not_lead_tar_outside(node, outside, unpr
     assert node.inside("cat kept", 101) == "mine\n"
     with pytest.raises(GuestError, match="needs a new root volume"):
         make(node, oci([tar(member(".wh.kept"))]), vmid=102, rootfs=rootfs, unprivileged=unprivileged)
-    destroy.destroy(node.host, 101)
+    destroy_guest(Container(node.host, 101))
     assert node.inside("cat kept") == "mine\n"
 
 
@@ -374,7 +376,7 @@ def test_destroy_frees_the_volumes_of_a_killed_creation(node) -> None:
         during = node.config().to_text()
     (node.host.settings.mountpoint / "nodes/n1/lxc/100.conf").write_text(during)
     assert "lock: create" in during
-    destroy.destroy(node.host, 100)
+    destroy_guest(Container(node.host, 100))
     assert node.volids("disks") == []
 
 
@@ -384,7 +386,7 @@ def test_destroy_frees_the_volumes_of_a_killed_creation(node) -> None:
 def test_destroy_and_overwrite_refuse_a_protected_or_locked_container(node, values, message) -> None:
     node.create(rootfs="disks:0", **values)
     with pytest.raises(GuestError, match=message):
-        destroy.destroy(node.host, 100)
+        destroy_guest(Container(node.host, 100))
     with pytest.raises(GuestError, match=message):
         restore(node, b"", "rootfs: disks:0\n")
     assert len(node.volids("disks")) == 1

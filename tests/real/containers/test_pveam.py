@@ -11,7 +11,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
-from quorate.api.operations.nodes.qemu import common
+from quorate.api.operations.nodes.guest import common
 from quorate.api.operations.nodes.storage import container_templates
 from quorate.cfs.client import Cfs
 from quorate.cli.commands import pveam

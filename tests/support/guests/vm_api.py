@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from quorate.api.operations.nodes.qemu import common
+from quorate.api.operations.nodes.guest import common
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, Guest
 from quorate.guests.workflows import actions

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from quorate.api.operations.nodes.qemu import common
+from quorate.api.operations.nodes.guest import common
 from quorate.cfs.client import Cfs, Guest
 from quorate.cli.commands.qm import main as qm_main, show as qm_show, tree as qm
 from quorate.node.host import Host

@@ -8,6 +8,8 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Literal, Protocol
 
 if TYPE_CHECKING:
+    from quorate.config.guest import GuestFile
+    from quorate.guests.core.cloning import Cloner, CloneRequest
     from quorate.guests.core.config.store import ConfigStore
     from quorate.tasks import Steps
 
@@ -71,12 +73,32 @@ class Guest(Protocol):
     vmid: int
     kind: str
     """As in the vmlist: ``qemu`` or ``lxc``."""
+    content: str
+    """The content type that a storage needs for its volumes."""
     task_types: Mapping[Action, str]
     migration_steps: type[Steps]
     config: ConfigStore
 
     def volumes(self, section: Mapping[str, str]) -> list[GuestVolume]:
         """List the volumes of a config section, without CDs, cloud-init drives and host paths. No I/O."""
+
+    def owned_volumes(self, file: GuestFile) -> list[str]:
+        """List the volumes of all sections whose names carry the guest's VMID, without backups. No I/O."""
+
+    def free_volumes(self, volids: list[str]) -> list[str]:
+        """Delete volumes; warn about those that remain, and return them."""
+
+    def release_volumes(self) -> None:
+        """Unmount and deactivate the stopped guest's volumes on this node."""
+
+    def remove_runtime_files(self) -> None:
+        """Delete the stopped guest's sockets, records and logs on this node."""
+
+    def check_stopped_for_destroy(self) -> None:
+        """Refuse a running guest, with the message that clients of Proxmox VE expect for its type."""
+
+    def cloner(self, request: CloneRequest) -> Cloner:
+        """Return the steps of a clone of this guest that depend on its type."""
 
     def frozen(self) -> AbstractContextManager[None]:
         """Keep the guest's file systems flushed and unchanged, if it runs and can be frozen."""

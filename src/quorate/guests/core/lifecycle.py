@@ -5,7 +5,8 @@ Hold the guest's `ConfigStore.lock` for those that write. All raise GuestError.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, contextmanager
 from typing import Final
 
 from quorate.cfs.client import CfsError
@@ -25,6 +26,21 @@ INTERRUPTED: Final = ("create", "clone", "destroyed")
 
 _UNUSED: Final = tuple(f"unused{number}" for number in range(256))
 _FORCE: Final = "pass '--force 1' to leave such volumes behind"
+
+
+@contextmanager
+def creating(config: ConfigStore, lock: str, free: Callable[[list[str]], object]) -> Iterator[list[str]]:
+    """Reserve the VMID, and yield a list to which the block appends each volume that it allocates.
+
+    If the block fails, they are passed to ``free`` and the VMID is released. If it is killed, the config
+    names them, so that a destroy frees them.
+    """
+    reserve_vmid(config, lock)
+    with ExitStack() as undo:
+        undo.callback(remove_config, config)
+        undo.callback(free, created := _RecordedVolumes(config, lock))
+        yield created
+        undo.pop_all()
 
 
 def reserve_vmid(config: ConfigStore, lock: str = "create") -> None:
@@ -129,7 +145,9 @@ def with_unreferenced(
     storages, volids = Storages(config.host), list(owned)
     for name in filter(may_use, storages.names()):
         try:
-            entries = storages.volumes(name, content=content, vmid=config.vmid)
+            # A container's raw volumes are listed as images
+            kinds = {content, "images"} if content in storages.storage(name).contents else {content}
+            entries = [each for each in storages.volumes(name, vmid=config.vmid) if each["content"] in kinds]
         except StorageError as err:
             config.host.out.warning(str(err))
             continue
@@ -142,3 +160,12 @@ def with_unreferenced(
                 config.host.out.line(f"deleting unreferenced volume '{volid}'")
                 volids.append(volid)
     return volids
+
+
+class _RecordedVolumes(list[str]):
+    def __init__(self, config: ConfigStore, lock: str) -> None:
+        self._config, self._lock = config, lock
+
+    def append(self, volid: str) -> None:
+        super().append(volid)
+        write_placeholder(self._config, self._lock, self)

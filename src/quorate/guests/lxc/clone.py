@@ -1,17 +1,17 @@
-"""Templates, and full and linked clones of containers. Raises GuestError; a failed clone leaves nothing."""
+"""Converts a container to a template, and copies or links its volumes for a clone. Raises GuestError."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from collections.abc import Mapping
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import Final
 
-from quorate.config.guest import PENDING, GuestFile, is_true, path_of
+from quorate.config.guest import PENDING, GuestFile, is_true
 from quorate.config.keyvalue import KeyValues
-from quorate.firewall.files import copy_guest_rules
 from quorate.guests.core import lifecycle
-from quorate.guests.core.bandwidth import Limit, copy_speed
+from quorate.guests.core.bandwidth import copy_speed
+from quorate.guests.core.cloning import CloneRequest
 from quorate.guests.core.config.api_view import snapshots
 from quorate.guests.core.config.cluster_defaults import new_mac
 from quorate.guests.core.config.store import ConfigStore
@@ -27,7 +27,6 @@ from quorate.guests.lxc.disks.volumes import (
     attached_volumes,
     check_storage,
     failing,
-    free_volumes,
     volume_name,
 )
 from quorate.guests.lxc.run.runtime import is_running
@@ -41,19 +40,6 @@ FEATURES: Final = ("snapshot", "clone", "copy")
 """``clone`` is a linked clone, ``copy`` a full one."""
 
 _NOT_COPIED: Final = frozenset((*UNUSED, *BOOKKEEPING, "template"))
-
-
-@dataclass(frozen=True, kw_only=True)
-class CloneOptions:
-    """``full``: None links what a template allows. ``node``: gets the clone; None for this one."""
-
-    hostname: str | None = None
-    description: str | None = None
-    full: bool | None = None
-    storage: str | None = None
-    snapshot: str | None = None
-    node: str | None = None
-    limit: Limit | None = None
 
 
 def make_template(host: Host, vmid: int) -> None:
@@ -93,35 +79,49 @@ def check_convertible(host: Host, vmid: int, file: GuestFile) -> None:
         raise GuestError("unable to create template: apply or revert the pending changes first")
 
 
-def clone(host: Host, vmid: int, new_vmid: int, options: CloneOptions) -> None:
-    """Create container ``new_vmid`` as a copy of ``vmid``, with its own MAC addresses and machine ID."""
-    config = ConfigStore(host, new_vmid, "lxc")
-    with _source(host, vmid, options.snapshot) as source, failing():
-        points = list(mount_points(source.values))
-        linked = _keys_to_link(host, source.values, options)
-        places = {point.key: _storage_for(point, point.key in linked, options) for point in points}
-        _check_storages(host, places.values(), options.node)
-        file = _new_config(host, new_vmid, source, options)
-        with config.lock(lifecycle.VMID_TIMEOUT), ExitStack() as undo:
-            lifecycle.reserve_vmid(config)
-            undo.callback(lifecycle.remove_config, config)
-            created: list[str] = []
-            undo.callback(free_volumes, host, created)
-            for point in points:
+@dataclass(frozen=True, slots=True)
+class ContainerCloner:
+    """See `Cloner`."""
+
+    config: ConfigStore
+    request: CloneRequest
+    lock = "create"
+
+    def hold_source(self) -> AbstractContextManager[GuestFile]:
+        return self.config.locked_as("disk")
+
+    def plan(self, source: KeyValues) -> list[str]:
+        host, request = self.config.host, self.request
+        if request.snapshot is None and is_running(host.settings, self.config.vmid):
+            raise GuestError(
+                "Full clone of a running container is only possible from a snapshot: stop it, or use"
+                " 'snapname'"
+            )
+        with failing():
+            linked = _keys_to_link(host, source.values, request)
+            storages = [
+                _storage_for(each, each.key in linked, request) for each in mount_points(source.values)
+            ]
+            for name in storages:
+                check_storage(host, name)
+        return storages
+
+    def build(self, source: KeyValues, new_vmid: int, created: list[str]) -> GuestFile:
+        host, request = self.config.host, self.request
+        with failing():
+            linked = _keys_to_link(host, source.values, request)
+            file = _new_config(host, new_vmid, source, request)
+            for point in mount_points(source.values):
                 if point.key in linked:
-                    copy = _link(host, point, new_vmid, options.snapshot)
+                    copy = _link(host, point, new_vmid, request.snapshot)
                 else:
-                    copy = _copy(host, vmid, point, new_vmid, places[point.key], options)
+                    copy = _copy(
+                        host, self.config.vmid, point, new_vmid, _storage_for(point, False, request), request
+                    )
                 created.append(copy.volume)
-                lifecycle.write_placeholder(config, "create", created)
                 file.current.values[point.key] = copy.to_text()
             _give_identity(host, new_vmid, file.current)
-            undo.callback(host.cfs.remove, f"firewall/{new_vmid}.fw")
-            copy_guest_rules(host.cfs, vmid, new_vmid)
-            undo.pop_all()  # a write that fails may still take effect
-            config.write(file)
-            if options.node not in (None, host.node):
-                _hand_over(host, new_vmid, str(options.node))
+        return file
 
 
 def has_feature(host: Host, conf: Mapping[str, str], feature: str, snapshot: str | None) -> bool:
@@ -136,26 +136,7 @@ def has_feature(host: Host, conf: Mapping[str, str], feature: str, snapshot: str
     return feature == "copy" or all(_can_link(host, str(volid), snapshot) for volid in volids)
 
 
-@contextmanager
-def _source(host: Host, vmid: int, snapshot: str | None) -> Iterator[KeyValues]:
-    """A template cannot change, so its clones are made in parallel and without a lock."""
-    config = ConfigStore(host, vmid, "lxc")
-    with ExitStack() as stack:
-        with config.opened() as file:
-            is_template = is_true(file.current.values.get("template"))
-        if not is_template:
-            file = stack.enter_context(config.locked_as("disk"))
-        if snapshot is None and is_running(host.settings, vmid):
-            raise GuestError(
-                "Full clone of a running container is only possible from a snapshot: stop it, or use"
-                " 'snapname'"
-            )
-        if snapshot is not None and (snapshot not in snapshots(file) or "snapstate" in file[snapshot].values):
-            raise GuestError(f"snapshot '{snapshot}' does not exist, or is incomplete")
-        yield file.current if snapshot is None else file[snapshot]
-
-
-def _keys_to_link(host: Host, conf: Mapping[str, str], options: CloneOptions) -> set[str]:
+def _keys_to_link(host: Host, conf: Mapping[str, str], options: CloneRequest) -> set[str]:
     for point in mount_points(conf):
         if point.volid is None:
             raise GuestError(
@@ -184,24 +165,17 @@ def _can_link(host: Host, volid: str, snapshot: str | None) -> bool:
     return Feature.LINKED_CLONE in features and not is_plain_file
 
 
-def _storage_for(point: MountPoint, is_linked: bool, options: CloneOptions) -> str:
+def _storage_for(point: MountPoint, is_linked: bool, options: CloneRequest) -> str:
     return (None if is_linked else options.storage) or parse_volume_id(point.volume).storage
 
 
-def _check_storages(host: Host, names: Iterable[str], node: str | None) -> None:
-    for name in names:
-        check_storage(host, name)
-        if node not in (None, host.node) and not Storages(host).storage(name, node).shared:
-            raise GuestError(f"can't clone CT to node '{node}' (CT uses local storage '{name}')")
-
-
-def _new_config(host: Host, vmid: int, source: KeyValues, options: CloneOptions) -> GuestFile:
+def _new_config(host: Host, vmid: int, source: KeyValues, options: CloneRequest) -> GuestFile:
     file = GuestFile("", vmid)
     values = file.current.values
     values.update({key: value for key, value in source.values.items() if key not in _NOT_COPIED})
     values.update({nic.key: nic.with_options(hwaddr=new_mac(host)).to_text() for nic in nics(source.values)})
-    if options.hostname:
-        values["hostname"] = options.hostname
+    if options.name:
+        values["hostname"] = options.name
     copy_raw_lines(source, file.current)
     file.current.notes = options.description or (source.notes if options.snapshot is None else None)
     return file
@@ -216,7 +190,7 @@ def _link(host: Host, point: MountPoint, vmid: int, snapshot: str | None) -> Mou
 
 
 def _copy(
-    host: Host, vmid: int, point: MountPoint, new_vmid: int, storage: str, options: CloneOptions
+    host: Host, vmid: int, point: MountPoint, new_vmid: int, storage: str, options: CloneRequest
 ) -> MountPoint:
     host.out.line(f"create full clone of mountpoint {point.key} ({point.volume})")
     speed = copy_speed(host, "clone", point.volume, storage, limit=options.limit)
@@ -230,12 +204,3 @@ def _give_identity(host: Host, vmid: int, section: KeyValues) -> None:
     if section.values.get("ostype") != "unmanaged" and not points[0].read_only:
         with mounts.mounted(host, vmid, section) as root:
             setup.after_clone(host, vmid, section.values, root, id_map(section))
-
-
-def _hand_over(host: Host, vmid: int, node: str) -> None:
-    mounts.unmount_all(host, vmid, strict=True)
-    old, new = (host.cfs.root / path_of(name, "lxc", vmid) for name in (host.node, node))
-    try:
-        old.rename(new)
-    except OSError as err:
-        raise GuestError(f"CT {vmid} was created, but not moved to node '{node}': {err.strerror}") from err

@@ -1,9 +1,8 @@
-"""Destroys a container with the volumes that it owns. Raises GuestError."""
+"""What the destroy workflow needs to know about a container. Raises GuestError."""
 
 from __future__ import annotations
 
 import shutil
-from collections.abc import Callable
 from contextlib import suppress
 
 from quorate.config.guest import GuestFile
@@ -11,46 +10,10 @@ from quorate.guests.core import lifecycle
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc.disks import volumes
-from quorate.guests.lxc.disks.mounts import unmount_all
 from quorate.guests.lxc.run import output_log, paths
 from quorate.guests.lxc.run.runtime import is_running
 from quorate.node.host import Host
 from quorate.storage.names import guest_of
-
-
-def destroy(
-    host: Host,
-    vmid: int,
-    *,
-    unreferenced: bool = False,
-    force: bool = False,
-    forget: Callable[[], None] = lambda: None,
-    may_use: Callable[[str], bool] = lambda _: True,
-) -> None:
-    """Remove a stopped container. An interrupted run can be repeated.
-
-    ``unreferenced``: also volumes with its VMID that the config does not name, on the storages that
-    ``may_use`` accepts. ``force``: even if some volumes cannot be deleted. ``forget`` removes it from other
-    config files.
-    """
-    config = ConfigStore(host, vmid, "lxc")
-    with config.opened(skiplock=True) as file:
-        check_removable(config, file)
-        unmount_all(host, vmid, strict=True)  # what a crash or a killed task left
-        owned = owned_volumes(vmid, file)
-        lifecycle.check_unneeded(config, file, owned, is_strict=not force)
-        if unreferenced:
-            owned = lifecycle.with_unreferenced(config, volumes.CONTENT, owned, may_use)
-
-        def free() -> None:
-            remaining = volumes.free_volumes(host, owned)
-            if not force:
-                lifecycle.require_freed(config, remaining)
-            _remove_runtime_files(host, vmid)
-            with volumes.failing():
-                output_log.discard(host.settings, vmid)
-
-        lifecycle.remove_guest(config, owned, free=free, forget=forget)
 
 
 def check_removable(config: ConfigStore, file: GuestFile, *, may_run: bool = False) -> None:
@@ -59,8 +22,13 @@ def check_removable(config: ConfigStore, file: GuestFile, *, may_run: bool = Fal
     if file.current.values.get("lock") not in lifecycle.INTERRUPTED:
         config.check_lock(file)
     lifecycle.check_unneeded(config, file, ())
-    if not may_run and is_running(config.host.settings, config.vmid):
-        raise GuestError(f"unable to destroy CT {config.vmid} - container is running")
+    if not may_run:
+        check_stopped(config.host, config.vmid)
+
+
+def check_stopped(host: Host, vmid: int) -> None:
+    if is_running(host.settings, vmid):
+        raise GuestError(f"unable to destroy CT {vmid} - container is running")
 
 
 def owned_volumes(vmid: int, file: GuestFile) -> list[str]:
@@ -70,7 +38,7 @@ def owned_volumes(vmid: int, file: GuestFile) -> list[str]:
     return sorted(volid for volid in named if guest_of(volid) == vmid and ":backup/" not in volid)
 
 
-def _remove_runtime_files(host: Host, vmid: int) -> None:
+def remove_runtime_files(host: Host, vmid: int) -> None:
     """Never descend into the root's mount point, in case something is mounted there after all."""
     directory = paths.directory(host.settings, vmid)
     with suppress(OSError):
@@ -78,3 +46,5 @@ def _remove_runtime_files(host: Host, vmid: int) -> None:
             path.rmdir() if path.is_dir() and not path.is_symlink() else path.unlink()
         directory.rmdir()
     shutil.rmtree(paths.run_directory(host.settings, vmid), ignore_errors=True)
+    with volumes.failing():
+        output_log.discard(host.settings, vmid)

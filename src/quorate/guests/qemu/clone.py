@@ -1,35 +1,33 @@
-"""Templates, and copies of VMs: full ones, and linked ones, which share the template's disks (guests 4.2).
-
-Everything raises GuestError; then nothing is left over.
-"""
+"""Converts a VM to a template, and copies or links its disks for a clone (guests 4.2). Raises GuestError."""
 
 from __future__ import annotations
 
-import contextlib
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import Final
 
-from quorate.config.fw.model import guest_file
-from quorate.config.guest import GuestFile, is_true, path_of
-from quorate.firewall.files import copy_guest_rules
-from quorate.guests.core.bandwidth import Limit, copy_speed
+from quorate.config.guest import GuestFile, is_true
+from quorate.config.keyvalue import KeyValues
+from quorate.guests.core.bandwidth import copy_speed
+from quorate.guests.core.cloning import CloneRequest
 from quorate.guests.core.config.api_view import snapshots
 from quorate.guests.core.config.sizes import size_text
+from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.lifecycle import check_convertible_volume
 from quorate.guests.qemu.cloudinit import cloud_drive
-from quorate.guests.qemu.config.configuration import check_lock, config_lock, read_config, write_config
+from quorate.guests.qemu.config.configuration import write_config
 from quorate.guests.qemu.config.drives import DRIVES, UNUSED, Drive, Nic, drive_of, drives, nics
 from quorate.guests.qemu.config.reconfigure import opened
-from quorate.guests.qemu.creation import copy_format, identity, new_mac, take_number
+from quorate.guests.qemu.creation import copy_format, identity, new_mac
 from quorate.guests.qemu.disk_view.leftovers import without_views
 from quorate.guests.qemu.disks import firmware, tpm
 from quorate.guests.qemu.disks.live_copy import copy_running, open_disks
 from quorate.guests.qemu.disks.tpm_export import allocate_clusters
 from quorate.guests.qemu.disks.volumes import activated_template
-from quorate.guests.qemu.run.control import free_volumes, with_pending
+from quorate.guests.qemu.run.control import with_pending
 from quorate.guests.qemu.run.runtime import running_pid
 from quorate.guests.qemu.state.saved_state import KEYS as STATE
 from quorate.guests.qemu.state.snapshots import disks_of, failing
@@ -39,21 +37,6 @@ from quorate.storage.names import parse_any_name, parse_volume_id
 from quorate.storage.storages import Storages
 
 _NOT_COPIED: Final = (*UNUSED, "lock", "parent", "snapstate", "snaptime", "template", *STATE)
-
-
-@dataclass(frozen=True, kw_only=True)
-class Copy:
-    """``full`` None: only if there is no template to share disks with. ``storage``, ``format``: of the new
-    disks, else as the old ones; ``snapshot``: copy the VM as it was; ``node``: which gets the new VM."""
-
-    name: str | None = None
-    description: str | None = None
-    full: bool | None = None
-    storage: str | None = None
-    format: str | None = None
-    snapshot: str | None = None
-    node: str | None = None
-    limit: Limit | None = None
 
 
 def make_template(host: Host, vmid: int, disk: str | None = None) -> None:
@@ -94,55 +77,43 @@ def check_convertible(host: Host, vmid: int, file: GuestFile) -> None:
         raise GuestError("you can't convert a template to a template")
 
 
-def clone(host: Host, vmid: int, new: int, wanted: Copy) -> None:
-    """Make VM ``new`` like VM ``vmid``."""
-    with _source(host, vmid, wanted.snapshot) as conf:
+@dataclass(frozen=True, slots=True)
+class VmCloner:
+    """See `Cloner`."""
+
+    config: ConfigStore
+    request: CloneRequest
+    lock = "clone"
+
+    def hold_source(self) -> AbstractContextManager[GuestFile]:
+        return self.config.opened()
+
+    def plan(self, source: KeyValues) -> list[str]:
         with failing():
-            _refuse_paths(conf)
-            linked = _disks_to_link(host, conf, wanted)
-            copied = {key: volume for key, volume in disks_of(conf).items() if key not in linked}
-            _check_readable(host, vmid, copied, wanted.snapshot)
-        if wanted.node not in (None, host.node):
-            places = [wanted.storage or volume.partition(":")[0] for volume in copied.values()]
-            _require_shared(host, places, str(wanted.node))  # before the copy, which may take hours
-        with config_lock(host, new):
-            take_number(host, new, "clone")
-            made: list[str] = []
-            try:
-                values = _linked(host, new, conf, linked, wanted.snapshot, made)
-                is_template = is_true(conf.get("template"))
-                with failing(), activated_template(host, vmid, copied.values() if is_template else ()):
-                    values |= _copied(host, vmid, new, conf, copied, wanted, made)
-                values |= _cloud_drives(host, new, conf, wanted, made)
-                file = _file(host, conf, values, wanted)
-                copy_guest_rules(host.cfs, vmid, new)
-                write_config(host, new, file)
-                if wanted.node not in (None, host.node):
-                    _hand_over(host, new, values, str(wanted.node))
-            except BaseException:
-                free_volumes(host, made)
-                host.cfs.remove(guest_file(new))
-                host.cfs.remove(path_of(host.node, "qemu", new))
-                raise
+            _refuse_paths(source.values)
+            linked, copied = self._split_disks(source.values)
+            _check_readable(self.config.host, self.config.vmid, copied, self.request.snapshot)
+            cloud = [drive.file for _, drive in drives(source.values) if drive.is_cloud_init]
+        allocated = [self.request.storage or volid for volid in (*copied.values(), *cloud)]
+        return [volid.partition(":")[0] for volid in (*allocated, *linked.values())]
+
+    def build(self, source: KeyValues, new_vmid: int, created: list[str]) -> GuestFile:
+        host, vmid, conf, request = self.config.host, self.config.vmid, dict(source.values), self.request
+        with failing():
+            linked, copied = self._split_disks(conf)
+            values = _linked(host, new_vmid, conf, linked, request.snapshot, created)
+            with activated_template(host, vmid, copied.values() if is_true(conf.get("template")) else ()):
+                values |= _copied(host, vmid, new_vmid, conf, copied, request, created)
+        values |= _cloud_drives(host, new_vmid, conf, request, created)
+        return _file(host, conf, values, request)
+
+    def _split_disks(self, conf: Mapping[str, str]) -> tuple[dict[str, str], dict[str, str]]:
+        """Return the volumes to link and those to copy, by key."""
+        linked = _disks_to_link(self.config.host, conf, self.request)
+        return linked, {key: volume for key, volume in disks_of(conf).items() if key not in linked}
 
 
-@contextlib.contextmanager
-def _source(host: Host, vmid: int, snapshot: str | None) -> Iterator[Mapping[str, str]]:
-    """The configuration that is copied. Unless it is a template's, which cannot change, the VM waits."""
-    with contextlib.ExitStack() as stack:
-        stack.enter_context(config_lock(host, vmid))
-        file = read_config(host, vmid)
-        check_lock(file)
-        if snapshot is not None and snapshot not in snapshots(file):
-            raise GuestError(f"snapshot '{snapshot}' does not exist")
-        if snapshot is not None and (state := file[snapshot].values.get("snapstate")):
-            raise GuestError(f"unable to clone incomplete snapshot '{snapshot}' (snapstate = {state})")
-        if is_true(file.current.values.get("template")):
-            stack.close()
-        yield dict((file.current if snapshot is None else file[snapshot]).values)
-
-
-def _disks_to_link(host: Host, conf: Mapping[str, str], wanted: Copy) -> dict[str, str]:
+def _disks_to_link(host: Host, conf: Mapping[str, str], wanted: CloneRequest) -> dict[str, str]:
     """Return the disks that become linked clones, by key. The TPM state never does: swtpm needs it raw."""
     is_template = is_true(conf.get("template"))
     if wanted.full or (wanted.full is None and not is_template):
@@ -196,7 +167,7 @@ def _linked(
 
 
 def _cloud_drives(
-    host: Host, new: int, conf: Mapping[str, str], wanted: Copy, made: list[str]
+    host: Host, new: int, conf: Mapping[str, str], wanted: CloneRequest, made: list[str]
 ) -> dict[str, str]:
     """Drives of its own for the new VM's cloud-init data: it is another machine."""
     found = {}
@@ -216,7 +187,7 @@ def _copied(
     new: int,
     conf: Mapping[str, str],
     disks: Mapping[str, str],
-    wanted: Copy,
+    wanted: CloneRequest,
     made: list[str],
 ) -> dict[str, str]:
     """Like `_linked`, with full copies. Raises StorageError and MonitorError too."""
@@ -265,7 +236,7 @@ def _refuse_paths(conf: Mapping[str, str]) -> None:
                 )
 
 
-def _file(host: Host, conf: Mapping[str, str], disks: Mapping[str, str], wanted: Copy) -> GuestFile:
+def _file(host: Host, conf: Mapping[str, str], disks: Mapping[str, str], wanted: CloneRequest) -> GuestFile:
     file = GuestFile("")
     values = {key: value for key, value in conf.items() if key not in _NOT_COPIED} | dict(disks)
     for number, nic in nics(conf):
@@ -279,20 +250,3 @@ def _file(host: Host, conf: Mapping[str, str], disks: Mapping[str, str], wanted:
         file.current.values[key] = value
     file.current.notes = wanted.description
     return file
-
-
-def _require_shared(host: Host, storages: list[str], node: str) -> None:
-    for name in storages:
-        with failing():
-            if not Storages(host).storage(name, node).shared:
-                raise GuestError(f"can't clone VM to node '{node}' (VM uses local storage '{name}')")
-
-
-def _hand_over(host: Host, vmid: int, disks: Mapping[str, str], node: str) -> None:
-    """Give the new VM to another node, which sees the same disks."""
-    _require_shared(host, [volume.partition(":")[0] for volume in disks.values()], node)
-    old, new = (host.cfs.root / path_of(each, "qemu", vmid) for each in (host.node, node))
-    try:
-        old.rename(new)
-    except OSError as err:
-        raise GuestError(f"failed to move the new VM to node '{node}': {err.strerror}") from err

@@ -1,8 +1,4 @@
-"""Making and destroying VMs, and the volumes of their disks (guests 1.6).
-
-A new VM takes its number first, with a file that says ``lock: create``: of several creations in the cluster
-one gets it. Everything raises GuestError; then nothing is left over.
-"""
+"""Creates VMs and the volumes of their disks (guests 1.6). Raises GuestError, and then leaves nothing."""
 
 from __future__ import annotations
 
@@ -10,17 +6,17 @@ import os
 import uuid
 from collections.abc import Callable, Collection, Mapping
 from contextlib import AbstractContextManager, ExitStack, nullcontext
+from functools import partial
 from typing import Final
 
 from quorate.base.errors import raising
-from quorate.config.guest import GuestFile, path_of
+from quorate.config.guest import GuestFile
 from quorate.guests.core import lifecycle
 from quorate.guests.core.config.cluster_defaults import new_mac as new_mac
 from quorate.guests.core.config.sizes import size_text
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.cloudinit import cloud_drive
-from quorate.guests.qemu.config.configuration import check_lock, config_lock, read_config, write_config
 from quorate.guests.qemu.config.drives import (
     DISKS,
     DRIVES,
@@ -34,9 +30,9 @@ from quorate.guests.qemu.config.drives import (
 from quorate.guests.qemu.config.preparation import prepare_new, warn_about_start
 from quorate.guests.qemu.disks import tpm
 from quorate.guests.qemu.disks.firmware import KEY as EFI_DISK, firmware_of, missing_file_error
-from quorate.guests.qemu.disks.volumes import deactivate_volumes, free_volumes
+from quorate.guests.qemu.disks.volumes import free_volumes
 from quorate.guests.qemu.host.installed import qemu_version
-from quorate.guests.qemu.run.runtime import RuntimeFiles, running_pid
+from quorate.guests.qemu.run.runtime import running_pid
 from quorate.node.host import Host
 from quorate.schema.properties import properties
 from quorate.storage.names import StorageError
@@ -59,24 +55,22 @@ def create(
     imports: Imports = nullcontext,
 ) -> None:
     """Make a VM with these options. ``storage``: for new disks that name none."""
-    with config_lock(host, vmid, NUMBER_SECONDS), ExitStack() as stack:
-        take_number(host, vmid)
-        made: list[str] = []
-        try:
-            values = prepare_new(host, values)
-            conf = with_volumes(host, vmid, stack.enter_context(imports(values)), made, storage=storage)
-            file = GuestFile("")
-            for key, value in {**identity(host), **conf}.items():
-                if key == "description":
-                    file.current.notes = value
-                elif value:
-                    file.current.values[key] = value
-            warn_about_start(host, vmid, file.current.values)
-            write_config(host, vmid, file)
-        except BaseException:
-            free_volumes(host, made)
-            host.cfs.remove(path_of(host.node, "qemu", vmid))
-            raise
+    config = ConfigStore(host, vmid, "qemu")
+    with (
+        config.lock(lifecycle.VMID_TIMEOUT),
+        ExitStack() as stack,
+        lifecycle.creating(config, "create", partial(free_volumes, host)) as created,
+    ):
+        values = prepare_new(host, values)
+        conf = with_volumes(host, vmid, stack.enter_context(imports(values)), created, storage=storage)
+        file = GuestFile("")
+        for key, value in {**identity(host), **conf}.items():
+            if key == "description":
+                file.current.notes = value
+            elif value:
+                file.current.values[key] = value
+        warn_about_start(host, vmid, file.current.values)
+        config.write(file)
 
 
 def with_volumes(
@@ -182,51 +176,18 @@ def _with_tpm_state(host: Host, vmid: int, drive: Drive, made: list[str], storag
     return drive
 
 
-def destroy(
-    host: Host,
-    vmid: int,
-    *,
-    skiplock: bool = False,
-    unreferenced: bool = False,
-    force: bool = False,
-    forget: Callable[[], None] = lambda: None,
-    may_use: Callable[[str], bool] = lambda _: True,
-) -> None:
-    """Remove a VM with its disks. An interrupted run can be repeated.
-
-    ``unreferenced``: also disks with its VMID that the config does not name, on the storages that
-    ``may_use`` accepts. ``force``: even if some disks cannot be deleted. ``forget`` removes it from other
-    config files.
-    """
-    with config_lock(host, vmid):
-        host.cfs.require_quorate()
-        file = read_config(host, vmid)
-        # Whoever creates or destroys a VM holds the lock that we have: it was interrupted
-        if not (skiplock or file.current.values.get("lock") in INTERRUPTED):
-            check_lock(file)
-        check_removable(host, vmid, file, is_strict=not force)
-        config, owned = ConfigStore(host, vmid, "qemu"), _owned_volumes(vmid, file)
-        if unreferenced:
-            owned = lifecycle.with_unreferenced(config, "images", owned, may_use)
-
-        def free() -> None:
-            deactivate_volumes(host, vmid, {})  # after a crash, also those that stay
-            remaining = free_volumes(host, owned)
-            if not force:
-                lifecycle.require_freed(config, remaining)
-            RuntimeFiles(host.settings, vmid).remove()
-
-        lifecycle.remove_guest(config, owned, free=free, forget=forget)
-
-
 def check_removable(host: Host, vmid: int, file: GuestFile, *, is_strict: bool = False) -> None:
     """Raises GuestError for a VM that runs or is protected, and for one whose disks others need: a template,
     or a VM of which another one has a disk at the moment."""
+    check_stopped(host, vmid)
+    lifecycle.check_unneeded(
+        ConfigStore(host, vmid, "qemu"), file, owned_volumes(vmid, file), is_strict=is_strict
+    )
+
+
+def check_stopped(host: Host, vmid: int) -> None:
     if running_pid(host.settings, vmid) is not None:
         raise GuestError(f"VM {vmid} is running - destroy failed")
-    lifecycle.check_unneeded(
-        ConfigStore(host, vmid, "qemu"), file, _owned_volumes(vmid, file), is_strict=is_strict
-    )
 
 
 def take_number(host: Host, vmid: int, lock: str = "create") -> None:
@@ -252,7 +213,7 @@ def identity(host: Host, source: Mapping[str, str] | None = None) -> dict[str, s
     }
 
 
-def _owned_volumes(vmid: int, file: GuestFile) -> list[str]:
+def owned_volumes(vmid: int, file: GuestFile) -> list[str]:
     """Volumes whose name says that they are the VM's, snapshots' included."""
     sections = (file.current, *(file[name] for name in file))
     named = {volume for section in sections for _, volume in volumes(section.values)}

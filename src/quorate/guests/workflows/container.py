@@ -7,6 +7,8 @@ from contextlib import AbstractContextManager
 from typing import Final
 
 from quorate.base.errors import raising
+from quorate.config.guest import GuestFile
+from quorate.guests.core.cloning import Cloner, CloneRequest
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.guest import Action, GuestVolume, MigrationOptions, StartOptions
@@ -40,6 +42,7 @@ class Container:
     """A container on this node; see `Guest` for the methods."""
 
     kind = "lxc"
+    content = "rootdir"
     task_types = TASK_TYPES
     migration_steps: type[Steps] = MigrationSteps
 
@@ -52,6 +55,36 @@ class Container:
         from quorate.guests.lxc.disks.volumes import guest_volumes
 
         return guest_volumes(section)
+
+    def owned_volumes(self, file: GuestFile) -> list[str]:
+        from quorate.guests.lxc.destroy import owned_volumes
+
+        return owned_volumes(self.vmid, file)
+
+    def free_volumes(self, volids: list[str]) -> list[str]:
+        from quorate.guests.lxc.disks.volumes import free_volumes
+
+        return free_volumes(self._host, volids)
+
+    def release_volumes(self) -> None:
+        from quorate.guests.lxc.disks.mounts import unmount_all
+
+        unmount_all(self._host, self.vmid, strict=True)
+
+    def remove_runtime_files(self) -> None:
+        from quorate.guests.lxc.destroy import remove_runtime_files
+
+        remove_runtime_files(self._host, self.vmid)
+
+    def check_stopped_for_destroy(self) -> None:
+        from quorate.guests.lxc.destroy import check_stopped
+
+        check_stopped(self._host, self.vmid)
+
+    def cloner(self, request: CloneRequest) -> Cloner:
+        from quorate.guests.lxc.clone import ContainerCloner
+
+        return ContainerCloner(self.config, request)
 
     def frozen(self) -> AbstractContextManager[None]:
         from quorate.guests.lxc.run.freezing import frozen

@@ -7,6 +7,8 @@ from contextlib import AbstractContextManager, nullcontext
 from typing import Final
 
 from quorate.base.errors import raising
+from quorate.config.guest import GuestFile
+from quorate.guests.core.cloning import Cloner, CloneRequest
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.guest import Action, GuestVolume, MigrationOptions, StartOptions
@@ -18,8 +20,9 @@ from quorate.guests.migration.vm.blockers import node_blockers
 from quorate.guests.migration.vm.preconditions import Situation
 from quorate.guests.qemu.config.configuration import read_config
 from quorate.guests.qemu.config.drives import guest_volumes
+from quorate.guests.qemu.disks.volumes import deactivate_volumes, free_volumes
 from quorate.guests.qemu.run import control
-from quorate.guests.qemu.run.runtime import running_pid
+from quorate.guests.qemu.run.runtime import RuntimeFiles, running_pid
 from quorate.guests.qemu.state import snapshots
 from quorate.node.host import Host
 from quorate.tasks import Steps
@@ -48,6 +51,7 @@ class VirtualMachine:
     """A VM on this node; see `Guest` for the methods."""
 
     kind = "qemu"
+    content = "images"
     task_types = TASK_TYPES
     migration_steps: type[Steps] = MigrationSteps
 
@@ -58,6 +62,30 @@ class VirtualMachine:
 
     def volumes(self, section: Mapping[str, str]) -> list[GuestVolume]:
         return guest_volumes(section)
+
+    def owned_volumes(self, file: GuestFile) -> list[str]:
+        from quorate.guests.qemu.creation import owned_volumes
+
+        return owned_volumes(self.vmid, file)
+
+    def free_volumes(self, volids: list[str]) -> list[str]:
+        return free_volumes(self._host, volids)
+
+    def release_volumes(self) -> None:
+        deactivate_volumes(self._host, self.vmid, {})
+
+    def remove_runtime_files(self) -> None:
+        RuntimeFiles(self._host.settings, self.vmid).remove()
+
+    def check_stopped_for_destroy(self) -> None:
+        from quorate.guests.qemu.creation import check_stopped
+
+        check_stopped(self._host, self.vmid)
+
+    def cloner(self, request: CloneRequest) -> Cloner:
+        from quorate.guests.qemu.clone import VmCloner
+
+        return VmCloner(self.config, request)
 
     def frozen(self) -> AbstractContextManager[None]:
         if self.is_stopped():

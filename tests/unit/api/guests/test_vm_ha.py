@@ -78,7 +78,7 @@ def cluster(api, monkeypatch):
     monkeypatch.setattr(Cfs, "members", lambda _: Members("n1", 1, members, "lab", quorate=True))
     monkeypatch.setattr(Cfs, "guests", Cfs.guests_fresh)
     monkeypatch.setattr(actions, "start_worker", run_now)
-    monkeypatch.setattr("quorate.api.operations.nodes.qemu.common.host_of", lambda _: cluster.host)
+    monkeypatch.setattr("quorate.api.operations.nodes.guest.common.host_of", lambda _: cluster.host)
     monkeypatch.setattr("quorate.api.operations.nodes.qemu.migration.host_of", lambda _: cluster.host)
     for name in ("start", "ensure_running", "shutdown", "stop", "ensure_stopped", "migrate"):
         monkeypatch.setattr(

@@ -4,11 +4,10 @@ import pytest
 
 from quorate.api.operations.nodes.storage import volumes as storage_volumes
 from quorate.cfs.client import Cfs, Guest
+from quorate.compat.guest_workflows import destroy_container, destroy_vm
 from quorate.doctor.checks.orphans import check_orphans
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc.clone import make_template
-from quorate.guests.lxc.destroy import destroy as destroy_container
-from quorate.guests.qemu.creation import destroy
 from quorate.guests.qemu.disks.disk_import import rescan
 from quorate.node.host import Host
 from quorate.schema import ApiError
@@ -115,7 +114,7 @@ def test_disk_that_a_stopped_guest_shares_outlives_its_owner(api, host, target):
     put(api, 101, f"scsi3: {api.settings.at(target) if target.startswith('/') else target},shared=1\n")
     api("PUT", f"{ONE}/config", delete="scsi0")
     with pytest.raises(GuestError, match=r"is disk 'scsi3'.* of guest 101.*--force 1"):
-        destroy(host, 100)
+        destroy_vm(host, 100)
     assert "of guest 101" in refusal(api, "PUT", f"{ONE}/config", delete="unused0")
     api("DELETE", ONE, force=1, **{"destroy-unreferenced-disks": 1})
     assert (100 in host.cfs.guests(), exists(api)) == (False, True)
@@ -179,7 +178,7 @@ def test_guest_stays_while_its_storage_does_not_respond(api, host, monkeypatch):
     before = text_of(api)
     monkeypatch.setattr(DirectoryDriver, "activate", fail)
     with pytest.raises(GuestError, match=r"no monitor responded\. Try again later, or pass '--force 1'"):
-        destroy(host, 100)
+        destroy_vm(host, 100)
     assert text_of(api) == before
     api("PUT", f"{ONE}/config", delete="scsi0")
     assert "'pvesm set disks --disable 1'" in refusal(api, "PUT", f"{ONE}/config", delete="unused0")
@@ -191,9 +190,9 @@ def test_id_stays_taken_until_the_last_disk_is_deleted(api, host, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(DirectoryDriver, "free", fail)
         with pytest.raises(GuestError, match="not removed completely"):
-            destroy(host, 100)
+            destroy_vm(host, 100)
     assert text_of(api) == f"lock: destroyed\nunused0: {DISK}\n"
-    destroy(host, 100)
+    destroy_vm(host, 100)
     assert (100 in host.cfs.guests(), exists(api)) == (False, False)
 
 

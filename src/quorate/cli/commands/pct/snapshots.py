@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any, Final
 
+from quorate.api.operations.nodes.guest.common import UPID
 from quorate.api.operations.nodes.lxc.clone import OPERATIONS as CLONE, start_template_task
 from quorate.api.operations.nodes.lxc.snapshots import OPERATIONS as SNAPSHOTS
-from quorate.api.operations.nodes.qemu.common import UPID
 from quorate.base.settings import Settings
 from quorate.cli.commands.pct.declare import CT, api_commands, own_command
 from quorate.cli.framework.commandtree import Command

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorate.api.operations.nodes.qemu.common import host_of, refusing
+from quorate.api.operations.nodes.guest.common import host_of, refusing
 from quorate.api.operations.nodes.storage.access import authorize
 from quorate.config.availability.ha import resource_id
 from quorate.guests.core.managed import find_managed

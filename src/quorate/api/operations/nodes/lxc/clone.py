@@ -2,72 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final
 
-from quorate.api.operations.nodes.lxc.common import ONE, PATH, VMID, checked_host, ha_resource, run_task
+from quorate.api.operations.nodes.guest.clone import clone_handler
+from quorate.api.operations.nodes.guest.common import (
+    MAY_CLONE,
+    UPID,
+    refusing,
+)
+from quorate.api.operations.nodes.lxc.common import API, ONE, PATH, VMID, checked_host, ha_resource, run_task
 from quorate.api.operations.nodes.lxc.rights import require_clone
 from quorate.api.operations.nodes.lxc.snapshots import SNAPSHOT_NAME
 from quorate.api.operations.nodes.lxc.volumes import BWLIMIT, require_volume
-from quorate.api.operations.nodes.qemu.common import (
-    MAY_CLONE,
-    UPID,
-    add_to_pool,
-    bandwidth_limit,
-    refusing,
-    require_pool,
-)
-from quorate.guests.core.config.api_view import snapshots
-from quorate.guests.core.config.store import ConfigStore, taken
-from quorate.guests.core.errors import GuestError
+from quorate.config.keyvalue import KeyValues
+from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.lxc import clone
 from quorate.guests.lxc.config.catalog import OPTIONS
 from quorate.guests.lxc.config.compared_config import compared_values
-from quorate.guests.lxc.disks.volumes import attached_volumes, failing
-from quorate.node.host import Host
+from quorate.guests.lxc.disks.volumes import attached_volumes
+from quorate.guests.workflows.clone import section_to_clone
 from quorate.schema import ApiError, Boolean, Check, Context, Object, Operation, String
 
 
-def _clone(
-    ctx: Context,
-    node: str,
-    vmid: str,
-    newid: str,
-    hostname: str | None = None,
-    description: str | None = None,
-    pool: str | None = None,
-    snapname: str | None = None,
-    storage: str | None = None,
-    full: bool | None = None,
-    target: str | None = None,
-    bwlimit: float | None = None,
-) -> str:
-    if pool is not None:
-        require_pool(ctx, pool)
-    host = checked_host(ctx, vmid, quorum=True)
-    with refusing(), failing():
-        if target not in (None, ctx.node) and target not in host.cfs.members().nodes:
-            raise GuestError(f"no such cluster node '{target}'")
-        if (why := taken(host, int(newid))) is not None:
-            raise GuestError(f"unable to create CT {newid} - {why}")
-        require_clone(ctx, int(vmid), _section(host, vmid, snapname), storage)
-    options = clone.CloneOptions(
-        hostname=hostname,
-        description=description,
-        full=full,
-        storage=storage,
-        snapshot=snapname,
-        node=target,
-        limit=bandwidth_limit(ctx, bwlimit),
-    )
-
-    def work(host: Host, number: int) -> None:
-        clone.clone(host, number, int(newid), options)
-        if pool is not None:
-            add_to_pool(ctx, pool, newid)
-
-    return run_task(ctx, "vzclone", vmid, work)
+def _authorize(ctx: Context, vmid: str, source: KeyValues, storage: str | None) -> None:
+    require_clone(ctx, int(vmid), compared_values(source), storage)
 
 
 def _make_template(ctx: Context, node: str, vmid: str) -> None:
@@ -92,15 +51,8 @@ def _feature(
     ctx: Context, node: str, vmid: str, feature: str, snapname: str | None = None
 ) -> dict[str, object]:
     host = checked_host(ctx, vmid)
-    with refusing():
-        return {"hasFeature": clone.has_feature(host, _section(host, vmid, snapname), feature, snapname)}
-
-
-def _section(host: Host, vmid: str, snapshot: str | None) -> Mapping[str, str]:
-    file = ConfigStore(host, int(vmid), "lxc").read()
-    if snapshot is not None and snapshot not in snapshots(file):
-        raise GuestError(f"snapshot '{snapshot}' does not exist")
-    return compared_values(file.current if snapshot is None else file[snapshot])
+    conf = section_to_clone(ConfigStore(host, int(vmid), "lxc").read(), snapname).values
+    return {"hasFeature": clone.has_feature(host, conf, feature, snapname)}
 
 
 _STATE: Final = replace(SNAPSHOT_NAME, description="Use this snapshot, not the current state.", optional=True)
@@ -128,7 +80,7 @@ OPERATIONS: Final = [
         name="clone_vm",
         description="Clone a stopped container, a snapshot or a template. The clone of a privileged container"
         " needs Sys.Modify on /.",
-        handler=_clone,
+        handler=clone_handler(API, _authorize),
         parameters={
             **ONE,
             "newid": replace(VMID, description="ID of the clone."),

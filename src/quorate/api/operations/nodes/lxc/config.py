@@ -6,11 +6,11 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Final
 
+from quorate.api.operations.nodes.guest.common import DIGEST, host_of, refusing
 from quorate.api.operations.nodes.guest.config_rights import require_differences
 from quorate.api.operations.nodes.guest.status import may_read_environment
 from quorate.api.operations.nodes.lxc.common import ONE, PATH
 from quorate.api.operations.nodes.lxc.rights import CONFIG_PRIVILEGES, OptionRights
-from quorate.api.operations.nodes.qemu.common import DIGEST, host_of, refusing
 from quorate.config.guest import GuestFile, is_true
 from quorate.config.lines import decode
 from quorate.guests.core.config.pending import check_keys, pending_entries

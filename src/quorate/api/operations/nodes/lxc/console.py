@@ -6,8 +6,8 @@ from dataclasses import replace
 from typing import Final, NoReturn
 
 from quorate.api.operations.nodes.console import OPENED, ssh_to
+from quorate.api.operations.nodes.guest.common import host_of, refusing
 from quorate.api.operations.nodes.lxc.common import ONE, PATH
-from quorate.api.operations.nodes.qemu.common import host_of, refusing
 from quorate.api.operations.nodes.qemu.console import PRIVILEGE, TASK, WEBSOCKET
 from quorate.base.process.commands import own_command
 from quorate.console.command import member_terminal

@@ -3,22 +3,25 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from functools import partial
 from typing import Final
 
-from quorate.api.operations.nodes.guest.creation import forget_guest, may_create, require_extras
+from quorate.api.operations.nodes.guest.common import UPID, add_to_pool, bandwidth_limit, refusing
+from quorate.api.operations.nodes.guest.creation import (
+    destroy_in_task,
+    may_create,
+    require_extras,
+)
 from quorate.api.operations.nodes.lxc.common import ONE, PATH, VMID, checked_host, run_task
 from quorate.api.operations.nodes.lxc.rights import require_new
 from quorate.api.operations.nodes.parameters import NODE
-from quorate.api.operations.nodes.qemu.common import UPID, add_to_pool, bandwidth_limit, refusing
-from quorate.api.operations.nodes.storage.access import authorize, may_allocate_space
+from quorate.api.operations.nodes.storage.access import authorize
 from quorate.guests.core.config.store import ConfigStore, taken
 from quorate.guests.lxc import create, credentials, destroy
 from quorate.guests.lxc.config.catalog import OPTIONS, config_values
 from quorate.guests.lxc.config.options import MOUNT_POINTS, ROOTFS, UNUSED
 from quorate.guests.lxc.run.runtime import is_running
 from quorate.guests.workflows import actions
-from quorate.guests.workflows.registry import load_guest
+from quorate.guests.workflows.registry import TYPES
 from quorate.node.host import Host
 from quorate.schema import (
     VERIFICATION_FAILED,
@@ -148,27 +151,13 @@ def _destroy(
         check()
 
     def work(host: Host, number: int) -> None:
-        def forget() -> None:
-            if purge:
-                from quorate.guests.workflows.replica_purge import purge_replicas  # slow to import
-
-                purge_replicas(host, number)
-                references.purge(host, number, config.label)
-            forget_guest(ctx, vmid)
-
+        guest = TYPES["lxc"](host, number)
         if force and is_running(host.settings, number):
             host.out.line(f"stopping CT {vmid}")
             if purge:  # or HA would start it again
                 references.unmanage(host, number)
-            load_guest(host, number).stop(timeout=None, skiplock=False, owner=None)
-        destroy.destroy(
-            host,
-            number,
-            unreferenced=destroy_unreferenced_disks,
-            force=force,
-            forget=forget,
-            may_use=partial(may_allocate_space, ctx),
-        )
+            guest.stop(timeout=None, skiplock=False, owner=None)
+        destroy_in_task(ctx, guest, purge=purge, unreferenced=destroy_unreferenced_disks, force=force)
 
     return run_task(ctx, "vzdestroy", vmid, work)
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Final
 
+from quorate.api.operations.nodes.guest.common import UPID, bandwidth_limit, refusing
 from quorate.api.operations.nodes.guest.migration_targets import ha_blockers, ha_previews, storage_map
 from quorate.api.operations.nodes.lxc.common import ONE, PATH, checked_host
 from quorate.api.operations.nodes.lxc.volumes import BWLIMIT
-from quorate.api.operations.nodes.qemu.common import UPID, bandwidth_limit, refusing
 from quorate.guests.core.guest import MigrationOptions
 from quorate.guests.lxc.run.runtime import is_running
 from quorate.guests.migration.container.task import SHUTDOWN_TIMEOUT, blockers

@@ -12,8 +12,8 @@ from typing import Final
 
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.cluster.options import require_tags
+from quorate.api.operations.nodes.guest.common import host_of, refusing, require_privilege
 from quorate.api.operations.nodes.guest.config_rights import refused_in_rollback, require_differences
-from quorate.api.operations.nodes.qemu.common import host_of, refusing, require_privilege
 from quorate.api.operations.nodes.storage.access import authorize
 from quorate.guests.core.config.comparison import Refusal, settings_only
 from quorate.guests.lxc.config.catalog import OPTIONS

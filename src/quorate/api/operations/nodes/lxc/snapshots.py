@@ -5,9 +5,9 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
+from quorate.api.operations.nodes.guest.common import UPID, refusing, require_privilege
 from quorate.api.operations.nodes.lxc.common import ONE, PATH, checked_host, run_task
 from quorate.api.operations.nodes.lxc.rights import review_rollback
-from quorate.api.operations.nodes.qemu.common import UPID, refusing, require_privilege
 from quorate.guests.core.managed import find_managed
 from quorate.guests.core.snapshots import MAX_NAME
 from quorate.guests.lxc.disks import snapshots

@@ -6,8 +6,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, NoReturn
 
+from quorate.api.operations.nodes.guest.common import SKIPLOCK, UPID, refusing
 from quorate.api.operations.nodes.lxc.common import ONE, PATH, checked_host, ha_resource, run_task
-from quorate.api.operations.nodes.qemu.common import SKIPLOCK, UPID, refusing
 from quorate.guests.core.guest import StartOptions
 from quorate.guests.lxc.run import control
 from quorate.guests.lxc.run.runtime import is_running

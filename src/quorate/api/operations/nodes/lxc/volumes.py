@@ -6,14 +6,14 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from quorate.api.operations.nodes.lxc.common import ONE, PATH, VMID, checked_host, run_task
-from quorate.api.operations.nodes.qemu.common import (
+from quorate.api.operations.nodes.guest.common import (
     DIGEST,
     UPID,
     bandwidth_limit,
     refusing,
     require_privilege,
 )
+from quorate.api.operations.nodes.lxc.common import ONE, PATH, VMID, checked_host, run_task
 from quorate.api.operations.nodes.storage.access import authorize
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.volumes.handover import Slot

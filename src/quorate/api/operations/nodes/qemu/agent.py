@@ -8,7 +8,8 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Final
 
-from quorate.api.operations.nodes.qemu.common import ONE, PATH, host_of, refusing
+from quorate.api.operations.nodes.guest.common import host_of, refusing
+from quorate.api.operations.nodes.qemu.common import ONE, PATH
 from quorate.guests.qemu.agent import guest_agent
 from quorate.guests.qemu.agent.channel import AgentChannel
 from quorate.guests.qemu.agent.guest_agent import PASSWORD_LENGTHS, Content

@@ -5,29 +5,22 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from quorate.api.operations.nodes.qemu.common import (
+from quorate.api.operations.nodes.guest.clone import clone_handler
+from quorate.api.operations.nodes.guest.common import (
     MAY_CLONE,
-    ONE,
-    PATH,
     UPID,
-    VMID,
-    add_to_pool,
-    bandwidth_limit,
-    ha_resource,
     host_of,
-    require_pool,
-    run_task,
 )
+from quorate.api.operations.nodes.qemu.common import API, ONE, PATH, VMID, ha_resource, run_task
 from quorate.api.operations.nodes.qemu.rights import require_clone, require_disks
-from quorate.guests.core.config.api_view import snapshots
-from quorate.guests.core.errors import GuestError
+from quorate.config.keyvalue import KeyValues
 from quorate.guests.qemu import clone
-from quorate.guests.qemu.config.configuration import read_config, taken
+from quorate.guests.qemu.config.configuration import read_config
 from quorate.guests.qemu.config.drives import DISKS
 from quorate.guests.qemu.config.features import FEATURES, has_feature, nodes_with_storages
 from quorate.guests.qemu.options import OPTIONS
 from quorate.guests.qemu.run.runtime import running_pid
-from quorate.node.host import Host
+from quorate.guests.workflows.clone import section_to_clone
 from quorate.schema import (
     ApiError,
     Array,
@@ -41,51 +34,8 @@ from quorate.schema import (
 )
 
 
-def _clone(
-    ctx: Context,
-    node: str,
-    vmid: str,
-    newid: str,
-    name: str | None = None,
-    description: str | None = None,
-    pool: str | None = None,
-    snapname: str | None = None,
-    storage: str | None = None,
-    format: str | None = None,  # noqa: A002
-    full: bool | None = None,
-    target: str | None = None,
-    bwlimit: int | None = None,
-) -> str:
-    wanted = clone.Copy(
-        name=name,
-        description=description,
-        full=full,
-        storage=storage,
-        format=format,
-        snapshot=snapname,
-        node=target,
-        limit=bandwidth_limit(ctx, bwlimit),
-    )
-    if pool is not None:
-        require_pool(ctx, pool)
-    host = host_of(ctx)
-    host.cfs.require_quorate()
-    if target not in (None, ctx.node) and target not in host.cfs.members().nodes:
-        raise GuestError(f"no such cluster node '{target}'")
-    why = taken(host, int(newid))
-    if why is not None:
-        raise GuestError(f"unable to create VM {newid} - {why}")
-    file = read_config(host, int(vmid))
-    if snapname is not None and snapname not in file:
-        raise GuestError(f"snapshot '{snapname}' does not exist")
-    require_clone(ctx, vmid, (file.current if snapname is None else file[snapname]).values, storage)
-
-    def work(host: Host, number: int) -> None:
-        clone.clone(host, number, int(newid), wanted)
-        if pool is not None:
-            add_to_pool(ctx, pool, newid)
-
-    return run_task(ctx, "qmclone", vmid, work)
+def _authorize(ctx: Context, vmid: str, source: KeyValues, storage: str | None) -> None:
+    require_clone(ctx, vmid, source.values, storage)
 
 
 def require_template(ctx: Context, vmid: str, disk: str | None = None) -> None:
@@ -107,10 +57,7 @@ def _feature(
     ctx: Context, node: str, vmid: str, feature: str, snapname: str | None = None
 ) -> dict[str, object]:
     host = host_of(ctx)
-    file = read_config(host, int(vmid))
-    if snapname is not None and snapname not in snapshots(file):
-        raise GuestError(f"snapshot '{snapname}' does not exist")
-    conf = (file.current if snapname is None else file[snapname]).values
+    conf = section_to_clone(read_config(host, int(vmid)), snapname).values
     running = running_pid(host.settings, int(vmid)) is not None
     return {
         "hasFeature": has_feature(host, conf, feature, snapname, running=running),
@@ -153,7 +100,7 @@ OPERATIONS: Final = [
         name="clone_vm",
         description="Clone a VM, also while it runs. Clones of a template are linked clones unless 'full' is"
         " set.",
-        handler=_clone,
+        handler=clone_handler(API, _authorize),
         parameters={
             **ONE,
             "newid": VMID,

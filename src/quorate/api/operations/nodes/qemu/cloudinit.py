@@ -7,7 +7,8 @@ from typing import Final
 
 from quorate.access.crypt import CryptError, check_password, hash_password
 from quorate.api.dispatch.caller import Caller
-from quorate.api.operations.nodes.qemu.common import ONE, PATH, host_of, refusing
+from quorate.api.operations.nodes.guest.common import host_of, refusing
+from quorate.api.operations.nodes.qemu.common import ONE, PATH
 from quorate.api.operations.nodes.storage.access import authorize
 from quorate.guests.core.config.api_view import HIDDEN
 from quorate.guests.qemu.cloudinit.cloud_drive import differences, dump

@@ -6,20 +6,17 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from quorate.api.operations.nodes.qemu.clone import require_template
-from quorate.api.operations.nodes.qemu.cloudinit import texts_of
-from quorate.api.operations.nodes.qemu.common import (
+from quorate.api.operations.nodes.guest.common import (
     DIGEST,
-    ONE,
-    PATH,
     SKIPLOCK,
     UPID,
-    WORKING_STORAGE,
     host_of,
     refusing,
     require_privilege,
-    run_task,
 )
+from quorate.api.operations.nodes.qemu.clone import require_template
+from quorate.api.operations.nodes.qemu.cloudinit import texts_of
+from quorate.api.operations.nodes.qemu.common import ONE, PATH, WORKING_STORAGE, run_task
 from quorate.api.operations.nodes.qemu.rights import require_change, require_disks
 from quorate.api.operations.nodes.qemu.values import refuse_bad_values
 from quorate.cfs.client import CfsError

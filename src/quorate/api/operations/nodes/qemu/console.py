@@ -11,7 +11,8 @@ from quorate.access.consoles import verify_console
 from quorate.access.directory import AuthenticationError, directory_of
 from quorate.api.operations.access.login import INVALID_CONSOLE_TICKET, log_refusal
 from quorate.api.operations.nodes.console import MAX_TICKET, OPENED, PORT, ssh_to
-from quorate.api.operations.nodes.qemu.common import ONE, PATH, SKIPLOCK, host_of
+from quorate.api.operations.nodes.guest.common import SKIPLOCK, host_of
+from quorate.api.operations.nodes.qemu.common import ONE, PATH
 from quorate.console.command import member_terminal
 from quorate.console.display import open_display
 from quorate.console.session import open_console

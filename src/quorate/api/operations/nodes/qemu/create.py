@@ -5,24 +5,17 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from quorate.api.operations.nodes.guest.creation import forget_guest, may_create, require_extras
+from quorate.api.operations.nodes.guest.common import SKIPLOCK, UPID, add_to_pool, bandwidth_limit, host_of
+from quorate.api.operations.nodes.guest.creation import (
+    destroy_in_task,
+    may_create,
+    require_extras,
+)
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.api.operations.nodes.qemu.cloudinit import texts_of
-from quorate.api.operations.nodes.qemu.common import (
-    ONE,
-    PATH,
-    SKIPLOCK,
-    UPID,
-    VMID,
-    WORKING_STORAGE,
-    add_to_pool,
-    bandwidth_limit,
-    host_of,
-    run_task,
-)
+from quorate.api.operations.nodes.qemu.common import ONE, PATH, VMID, WORKING_STORAGE, run_task
 from quorate.api.operations.nodes.qemu.rights import require_options
 from quorate.api.operations.nodes.qemu.values import refuse_bad_values
-from quorate.api.operations.nodes.storage.access import may_allocate_space
 from quorate.config.guest import is_true
 from quorate.guests.core import references
 from quorate.guests.core.ha_requests import add_to_ha
@@ -34,6 +27,7 @@ from quorate.guests.qemu.importing.disks import imported
 from quorate.guests.qemu.importing.grow import grow_imported
 from quorate.guests.qemu.options import OPTIONS
 from quorate.guests.workflows import actions
+from quorate.guests.workflows.registry import TYPES
 from quorate.node.host import Host
 from quorate.schema import ApiError, Boolean, Check, Context, Integer, Named, Operation, String
 from quorate.schema.permissions import Rights, Values
@@ -128,22 +122,9 @@ def _destroy(
     creation.check_removable(host, int(vmid), read_config(host, int(vmid)))
 
     def work(host: Host, number: int) -> None:
-        def forget() -> None:
-            if purge:
-                from quorate.guests.workflows.replica_purge import purge_replicas  # slow to import
-
-                purge_replicas(host, number)
-                references.purge(host, number)
-            forget_guest(ctx, vmid)
-
-        creation.destroy(
-            host,
-            number,
-            skiplock=skiplock,
-            unreferenced=destroy_unreferenced_disks,
-            force=force,
-            forget=forget,
-            may_use=partial(may_allocate_space, ctx),
+        guest = TYPES["qemu"](host, number)
+        destroy_in_task(
+            ctx, guest, purge=purge, unreferenced=destroy_unreferenced_disks, force=force, skiplock=skiplock
         )
 
     return run_task(ctx, "qmdestroy", vmid, work)

@@ -6,17 +6,14 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from quorate.api.operations.nodes.qemu.common import (
+from quorate.api.operations.nodes.guest.common import (
     DIGEST,
-    ONE,
-    PATH,
     SKIPLOCK,
     UPID,
     bandwidth_limit,
-    checked_host,
     require_privilege,
-    run_task,
 )
+from quorate.api.operations.nodes.qemu.common import ONE, PATH, checked_host, run_task
 from quorate.api.operations.nodes.qemu.rights import require_disks
 from quorate.api.operations.nodes.storage.access import authorize
 from quorate.guests.qemu.config.drives import DISKS, UNUSED

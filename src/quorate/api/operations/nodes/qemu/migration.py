@@ -8,15 +8,10 @@ from typing import Final
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.cluster.options import options_of
 from quorate.api.operations.nodes.guest.bulk_access import on_all_guests
+from quorate.api.operations.nodes.guest.common import UPID, host_of, refusing
 from quorate.api.operations.nodes.guest.migration_targets import ha_blockers, ha_previews, storage_map
 from quorate.api.operations.nodes.nodes import NODE
-from quorate.api.operations.nodes.qemu.common import (
-    ONE,
-    PATH,
-    UPID,
-    host_of,
-    refusing,
-)
+from quorate.api.operations.nodes.qemu.common import ONE, PATH
 from quorate.base.clock import Clock
 from quorate.cfs.client import Cfs
 from quorate.guests.core.config.sizes import parse_size

@@ -8,17 +8,8 @@ from functools import partial
 from typing import Any, Final
 
 from quorate.api.dispatch.caller import Caller
-from quorate.api.operations.nodes.qemu.common import (
-    ONE,
-    PATH,
-    SKIPLOCK,
-    UPID,
-    checked_host,
-    ha_resource,
-    refusing,
-    require_privilege,
-    run_task,
-)
+from quorate.api.operations.nodes.guest.common import SKIPLOCK, UPID, refusing, require_privilege
+from quorate.api.operations.nodes.qemu.common import ONE, PATH, checked_host, ha_resource, run_task
 from quorate.guests.core.guest import StartOptions
 from quorate.guests.qemu.config.configuration import read_config
 from quorate.guests.qemu.options import MACHINE

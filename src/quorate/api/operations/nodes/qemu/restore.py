@@ -10,8 +10,9 @@ from functools import partial
 
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.nodes.guest.backup_access import resolve_archive
+from quorate.api.operations.nodes.guest.common import host_of, refusing
 from quorate.api.operations.nodes.guest.config_rights import refused_differences
-from quorate.api.operations.nodes.qemu.common import host_of, refusing, run_task
+from quorate.api.operations.nodes.qemu.common import run_task
 from quorate.api.operations.nodes.qemu.rights import require_difference
 from quorate.api.operations.nodes.storage.access import authorize
 from quorate.backup.source import BackupError

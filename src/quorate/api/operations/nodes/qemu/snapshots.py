@@ -5,7 +5,8 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from quorate.api.operations.nodes.qemu.common import ONE, PATH, UPID, host_of, require_privilege, run_task
+from quorate.api.operations.nodes.guest.common import UPID, host_of, require_privilege
+from quorate.api.operations.nodes.qemu.common import ONE, PATH, run_task
 from quorate.api.operations.nodes.qemu.rights import require_state_storage, review_rollback
 from quorate.guests.core.managed import find_managed
 from quorate.guests.qemu.run import control

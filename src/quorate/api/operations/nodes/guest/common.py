@@ -1,0 +1,152 @@
+"""What the operations on guests have in common: parameters, checks before a task, and the task itself.
+
+Every start imports this module, so the code for users and privileges is imported on use.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+from quorate.cfs.client import CfsError
+from quorate.guests.core.bandwidth import Limit
+from quorate.guests.core.config.store import ConfigStore
+from quorate.guests.core.errors import GuestError
+from quorate.guests.core.managed import find_managed
+from quorate.guests.migration.protocol import MigrationError
+from quorate.node.host import Host
+from quorate.schema import (
+    VERIFICATION_FAILED,
+    And,
+    ApiError,
+    Boolean,
+    Check,
+    Context,
+    Named,
+    String,
+)
+from quorate.schema.permissions import ROOT, Rights, Values
+from quorate.tasks import Steps, start_worker
+
+if TYPE_CHECKING:
+    from quorate.guests.core.ha_requests import ManagedGuest
+
+UPID: Final = String(description="Identifier of the task.")
+SKIPLOCK: Final = Boolean(description="Ignore locks.", root_only=True, optional=True)
+DIGEST: Final = String(
+    description="Refuse the change if the configuration has another digest.", max_length=64, optional=True
+)
+
+
+@dataclass(frozen=True, slots=True)
+class GuestApi:
+    """One guest type, as the API's handlers see it. ``task_prefix``: begins its task types."""
+
+    kind: str
+    task_prefix: str
+
+    def run_task(
+        self,
+        ctx: Context,
+        task_type: str,
+        vmid: str,
+        work: Callable[[Host, int], object],
+        *,
+        quorum: bool = False,
+        exists: bool = True,
+        steps: type[Steps] | None = None,
+        keep: Collection[int] = (),
+    ) -> str:
+        """Start a task after the checks of `checked_host`. ``keep``: descriptors that it inherits."""
+        host, number = self.checked_host(ctx, vmid, quorum=quorum, exists=exists), int(vmid)
+        return str(
+            start_worker(
+                task_type, vmid, ctx.user, lambda _: work(host, number), ctx.settings, steps=steps, keep=keep
+            )
+        )
+
+    def checked_host(self, ctx: Context, vmid: str, *, quorum: bool = False, exists: bool = True) -> Host:
+        """Return this node, after checking that it has quorum and owns the guest. Raises ApiError."""
+        host = host_of(ctx)
+        with refusing():
+            if quorum:
+                host.cfs.require_quorate()
+            if exists:
+                ConfigStore(host, int(vmid), self.kind).read_content()
+        return host
+
+    def ha_resource(self, ctx: Context, vmid: str) -> ManagedGuest | None:
+        """Return the guest's HA resource if HA manages it. Raises ApiError."""
+        with refusing():
+            return find_managed(host_of(ctx), self.kind, int(vmid))
+
+
+def host_of(ctx: Context) -> Host:
+    return Host(settings=ctx.settings, node=ctx.node)
+
+
+def require_privilege(ctx: Context, path: str, *privileges: str) -> None:
+    """Raises ApiError unless the caller has one of them."""
+    from quorate.api.dispatch.caller import Caller
+
+    if not Caller.of(ctx).may(path, *privileges):
+        raise ApiError(403, f"Permission check failed ({path}, {'|'.join(privileges)})")
+
+
+def bandwidth_limit(ctx: Context, bwlimit: float | None) -> Limit:
+    """Return a request's limit. It overrides the configured ones only for a caller who could change those."""
+    if bwlimit is None or ctx.user == ROOT:
+        return Limit(bwlimit, unrestricted=True)
+    from quorate.api.dispatch.caller import Caller
+
+    caller = Caller.of(ctx)
+    return Limit(bwlimit, caller.may("/storage", "Datastore.Allocate") or caller.may("/", "Sys.Modify"))
+
+
+def require_pool(ctx: Context, pool: str) -> None:
+    """Raises ApiError, before the disks of a VM are made that may not or could not get into it."""
+    from quorate.access.directory import directory_of
+
+    require_privilege(ctx, f"/pool/{pool}", "VM.Allocate")
+    if pool not in directory_of(ctx.settings).users.pools:
+        raise ApiError(400, VERIFICATION_FAILED, {"pool": f"no such pool '{pool}'"})
+
+
+def add_to_pool(ctx: Context, pool: str, vmid: str) -> None:
+    """A new VM. A pool may still have its number, of a VM whose configuration was removed by hand."""
+    from quorate.access import changes as access_changes
+    from quorate.access.store import change_users
+
+    with change_users(ctx.settings) as (config, _):
+        if vmid not in access_changes.require_pool(config, pool).vms:
+            access_changes.change_members(config, pool, [vmid], [], allow_move=True)
+
+
+@contextmanager
+def refusing() -> Iterator[None]:
+    """Turn a refusal of the guests package into an ApiError."""
+    try:
+        yield
+    except (CfsError, GuestError, MigrationError) as err:
+        raise ApiError(500, str(err)) from err
+
+
+def _may_create(rights: Rights, values: Values) -> bool:
+    pool = values.get("pool")
+    return rights.may(f"/vms/{values['newid']}", "VM.Allocate") or (
+        pool is not None and rights.may(f"/pool/{pool}", "VM.Allocate")
+    )
+
+
+MAY_CLONE: Final = And(
+    Check("/vms/{vmid}", ("VM.Clone",)),
+    Named(
+        "/vms/{newid}, VM.Allocate",
+        "VM.Allocate on /vms/NEWID or on the pool; Datastore.AllocateSpace on the storages; SDN.Use"
+        " on the bridges",
+        _may_create,
+        frozenset({"newid", "pool"}),
+    ),
+)

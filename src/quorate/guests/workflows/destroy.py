@@ -1,0 +1,45 @@
+"""Destroys a guest of either type with the volumes that it owns. Raises GuestError."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from quorate.guests.core import lifecycle
+from quorate.guests.core.guest import Guest
+
+
+def destroy_guest(
+    guest: Guest,
+    *,
+    skiplock: bool = False,
+    unreferenced: bool = False,
+    force: bool = False,
+    forget: Callable[[], None] = lambda: None,
+    may_use: Callable[[str], bool] = lambda _: True,
+) -> None:
+    """Remove a stopped guest. An interrupted run can be repeated.
+
+    ``unreferenced``: also volumes with its VMID that the config does not name, on the storages that
+    ``may_use`` accepts. ``force``: even if some volumes cannot be deleted. ``forget`` removes it from other
+    config files.
+    """
+    config = guest.config
+    with config.opened(skiplock=True) as file:
+        # Creating and destroying hold the node's lock, so whoever gets that finds them interrupted
+        if not (skiplock or file.current.values.get("lock") in lifecycle.INTERRUPTED):
+            config.check_lock(file)
+        guest.check_stopped_for_destroy()
+        lifecycle.check_unneeded(config, file, ())
+        guest.release_volumes()  # or those that a crash left active would count as in use
+        owned = guest.owned_volumes(file)
+        lifecycle.check_unneeded(config, file, owned, is_strict=not force)
+        if unreferenced:
+            owned = lifecycle.with_unreferenced(config, guest.content, owned, may_use)
+
+        def free() -> None:
+            remaining = guest.free_volumes(owned)
+            if not force:
+                lifecycle.require_freed(config, remaining)
+            guest.remove_runtime_files()
+
+        lifecycle.remove_guest(config, owned, free=free, forget=forget)
