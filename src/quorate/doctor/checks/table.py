@@ -1,0 +1,52 @@
+"""The table of the checks that report problems directly. A new one needs only a row here."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from quorate.doctor.checks.backup import check_backups
+from quorate.doctor.checks.ceph import CEPH_SECONDS, diagnose
+from quorate.doctor.checks.container_volumes import check_container_volumes
+from quorate.doctor.checks.containers import check_containers
+from quorate.doctor.checks.disk_filters import check_filters
+from quorate.doctor.checks.firewall import check_firewall
+from quorate.doctor.checks.lvm import check_lvm
+from quorate.doctor.checks.orphans import check_orphans
+from quorate.doctor.checks.passthrough import check_passthrough
+from quorate.doctor.checks.replication import check_lost_writes, check_replication
+from quorate.doctor.checks.templates import check_template_indexes
+from quorate.doctor.checks.vm_layouts import review_layouts
+from quorate.doctor.checks.vms import review_requirements
+from quorate.doctor.problems import Trouble
+from quorate.node.host import Host
+
+
+@dataclass(frozen=True, slots=True)
+class Check:
+    """``subject``: names it if it fails or hangs. ``timeout``: seconds, instead of the caller's."""
+
+    subject: str
+    run: Callable[[Host], Sequence[Trouble]]
+    timeout: float | None = None
+    needs_mount: bool = True
+    """Without /etc/pve, its result is meaningless."""
+
+
+CHECKS: Final = (
+    Check("the VMs' requirements", review_requirements),
+    Check("the template indexes", check_template_indexes),
+    Check("the VMs' layouts", review_layouts),
+    Check("the VMs' disk filters", check_filters),
+    Check("the firewall", check_firewall),
+    Check("the containers", check_containers),
+    Check("the containers' volumes", check_container_volumes),
+    Check("backups", check_backups),
+    Check("passed-through devices", check_passthrough),
+    Check("replication", check_replication),
+    Check("unused volumes", check_orphans),
+    Check("lost writes", check_lost_writes),
+    Check("Ceph", diagnose, timeout=CEPH_SECONDS),
+    Check("LVM", check_lvm, needs_mount=False),
+)
