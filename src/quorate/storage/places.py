@@ -20,13 +20,13 @@ from quorate.storage.backends.table import load_driver
 from quorate.storage.location import local_path
 from quorate.storage.names import PLACES, StorageError, VolumeName, parse_volume_id
 from quorate.storage.storages import Storages
+from quorate.storage.traits import traits_of
 from quorate.storage.usage import read_mounts
 from quorate.storage.volumes import KINDS as FILE_KINDS, place_of
 
 PROBE_SECONDS: Final = 10.0
 _STAT: Final = ("stat", "--dereference", "--format=%d %i %s %.9Z", "--")
 _ABSENT: Final = re.compile("(?:No such file or directory|Not a directory)$")
-_CEPH_KINDS: Final = ("rbd", "cephfs")
 
 
 class _Located(NamedTuple):
@@ -167,7 +167,7 @@ def _is_same_area(host: Host, pair: Mapping[str, Storage], content: str) -> bool
     first, second = pair.values()
     if (area := _area(first, content)) is None or area != _area(second, content):
         return False
-    return first.kind not in _CEPH_KINDS or _is_same_ceph(host, pair)
+    return not traits_of(first.kind).is_ceph or _is_same_ceph(host, pair)
 
 
 def _may_be_one_share(first: Storage, second: Storage, content: str) -> bool:

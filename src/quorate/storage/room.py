@@ -7,6 +7,7 @@ from typing import Final
 
 from quorate.storage.driver import Driver, Feature
 from quorate.storage.names import LOST_COPY, StorageError, VolumeName, parse_volume_id
+from quorate.storage.traits import traits_of
 
 MIB: Final = 1 << 20
 COPY_RESERVE: Final = 1 << 30
@@ -36,7 +37,7 @@ def require_room_for_writes(driver_of: Callable[[str], Driver], writes: Mapping[
 def _growth(driver: Driver, volume: VolumeName, size: int) -> int:
     """A volume grows at most by its holes, unless it may share blocks with a snapshot or a copy."""
     if (
-        driver.storage.kind not in ("dir", "lvmthin")
+        not traits_of(driver.storage.kind).overwrites_in_place
         or (Feature.SNAPSHOT in driver.features(volume) and driver.list_snapshots(volume))
         or any(LOST_COPY.search(str(each["volid"])) for each in driver.list_volumes(volume.owner))
     ):

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
-from typing import Final
 
 from quorate.base.packages import install_advice
 from quorate.config.storage import Storage
@@ -14,10 +13,8 @@ from quorate.storage.backends.table import DRIVERS, load_driver
 from quorate.storage.names import StorageError
 from quorate.storage.places import overlapping
 from quorate.storage.status import missing_tools
+from quorate.storage.traits import traits_of
 from quorate.tasks.caller_warnings import warn_caller
-
-_MAY_COME_LATER: Final = ("lvm", "lvmthin", "zfspool")
-"""Released versions add these without looking at the node, so scripts may create the pool afterwards."""
 
 
 @contextmanager
@@ -45,7 +42,7 @@ def adding(
             if storage.is_for(host.node):
                 load_driver(name, replace(storage, options={**further, **storage.options}), host).activate()
         except StorageError as err:
-            if storage.kind not in _MAY_COME_LATER or "base" in storage.options:
+            if not traits_of(storage.kind).pool_may_come_later or "base" in storage.options:
                 raise
             text = f"storage '{name}' is added, but cannot be used on node '{host.node}' yet: {err}"
             warn_caller(text, host.out.warning)

@@ -16,6 +16,7 @@ from quorate.config.storage import Storage
 from quorate.storage.attempts import fingerprint, read_attempt
 from quorate.storage.space import SpaceError
 from quorate.storage.tools import missing_tool_text
+from quorate.storage.traits import traits_of
 from quorate.storage.usage import IscsiTarget, Status, local_storages, read_mounts, statuses
 
 ALERTS_FILE: Final = "/var/lib/pve-manager/storage-alerts.json"
@@ -24,17 +25,6 @@ PATIENCE: Final = 10.0
 TIMEOUT: Final = 25.0
 """Seconds for all storages; less than the prober keeps an answer, so none is queried twice."""
 POLL_INTERVAL: Final = 0.1
-
-_TOOLS: Final = {
-    "btrfs": ("btrfs",),
-    "cifs": ("mount.cifs",),
-    "iscsi": ("iscsiadm",),
-    "lvm": ("lvs",),
-    "lvmthin": ("lvs", "thin_check"),
-    "nfs": ("mount.nfs",),
-    "rbd": ("rbd",),
-    "zfspool": ("zfs",),
-}
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,9 +83,9 @@ def query(
 
 def missing_tools(storage: Storage) -> list[str]:
     """Return the programs that a storage needs and that are not installed."""
-    tools: tuple[str, ...] = _TOOLS.get(storage.kind, ())
-    if storage.kind == "cephfs":
-        tools = ("ceph-fuse" if storage.options.get("fuse") else "mount.ceph",)
+    tools = traits_of(storage.kind).tools
+    if storage.kind == "cephfs" and storage.options.get("fuse"):
+        tools = ("ceph-fuse",)
     return missing_programs(tools)
 
 

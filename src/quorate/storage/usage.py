@@ -25,13 +25,11 @@ from quorate.storage.backends.ceph import client as ceph_client
 from quorate.storage.backends.lvm.thin_alerts import Gauge, Level, pool_gauges
 from quorate.storage.names import StorageError
 from quorate.storage.space import SpaceError
+from quorate.storage.traits import traits_of
 
 MAX_STORAGES: Final = 256
 """Shown of one node: each is asked for its space every half minute."""
 
-_DIRECTORIES: Final = ("dir", "btrfs")
-_MOUNTED: Final = ("nfs", "cifs", "cephfs", "glusterfs")
-"""Types whose path must be mounted."""
 _DATASET: Final = re.compile(r"[A-Za-z][A-Za-z0-9_.: /-]*")
 """Never what looks like an option."""
 _LVM_QUERIES: Final = (space.VOLUME_GROUPS, space.THIN_POOLS)
@@ -256,7 +254,7 @@ def _place(storage: Storage) -> Place | None:
     """None: its space cannot be asked for, or the section lacks what it must have."""
     kind = storage.kind
     values = {key: value for key, value in storage.options.items() if isinstance(value, str)}
-    if kind in _DIRECTORIES or kind in _MOUNTED:
+    if traits_of(kind).has_files:
         path = values.get("path", "")
         if not path.startswith("/"):
             return None
@@ -276,6 +274,6 @@ def _place(storage: Storage) -> Place | None:
 
 
 def _mountpoint(kind: str, path: str, word: str) -> str | None:
-    if kind in _MOUNTED or not word or word.lower() in TRUE_WORDS:
+    if traits_of(kind).is_share or not word or word.lower() in TRUE_WORDS:
         return path.rstrip("/")
     return word.rstrip("/") if word.startswith("/") else None

@@ -12,8 +12,9 @@ from typing import Final
 from quorate.config.storage import Storage
 from quorate.storage.archive_names import parse_archive_name
 from quorate.storage.names import FILES, PLACES
+from quorate.storage.traits import kinds_with
 
-KINDS: Final = ("dir", "btrfs", "nfs", "cifs", "cephfs", "glusterfs")
+KINDS: Final = kinds_with(lambda traits: traits.has_files)
 """Types of storages that are directories."""
 SUBVOLUME_IMAGE: Final = "disk.raw"
 """The file in the btrfs subvolume of a raw disk."""

@@ -34,8 +34,8 @@ from quorate.guests.qemu.disks.block_jobs import is_executing
 from quorate.guests.qemu.qmp.monitor import MonitorError
 from quorate.guests.qemu.run.runtime import running_pid
 from quorate.node.host import Host
-from quorate.storage.backends.files.directory import DirectoryDriver
 from quorate.storage.storages import Storages
+from quorate.storage.traits import traits_of
 
 REPORT_INTERVAL: Final = 3.0
 """Seconds between progress lines, at least."""
@@ -121,7 +121,7 @@ class VmSource:
 
     def _scratch_on(self, storage: str, log: Log) -> Path | None:
         storages = Storages(self._host)
-        if isinstance(storages.driver(storage), DirectoryDriver):
+        if traits_of(storages.driver(storage).storage.kind).has_files:
             return storages.directory(storage, "images")
         log.warning(f"fleecing storage '{storage}' holds no files: using /var/tmp as scratch space instead")
         return None

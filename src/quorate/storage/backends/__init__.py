@@ -1,1 +1,1 @@
-"""One package for each family of storage types; `table` lists their drivers."""
+"""One package for each family of storage types; `quorate.storage.traits` names their drivers."""

@@ -9,20 +9,9 @@ from quorate.config.storage import Storage
 from quorate.node.host import Host
 from quorate.storage.driver import Driver
 from quorate.storage.names import StorageError
+from quorate.storage.traits import TRAITS
 
-DRIVERS: Final = {
-    "btrfs": "btrfs.driver:BtrfsDriver",
-    "cephfs": "ceph.cephfs:CephfsDriver",
-    "cifs": "files.directory:DirectoryDriver",
-    "dir": "files.directory:DirectoryDriver",
-    "glusterfs": "files.directory:DirectoryDriver",
-    "iscsi": "iscsi.driver:IscsiDriver",
-    "lvm": "lvm.thick:LvmDriver",
-    "lvmthin": "lvm.thin:LvmThinDriver",
-    "nfs": "files.directory:DirectoryDriver",
-    "rbd": "ceph.rbd:RbdDriver",
-    "zfspool": "zfs.driver:ZfsPoolDriver",
-}
+DRIVERS: Final = {kind: traits.driver for kind, traits in sorted(TRAITS.items())}
 
 
 def load_driver(name: str, storage: Storage, host: Host) -> Driver:

@@ -18,6 +18,7 @@ from quorate.storage.replicas.clusters import CLUSTER, ZEROS, Range, Ranges
 from quorate.storage.replicas.files import LOCK_TIMEOUT, LocalDirectory
 from quorate.storage.replicas.paths import durable_directory, runtime_directory
 from quorate.storage.replicas.store import Store
+from quorate.storage.traits import kinds_with
 from quorate.storage.transfer.flushing import confirm_flushed
 from quorate.storage.transfer.libnbd import READS_AS_ZERO, NbdClient
 from quorate.storage.transfer.qemu_nbd import served
@@ -26,8 +27,7 @@ BATCH: Final = 4 << 20
 """Bytes that are read or written at once."""
 MAP_THRESHOLD: Final = 64 << 20
 """Shorter ranges of a thin volume are read to find their data; its block map takes several tools."""
-THIN_TYPES: Final = ("lvmthin", "zfspool")
-"""Writing zeros allocates space there, while a discarded block reliably reads as zeros."""
+THIN_TYPES: Final = kinds_with(lambda traits: traits.is_thin)
 
 
 def open_store(

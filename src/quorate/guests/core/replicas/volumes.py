@@ -14,6 +14,7 @@ from quorate.guests.core.replicas.method import MethodName
 from quorate.node.host import Host
 from quorate.storage.names import parse_volume_id
 from quorate.storage.storages import Storages
+from quorate.storage.traits import traits_of
 
 EXCLUDE: Final = "give it the option replicate=0, after which a failover waits for 'pvesr accept-loss'"
 
@@ -94,7 +95,7 @@ def bitmap_reason(storages: Storages, selection: Selection, node: str) -> str:
         storage, name = parse_volume_id(volume)
         driver = storages.driver(storage, node)
         if driver.replication_format(parsed := driver.parse_name(name)) is None:
-            if driver.storage.kind not in ("zfspool", "btrfs"):
+            if not traits_of(driver.storage.kind).sends_snapshots:
                 return f"'{volume}' is not on ZFS or btrfs"
             return f"'{volume}' is " + ("a linked clone" if parsed.base else f"in format '{parsed.format}'")
     return "its disks cannot all be sent as snapshots"

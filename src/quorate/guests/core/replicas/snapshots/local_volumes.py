@@ -16,8 +16,7 @@ from quorate.storage.driver import Driver
 from quorate.storage.names import StorageError, VolumeName, parse_volume_id
 from quorate.storage.own_snapshots import ForeignSnapshotError, OwnSnapshots
 from quorate.storage.storages import Storages
-
-_KINDS = ("btrfs", "zfspool")
+from quorate.storage.traits import traits_of
 
 
 class LocalVolumes:
@@ -33,7 +32,7 @@ class LocalVolumes:
         for name in self._storages.names():
             with suppress(StorageError):  # disabled
                 storage = self._storages.storage(name)
-                if storage.kind in _KINDS and not storage.shared:
+                if traits_of(storage.kind).sends_snapshots and not storage.shared:
                     names.append(name)
         return names
 

@@ -1,0 +1,63 @@
+"""What the code outside a driver knows about each storage type. Cheap to import, unlike the drivers. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import KW_ONLY, dataclass
+from typing import Final
+
+
+@dataclass(frozen=True, slots=True)
+class Traits:
+    driver: str
+    """``MODULE:CLASS`` below `quorate.storage.backends`."""
+    tools: tuple[str, ...] = ()
+    """The programs that it needs."""
+    _: KW_ONLY
+    has_files: bool = False
+    is_share: bool = False
+    """Its path is the mount point of a server's file system."""
+    is_ceph: bool = False
+    is_thin: bool = False
+    """Writing zeros allocates space, while a discarded block reliably reads as zeros."""
+    overwrites_in_place: bool = False
+    """Rewriting a block that is shared with no snapshot or copy needs no space."""
+    sends_snapshots: bool = False
+    """It has incremental streams, which replication uses."""
+    pool_may_come_later: bool = False
+    """Released versions add it without checking the node, so scripts may create its pool afterwards."""
+
+
+_DIRECTORY: Final = "files.directory:DirectoryDriver"
+TRAITS: Final = {
+    "dir": Traits(_DIRECTORY, has_files=True, overwrites_in_place=True),
+    "btrfs": Traits("btrfs.driver:BtrfsDriver", ("btrfs",), has_files=True, sends_snapshots=True),
+    "nfs": Traits(_DIRECTORY, ("mount.nfs",), has_files=True, is_share=True),
+    "cifs": Traits(_DIRECTORY, ("mount.cifs",), has_files=True, is_share=True),
+    "cephfs": Traits(
+        "ceph.cephfs:CephfsDriver", ("mount.ceph",), has_files=True, is_share=True, is_ceph=True
+    ),
+    "glusterfs": Traits(_DIRECTORY, has_files=True, is_share=True),
+    "iscsi": Traits("iscsi.driver:IscsiDriver", ("iscsiadm",)),
+    "lvm": Traits("lvm.thick:LvmDriver", ("lvs",), pool_may_come_later=True),
+    "lvmthin": Traits(
+        "lvm.thin:LvmThinDriver",
+        ("lvs", "thin_check"),
+        is_thin=True,
+        overwrites_in_place=True,
+        pool_may_come_later=True,
+    ),
+    "rbd": Traits("ceph.rbd:RbdDriver", ("rbd",), is_ceph=True),
+    "zfspool": Traits(
+        "zfs.driver:ZfsPoolDriver", ("zfs",), is_thin=True, sends_snapshots=True, pool_may_come_later=True
+    ),
+}
+
+
+def traits_of(kind: str) -> Traits:
+    """A type without a driver has none of the traits."""
+    return TRAITS.get(kind) or Traits("")
+
+
+def kinds_with(trait: Callable[[Traits], bool]) -> tuple[str, ...]:
+    return tuple(kind for kind, traits in TRAITS.items() if trait(traits))
