@@ -73,7 +73,7 @@ class Installation:
         brought = {
             str(file.relative_to(source)): file.read_bytes()
             for file in source.rglob("*")
-            if file.is_file() and file.parent != source
+            if file.is_file() and file.parent != source and file.suffix != ".pyc"  # which pip adds
         }
         return planned_files(brought, str(self._programs), self._commands())
 

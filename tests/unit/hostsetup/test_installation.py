@@ -179,6 +179,15 @@ def test_the_debian_package_takes_over(
     assert "pvesh' is found before this package's '/usr/bin/pvesh': remove it" in told.err
 
 
+def test_bytecode_that_pip_adds_is_not_installed(brought, tmp_path):
+    installation = Machine(tmp_path / "host").installation
+    expected = installation.files()
+    cache = next(brought.rglob("bcrypt.py")).with_name("__pycache__")
+    cache.mkdir()
+    (cache / "bcrypt.cpython-311.pyc").write_bytes(b"\xa7\r\r\n")
+    assert installation.files() == expected
+
+
 def test_setup_arms_the_shutdown_unit_and_never_stops_it(brought: Path, tmp_path: Path) -> None:
     machine = Machine(tmp_path / "host")
     machine.set_up()
