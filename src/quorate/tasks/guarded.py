@@ -8,7 +8,7 @@ from __future__ import annotations
 import errno
 import os
 import stat
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
@@ -33,6 +33,13 @@ def open_below(base: Path, relative: str, flags: int = os.O_RDONLY, mode: int = 
 def open_log(path: Path, flags: int = os.O_RDONLY, mode: int = 0o640) -> int:
     """As open_below() for a task's log, which lies in a subdirectory of the task directory."""
     return open_below(path.parent.parent, f"{path.parent.name}/{path.name}", flags, mode)
+
+
+def unlink_log(path: Path) -> None:
+    """Delete a task's log, but not through a link in place of its subdirectory. Raises OSError."""
+    with ExitStack() as stack, suppress(FileNotFoundError):
+        directory = _open(stack, path.parent.name, within=_open(stack, path.parent.parent))
+        os.unlink(path.name, dir_fd=directory)
 
 
 def make_directory(base: Path, name: str, mode: int) -> int:

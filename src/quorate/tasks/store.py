@@ -18,7 +18,7 @@ from quorate.base.durable import write_file
 from quorate.base.errors import QuorateError
 from quorate.base.lock import lock_within
 from quorate.base.settings import GROUP, Settings
-from quorate.tasks.guarded import make_directory, open_below, open_log
+from quorate.tasks.guarded import make_directory, open_below, open_log, unlink_log
 from quorate.tasks.log import status_kind, task_status
 from quorate.tasks.steps import Step, from_lines, to_lines
 from quorate.tasks.upid import Upid, UpidError
@@ -124,7 +124,7 @@ class TaskStore:
     def remove_log(self, upid: Upid) -> None:
         """Remove the log of a task that never started. If this fails, so did its start."""
         with contextlib.suppress(OSError):
-            self.log_path(upid).unlink()
+            unlink_log(self.log_path(upid))
 
     def register(self, upid: Upid) -> None:
         """Enter a task that starts now into the active list. Raises `TaskStoreError`."""
@@ -181,9 +181,10 @@ class TaskStore:
                 except UpidError:
                     continue
                 if upid not in listed and not upid.is_running():
-                    path.unlink(missing_ok=True)
-                    _steps_path(path).unlink(missing_ok=True)
-                    removed += 1
+                    with contextlib.suppress(NotADirectoryError):
+                        unlink_log(path)
+                        unlink_log(_steps_path(path))
+                        removed += 1
         return removed
 
     def _update(self, change: Callable[[list[TaskRecord]], list[TaskRecord]]) -> list[TaskRecord]:

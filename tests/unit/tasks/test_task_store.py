@@ -116,6 +116,17 @@ def test_index_is_rotated_and_old_logs_removed(settings: Settings, monkeypatch: 
     assert tasks.exists(_dead(5))
 
 
+def test_clean_does_not_delete_through_a_linked_subdirectory(settings, tmp_path):
+    """The web server's user owns the task directory."""
+    other = tmp_path / "elsewhere" / str(_dead(0))
+    other.parent.mkdir()
+    other.touch()
+    settings.task_dir.mkdir(parents=True, exist_ok=True)
+    (settings.task_dir / "index.1").touch()
+    (settings.task_dir / "0").symlink_to(other.parent)
+    assert (TaskStore(settings).clean(), other.exists()) == (0, True)
+
+
 def test_logs_that_a_list_names_stay(settings: Settings, monkeypatch: pytest.MonkeyPatch) -> None:
     """Of a console that was open for days, and of those beside a task that was dated ahead."""
     monkeypatch.setattr(store, "INDEX_BYTES", 300)
