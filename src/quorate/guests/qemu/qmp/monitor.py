@@ -17,7 +17,7 @@ from collections.abc import Coroutine, Iterator, Mapping
 from types import TracebackType
 from typing import Any, Final, Self, TypeVar
 
-from qemu.qmp import ExecuteError, QMPClient, QMPError
+from qemu.qmp import ExecuteError, Message, QMPClient, QMPError
 
 from quorate.base.errors import QuorateError
 from quorate.base.settings import Settings
@@ -65,7 +65,7 @@ class RefusedError(MonitorError):
         self.reason = reason
 
 
-class _Client(QMPClient):
+class QmpClient(QMPClient):
     """A client whose command IDs differ from those of earlier connections.
 
     QEMU sends a late response to whichever client is connected by then; the library drops unknown IDs.
@@ -73,6 +73,13 @@ class _Client(QMPClient):
 
     def _get_exec_id(self) -> str:
         return f"quorate-{secrets.token_hex(8)}"
+
+    async def _do_recv(self) -> Message:
+        """Skip events and responses that were meant for the previous client and precede the greeting."""
+        while True:
+            message = await super()._do_recv()
+            if self.greeting is not None or not message.keys() & {"event", "return", "error"}:
+                return message
 
 
 class Monitor:
@@ -97,7 +104,7 @@ class Monitor:
         self._path = RuntimeFiles(settings, vmid).path(socket)
         self._connect_seconds = connect_seconds
         self._runner = asyncio.Runner()
-        self._client = _Client(f"VM {vmid}")
+        self._client = QmpClient(f"VM {vmid}")
         self._client.negotiate = False  # the library would take a late response for that of its handshake
         # It logs what it raises as well.
         logging.getLogger("qemu.qmp").setLevel(logging.CRITICAL)

@@ -29,6 +29,7 @@ from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.config.configuration import read_config
 from quorate.guests.qemu.disk_view.locks import open_purposes
 from quorate.guests.qemu.hotplug.watch import HotplugWatch
+from quorate.guests.qemu.qmp.monitor import QmpClient
 from quorate.guests.qemu.run.announce import announce
 from quorate.guests.qemu.run.command import EVENT_SOCKET
 from quorate.guests.qemu.run.exit_watch import ExitWatch, run_qm
@@ -88,7 +89,7 @@ class EventServer:
             _log.info("process %d is no VM: its events are not heard", pid)
             connection.close()
             return
-        client = QMPClient(f"VM {vmid}")
+        client = QmpClient(f"VM {vmid}")
         shutdown, removals = EventListener("SHUTDOWN"), EventListener("DEVICE_DELETED")
         client.register_listener(shutdown)
         client.register_listener(removals)
