@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import ast
 import re
+from collections import Counter
 from collections.abc import Iterator
 from functools import cache
+from graphlib import TopologicalSorter
 from pathlib import Path
 
 import pytest
+
+from quorate import released
 
 SRC = Path(__file__).resolve().parents[2] / "src"
 
@@ -60,6 +64,15 @@ compat
 """
 LINES = {room: number for number, line in enumerate(_ROOMS.split("\n")) for room in line.split()}
 """A room imports only from lines above its own. Rooms of later versions stand here too."""
+
+MAX_MODULES = 25
+TYPE_TESTS = 37
+HOMES = {
+    r"os\.fork\(": "base.process.fork",
+    r"ctypes\.CDLL": "base.process.syscalls fuse.guardian",  # the latter in a standalone program
+    r"ssh\.member_command|ssh import.*member_command": "cluster.remote",
+    r"class [A-Z]\w+\(Exception\)": "base.errors pmxcfs.base.wire",  # the latter is compiled
+}
 
 _EDGES = """
 asyncio ctypes cffi multiprocessing os pathlib select selectors shutil socket sqlite3 subprocess syslog
@@ -274,3 +287,56 @@ def test_operations_ask_one_class_what_the_caller_may() -> None:
     asking = re.compile(r"directory\w*(\([\w.]*\))?\.may\(|permissions\.has_any\(")
     found = {each for each in _modules() if asking.search(_file(each).read_text())}
     assert {each for each in found if each.startswith("quorate.api")} == {"quorate.api.dispatch.caller"}
+
+
+def test_no_modules_import_each_other_in_a_cycle():
+    """Imports inside functions count. Taking a module from its package does not use the package."""
+    graph = {}
+    for module in _modules():
+        names = used(module)
+        graph[module] = {
+            name for name in names if name.startswith("quorate.") and not _is_parent(name, names)
+        }
+    assert set(TopologicalSorter(graph).static_order()) >= set(graph)  # raises CycleError with the cycle
+
+
+def _is_parent(package, names):
+    return any(name.rpartition(".")[0] == package for name in names)
+
+
+def test_no_folder_has_too_many_modules():
+    sizes = Counter(file.parent for file in SRC.glob("quorate/**/*.py") if file.stem != "__init__")
+    assert {folder: size for folder, size in sizes.items() if size > MAX_MODULES} == {}
+
+
+@pytest.mark.parametrize("pattern", HOMES)
+def test_primitive_is_used_only_in_its_home(pattern):
+    users = {module for module in _modules() if re.search(pattern, _file(module).read_text())}
+    assert users == {f"quorate.{home}" for home in HOMES[pattern].split()}
+
+
+def test_shared_code_gains_no_test_of_a_guests_type():
+    shared = [
+        module
+        for module in _modules()
+        if not {"qemu", "lxc", "vm", "container", "qm", "pct"} & {*module.split(".")}
+    ]
+    count = sum(len(re.findall(r'[!=]= "(?:qemu|lxc)"', _file(module).read_text())) for module in shared)
+    assert count == TYPE_TESTS, "add a method to Guest instead; if you removed one, lower TYPE_TESTS"
+
+
+def test_source_and_tests_import_no_former_name():
+    """A deprecated name in a long test would fail only when its shard runs."""
+    stale = []
+    for file in (each for top in ("src", "tests", "lab") for each in SRC.parent.glob(f"{top}/**/*.py")):
+        if file.parent.name != "released":
+            for module, names in re.findall(
+                r"from (quorate[\w.]*) import (\([^)]*\)|[\w, ]+)", file.read_text()
+            ):
+                for name in re.findall(r"(?<!as )\b\w+", names):
+                    if {
+                        module,
+                        f"{module}.{name}",
+                    } & released.MODULES.keys() or f"{module}:{name}" in released.NAMES:
+                        stale.append(f"{file}: {module}.{name}")
+    assert stale == []
