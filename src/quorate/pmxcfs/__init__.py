@@ -1,0 +1,1 @@
+"""The replicated cluster file system mounted at ``/etc/pve``."""

@@ -1,0 +1,1 @@
+"""Shared parts of pmxcfs: event loop, logging and wire formats."""

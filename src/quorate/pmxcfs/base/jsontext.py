@@ -1,4 +1,4 @@
-"""Texts of others inside JSON: whatever the bytes, every client can read the document. Pure."""
+"""Escape arbitrary bytes for JSON strings, so that every client can parse the document. Pure."""
 
 from __future__ import annotations
 

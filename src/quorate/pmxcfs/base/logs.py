@@ -22,16 +22,16 @@ MAX_LINE: Final = 8192
 """Bytes of one syslog datagram that we use; longer lines are cut."""
 
 TOP: Final = "quorate"
-"""Name of the logger that the handlers hang on: everything the package says."""
+"""Name of the package's root logger, to which the handlers are attached."""
 
 DOMAINS: Final = "quorate.log"
 """Name of the logger above the domains."""
 
 REMIND_SECONDS: Final = 60.0
-"""Between two lines about a failure that goes on."""
+"""Interval between log lines about a persistent failure."""
 
 _BY_MODULE: Final = {"quorate.pmxcfs.store.sqlite": "database", "quorate.fuse": "main"}
-"""Domains of rooms that log under their own module's name."""
+"""Log domains of packages that log under their module name."""
 
 _PRIORITIES: Final = (
     (logging.CRITICAL, 2),
@@ -58,14 +58,14 @@ def debug_enabled() -> bool:
 
 
 class Reminder:
-    """What is tried every few seconds is logged when it fails first, and then once a minute."""
+    """Rate limiter: log a recurring failure the first time, then once a minute."""
 
     def __init__(self, mono: Callable[[], float] = time.monotonic) -> None:
         self._mono = mono
         self._told: float | None = None
 
     def is_due(self) -> bool:
-        """It failed: whether to log that."""
+        """Record a failure and return whether to log it."""
         now = self._mono()
         if self._told is not None and now - self._told < REMIND_SECONDS:
             return False
@@ -73,7 +73,7 @@ class Reminder:
         return True
 
     def over(self) -> None:
-        """It works again: the next failure is a new one."""
+        """Reset after a success, so that the next failure is logged."""
         self._told = None
 
 

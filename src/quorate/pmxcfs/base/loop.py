@@ -35,12 +35,11 @@ MAX_IDLE: Final = 5.0
 MAX_TIMEOUTS: Final = 4
 """After so many busy polls in a row that ended without an event, the loop mostly sleeps."""
 TRY_EVERY: Final = 16
-"""One in so many is tried nevertheless: the network may have become faster."""
+"""Busy-poll on every Nth occasion anyway: the network may have become faster."""
 CROWDED: Final = 0.005
-"""Seconds for which the loop sleeps at once after it found that others need the processors: to ask costs as
-much as a message."""
+"""Seconds without busy polling after CPU contention was detected: the check costs as much as a message."""
 MAX_LOOKS: Final = 1_000
-"""Of one busy poll, a few microseconds each: a bound that needs no clock."""
+"""Iterations per busy poll, a few microseconds each: a limit independent of the clock."""
 
 MAX_SOON: Final = 10_000
 """Handed-over calls run in one round; the rest waits for the next, so that descriptors are served too."""
@@ -124,15 +123,16 @@ class Loop:
         self._wake_up()
 
     def busy_poll(self, seconds: float) -> None:
-        """An event will likely be there within that time, well below a millisecond: instead of sleeping, look
-        again and again while a processor is to spare. Being woken takes tens of microseconds (decision 52).
+        """Poll without sleeping for up to ``seconds`` (well below a millisecond) while a CPU is spare.
+
+        Use when an event is imminent: a wake-up takes tens of microseconds (decision 52).
         """
         now = self.clock()
         if now >= self._crowded_until:
             self._busy_poll_until = now + seconds
 
     def busy_poll_done(self) -> None:
-        """The event is there, in time or later."""
+        """Stop busy polling because the expected event has arrived."""
         if self._busy_poll_until:
             self._recent_timeouts = 0
             self._busy_poll_until = 0.0
@@ -171,12 +171,12 @@ class Loop:
         self.busy = False
 
     def close(self) -> None:
-        """Give the descriptors back."""
+        """Close the loop's file descriptors."""
         self._epoll.close()
         os.close(self._wake)
 
     def _look(self) -> list[tuple[int, int]] | None:
-        """Until something is ready, somebody needs the processor, or the time is over."""
+        """Busy-poll until a descriptor is ready, another process needs the CPU, or the deadline passes."""
         until = self._busy_poll_until
         if self._recent_timeouts >= MAX_TIMEOUTS and self._recent_timeouts % TRY_EVERY:
             self._recent_timeouts += 1
@@ -221,7 +221,7 @@ class Loop:
             if fd == self._wake:
                 with contextlib.suppress(BlockingIOError):
                     os.eventfd_read(self._wake)
-                self._woken = False  # before the calls are run: who comes later wakes again
+                self._woken = False  # reset before running callbacks, so later ones wake the loop
                 continue
             source = self._sources.get(fd)
             if source is not None:

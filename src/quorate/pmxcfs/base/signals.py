@@ -1,7 +1,7 @@
-"""Letting Python call the handlers of signals. Never compiled: that is its use."""
+"""Let Python run pending signal handlers. This module must not be compiled."""
 
 from __future__ import annotations
 
 
 def call_signal_handlers() -> None:
-    """Python does so between two instructions of its own, of which a loop of compiled code has none."""
+    """Enter the interpreter: handlers run only between bytecodes, and a compiled loop has none."""

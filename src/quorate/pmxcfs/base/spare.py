@@ -1,4 +1,4 @@
-"""Whether waiting awake takes a processor from nobody."""
+"""Detect whether a CPU is free for busy polling."""
 
 from __future__ import annotations
 
@@ -11,17 +11,17 @@ RUNNABLE: Final = Path("/proc/loadavg")
 
 
 class SpareProcessors:
-    """Called again and again while the loop waits awake: about two microseconds each time."""
+    """Check for a spare CPU on each busy-poll iteration; a call takes about two microseconds."""
 
     def __init__(self, path: Path = RUNNABLE, processors: int | None = None) -> None:
         self._processors = processors or len(os.sched_getaffinity(0))
         try:
             self._file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         except OSError:
-            self._processors = 0  # nothing is known of the others: never wait awake
+            self._processors = 0  # load unknown: never busy-poll
 
     def __call__(self) -> bool:
-        """Whether everybody who could run has a processor, the caller included."""
+        """Return whether every runnable task, including the caller, has a CPU."""
         if self._processors < 2:
             return False
         try:

@@ -69,7 +69,7 @@ _FILE_OPS = {int(op): op for op in FsOp if op < FsOp.UNLOCK_REQUEST}
 _FS_SIZE = _FS.size
 _TYPE_NORMAL = int(MessageType.NORMAL)
 _record = tuple.__new__
-"""Makes a named tuple without the Python function that its class has for that: for what comes often."""
+"""Creates a named tuple without calling its Python-level constructor; for hot paths."""
 
 
 class Header(NamedTuple):
@@ -391,7 +391,7 @@ def choose_leader(states: Mapping[_Member, bytes]) -> tuple[_Member, frozenset[_
 
 
 def _age_of(state: bytes) -> tuple[int, int]:
-    """Greater for a newer state; all of it is checked."""
+    """Validate the state and return a sort key that is greater for newer states."""
     index = Index.unpack(state)
     return index.version, index.mtime
 

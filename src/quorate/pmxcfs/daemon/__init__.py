@@ -1,0 +1,1 @@
+"""The pmxcfs process: startup, Corosync connections and corosync.conf rollout."""

@@ -1,7 +1,6 @@
-"""corosync.conf on the host (core 8.3): reading it, and replacing it in one step.
+"""Read and atomically replace the host's corosync.conf (core 8.3).
 
-When to do so, whether Corosync would take the text, and making it reload is the business of
-``corosync_conf_writer``.
+``corosync_conf_writer`` handles timing, validation and reloading.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ def read_host_copy(path: Path) -> bytes | None:
 
 
 def name_of_cluster(path: Path) -> str | None:
-    """As the host's file has it: Corosync takes over another name only when it starts."""
+    """Read the cluster name from the host's file: Corosync adopts a new name only at startup."""
     try:
         return parse(path.read_bytes()).cluster_name
     except (OSError, ConfError):

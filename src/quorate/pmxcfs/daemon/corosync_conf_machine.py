@@ -1,12 +1,12 @@
-"""One node's part in a change of corosync.conf: spread, loaded, confirmed, or undone. Pure.
+"""Per-node state machine that distributes, loads, and confirms or rolls back corosync.conf. Pure.
 
-The agreement about Corosync's network travels over that network: a bad change may cut every node off. So each
-node keeps the last confirmed configuration and a deadline of its own, and goes back without being told.
+A bad change can break the very network over which the nodes agree on it. Each node therefore keeps the last
+confirmed configuration and its own deadline, and rolls back independently.
 
-The nodes tell each other what they have and run in a `Report`. Those that tell nothing are originals: with
-one of them in the cluster a change is loaded as there, without a way back.
+Nodes publish their stored and running configuration in a `Report`. Nodes without one run the original; if
+there is any, a change is loaded as in the original, without rollback.
 
-`step` is called with all that is known whenever something has changed, and every second while `busy`.
+Call `step` with the current observations after every change, and every second while `busy`.
 """
 
 from __future__ import annotations
@@ -50,26 +50,26 @@ from quorate.pmxcfs.daemon.corosync_conf_state import (
 )
 
 OLD_NODES_SECONDS: Final = 1.0
-"""An original has written its copy by then; it tells nothing."""
+"""Time allowed for a node running the original, which sends no report, to write its copy."""
 SILENT_SECONDS: Final = 5.0
-"""After which a member counts as an original: nodes tell everything as soon as they meet."""
+"""A member with no report after this long runs the original: ours report as soon as they connect."""
 SPREAD_SECONDS: Final = 30.0
 """For all online nodes to write their copies, of which each takes milliseconds."""
 OTHERS_SECONDS: Final = 10.0
-"""The node that made the change has all load it. If it is gone, anyone does after this time."""
+"""The node that made the change triggers the reload. If it is gone, any node does after this delay."""
 LOAD_SECONDS: Final = 5.0
-"""Corosync reads its file within one; if it still has the old version it wants a restart."""
+"""Corosync reloads within a second; if it still runs the old version after this, it needs a restart."""
 HOLD_SECONDS: Final = 4.0
-"""All must be there for so long without a break: links that went are noticed after some token timeouts."""
+"""All members must stay online this long: a lost link is detected only after several token timeouts."""
 LOST_SECONDS: Final = 15.0
-"""For which a member or the quorum may be missing while a change is tried."""
+"""How long a member or the quorum may be missing during a trial."""
 CONFIRM_SECONDS: Final = 60.0
 RESTART_SECONDS: Final = 900.0
-"""For a person to restart Corosync on all nodes, where it does not take a change while it runs."""
+"""Time for an administrator to restart Corosync on all nodes if a change cannot be reloaded."""
 BACK_SECONDS: Final = 10.0
 """For the old configuration to bring the members back before Corosync is restarted with it."""
 PUBLISH_SECONDS: Final = 10.0
-"""Between attempts to give the cluster its old configuration back."""
+"""Interval between attempts to publish the old configuration to the cluster."""
 
 
 class Phase(enum.Enum):
@@ -82,7 +82,7 @@ class Phase(enum.Enum):
     SPREADING = "spreading"
     TRIED = "tried"
     UNDONE = "undone"
-    """The host went back; the cluster's file has yet to."""
+    """The host's file is rolled back, but the cluster's is not yet."""
 
 
 class Machine:
@@ -116,7 +116,7 @@ class Machine:
 
     @property
     def busy(self) -> bool:
-        """Whether time alone may change something."""
+        """Whether the machine needs polling because a timeout may expire."""
         return self.phase not in (Phase.SETTLED, Phase.REFUSED)
 
     def report(self, seen: Seen, host: bytes | None) -> Report:
@@ -135,7 +135,7 @@ class Machine:
         )
 
     def step(self, seen: Seen) -> list[Action]:
-        """What is to be done now, in this order."""
+        """Advance the machine and return the actions to execute, in order."""
         self._actions = []
         self._watchdogs |= {name: bool(report.watchdog) for name, report in self._others(seen)}
         self._watchdogs[self.node] = seen.watchdog
@@ -208,7 +208,7 @@ class Machine:
         self._enter(Phase.REFUSED, seen)
 
     def _follow(self, seen: Seen, text: bytes) -> None:
-        """No trial: it is confirmed, or nothing can go wrong with it."""
+        """Apply a configuration without a trial, because it is confirmed or harmless."""
         if self.saved != (saved := Saved(confirmed=text)):
             self._save(saved)
         is_new = seen.host != text
@@ -219,7 +219,7 @@ class Machine:
             self.phase = Phase.SETTLED  # Corosync is yet to be started with it
 
     def _load(self, seen: Seen, text: bytes) -> None:
-        """A restart is needed where Corosync was started with what is undone by now."""
+        """Reload Corosync; restart it if necessary, as when it started with a rolled-back file."""
         waited = seen.now - self._since
         if self._uses(seen, text) or (seen.running is None and waited >= SPREAD_SECONDS):
             self._enter(Phase.SETTLED, seen)
@@ -232,7 +232,7 @@ class Machine:
             self._enter(Phase.SETTLED, seen)
 
     def _may_restart(self, seen: Seen) -> bool:
-        """One node after the other."""
+        """Return whether it is this node's turn; nodes restart one at a time."""
         waiting = [name for name, report in self._others(seen) if report.has == self._target != report.runs]
         return self.node == min([self.node, *waiting])
 
@@ -345,7 +345,7 @@ class Machine:
         self._log(f"version {config_version(text)} of corosync.conf is confirmed", warning=False)
         self._enter(Phase.SETTLED, seen)
 
-    # The way back
+    # Rollback
 
     def _undo(self, seen: Seen, text: bytes, reason: str) -> None:
         old = self.saved.confirmed
@@ -383,7 +383,7 @@ class Machine:
             self._published_at = seen.now
             self._actions.append(Publish(with_version(old, config_version(text) + 1), self._target))
 
-    # What is known
+    # Queries
 
     def _uses(self, seen: Seen, text: bytes) -> bool:
         """Whether Corosync works with the host's text."""
@@ -392,7 +392,7 @@ class Machine:
         return not self._rewritten or (self._reloaded_at is not None and not seen.reload_failed)
 
     def _others(self, seen: Seen) -> Iterable[tuple[str, Report]]:
-        """Online nodes that tell something."""
+        """Return the online nodes that have a report, each with its report."""
         return ((name, seen.reports[name]) for name in sorted(seen.online) if name in seen.reports)
 
     def _is_ha_armed(self) -> bool:
@@ -411,7 +411,7 @@ class Machine:
         )
 
     def _learn_needed(self, seen: Seen, text: bytes) -> None:
-        """From the others: this node may have come when some were cut off already."""
+        """Merge the peers' required members: some may have been cut off before this node joined."""
         told = {
             name
             for _, report in self._others(seen)

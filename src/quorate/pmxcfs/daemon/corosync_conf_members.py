@@ -1,4 +1,4 @@
-"""The other members, for the thread that applies corosync.conf: asked and told through the daemon's loop."""
+"""Cluster access for the corosync.conf thread; every call goes through the daemon's event loop."""
 
 from __future__ import annotations
 

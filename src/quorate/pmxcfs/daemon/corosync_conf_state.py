@@ -1,4 +1,4 @@
-"""What goes in and out of `corosync_conf_machine`, and what a node keeps for it."""
+"""Inputs, actions and persistent state of `corosync_conf_machine`."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from quorate.cfs.conf_report import Report
 
 @dataclass(frozen=True, slots=True)
 class Saved:
-    """What a node must know again after a restart."""
+    """State that persists across restarts."""
 
     confirmed: bytes = b""
     undone: str = ""
-    """The cluster's text from which this node went back."""
+    """Mark of the cluster configuration that this node rolled back."""
     tried: str = ""
     needed: tuple[str, ...] = ()
     """The members that have to run `tried`: those that were online when it came."""
@@ -23,7 +23,7 @@ class Saved:
     """Those that are there do not have the votes for quorum, so it may be missing after the reload."""
 
     def to_text(self) -> bytes:
-        """The confirmed file as it is, so that a person can use it, behind a line with the rest."""
+        """Serialize as a comment line with the state, then the verbatim confirmed file for manual use."""
         rest = {key: value for key, value in asdict(self).items() if key != "confirmed" and value}
         return b"# " + json.dumps(rest).encode() + b"\n" + self.confirmed
 
@@ -53,7 +53,7 @@ class PeerState:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Seen:
-    """``online``: names of the members, this node among them. ``reports``: of the others."""
+    """Inputs of one step. ``online``: member names, including this node. ``reports``: from peers."""
 
     now: float
     cluster: bytes | None
@@ -69,7 +69,7 @@ class Seen:
     refusal: str | None = None
     """Why Corosync here would not work with ``cluster``."""
     leads: bool = False
-    """This node made the change, and has all load it."""
+    """This node made the change and triggers the cluster-wide reload."""
     watchdog: bool = False
     """HA resets this node if it stays without quorum."""
     peers: Mapping[str, PeerState] | None = None
@@ -83,12 +83,12 @@ class WriteHost:
 
 @dataclass(frozen=True, slots=True)
 class Reload:
-    """On all nodes of the partition."""
+    """Reload Corosync on all nodes of the partition."""
 
 
 @dataclass(frozen=True, slots=True)
 class Restart:
-    """Corosync on this node, unless a person has stopped it."""
+    """Restart Corosync on this node, unless an administrator has stopped it."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -44,17 +44,17 @@ from quorate.pmxcfs.daemon.corosync_conf_state import (
 )
 
 POLL_SECONDS: Final = 0.2
-"""While a change is under way: the others are waited for."""
+"""Polling interval while a change is in progress."""
 IDLE_SECONDS: Final = 30.0
-"""Between looks at a host's file that a restart of Corosync may have replaced by the members'."""
+"""Interval for checking the host's file, which a Corosync restart may replace with the members' copy."""
 RESTART_TIMEOUT: Final = 90.0
 PEERS_COMMAND: Final = (sys.executable, "-m", "quorate.cli.daemons.corosync_peers")
 PEERS_TIMEOUT: Final = 14.0
 """Two batches of members that do not respond."""
 
 RECHECK_SECONDS: Final = 60.0
-"""A text that was refused is tried again: a name in it may resolve by now, an interface may be there. After
-twice the time each time, up to RECHECK_AT_MOST."""
+"""Delay before revalidating a rejected file: a name may resolve or an interface exist by then. Doubles each
+time, up to RECHECK_AT_MOST."""
 RECHECK_AT_MOST: Final = 3600.0
 
 
@@ -69,13 +69,13 @@ class View:
 
 
 class Cluster(Protocol):
-    """The way to the other nodes; all calls come from the thread."""
+    """Interface to the other nodes, called only from the writer thread."""
 
     def view(self) -> View | None:
-        """None: the daemon is too busy to say, or ends."""
+        """Return the cluster state, or None if the daemon is too busy or shutting down."""
 
     def tell(self, report: Report) -> None:
-        """To all nodes, also to those that come later."""
+        """Publish the report to all nodes, including those that join later."""
 
     def publish(self, text: bytes, instead: str) -> None:
         """Write the cluster's file, if that is still the one with the mark ``instead``."""
@@ -135,7 +135,7 @@ class Propagator:
         self._refused: tuple[bytes, str] | None = None
         """The newest text, if Corosync would refuse it, and the reason."""
         self._known: tuple[bytes, str | None] = (b"", None)
-        """The text that was judged last, and how."""
+        """The last validated text and its rejection reason, if any."""
         self._condition = threading.Condition()
         self._next: tuple[bytes | None, bool] | None = None
         self._stopping = False
@@ -161,7 +161,7 @@ class Propagator:
         self.submit(text, notify=True)
 
     def stop(self) -> None:
-        """End after what is being done; does not wait."""
+        """Tell the thread to exit after its current work; does not wait."""
         with self._condition:
             self._stopping = True
             self._condition.notify()
@@ -176,13 +176,13 @@ class Propagator:
                 if self._next is not None:
                     (self._text, self._leads), self._next = self._next, None
             if not is_new and self._refused is not None and not self._machine.busy:
-                self._refused = None  # judge it again
+                self._refused = None  # revalidate
             view = self._cluster.view()
             if view is not None:
                 self._round(view)
 
     def _pause(self) -> float:
-        """Seconds until there is something to look at again."""
+        """Return the seconds until the next poll."""
         if self._machine.busy:
             return self._poll
         return self._recheck_in if self._refused is not None else IDLE_SECONDS
@@ -244,7 +244,7 @@ class Propagator:
         self._log.info("wrote new corosync config '%s'", self._path)
 
     def _judge(self, text: bytes | None, host: bytes | None) -> str | None:
-        """Why Corosync would not work with the text; each reason is logged once."""
+        """Return why Corosync would reject the text, or None. Each reason is logged once."""
         if not text or text == host or not config_version(text) >= config_version(host or b""):
             self._refused = None
             return None
@@ -266,7 +266,7 @@ class Propagator:
             )
         return reason
 
-    # What is kept over a restart
+    # Persistent state
 
     def _remembered(self) -> Saved:
         try:
@@ -296,7 +296,7 @@ class Propagator:
         return {name: PeerState(*state) for name, state in states.items()}
 
     def _restart(self) -> None:
-        """One that a person has stopped stays stopped."""
+        """Restart Corosync, unless an administrator has stopped it."""
         try:
             if self._run(["systemctl", "is-active", "corosync"], check=False).stdout.strip() == "inactive":
                 return
@@ -307,7 +307,7 @@ class Propagator:
             self._log.warning("%s; run 'systemctl restart corosync'", error)
 
     def _reload(self, *, is_running: bool) -> bool:
-        """Whether Corosync took the configuration."""
+        """Reload Corosync and return whether it accepted the configuration."""
         lowered = expected_votes.lowered(self._run)
         try:
             self._run(self._command, timeout=RELOAD_TIMEOUT)

@@ -29,12 +29,12 @@ RETRY_AFTER: Final = 0.5
 lets 5 s pass (core 1.6), which only makes a boot slower."""
 
 TICK: Final = 0.25
-"""Seconds between two looks of the machines at their deadlines."""
+"""Seconds between the state machines' deadline checks."""
 
 MAX_EVENTS: Final = 64
 
 STOP_SECONDS: Final = 2.0
-"""For leaving Corosync at the end. It answers within milliseconds; systemd allows 10 s for everything."""
+"""Timeout for disconnecting at shutdown. Corosync needs milliseconds; systemd allows 10 s in total."""
 
 _ABSENT: Final = (CsError, MissingLibraryError, NoQuorumProviderError)
 
@@ -81,12 +81,12 @@ class QuorumService:
         self._loop.add_reader(self._fd, self._dispatch, RANK_QUORUM)
 
     def drain(self) -> None:
-        """Take what is there, so that quorum is known before a group's message is judged (W6)."""
+        """Dispatch pending events, so that quorum is current before a group message is handled (W6)."""
         if self._quorum is not None and self._poll.poll(0):
             self._dispatch()
 
     def stop(self) -> None:
-        """The flag goes without a word: the node did not lose anything, it ends."""
+        """Disconnect and clear the flag without notification: a shutdown is not a loss of quorum."""
         self._close()
         self.quorate = False
 
@@ -216,7 +216,7 @@ class Services:
         self._stopped = False
 
     def start(self) -> None:
-        """Begin soon; nobody waits for Corosync."""
+        """Schedule connection attempts and ticks without waiting for Corosync."""
         self._loop.call_later(FIRST_ATTEMPT, self._check)
         self._loop.call_every(CHECK_PERIOD, self._check)
         self._loop.call_every(TICK, self._tick)

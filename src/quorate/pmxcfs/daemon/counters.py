@@ -1,4 +1,4 @@
-"""What the daemon counts, as JSON for whoever measures it (the API's metrics). Pure; an addition of ours."""
+"""The daemon's counters as JSON, for the API's metrics. Pure; not in the original."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class TreeCounters(NamedTuple):
     bytes: int
     version: int
     broken: bool
-    """The database does not take what is written."""
+    """Database writes are failing."""
 
 
 def to_text(

@@ -81,7 +81,7 @@ def _detach(settings: Settings, identity: Identity, *, local: bool) -> int:
 
 
 def _serve(settings: Settings, identity: Identity, *, local: bool, ready: int | None) -> int:
-    """Serve until told to stop. ``ready``: where to say that we do, when detached."""
+    """Serve until stopped. ``ready``: pipe for signalling readiness when detached."""
     daemon = Daemon(settings, identity, local=local)
     try:
         daemon.open()
@@ -99,7 +99,7 @@ def _serve(settings: Settings, identity: Identity, *, local: bool, ready: int | 
     try:
         daemon.run()
     except Exception:
-        # Detached, there is no other place where anybody would see it.
+        # Once detached, only the log can show the traceback.
         daemon.log.critical("internal error; ending without a regular stop", exc_info=True)
         raise
     try:
@@ -113,7 +113,7 @@ def _serve(settings: Settings, identity: Identity, *, local: bool, ready: int | 
 
 
 def _catch_signals(daemon: Daemon) -> None:
-    """What is ignored at the start stays ignored."""
+    """Install signal handlers; signals ignored at startup stay ignored."""
     for number in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM):
         if signal.getsignal(number) is not signal.SIG_IGN:
             signal.signal(number, lambda *_: daemon.loop.stop())

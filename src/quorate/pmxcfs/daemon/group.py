@@ -41,8 +41,8 @@ from quorate.pmxcfs.dfsm.effects import (
 from quorate.pmxcfs.dfsm.machine import Machine
 
 SEND_LIMIT: Final = 10.0
-"""Seconds for which flow control may refuse a message (core 5.6), from when it is the next to go: behind
-others it may wait longer, or no synchronisation would ever end that takes longer than this to send."""
+"""Seconds for which flow control may block a message (core 5.6). Counted from when it reaches the head of the
+queue; otherwise a synchronisation that takes longer to send could never finish."""
 
 SYNC_LIMIT: Final = 40.0
 """The same after a membership change. Until that is complete Corosync takes no message, and with a QDevice it
@@ -107,8 +107,9 @@ class Group:
         busy_poll: float = 0.0,
         connect: Connect = Cpg,
     ) -> None:
-        """``answered``: no own message is under way any more; somebody may have got his answer just now.
-        ``busy_poll``: seconds within which an own message usually comes back, if the loop is to stay awake.
+        """``answered``: called when the last in-flight local message has been delivered.
+
+        ``busy_poll``: usual round-trip time of a local message in seconds; 0 disables busy polling.
         """
         self.name = name
         self.machine = machine
@@ -183,8 +184,8 @@ class Group:
     def submit_together(
         self, requests: Sequence[tuple[int, tuple[bytes, ...], object | None]], time: int | None = None
     ) -> None:
-        """As ``submit`` for each, but all are made ready before the first is sent: the token, which may come
-        at any moment, shall take all of them along."""
+        """Like ``submit``, but prepare all requests before sending any, so that they go out in the same token
+        rotation."""
         clock = self._clock_of(time)
         effects: list[Effect] = []
         for subtype, payload, token in requests:
@@ -256,7 +257,7 @@ class Group:
             self._special(effect)
 
     def _pump(self) -> None:
-        """Hand the queue to Corosync, as far as it takes it."""
+        """Send queued messages until Corosync applies flow control."""
         self._retry = None
         while self._queue:
             send = self._queue[0]
@@ -361,7 +362,7 @@ class Group:
 
     def _dispatch(self) -> None:
         self._take_events()
-        if self._retry is not None:  # messages have come in: so others have gone out, and there may be room
+        if self._retry is not None:  # incoming messages mean that Corosync's queue may have space
             self._cancel_retry()
             self._pump()
 
@@ -384,8 +385,8 @@ class Group:
                 if effects:
                     self.run(effects)
                 self._after_event()
-            # When the last own message came back, its caller goes on with the kernel's requests: those first,
-            # instead of one look in vain; the selector knows whether there is more.
+            # Once the last local message is delivered, its caller issues more kernel requests. Serve those
+            # first instead of polling Corosync in vain; the selector reports any further events.
             if awaited and not self.machine.awaits_own:
                 if self._busy_poll:
                     self._loop.busy_poll_done()
@@ -449,7 +450,7 @@ class Group:
             self._rejoin = None
 
     def _report_absence(self, error: Exception) -> None:
-        """Once per absence: every second would fill the log."""
+        """Log once per Corosync outage; logging every retry would flood the log."""
         if not self._quiet:
             self._log.info("waiting for corosync: %s", error)
         self._quiet = True

@@ -73,19 +73,18 @@ REQUESTS_PER_ROUND: Final = 32
 HOUSEKEEPING: Final = 0.25
 
 END_SECONDS: Final = 3.0
-"""At a regular end: how long open files' content may take to be delivered. systemd allows 10 s."""
+"""Timeout for delivering open files' buffered content at shutdown. systemd allows 10 s."""
 
 GATHER_ROWS: Final = 0.2
-"""Seconds for which a cluster member collects changes before the database gets them, each entry once. The
-journal has them already; a transaction writes whole pages, and takes the interpreter from the loop."""
+"""Seconds for which a cluster member coalesces changes before writing the database. They are already
+journaled; a transaction writes whole pages and competes with the loop for the GIL."""
 
 ROTATION_SECONDS: Final = 0.0005
-"""What Corosync's token needs for one rotation on a local network, or less: for so long the loop may
-stay awake for an own message."""
+"""Upper estimate of one token rotation on a LAN; the loop may busy-poll this long for its own message."""
 
 SWITCH_SECONDS: Final = 0.0005
-"""How long the loop's thread may keep the interpreter while the store's wants it, in a transaction that a
-caller waits for. Python's own 5 ms are waited several times in each when IPC clients keep the loop busy."""
+"""GIL switch interval. With Python's default, a transaction that a caller is waiting for stalls several times
+for 5 ms when IPC clients keep the loop busy."""
 
 
 class Daemon:
@@ -100,7 +99,7 @@ class Daemon:
         self.watchdog = Watchdog(self.loop, self.log)
         self.cluster = False
         self.failed = False
-        """It ends because it cannot go on: whoever started it shall start it again."""
+        """The daemon is exiting after a fatal error and should be restarted."""
         self.services: Services | None = None
         self._session: Session | None = None
         self._guardian: Guardian | None = None
@@ -116,8 +115,8 @@ class Daemon:
             self.tree = Tree.load(self._store.open(), now, time.monotonic())
         except DatabaseError as error:
             raise StartupError(str(error)) from error
-        # Not whether the file exists: a start that ended before its first transaction, which has the root and
-        # the import together, leaves one behind. A tree that was made anew has its root still to be stored.
+        # The file's existence proves nothing: a start interrupted before the first transaction (root and
+        # import together) leaves one behind. A new tree is recognized by its unsaved root.
         if self.tree.has_changes and not self._forced_local:
             self._import_configuration(now)
         entry = self.tree.lookup(CLUSTER_CONFIG)
@@ -126,12 +125,12 @@ class Daemon:
         self._journal = Journal(self.settings.database) if self.cluster else None
         self.log.info("%s mode, node %s", "cluster" if self.cluster else "local", self.identity.nodename)
         if not self.cluster and not self._forced_local:
-            # What was in force in a cluster that this node has left, or whose join was taken back.
+            # Left over from a cluster that this node has left, or from a rolled-back join.
             self.settings.confirmed_corosync_conf.unlink(missing_ok=True)
         self._wire()
         if self.cluster:
             self._propagator.bring_now(self._cluster_config())
-        # What lives from here on does for good: keep the collector from walking it again and again.
+        # The remaining objects are permanent: exclude them from garbage collection.
         gc.collect()
         gc.freeze()
         sys.setswitchinterval(SWITCH_SECONDS)
@@ -167,7 +166,7 @@ class Daemon:
             self.services.start()
         self.loop.run()
 
-    # End
+    # Shutdown
 
     def close(self) -> None:
         """Deliver what open files hold, unmount, leave the cluster, close the database. Bounded."""
@@ -194,7 +193,7 @@ class Daemon:
         self.loop.close()
 
     def abandon(self) -> None:
-        """After a failed start: give back what was taken."""
+        """Release resources after a failed start."""
         if self._session is not None:
             self._session.close()
         if self._guardian is not None:
@@ -395,7 +394,7 @@ class Daemon:
             self._session.serve(self._mount, REQUESTS_PER_ROUND, answered=answered)
         except SessionEnded as error:
             self._unmounted = True
-            self.failed = self._session.still_mounted  # aborted: nobody wants it to end
+            self.failed = self._session.still_mounted  # connection aborted, not a deliberate unmount
             self.log.log(logging.WARNING if self.failed else logging.INFO, "%s", error)
             self.loop.remove_reader(self._session.fileno())
             self.loop.stop()
@@ -411,7 +410,7 @@ class Daemon:
             self.loop.stop()
 
     def _tell(self, message: Message) -> None:
-        """Send a status message to the other nodes. What cannot be sent now is told after the next sync."""
+        """Broadcast a status message. Anything that cannot be sent now is published after the next sync."""
         if self.cluster and self._status_group.connected:
             self._status_group.submit(message.subtype, message.payload, None)
 
@@ -451,7 +450,7 @@ class Daemon:
         self._tell_quorum()
 
     def _database_effect(self, effect: Effect) -> None:
-        """What only the configuration database's machine asks for."""
+        """Execute the effects specific to the configuration database's state machine."""
         if isinstance(effect, Propagate):
             self.propagate(notify=effect.notify)
         elif isinstance(effect, Committed):
@@ -535,7 +534,7 @@ class Daemon:
         if self.cluster:
             self._database_group.reloaded()
 
-    # End
+    # Shutdown
 
     def _deliver_open_files(self) -> None:
         self._mount.push_all()
@@ -545,7 +544,7 @@ class Daemon:
 
 
 def _clock() -> Clock:
-    return tuple.__new__(Clock, (int(time.time()) & 0xFFFFFFFF, time.monotonic()))  # less than a call of it
+    return tuple.__new__(Clock, (int(time.time()) & 0xFFFFFFFF, time.monotonic()))  # faster than Clock()
 
 
 def _nothing() -> None:

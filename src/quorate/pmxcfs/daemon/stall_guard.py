@@ -1,7 +1,6 @@
-"""Ends the process when its loop is stuck, so that Corosync removes it and the cluster goes on (W2).
+"""Exit when the event loop hangs, so that Corosync removes this member and the cluster continues (W2).
 
-A member that is in the group and does not answer would freeze everybody's writes. The service manager starts
-the daemon anew.
+An unresponsive group member would block writes on all nodes. The service manager restarts the daemon.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ from typing import Final
 from quorate.pmxcfs.base.loop import Loop
 
 LIMIT: Final = 60.0
-"""Seconds for one round. The longest honest work, taking over a full tree of 128 MiB, needs a few."""
+"""Time limit of one round. The longest legitimate task, adopting a 128 MiB tree, takes a few seconds."""
 
 PERIOD: Final = 5.0
 EXIT_CODE: Final = 70
@@ -54,7 +53,7 @@ class Watchdog:
         seen: float | None = None
         while not self._stopped.wait(self._period):
             before, seen = seen, self._loop.beat if self.stuck() else None
-            # Twice the same round: a process that was paused looks stuck at first, and goes on at once.
+            # Require the same round twice: a process that was just resumed briefly appears stuck.
             if seen is not None and seen == before:
                 self._log.critical(
                     "one round takes longer than %.0f s; ending, so that the cluster goes on without us",

@@ -19,7 +19,7 @@ from quorate.base.pidfile import name_process
 from quorate.base.settings import GROUP, Settings
 
 LOCK_SECONDS: Final = 10.0
-"""A daemon that is just ending gets this long before the start fails."""
+"""How long to wait for a previous daemon to exit before the start fails."""
 
 
 NAME_SERVER_SECONDS: Final = 20.0

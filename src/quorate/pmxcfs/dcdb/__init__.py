@@ -1,0 +1,1 @@
+"""The configuration database as an application of the replicated state machine."""

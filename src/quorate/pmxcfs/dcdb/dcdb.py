@@ -128,7 +128,7 @@ class Dcdb:
     def _unlock(
         self, message: Unlock, sender: Address, time: int, clock: Clock, *, own: bool, lowest: bool
     ) -> Delivery:
-        """Only the lowest node judges a request; everybody obeys its answer (core 7.5)."""
+        """Handle unlock messages: only the lowest node checks expiry; all apply its UNLOCK (core 7.5)."""
         entry = self.tree.lock_at(message.path, message.checksum)
         if entry is None:
             return Delivery(0)
@@ -142,14 +142,14 @@ class Dcdb:
             return Delivery(result, Outcome.BROKEN, "the tree's error flag is set")
         return Delivery(0)
 
-    # Own requests of unknown fate (W5)
+    # Local requests with unknown outcome (W5)
 
     def mark(self) -> object:
         """The database's version when this node was cut off."""
         return self.tree.root.version
 
     def resolve(self, requests: Sequence[Request], mark: object, nodeid: int) -> list[int | None]:
-        """What became of requests that were under way then, as far as the tree proves it."""
+        """Return the outcomes of requests in flight at ``mark``, where the tree proves them."""
         assert isinstance(mark, int)
         return resolve(self.tree, requests, mark, nodeid)
 
@@ -179,8 +179,8 @@ def _diverged(old: Tree, new: Tree, lost: Sequence[LostEntry]) -> bool:
 
 
 def _is_for_another_file(old: Tree, new: Tree, subtype: int, payload: Sequence[bytes]) -> bool:
-    """Content that waits for a file that others have replaced, or made themselves, while this node was away:
-    the message names only the path, and would overwrite what they wrote."""
+    """Return whether a held WRITE targets a file that peers replaced or created during this node's absence.
+    The message names only the path and would overwrite their content."""
     if subtype != FsOp.WRITE:
         return False
     path = FsMessage.unpack(subtype, b"".join(payload)).path

@@ -1,4 +1,4 @@
-"""What became of own requests that were under way when this node lost its group (W5). Pure.
+"""Determine the outcome of local requests that were in flight when this node lost its group (W5). Pure.
 
 A request is answered with success only if the tree proves it: the entry it would have made is there, was
 changed after this node was cut off, by this node, at the very time that stands in the request's header. When

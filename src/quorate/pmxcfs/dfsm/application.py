@@ -1,4 +1,4 @@
-"""What the replicated state machine asks of the thing that it replicates. An interface, no behaviour."""
+"""Interface between the replicated state machine and the application that it replicates."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ class Application(Protocol):
         """The group has these members now (core 6.3 step 10)."""
 
     def mark(self) -> object:
-        """A point in the own history, taken when this node is cut off from its group ..."""
+        """Return the current position in the local history; called when cut off from the group."""
 
     def resolve(self, requests: Sequence[Request], mark: object, nodeid: int) -> Sequence[int | None]:
-        """... and what became of requests that were under way then: a result only if it is certain (W5)."""
+        """Return the results of requests in flight at ``mark``; None where uncertain (W5)."""

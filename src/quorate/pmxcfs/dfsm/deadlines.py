@@ -1,9 +1,8 @@
-"""When a member stops waiting, and what it does then (W2, W21, decision 6). Sends nothing itself.
+"""Timeouts of a group member and their handling (W2, W21, decision 6). Sends nothing itself.
 
-A wait for a member's state ends in one of two ways. A *stale* member (the group lists it, quorum does not) is
-no part of the cluster: the others go on at once. A member that quorum counts but that does not answer is left
-out only if those who did answer are more than half of the cluster, because a smaller part might go on with
-old data and win over the newer ones later.
+A *stale* member (listed by the group but not by quorum) is not part of the cluster, so the others continue
+without its state. An unresponsive member that quorum counts is excluded only if a majority of the cluster has
+responded: a minority could continue with old data and later override newer data.
 """
 
 from __future__ import annotations
@@ -48,7 +47,7 @@ VERIFY_SECONDS = 600.0
 
 
 class Waiting(Protocol):
-    """What the deadlines look at and may do; a ``Member``."""
+    """The parts of ``Member`` that timeout handling uses."""
 
     mode: Mode
     own: Address
@@ -70,7 +69,7 @@ class Waiting(Protocol):
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Deadlines:
-    """The moments from which waits are counted."""
+    """Start times of the running timeouts."""
 
     def __init__(self) -> None:
         self.joined_at = 0.0
@@ -83,10 +82,10 @@ class Deadlines:
         self._verify_at: float | None = None
         self._silent: set[Address] = set()
 
-    # What the member reports
+    # Events
 
     def entered(self, now: float) -> None:
-        """Another mode."""
+        """Record a mode change."""
         self.entered_at = now
 
     def configured(self, now: float) -> None:
@@ -109,7 +108,7 @@ class Deadlines:
         self._verify_at = now + VERIFY_DELAY_SECONDS
 
     def left_out(self, members: Iterable[Address]) -> None:
-        """The others went on without these."""
+        """Record the members that were excluded from the round."""
         self._silent.update(members)
 
     def heard(self, member: Address) -> None:
@@ -118,13 +117,13 @@ class Deadlines:
             self._silent.discard(member)
 
     def forget_absent(self, members: Iterable[Address]) -> None:
-        """Only these are in the group now."""
+        """Forget silent members that are no longer in ``members``."""
         self._silent.intersection_update(members)
 
-    # What the member asks
+    # Checks
 
     def check(self, waiting: Waiting, clock: Clock) -> None:
-        """Act on whatever has taken too long."""
+        """Handle expired timeouts."""
         now = clock.mono
         if waiting.leaving:
             if now - self.entered_at >= LEAVE_SECONDS:
@@ -186,8 +185,8 @@ class Deadlines:
     ) -> bool:
         if not waiting.checks_quorum or stale.issuperset(missing):
             return True
-        # Nodes, not processes: a process that died unnoticed beside its successor is not a node more. What is
-        # configured counts, if known: the group may list stale members that quorum's view would tell apart.
+        # Count nodes, not processes: a dead process may still be listed next to its successor. Prefer the
+        # configured node count, because the group may list stale members.
         listed = {member.nodeid for member in waiting.members if member not in stale}
         cluster = waiting.expected_nodes or len(listed)
         return 2 * len({member.nodeid for member in present}) > cluster

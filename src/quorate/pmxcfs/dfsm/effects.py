@@ -1,8 +1,7 @@
-"""What goes into the replicated state machine and what comes out of it: values only.
+"""Input and output values of the replicated state machine.
 
-The adapter (``group``) turns effects into calls of Corosync, the store and the kernel, in the order in
-which they were returned. No behaviour lives here. The values of every single message are not frozen, though
-nobody changes them: freezing costs three times the making of one.
+The adapter (``daemon.group``) executes effects in order as calls to Corosync, the store and the kernel.
+Per-message values are never modified but are not frozen: freezing costs three times their construction.
 """
 
 from __future__ import annotations
@@ -232,11 +231,11 @@ class Commit:
 
     adopted: object
     effects: tuple[Effect, ...] = ()
-    """Emitted before ``Committed`` (what is lost) ..."""
+    """Emitted before ``Committed`` (lost entries)."""
     after: tuple[Effect, ...] = ()
-    """... and behind it (propagation)."""
+    """Emitted after ``Committed`` (propagation)."""
     outdated: Callable[[int, Sequence[bytes]], bool] = lambda _subtype, _payload: False
-    """Whether an own message that still waits was meant for something that is another thing now."""
+    """Whether the target of a held local message has been replaced."""
 
 
 class StateError(QuorateError):

@@ -281,10 +281,10 @@ class Synchronisation:
         self._become_synced(clock)
 
     def _expect_more(self, clock: Clock) -> None:
-        """Somebody gave up waiting just before the last state came: the leader's updates are yet to come.
+        """Keep waiting for the leader's updates: a member timed out just before the last state arrived.
 
-        Those in sync, originals too, take it for the end and apply the message queue now: so its place is
-        here, among what they apply before the leader's UPDATE_COMPLETE.
+        Synced members, including originals, treat this as the end of the round and apply the message queue
+        now. Its messages must therefore be ordered here, before the leader's UPDATE_COMPLETE.
         """
         member = self.member
         member.round.synced = set(member.members) - member.round.left_out
@@ -330,7 +330,7 @@ class Synchronisation:
     # Queues
 
     def _become_synced(self, clock: Clock) -> None:
-        """Both queues in the order in which everybody applies them, then the own held messages."""
+        """Enter SYNCED, apply both queues in the common order, then send the held messages."""
         member = self.member
         member.enter(Mode.SYNCED, clock)
         member.queues.parted = False
@@ -349,10 +349,10 @@ class Synchronisation:
         member.send_held(clock)
 
     def _note_parting(self, table: Sequence[Address], joined: Sequence[tuple[int, int]]) -> None:
-        """Remember that somebody went another way who may have completed the synchronisation on that way.
+        """Record that a member split off and may have completed the synchronisation in its partition.
 
-        Members that go from one configuration to the next together were delivered the same messages; whoever
-        parted may have been delivered the last state, and have applied what is queued here.
+        Members that change configuration together have received the same messages. One that split off may
+        have received the last state and applied the messages queued here.
         """
         member = self.member
         if member.round.state_sent and any(each not in table or each in joined for each in member.members):
@@ -360,11 +360,11 @@ class Synchronisation:
         member.round.state_sent = False
 
     def _resend_queue(self, joined: Sequence[tuple[int, int]]) -> None:
-        """Newcomers have not seen what is queued: everybody sends his own again (core 6.3 step 8a).
+        """Resend this node's queued messages, which new members have not seen (core 6.3 step 8a).
 
-        But for what somebody may have applied who parted and comes back with a newer state: sent again it
-        would be applied twice, as the original's is (W27). Its callers learn what became of it like those who
-        were cut off.
+        Messages that a member may have applied in another partition are not resent: if it returns with a
+        newer state they would apply twice, as in the original (W27). They are resolved as after a
+        disconnection.
         """
         member = self.member
         if not joined:
@@ -378,7 +378,7 @@ class Synchronisation:
         member.queues.parted = False
 
     def _doubt_late(self) -> None:
-        """The sync queue ends with its configuration. What is in it was applied by those in sync."""
+        """Drop the old configuration's sync queue; synced members have already applied its messages."""
         member = self.member
         for sender, data in member.queues.late:
             if sender == member.own:

@@ -1,7 +1,7 @@
 """The replicated state machine of one CPG group: events in, effects out (core 5, 6). No I/O, no clock.
 
-What is replicated is the application's business (``dcdb``, ``status``); what a message does in which mode
-stands in ``transitions``. Made of a ``Member`` and of what messages do to it, ``Synchronisation``.
+The application (``dcdb``, ``status``) defines the replicated data; ``transitions`` maps mode and message to
+an action. A machine consists of a ``Member`` and its message handlers, ``Synchronisation``.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ class Machine:
 
     @property
     def awaits_own(self) -> bool:
-        """Whether own messages are under way."""
+        """Whether local messages are in flight."""
         return bool(self.member.requests.sent)
 
     @property
@@ -191,14 +191,17 @@ class Machine:
         nodes: frozenset[int] | None = None,
         expected: int | None = None,
     ) -> list[Effect]:
-        """The quorum service spoke (core 8.1). ``nodes``: node ids it lists; ``expected``: how many nodes
-        the cluster is configured to have. Both only serve to judge silent members, None if not known."""
+        """Handle a quorum notification (core 8.1).
+
+        ``nodes``: the listed node IDs; ``expected``: the configured node count. Both are used to assess
+        unresponsive members; None if unknown.
+        """
         member = self.member
         member.quorum(quorate, clock, nodes, expected)
         return member.take_effects()
 
     def tick(self, clock: Clock) -> list[Effect]:
-        """Time passes; call about four times a second."""
+        """Check timeouts; call about four times a second."""
         member = self.member
         for token in member.requests.expire(clock.mono):
             member.out.append(Reply(token, -errno.EBUSY))
@@ -230,7 +233,7 @@ class Machine:
         return member.take_effects()
 
     def stop(self, clock: Clock) -> list[Effect]:
-        """Regular end: every waiting caller gets its answer, the group is left."""
+        """Shut down: fail all pending requests with EBUSY and leave the group."""
         member = self.member
         member.stopped = True
         member.out.extend(Reply(token, -errno.EBUSY) for token in member.requests.abandon())
@@ -240,10 +243,10 @@ class Machine:
         return member.take_effects()
 
     def _untold(self, clock: Clock) -> None:
-        """A message is lost that nobody waits for. The original loses keys and log entries in silence then.
+        """Handle the loss of an asynchronous message. The original silently drops keys and log entries.
 
-        In a group without updates each synchronisation tells everything anew; the other group's such messages
-        are requests that are repeated anyway.
+        A group without updates republishes everything on each synchronisation. In the other group, such
+        messages are requests that are retried anyway.
         """
         member = self.member
         if member.mode is Mode.SYNCED and not member.has_updates:

@@ -36,8 +36,8 @@ from quorate.pmxcfs.dfsm.round import Round
 from quorate.pmxcfs.dfsm.verification import Verification
 
 REJOIN_SECONDS = 5.0
-"""Between two joins (core 6.8). Doubles with each failed life up to the maximum, so that a node which can't
-take the others' state does not disturb them all the time."""
+"""Delay between joins (core 6.8). Doubles after each failure, up to the maximum, so that a node that cannot
+adopt the group's state does not keep disrupting it."""
 
 MAX_REJOIN_SECONDS = 30.0
 
@@ -50,7 +50,7 @@ RELOAD_SECONDS = 5.0
 MAX_RELOAD_SECONDS = 300.0
 
 MAX_FAILURES = 10
-"""Counted in a row; by then both delays have their maximum, and 2.0 to the power of 1024 is no number."""
+"""Cap on consecutive failures: both delays are at their maximum by then, and 2.0 ** 1024 overflows."""
 
 SETTLE_SECONDS = 5.0
 """How long a member holds its messages back for nodes that quorum counts and the group does not list.
@@ -65,7 +65,7 @@ the node is read-only."""
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Member:
-    """State and the ways from mode to mode. Effects collect in ``out`` until the event is over."""
+    """State and mode transitions. Effects accumulate in ``out`` until the event is handled."""
 
     def __init__(
         self,
@@ -132,7 +132,7 @@ class Member:
         return self.joined or self.mode is Mode.LEAVE
 
     def take_effects(self) -> list[Effect]:
-        """What this event has led to, in order."""
+        """Return and clear the effects of the current event, in order."""
         effects, self.out = self.out, []
         return effects
 
@@ -143,7 +143,7 @@ class Member:
     # Quorum
 
     def quorum(self, quorate: bool, clock: Clock, nodes: frozenset[int] | None, expected: int | None) -> None:
-        """What the quorum service says."""
+        """Handle a quorum notification."""
         if self.quorate and not quorate:
             self._await(frozenset())
             self.record_outlived(frozenset())
@@ -228,7 +228,7 @@ class Member:
         self.send_held(clock)
 
     def send_held(self, clock: Clock) -> None:
-        """Send what waits: only while synced (W7), only with quorum (W6), counts in the order of sending."""
+        """Number and send held messages in order, only while synced (W7) and quorate (W6)."""
         requests = self.requests
         while requests.held and self.mode is Mode.SYNCED and requests.sendable and self._settles(clock):
             request = requests.take()
@@ -250,13 +250,13 @@ class Member:
         self.out.append(Send((header, *payload), message_type))
 
     def reply(self, request: Request, result: int) -> None:
-        """Answer its caller, if somebody still waits."""
+        """Reply to the request's caller, if it is still waiting."""
         if request.token is not None:
             self.out.append(Reply(request.token, result))
             request.token = None
 
     def refuse_held(self, error: int = errno.EBUSY) -> None:
-        """There is no way back soon for what waits."""
+        """Fail all held requests, because they cannot be sent soon."""
         waiting = []
         while self.requests.held:
             waiting.append(self.requests.take())
@@ -264,12 +264,12 @@ class Member:
             self.reply(request, -error)
 
     def refuse_outdated(self, outdated: Callable[[int, Sequence[bytes]], bool]) -> None:
-        """A foreign state was taken over: what waits must not change what it was not meant for."""
+        """Fail held requests with ESTALE if adopting the leader's state replaced their target."""
         for request in self.requests.withdraw(outdated):
             self.reply(request, -errno.ESTALE)
 
     def doubt(self, request: Request) -> None:
-        """Others may have applied it without this node learning of it."""
+        """Mark a request as unresolved: peers may have applied it without this node's knowledge."""
         self.requests.doubt(request)
         if self._mark is None:
             self._mark = self.app.mark()
@@ -281,7 +281,7 @@ class Member:
             self._mark = self.app.mark()
 
     def resolve(self) -> None:
-        """Back in sync: answer what was under way when this node was cut off (W5)."""
+        """After resynchronising, reply to the requests that were in flight at the disconnection (W5)."""
         unresolved, applied = self.requests.take_unresolved(), self.requests.take_applied()
         if unresolved:
             mark, self._mark = self._mark, None
@@ -292,7 +292,7 @@ class Member:
     # Modes
 
     def enter(self, mode: Mode, clock: Clock) -> None:
-        """Go on in this mode."""
+        """Switch to ``mode``."""
         if mode is not self.mode:
             self.out.append(ModeChanged(self.mode, mode))
             self.mode = mode
@@ -322,7 +322,7 @@ class Member:
         self.out.extend(Reply(token, -errno.EBUSY) for token in self.requests.abandon())
 
     def break_down(self, clock: Clock, why: str) -> None:
-        """The error flag (core 1.17), but with a way back (W19)."""
+        """Handle the error flag (core 1.17): leave the group and schedule recovery (W19)."""
         self._failed_life(clock)
         delay = min(RELOAD_SECONDS * 2.0 ** (self._failures - 1), MAX_RELOAD_SECONDS)
         self.log(Level.ERROR, f"{why}; leaving the group, reloading the database in {delay:.0f} s")
@@ -331,19 +331,19 @@ class Member:
         self.out.append(Reload(delay))
 
     def gone(self, clock: Clock) -> None:
-        """The group goes on without this node."""
+        """Handle this node's removal from the group."""
         self.joined = self.leaving = False
         self.forget_members()
         if self.mode is Mode.LEAVE and not self.stopped:
             self.rejoin(clock)
 
     def rejoin(self, clock: Clock) -> None:
-        """Come back when it is time."""
+        """Schedule a rejoin with exponential backoff."""
         interval = min(REJOIN_SECONDS * 2.0 ** max(self._failures - 1, 0), MAX_REJOIN_SECONDS)
         self.out.append(Rejoin(max(1.0, interval - (clock.mono - self.deadlines.joined_at))))
 
     def forget_members(self) -> None:
-        """Not in the group any more, or not yet."""
+        """Reset the membership and round state."""
         self.members = ()
         self.round.begin()
         self.round.state_sent = False
@@ -363,7 +363,7 @@ class Member:
             self._failures = 0
         self._failures = min(self._failures + 1, MAX_FAILURES)
 
-    # What the deadlines may do
+    # Timeout actions
 
     def start_round(self, clock: Clock) -> None:
         """The lowest node is silent: start the exchange of states in its place; originals obey that too."""
@@ -377,7 +377,7 @@ class Member:
         self.send_state_message(MessageType.UPDATE_COMPLETE, (), clock)
 
     def reconnect(self, clock: Clock, why: str) -> None:
-        """Corosync owes an answer for too long: connect anew."""
+        """Reconnect after Corosync failed to respond in time."""
         self.log(Level.WARNING, f"{why}; connecting to Corosync anew")
         self.joined = self.leaving = False
         self.out.append(Rejoin(1.0, fresh=True))

@@ -30,7 +30,7 @@ class Queues:
         self.waiting: list[Queued] = []
         self.late: deque[tuple[Address, bytes]] = deque()
         self.parted = False
-        """Somebody who may have applied what waits here has left this configuration."""
+        """A member that may have applied the queued messages has left the configuration."""
         self._arrivals = 0
 
     def insert(self, count: int, sender: Address, data: bytes) -> None:
@@ -44,6 +44,6 @@ class Queues:
         return waiting
 
     def clear(self) -> None:
-        """Both."""
+        """Clear both queues."""
         self.waiting.clear()
         self.late.clear()

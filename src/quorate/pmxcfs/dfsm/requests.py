@@ -15,8 +15,8 @@ REQUEST_SECONDS = 30.0
 """After this long a caller gets EBUSY, wherever its message is: programs can retry."""
 
 AGAIN_SECONDS = 2.0
-"""The same for who comes when another has just waited in vain. The kernel lets one process at a time change
-a directory, and the others wait where no signal reaches them: each would add a whole wait to the next."""
+"""Shorter timeout used after a request has timed out. The kernel serializes changes to a directory and blocks
+other processes uninterruptibly, so their full timeouts would add up."""
 
 MAX_HELD = 4096
 """Messages kept back while not synced: far more than FUSE queues in the seconds of a synchronisation."""
@@ -32,7 +32,7 @@ MAX_IN_FLIGHT_BYTES = 16 << 20
 
 
 class Request:
-    """One own message. ``token`` None: nobody waits for it (any more)."""
+    """A local message. ``token`` is None if no caller is waiting for it."""
 
     __slots__ = ("count", "deadline", "payload", "size", "subtype", "time", "token")
 
@@ -59,10 +59,9 @@ class Requests:
         self.sent: dict[int, Request] = {}
         self.unresolved: list[Request] = []
         self.applied: list[Request] = []
-        """With success, while others were unresolved: the traces that these left prove nothing for those."""
+        """Requests that succeeded while others were unresolved; their effects prove nothing for those."""
         self.recent_timeout = False
-        """A caller has waited for nothing, and no message of this node has come back since, nor has it got in
-        sync. The machine resets it."""
+        """A request timed out, with no local delivery or synchronisation since. The machine resets this."""
         self._held_bytes = 0
         self._sent_bytes = 0
         self._deadlines: deque[Request] = deque()
@@ -103,11 +102,11 @@ class Requests:
         )
 
     def _watch(self, request: Request) -> None:
-        """Have its caller answered in time."""
+        """Track the request's deadline."""
         if request.token is None:
             return
         deadlines = self._deadlines
-        if deadlines and deadlines[-1].deadline > request.deadline:  # after a wait in vain
+        if deadlines and deadlines[-1].deadline > request.deadline:  # after a timeout
             insort(deadlines, request, key=_deadline)
         else:
             deadlines.append(request)
@@ -124,7 +123,7 @@ class Requests:
         return request
 
     def withdraw(self, unwanted: Callable[[int, Sequence[bytes]], bool]) -> list[Request]:
-        """Take out held messages wherever they stand."""
+        """Remove and return the held messages that match ``unwanted``."""
         withdrawn = [request for request in self.held if unwanted(request.subtype, request.payload)]
         for request in withdrawn:
             self.held.remove(request)
@@ -132,7 +131,7 @@ class Requests:
         return withdrawn
 
     def number(self, request: Request, time: int) -> int:
-        """Give it the next count, which is returned: it is being sent now."""
+        """Mark the request as sent; assign and return the next count."""
         self.count = count = self.count + 1
         request.count = count
         request.time = time
@@ -154,7 +153,7 @@ class Requests:
         self._sent_bytes = 0
 
     def doubt(self, request: Request) -> None:
-        """It failed by a fault of this node alone; others may have applied it and show its traces."""
+        """Mark a locally failed request as unresolved; peers may have applied it."""
         self.unresolved.append(request)
 
     def take_applied(self) -> list[Request]:
@@ -168,7 +167,7 @@ class Requests:
         return unresolved
 
     def expire(self, now: float) -> Iterator[object]:
-        """Tokens whose time is over. What was sent stays tracked, what was held is dropped for good."""
+        """Yield the tokens of timed-out requests. Sent requests stay tracked; held ones are dropped."""
         while self._deadlines and (self._deadlines[0].token is None or self._deadlines[0].deadline <= now):
             request = self._deadlines.popleft()
             if request.token is None:
@@ -181,7 +180,7 @@ class Requests:
             yield token
 
     def abandon(self) -> Iterator[object]:
-        """Tokens of everything, which is forgotten."""
+        """Drop all requests and yield their tokens."""
         for request in (*self.unresolved, *self.sent.values(), *self.held):
             if request.token is not None:
                 yield request.token

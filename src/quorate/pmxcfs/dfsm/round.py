@@ -11,13 +11,13 @@ class Round:
 
     def __init__(self) -> None:
         self.number = 0
-        """Of the last epoch that this process has made."""
+        """Number of the last epoch that this process created."""
         self.epoch = wire.NO_EPOCH
         self.open = False
         """A SYNC_START was obeyed in this configuration."""
         self.own_state = b""
         self.state_sent = False
-        """In this configuration."""
+        """This node has sent its state in the current configuration."""
         self.states: dict[Address, bytes] = {}
         self.leader: Address | None = None
         self.updates: list[bytes] = []
@@ -27,19 +27,19 @@ class Round:
         """Members without which this configuration went on."""
 
     def configured(self, own: Address, time: int) -> None:
-        """Another configuration: its own epoch, until somebody's is adopted."""
+        """Start a local epoch for a new configuration; it applies until a SYNC_START replaces it."""
         self.number += 1
         self.epoch = wire.Epoch(self.number, time, own.nodeid, own.pid)
         self.open = False
 
     def begin(self) -> None:
-        """Nothing has come in yet."""
+        """Reset the round."""
         self.left_out = frozenset()
         self.free()
         self.synced.clear()
 
     def free(self) -> None:
-        """What has come in is not needed any more."""
+        """Release the received states and updates."""
         self.states = {}
         self.updates = []
         self.leader = None

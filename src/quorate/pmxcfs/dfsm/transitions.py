@@ -100,4 +100,4 @@ MODE_CHANGES: tuple[tuple[Mode, str, Mode], ...] = (
     (Mode.SYNCED, "error flag", Mode.ERROR),
     (Mode.ERROR, "reloaded from the database", Mode.START),
 )
-"""The picture's arrows: from, why, to."""
+"""Edges of the state diagram: source, trigger, target."""

@@ -1,4 +1,4 @@
-"""Who asks for a verification, and whether the answer fits (core 6.7, W21). Bookkeeping only."""
+"""Track verification requests and compare their checksums (core 6.7, W21)."""
 
 from __future__ import annotations
 

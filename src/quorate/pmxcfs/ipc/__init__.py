@@ -1,0 +1,1 @@
+"""The libqb-compatible IPC service ``pve2``."""

@@ -34,9 +34,9 @@ RETRY_FIRST: Final = 0.002
 RETRY_LONGEST: Final = 0.1
 """Seconds between two tries to hand over a response that the client's full queue refused."""
 REQUESTS_PER_ROUND: Final = 4
-"""Of one client, then the next one has its turn."""
+"""Requests served per client before moving on to the next."""
 ERROR_FOREIGN: Final = 1
-"""What the handshake answers to who is neither root nor of the group (status 6.2)."""
+"""Handshake error for a client that is neither root nor in the group (status 6.2)."""
 
 _QUIET: Final = (BlockingIOError, InterruptedError)
 
@@ -55,13 +55,13 @@ class Peer(NamedTuple):
 Answer = tuple[int, bytes]
 """(0, payload) or (negated errno, b"")."""
 Work = Generator[None, None, Answer]
-"""An answer that takes long, in portions: whoever drives it may do something else at each yield."""
+"""A slow response, computed incrementally: the caller may do other work at each yield."""
 Handler = Callable[[Peer, bytes], Answer | Work]
 """Takes a whole request of exactly its size field's length."""
 
 
 def finished(work: Generator[None, None, T]) -> T:
-    """What comes out at the end, however long it takes."""
+    """Run the generator to completion and return its result."""
     while True:
         try:
             next(work)
@@ -95,7 +95,7 @@ class Server(Protocol):
     log: logging.Logger
     handler: Handler
     buffer: bytearray
-    """Where any connection receives; used up before the next one does."""
+    """Receive buffer shared by all connections; consumed before the next receive."""
 
     def judge(self, pid: int, uid: int, gid: int) -> Peer | int: ...
     def new_names(self, pid: int) -> tuple[Path, str]: ...
@@ -134,7 +134,7 @@ class Connection:
         loop.add_reader(stream.fileno(), self._greet, RANK_IPC)
 
     def close(self) -> None:
-        """End the connection and take away what belongs to it. May be called again."""
+        """Close the connection and release its resources. Idempotent."""
         if self._stream.fileno() < 0:
             return
         for timer in (self._patience, self._retry):
@@ -193,7 +193,7 @@ class Connection:
             welcome = self._open_sockets(peer)
             if self._stream.send(welcome) != len(welcome):
                 raise OSError(errno.ENOBUFS, os.strerror(errno.ENOBUFS))
-        except (BrokenPipeError, ConnectionResetError):  # it was ended, or gave up waiting
+        except (BrokenPipeError, ConnectionResetError):  # the client was killed or timed out
             self.close()
             return
         except OSError as error:
@@ -226,7 +226,7 @@ class Connection:
         return codec.pack_welcome(self._max_message, str(control), name)
 
     def _watch(self) -> None:
-        """The stream carries nothing any more; its end is the client's."""
+        """Detect a disconnect by EOF on the stream, which carries no data after the handshake."""
         try:
             ended = not self._stream.recv(256)
         except _QUIET:
@@ -252,7 +252,7 @@ class Connection:
         self._server.line_up(self)
 
     def serve(self, until: float) -> None:
-        """Answer some requests; not more of them, nor more of one, when the loop's clock says ``until``."""
+        """Serve requests; stop, even in mid-request, when the loop's clock reaches ``until``."""
         for _ in range(REQUESTS_PER_ROUND):
             if not self._reading:
                 return
@@ -264,7 +264,7 @@ class Connection:
                 return
 
     def _go_on(self, work: Generator[None, None, bytes], until: float) -> bool:
-        """Make the response, as far as there is time; whether it was made and taken."""
+        """Compute the response until the deadline; return whether it was completed and sent."""
         while True:
             try:
                 next(work)
@@ -277,7 +277,7 @@ class Connection:
                 return False
 
     def _take_request(self) -> bool:
-        """Whether there may be more after this one; ``_work`` is its response, unless it has none."""
+        """Receive a request and set ``_work`` if it needs a response; return whether more may follow."""
         assert self._requests is not None
         assert self._peer is not None
         buffer = self._server.buffer
@@ -304,7 +304,7 @@ class Connection:
         return True
 
     def _reach(self, sender: object) -> bool:
-        """After the first message the client's socket is there: from now on it alone can send to us."""
+        """Connect to the client's socket after its first message, which excludes other senders."""
         assert self._requests is not None
         if sender != self._client_address:
             return False
@@ -317,14 +317,14 @@ class Connection:
         return True
 
     def _is_peer(self, ancillary: list[tuple[int, int, bytes]]) -> bool:
-        """Abstract sockets have no permissions: believe only who made the handshake, or the same user."""
+        """Accept only the handshake's process or the same user: abstract sockets have no permissions."""
         found = credentials(ancillary)
         peer = self._peer
         assert peer is not None
         return found is not None and (found[0] == peer.pid or found[1:] == (peer.uid, peer.gid))
 
     def _send(self, response: bytes) -> bool:
-        """Hand the response to the kernel; whether it took it. Otherwise this client, and it alone, waits."""
+        """Send the response and return whether the kernel accepted it. A retry delays only this client."""
         assert self._requests is not None
         try:
             self._requests.send(response)

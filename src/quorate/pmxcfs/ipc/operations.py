@@ -43,7 +43,7 @@ _UNKNOWN: Final[Answer] = (-errno.ECHRNG, b"")
 
 
 class Operations:
-    """Answers requests. Calling it is an ``server.Handler``."""
+    """Request dispatcher; an instance is a ``connection.Handler``."""
 
     def __init__(
         self,
@@ -213,7 +213,7 @@ class Operations:
             return _MISSING
         found = False
         for line in entry.content().removeprefix(codecs.BOM_UTF8).split(b"\n"):
-            # As people write it: with a tab, or a carriage return. All of them: the time tells nothing
+            # Tolerate tabs and carriage returns. Compare every line to avoid a timing leak.
             found |= hmac.compare_digest(b" ".join(line.split()), token)
         return (0, b"") if found else _MISSING
 

@@ -26,7 +26,7 @@ from quorate.pmxcfs.ipc.sockets import CREDENTIALS
 MAX_CLIENTS: Final = 1000
 """Connections at once. A host has some dozens: one per process that uses the file system's IPC."""
 MAX_UNPRIVILEGED: Final = 600
-"""Of these for others than root, so that they cannot keep root out."""
+"""Connection limit for non-root clients, so that they cannot lock root out."""
 FILES_PER_CLIENT: Final = 3
 FILES_RESERVED: Final = 512
 """Descriptors for the rest of the daemon."""
@@ -113,7 +113,7 @@ class IpcServer:
         self._loop.add_reader(listener.fileno(), self._accept, RANK_IPC)
 
     def stop(self) -> None:
-        """Disconnect everybody; their sockets tell them."""
+        """Stop listening, disconnect all clients and remove the control directory."""
         if self._listener is not None:
             self._loop.remove_reader(self._listener.fileno())
             self._listener.close()
@@ -174,7 +174,7 @@ class IpcServer:
     # For the connections
 
     def judge(self, pid: int, uid: int, gid: int) -> Peer | int:
-        """Who may connect and how (status 6.2): the peer, or the handshake's error."""
+        """Authorize a client (status 6.2); return the peer or the handshake error."""
         if gid == self._gid:
             peer = Peer(pid, uid, gid, read_only=True)
         elif uid == 0 and gid == 0:
@@ -207,7 +207,7 @@ class IpcServer:
             del self._line[connection]
             connection.serve(until)
             if self._loop.clock() >= until:
-                if self._line:  # who waits for the rest of his answer asks nothing that would call us again
+                if self._line:  # a client awaiting an unfinished response triggers no further event
                     self._scheduled = True
                     self._loop.call_later(0.0, self._serve_line)
                 return

@@ -55,7 +55,7 @@ def enlarge(sock: socket.socket, needed: int) -> bool:
 
 
 def make_control(directory: Path, uid: int, gid: int) -> Path:
-    """The file through which flow control would be told, owned by the client. It is never read here."""
+    """Create the flow control file, owned by the client. The server never reads it."""
     directory.mkdir(mode=0o700)
     path = directory / _CONTROL_NAME
     fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
@@ -70,7 +70,7 @@ def make_control(directory: Path, uid: int, gid: int) -> Path:
 
 
 def remove_control(directory: Path) -> None:
-    """The client does this itself unless it was killed. What else it put there stays until we start anew."""
+    """Remove the control file, which a killed client leaves. Other files stay until the next start."""
     with contextlib.suppress(OSError):
         fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
         try:

@@ -1,0 +1,1 @@
+"""FUSE operations, write-back and kernel cache invalidation."""

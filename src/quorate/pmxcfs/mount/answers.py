@@ -1,4 +1,4 @@
-"""Answers that come later: after the delivery, behind notices, or because of a signal."""
+"""Deferred FUSE replies: sent after delivery, after cache invalidations, or on a signal."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from quorate.pmxcfs.mount.notices import Notices
 from quorate.pmxcfs.mount.submitter import Submitter
 
 PATIENCE: Final = 1.0
-"""Seconds for which a signal does not make a waiting call fail: in a healthy cluster the answer is there long
-before, and nobody is told EINTR for an operation that took effect."""
+"""Seconds before a signal fails a blocked call. A healthy cluster replies much sooner, so callers do not get
+EINTR for an operation that took effect."""
 
 HOLD: Final = 1.0
 """Seconds for which an answer is held back until the kernel has taken earlier notices. They take well below a
@@ -37,7 +37,7 @@ class Answers:
         self._held: list[Held] = []
         self._holding: list[tuple[float, list[Held]]] = []
         self.unheard: Callable[[Request, bytes], None] = _forget
-        """Gets what the kernel did not take, because a signal had ended the call meanwhile."""
+        """Called with a reply that the kernel rejected because a signal had interrupted the call."""
 
     def attach(self, session: Kernel, call_soon: Callable[[Callable[[], None]], None] | None) -> None:
         """See ``Mount.attach``."""
@@ -64,7 +64,7 @@ class Answers:
             self.unheard(request, reply)
 
     def answer_safe(self, request: Request, reply: Reply, locks: tuple[int, ...]) -> None:
-        """Answer for what was delivered, once it is as safe as this mode promises. ``locks``: see below."""
+        """Reply once the change is as durable as the mode promises. ``locks``: see `_answer_delivered`."""
         self._submitter.when_safe(
             lambda safe: self._answer_delivered(request, reply if safe >= 0 else -safe, locks)
         )
@@ -129,7 +129,7 @@ class Answers:
             self._hold(self._session)
 
     def _hold(self, session: Kernel) -> None:
-        """All notices of the round are under way: let the answers that must be behind them wait."""
+        """Defer the replies that must follow the notifications just sent in this round."""
         assert self._call_soon is not None
         held, self._held = self._held, []
         waiting = []
@@ -176,4 +176,4 @@ class Answers:
 
 
 def _forget(request: Request, reply: bytes) -> None:
-    """Most answers leave nothing behind."""
+    """Do nothing: most undelivered replies need no cleanup."""

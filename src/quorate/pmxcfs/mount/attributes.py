@@ -24,7 +24,7 @@ from quorate.pmxcfs.tree.tree import MAX_ENTRIES, MAX_TOTAL_SIZE
 
 BLOCK: Final = 4096
 PRESENT_SECONDS: Final = 60
-"""So old may a time be that a program calls the present: it asked for it before it renewed its lock."""
+"""Tolerance for treating a timestamp as current: a program reads the clock before renewing its lock."""
 
 
 class Attributes:

@@ -13,7 +13,7 @@ from quorate.pmxcfs.tree.tree import Tree
 
 
 class Sender(Protocol):
-    """What is needed of ``group.Group``."""
+    """The required subset of ``daemon.group.Group``."""
 
     def submit(
         self, subtype: int, payload: tuple[bytes, ...], token: object | None, time: int | None = None
@@ -25,13 +25,13 @@ class Sender(Protocol):
 
 
 class HasTree(Protocol):
-    """What is needed of ``dcdb.Dcdb``: the tree is another one after a synchronisation."""
+    """The required subset of ``dcdb.dcdb.Dcdb``; a synchronisation may replace the tree."""
 
     tree: Tree
 
 
 class HasQuorum(Protocol):
-    """What is needed of ``corosync_connections.QuorumService``."""
+    """The required subset of ``daemon.corosync_connections.QuorumService``."""
 
     quorate: bool
 

@@ -1,4 +1,4 @@
-"""A regular file's way into the tree and out of it, as data: state x event -> state. Nothing else."""
+"""Lifecycle of a regular file as a transition table: state x event -> state."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class State(enum.Enum):
 
 
 class Event(enum.Enum):
-    """What happens to it."""
+    """An event in a file's lifecycle."""
 
     __hash__ = object.__hash__
 
@@ -40,7 +40,7 @@ TRANSITIONS: Final[Mapping[tuple[State, Event], State]] = {
     (State.STORED, Event.REMOVED_OPEN): State.UNLINKED,
     (State.UNLINKED, Event.CLOSED): State.GONE,
 }
-"""Everything that is not in here cannot happen: a KeyError tells of a fault of ours."""
+"""All valid transitions; a KeyError indicates a bug."""
 
 MAKING: Final = frozenset({State.NEW, State.CREATING})
 """Not in the tree yet, but found under its name."""

@@ -34,7 +34,7 @@ _STALE: Final = int(Fopen.NOFLUSH)
 """How a file is opened for reading, with or without the pages that the kernel holds."""
 
 PROVISIONAL_SECONDS: Final = 1
-"""For so long the kernel keeps the attributes of a file in the making: as the original's of every file."""
+"""Attribute cache timeout for a file being created; the original uses this for every file."""
 
 
 class Files:
@@ -111,7 +111,7 @@ class Files:
             return create_out(self._space.provisional_entry(file, path, PROVISIONAL_SECONDS), handle, how)
         self._write_back.announce(file)
         if file.state is State.GONE:  # refused at once
-            self._handles.by_number[handle].error = 0  # told now
+            self._handles.by_number[handle].error = 0  # reported by this reply
             self._close(handle)
             return file.error or errno.EIO
         return create_out(self._space.entry_reply(file), handle, how)
@@ -215,7 +215,7 @@ class Files:
         return target if isinstance(target, File) else None
 
     def answer_stored(self, request: r.Request, file: File, reply: Callable[[], Reply]) -> None:
-        """Send what is kept back for a file; answer when it was delivered, or with its error."""
+        """Send the file's buffered writes; reply after delivery, or with the error."""
         self._write_back.push(file)
 
         def finished() -> None:
@@ -230,9 +230,9 @@ class Files:
         file.when_done(finished)
 
     def unheard(self, request: r.Request, reply: bytes) -> None:
-        """The kernel never learns of the handle and the inode in this answer: it will not give them back.
+        """Release the handle and inode of an undelivered reply, because the kernel never will.
 
-        Nor of the new size or name, which it was taken to know from this answer.
+        Also invalidate the size or name that the reply would have updated.
         """
         body = request.body
         if isinstance(body, r.OpenIn | r.CreateIn):
@@ -312,7 +312,7 @@ class Files:
             self._space.inodes.closed(file)
 
     def _create_and_wait(self, request: r.Request, parent: Directory, body: r.CreateIn, path: bytes) -> None:
-        """For files whose name must be theirs before anybody goes on."""
+        """Create a file synchronously, for names that must be claimed before the caller continues."""
 
         def done(result: int) -> None:
             if (
@@ -343,7 +343,7 @@ class Files:
         return self._space.inodes.for_file(entry)
 
     def _complete(self, request: r.Request, handle: Handle | None, locks: tuple[int, ...]) -> Reply:
-        """Send what is kept back and answer when all of it was delivered."""
+        """Send the buffered writes and reply once all are delivered."""
         if handle is None or isinstance(handle.target, VirtualEntry) or not handle.writes:
             return b""
         self._write_back.push(handle.target)
@@ -373,6 +373,6 @@ class Files:
             handle.first.when_done(lambda: file.when_done(finished))
 
     def _is_cluster_config(self, file: File) -> bool:
-        """Whether it is corosync.conf; its name is looked at first, since every write asks."""
+        """Return whether the file is corosync.conf. Runs on every write, so the name is checked first."""
         name = file.name if file.entry is None else file.entry.name
         return name == CLUSTER_CONFIG and self._space.path_of(file) == CLUSTER_CONFIG

@@ -34,9 +34,9 @@ class Inode:
         self.attr: bytes | None = None
         """Packed attributes, None when something changed since."""
         self.told = False
-        """The kernel keeps the attributes until told otherwise."""
+        """The kernel caches the attributes until they are invalidated."""
         self.name = b""
-        """Of what was removed: the path that it had. Of a file in the making: its name in the directory."""
+        """The former path of a removed inode, or the base name of a file being created."""
 
     @property
     def removed(self) -> bool:
@@ -63,7 +63,7 @@ class Directory(Inode):
         self.absent: set[bytes] | None = None
         """Names that the kernel was told do not exist."""
         self.making: dict[bytes, File] | None = None
-        """Files that are on their way into it."""
+        """Files being created in this directory."""
 
     @property
     def in_use(self) -> bool:
@@ -78,7 +78,7 @@ class Directory(Inode):
         return self.listing
 
     def appears(self, name: bytes) -> None:
-        """The kernel learns of this name by the answer that it gets."""
+        """Drop the negative entry for a name that a reply is about to report to the kernel."""
         if self.absent is not None:
             self.absent.discard(name)
 
@@ -116,7 +116,7 @@ class File(Inode):
         """Those pages are outdated and the kernel may not have been told yet."""
         self.made = 0
         """Modification time while it is not in the tree."""
-        # In the making
+        # During creation
         self.parent: Directory | None = None
         self.truncates = False
         """The create had O_TRUNC: should another node's file be there already, it is emptied."""
@@ -137,7 +137,7 @@ class File(Inode):
         self.moving = 0
         """Messages under way that rename, replace or remove it."""
         self.when_moved: list[Callable[[], None]] = []
-        """Who waits meanwhile."""
+        """Callbacks waiting for those messages."""
 
     @property
     def removed(self) -> bool:
@@ -160,11 +160,11 @@ class File(Inode):
         )
 
     def happened(self, event: Event) -> None:
-        """Go on to the next state."""
+        """Apply a state transition."""
         self.state = TRANSITIONS[self.state, event]
 
     def size(self) -> int:
-        """The file's length, with what is on its way."""
+        """Return the file's length, including buffered and in-flight writes."""
         if self.unlinked_content is not None:
             return len(self.unlinked_content)
         size = self.entry.size if self.entry is not None else 0
@@ -173,7 +173,7 @@ class File(Inode):
         return self.pending.size(size) if self.pending is not None else size
 
     def content(self) -> bytes:
-        """The file's bytes, with what is on its way."""
+        """Return the file's content, including buffered and in-flight writes."""
         if self.unlinked_content is not None:
             return bytes(self.unlinked_content)
         content = self.entry.content() if self.entry is not None else b""
@@ -182,7 +182,7 @@ class File(Inode):
         return self.pending.over(content) if self.pending is not None else content
 
     def time(self) -> int:
-        """Modification time, of content that is on its way too."""
+        """Return the mtime, including buffered and in-flight writes."""
         if self.pending is not None:
             return self.pending.time
         if self.inflight:
@@ -190,14 +190,14 @@ class File(Inode):
         return self.entry.mtime if self.entry is not None else self.made
 
     def settle(self) -> None:
-        """One message about this file came back; run those who waited for it."""
+        """Count one completed message and run the callbacks waiting for it."""
         self.done += 1
         while self.waiters and self.waiters[0][0] <= self.done:
             self.waiters.pop(0)[1]()
 
     def when_done(self, then: Callable[[], None]) -> None:
-        """Call when everything sent so far came back; at once if nothing is on its way."""
-        if self.moving:  # what waits for the end of that is not sent yet
+        """Call ``then`` when all messages sent so far have completed; at once if none is in flight."""
+        if self.moving:  # writes held during the rename or removal are not sent yet
             self.when_moved.append(then)
         elif self.done >= self.sent:
             then()
@@ -325,7 +325,7 @@ class InodeTable:
             del self.by_inode[inode.entry.inode]
 
     def attributes_changed(self) -> None:
-        """Quorum came or went: every mode is another one."""
+        """Drop all packed attributes, because file modes depend on quorum."""
         for inode in self.by_nodeid.values():
             inode.attr = None
 

@@ -1,4 +1,4 @@
-"""What the kernel must forget: after changes by other nodes, a foreign state, or a change of quorum.
+"""Invalidate kernel caches after remote changes, a synchronisation or a quorum change.
 
 The kernel keeps names, attributes, pages and listings until told otherwise (PERFORMANCE rule: reads belong to
 the kernel).
@@ -18,7 +18,7 @@ from quorate.pmxcfs.tree.tree import Tree
 
 
 class Invalidation:
-    """Finds out what the kernel knows of a change, and has it told."""
+    """Determines which cached data a change affects and queues the invalidations."""
 
     def __init__(self, space: Namespace, notices: Notices, write_back: WriteBack) -> None:
         self._space = space
@@ -44,7 +44,7 @@ class Invalidation:
         self._notices.forget_acknowledged()
 
     def quorum_changed(self) -> None:
-        """All modes are other ones now."""
+        """Invalidate all attributes, because file modes depend on quorum."""
         self._inodes.attributes_changed()
         for inode in self._inodes:
             self._notices.attributes(inode)
@@ -64,8 +64,8 @@ class Invalidation:
             successor = new.by_inode.get(entry.inode)
             parent = self._parent_of(entry)
             moved = successor is not None and (successor.parent, successor.name) != (entry.parent, entry.name)
-            # Two parts of a cluster give the same inode numbers: what is elsewhere though its last change is
-            # no newer than this node's is another file. Who has the own one open must not write there.
+            # Partitions allocate the same inode numbers: an entry at another path whose version is no newer
+            # than this node's is a different file. Handles of the local file must not write to it.
             is_another = moved and successor is not None and successor.version <= old.root.version
             if successor is None or successor.type != entry.type or is_another:
                 if (
@@ -172,7 +172,7 @@ class Invalidation:
 
 
 def _path_in(tree: Tree, entry: Entry) -> bytes:
-    """Where a removed entry was; a private place when that can't be told any more."""
+    """Return a removed entry's former path, or a private path if it is unknown."""
     try:
         return tree.path_of(entry)
     except KeyError:

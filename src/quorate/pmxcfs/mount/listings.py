@@ -51,7 +51,7 @@ class Listings:
         if found.making:  # the kernel may keep the listing: it must not lack what is being created
             handler = self.readdirplus if plus else self.readdir
             again = self._answers.again(handler, request, body)
-            # The listing tells of inodes, which a kernel that does not wait any more would not give back.
+            # A listing counts lookups, which the kernel would never release after an interrupt.
             self._names.when_made(found, lambda: again() if self._answers.waits(request) else None)
             return None
         found.listed = True

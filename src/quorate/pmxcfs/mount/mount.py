@@ -51,7 +51,7 @@ class Mount(Operations):
         self._attributes = Attributes(*shared)
         self._listings = Listings(self.space, self._answers, self._names)
         invalidation = Invalidation(self.space, notices, self._write_back)
-        # What the daemon tells and asks, by the part that knows it
+        # The daemon's entry points, delegated to the components
         self.changed = invalidation.changed
         self.taken_over = invalidation.taken_over
         self.quorum_changed = invalidation.quorum_changed

@@ -153,7 +153,7 @@ class Names:
             entry = self._space.tree.lookup(to)
             if entry is not None:
                 self._notices.acknowledge(ChangeOp.RENAME, entry.inode)
-                # Told before the answer: nobody finds the new name with the mode of the old one.
+                # Invalidate before replying, so that the new name never appears with the old mode.
                 directory = entry.children is not None
                 old, new = (mode_of(each, directory=directory, quorate=True) for each in (path, to))
                 inode = self._space.inodes.by_inode.get(entry.inode)
@@ -231,7 +231,7 @@ class Names:
     def _waits_for_create(
         self, parent: Directory, name: bytes, handler: Handler, request: r.Request, body: Any
     ) -> bool:
-        """Whether a CREATE of that name is under way: the request is served when it came back."""
+        """Defer the request and return True if a CREATE of this name is pending."""
         file = parent.making.get(name) if parent.making else None
         if file is None:
             return False
@@ -242,14 +242,14 @@ class Names:
     def _waits_for_children(
         self, target: Target | None, handler: Handler, request: r.Request, body: Any
     ) -> bool:
-        """Whether files are on their way into a directory, which is then not empty: as above."""
+        """Defer the request and return True if files are being created in the directory."""
         if not isinstance(target, Directory) or not target.making:
             return False
         self.when_made(target, self._answers.again(handler, request, body))
         return True
 
     def when_made(self, directory: Directory, then: Callable[[], None]) -> None:
-        """Call when a file that is on its way into the directory came back; ``then`` looks for more."""
+        """Send the directory's pending CREATEs; call ``then`` after the first. It must check for more."""
         making = list((directory.making or {}).values())
         for file in making:
             self._write_back.announce(file)

@@ -1,4 +1,4 @@
-"""Names, paths and attributes as the kernel sees them: tree, files in the making, virtual entries."""
+"""Names, paths and attributes as the kernel sees them: tree, files being created, virtual entries."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ Target = Inode | VirtualEntry
 
 
 class Namespace:
-    """What all parts of the mount look things up in. ``tree`` is another one after a synchronisation."""
+    """Lookup state shared by all parts of the mount. A synchronisation may replace ``tree``."""
 
     def __init__(self, tree: Tree, submitter: Submitter, virtual: VirtualEntries, gid: int) -> None:
         self.tree = tree
@@ -43,7 +43,7 @@ class Namespace:
         return self.inodes.by_nodeid.get(nodeid) or self.virtual.by_nodeid.get(nodeid)
 
     def child(self, parent: Directory, name: bytes) -> Target | None:
-        """What is called ``name`` in a directory, files in the making included."""
+        """Look up ``name`` in a directory, including files being created."""
         if parent is self.inodes.root:
             virtual = self.virtual.by_name.get(name)
             if virtual is not None:
@@ -120,9 +120,9 @@ class Namespace:
     def provisional_entry(self, file: File, path: bytes, seconds: int) -> bytes:
         """The answer to CREATE for a file that is not in the tree yet; counts a lookup.
 
-        For ``seconds`` the kernel keeps mode and owner, or it would ask for them at each open. Size and times
-        it asks for anew after a write. The inode number is not known yet: who asks for it alone, as ``ls -i``
-        does, gets another one meanwhile.
+        The kernel caches mode and owner for ``seconds``, saving a query on each open. It refetches size and
+        times after a write. Until the inode number is known, a query for it alone (``ls -i``) gets a
+        provisional one.
         """
         file.lookups += 1
         attr = loose_attributes(file, path, gid=self.gid, quorate=self._submitter.writable)
@@ -156,7 +156,7 @@ class Namespace:
         return attr_out(*self.attributes(target))
 
     def setattr_reply(self, inode: Inode) -> Reply:
-        """The kernel takes these without asking whether it was told of a change since: not to be kept."""
+        """Build an uncacheable SETATTR reply: the kernel applies it despite newer invalidations."""
         if inode.entry is None and not isinstance(inode, File):
             # Removed since the change, which took effect: an error would make the kernel repeat it
             mode = mode_of(inode.name, directory=True, quorate=self._submitter.writable)

@@ -1,4 +1,4 @@
-"""What the kernel is told to forget, collected during a round and sent at its end, behind the answers.
+"""Kernel cache invalidations, collected during a round and sent at its end, after the replies.
 
 Nothing is sent for what the kernel cannot know.
 """
@@ -20,7 +20,7 @@ class Notices:
         self._acknowledged: dict[tuple[ChangeOp, int], int] = {}
 
     def send(self, session: Kernel) -> None:
-        """Hand all of them to the kernel."""
+        """Send all queued invalidations."""
         waiting, self.waiting = self.waiting, []
         for notice in waiting:
             notice(session)
@@ -33,7 +33,7 @@ class Notices:
         self._acknowledged[key] = self._acknowledged.get(key, 0) + 1
 
     def is_acknowledged(self, op: ChangeOp, inode: int) -> bool:
-        """Whether a change is one of those; asked once for each."""
+        """Consume the change's acknowledgement and return whether there was one."""
         if not self._acknowledged:
             return False
         key = (op, inode)
@@ -43,23 +43,23 @@ class Notices:
         return count > 0
 
     def forget_acknowledged(self) -> None:
-        """All changes of the round were looked at."""
+        """Clear the acknowledgements once all changes of the round are processed."""
         self._acknowledged.clear()
 
-    # What is to be forgotten
+    # Invalidations
 
     def attributes(self, inode: Inode) -> None:
-        """Mode, size and times, if the kernel keeps them."""
+        """Invalidate mode, size and times if the kernel caches them."""
         if inode.told:
             inode.told = False
             self.node(inode.nodeid)
 
     def node(self, nodeid: int) -> None:
-        """Attributes, whatever is known about them here."""
+        """Invalidate attributes unconditionally."""
         self.waiting.append(lambda session: session.notify_inval_attr(nodeid))
 
     def content(self, inode: Inode) -> None:
-        """A file was changed by others, or is gone: its pages and attributes."""
+        """Invalidate the pages and attributes of a remotely changed or removed file."""
         if not isinstance(inode, File) or not inode.cached:
             self.attributes(inode)
             return
@@ -67,7 +67,7 @@ class Notices:
         inode.cached = inode.opens > 0  # pages come back by the next open only
 
     def pages(self, file: File) -> None:
-        """What was written here did not go through the kernel's pages."""
+        """Invalidate cached pages, which local writes bypass."""
         if file.cached:
             file.stale = True
             file.told = False
@@ -75,7 +75,7 @@ class Notices:
             self.waiting.append(lambda session: session.notify_inval_inode(nodeid))
 
     def listing(self, directory: Directory) -> None:
-        """The names in a directory, if the kernel may hold them."""
+        """Invalidate a directory listing if the kernel may have cached it."""
         if directory.listed:
             directory.listed = False
             directory.told = False
@@ -83,10 +83,10 @@ class Notices:
             self.waiting.append(lambda session: session.notify_inval_inode(nodeid))
 
     def name(self, parent: Directory | None, name: bytes, inode: Inode | None = None) -> None:
-        """A name, or that it was absent: the kernel looks it up again when it is next used.
+        """Invalidate a positive or negative dentry.
 
-        The listing goes with it only if the kernel still has the name, which it forgets without a word when
-        memory is short.
+        This also drops the listing only if the dentry is still cached; the kernel silently evicts dentries
+        under memory pressure.
         """
         if parent is None:
             return
@@ -96,7 +96,7 @@ class Notices:
             self.attributes(inode)
 
     def removed(self, parent: Directory, name: bytes, inode: Inode) -> None:
-        """A name is gone for good; who watches the directory sees it."""
+        """Notify the kernel of a deletion, which directory watchers also see."""
         parent_id, nodeid = parent.nodeid, inode.nodeid
         self.waiting.append(lambda session: session.notify_delete(parent_id, nodeid, name))
         self.attributes(inode)

@@ -1,8 +1,7 @@
-"""Who writes his files with one call each, as far as it was seen. Pure.
+"""Predict which threads write each file with a single call. Pure.
 
-Content leaves this node when a file is closed, whatever the number of writes: one message. Who needs one
-write only has nothing to add, so his content may leave with it and be under way while he closes the file
-(decision 52). Whether there will be another write nobody says beforehand; the last file tells.
+Content is normally sent as one message on close. For a single-write file it can be sent with the write,
+overlapping with the close (decision 52). The prediction is based on the thread's previous file.
 """
 
 from __future__ import annotations
@@ -20,14 +19,14 @@ class Writers:
         self._single: dict[int, None] = {}
 
     def wrote(self, thread: int, written: int) -> bool:
-        """This thread made the file's write request of that number: whether the file is likely complete."""
+        """Record the file's ``written``-th write request; return whether the file is likely complete."""
         if written > 1:
             self._single.pop(thread, None)
             return False
         return thread in self._single
 
     def closed(self, thread: int, written: int) -> None:
-        """This thread closes a file; it took so many write requests, 0: it says nothing."""
+        """Record that the thread closed a file after ``written`` write requests; 0 is ignored."""
         if written > 1:
             self._single.pop(thread, None)
         elif written and thread not in self._single:

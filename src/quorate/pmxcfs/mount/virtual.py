@@ -1,6 +1,6 @@
-"""The entries of the root that are not in the tree (core 2): what they are called, their modes and texts.
+"""Virtual entries of the root directory (core 2): names, modes and content.
 
-Where the texts' facts come from is behind ``Texts``. Serving them to the kernel is the mount's business.
+``Texts`` generates the content; the mount serves it to the kernel.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ class VirtualEntry:
 
 
 class VirtualEntries:
-    """All of them, by name and by node id."""
+    """The virtual entries, by name and by node id."""
 
     def __init__(self, nodename: str, texts: Texts) -> None:
         node = b"nodes/" + nodename.encode()

@@ -1,4 +1,4 @@
-"""Content that was written here, on its way to the tree. It is kept until it is flushed.
+"""Write-back buffering of local writes until the file is flushed.
 
 One CREATE and one WRITE message per file, however many calls made it (W1), sent back to back. Other handles
 of this node see file and content at once; other nodes when it was flushed, at the latest ``MAX_AGE`` later.
@@ -33,7 +33,7 @@ MAX_UNSENT: Final = 64
 
 
 class WriteBack:
-    """Keeps, sends, and follows what was sent until it is delivered."""
+    """Buffers writes, sends them and tracks them until delivery."""
 
     def __init__(
         self,
@@ -76,7 +76,7 @@ class WriteBack:
         return file
 
     def write(self, file: File, offset: int, data: bytes) -> None:
-        """Keep bytes that were checked before."""
+        """Buffer a validated write."""
         if file.unlinked_content is not None:
             file.made = self.time()
             _write_into(file.unlinked_content, offset, data)
@@ -93,7 +93,7 @@ class WriteBack:
         file.attr = None
 
     def truncate(self, file: File, size: int) -> int:
-        """Keep a change of length; an errno if it is refused, 0 if not."""
+        """Buffer a truncation; return 0 or an errno."""
         refused = self._submitter.refusal()
         if refused:
             return refused
@@ -119,7 +119,7 @@ class WriteBack:
         return 0
 
     def keep(self, file: File) -> None:
-        """Something about this file is kept back from now on, for a bounded time."""
+        """Track the file as having unsent changes, which bounds how long they are buffered."""
         if file in self._unsent:
             return
         if len(self._unsent) >= MAX_UNSENT:
@@ -129,7 +129,7 @@ class WriteBack:
     # Sending. Nothing is waited for.
 
     def push(self, file: File) -> None:
-        """Send what is kept back for a file."""
+        """Send the file's buffered changes."""
         self._unsent.pop(file, None)
         if file.moving:
             return
@@ -165,10 +165,10 @@ class WriteBack:
         )
 
     def hold(self, *targets: Target | None) -> Callable[[], None]:
-        """A message that renames, replaces or removes these is sent: keep back what is written to them now.
+        """Hold writes to ``targets`` while a message that renames, replaces or removes them is in flight.
 
-        It would name a path that may be another file's by its delivery. The result is to be called when that
-        message came back.
+        By delivery, their path could name another file. Call the returned function when the message
+        completes.
         """
         files = [target for target in targets if isinstance(target, File)]
         for file in files:
@@ -211,14 +211,14 @@ class WriteBack:
             self.push(file)
 
     def push_all(self) -> None:
-        """Send everything that is kept back (the daemon ends)."""
+        """Send all buffered changes at shutdown."""
         for file in list(self._unsent):
             self.push(file)
 
-    # What came back
+    # Completions
 
     def failed(self, file: File, code: int) -> None:
-        """Content or the file itself could not be stored: everybody who writes to it is told."""
+        """Report a failed create or write to all handles that have the file open for writing."""
         file.error = file.error or code
         told = False
         for handle in self._handles.of(file):
@@ -229,7 +229,7 @@ class WriteBack:
             self.untold(file, code)
 
     def untold(self, file: File, code: int) -> None:
-        """Log what no program can be told any more."""
+        """Log an error that can no longer be returned to a program."""
         path = os.fsdecode(self._space.path_of(file) or file.name)
         log.warning(
             "what was written to '%s' is not stored (%s), and the program that wrote it is gone",
@@ -238,7 +238,7 @@ class WriteBack:
         )
 
     def _created(self, file: File, path: bytes, result: int) -> None:
-        """The CREATE behind a file that is open already came back."""
+        """Handle the result of the CREATE for an already open file."""
         parent, name = file.parent, file.name
         entry = self._space.file_at(path) if result in (0, -errno.EEXIST) else None
         if self._space.inodes.created(file, entry) and entry is not None:
@@ -262,7 +262,7 @@ class WriteBack:
         self._came_back(file)
 
     def _hand_over(self, file: File, successor: File, path: bytes) -> None:
-        """What was opened as a new file is this one. What was sent for it by name goes there by itself."""
+        """Move a new file's handles and buffer to ``successor``; in-flight writes reach it by path."""
         file.name = path  # where getattr finds the successor
         for handle in self._handles.of(file):
             if handle.target is file:
@@ -307,21 +307,21 @@ class WriteBack:
 
     def _pend(self, file: File) -> Pending:
         if file.done >= file.sent:
-            file.error = 0  # of an earlier message: whoever wrote then was told
+            file.error = 0  # from an earlier message, already reported to its writers
         if file.pending is None:
             self.keep(file)
             file.pending = Pending()
         return file.pending
 
     def _pend_more(self, file: File) -> Pending:
-        """For what does not go into one message with what there is."""
+        """Return a new buffer for a change that cannot be merged into the current one."""
         if file.moving and file.pending is not None:  # that cannot be sent now
             return self._pend_whole(file, file.content())
         self.push(file)
         return self._pend(file)
 
     def _pend_whole(self, file: File, content: bytes) -> Pending:
-        """All of the file in one message, which takes any change."""
+        """Buffer the whole file as one message, into which any change can be merged."""
         pending = file.pending = Pending()
         pending.truncate(0)
         pending.write(0, content)

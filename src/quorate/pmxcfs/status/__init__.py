@@ -1,0 +1,1 @@
+"""Cluster status: key-value store, membership and cluster log."""

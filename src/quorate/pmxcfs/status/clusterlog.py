@@ -21,11 +21,11 @@ from quorate.pmxcfs.status.logring import (
 )
 
 SHOWN: Final = 50
-"""Entries in ``.clusterlog``, and in an answer to who does not say how many."""
+"""Entries in ``.clusterlog``, and the default limit for queries."""
 
 
 class Kept(NamedTuple):
-    """An entry of the log; ``dated`` is the same with the date that decides its place."""
+    """A log entry; ``dated`` is a copy with the timestamp used for sorting."""
 
     dated: Entry
     entry: Entry
@@ -35,8 +35,8 @@ class Kept(NamedTuple):
 class ClusterLog:
     """The newest entries, as many as a ring of the format holds.
 
-    Nothing is refused for its date: a clock that was ahead once must not silence its node until that day.
-    What is dated ahead has its place where it came in.
+    No entry is rejected for its timestamp: a clock that was once ahead must not silence its node until that
+    date. Future-dated entries are sorted by arrival time.
     """
 
     def __init__(self) -> None:
@@ -116,7 +116,7 @@ class ClusterLog:
                 self.insert(kept.packed, now)
 
     def _date_anew(self, now: int) -> None:
-        """This node's clock was ahead and has been set right."""
+        """Re-sort future-dated entries after the local clock was set back."""
         for place, kept in enumerate(self._kept):
             if is_ahead(kept.dated.time, now):
                 self._kept[place] = kept._replace(dated=kept.dated._replace(time=now))

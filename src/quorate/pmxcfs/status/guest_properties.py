@@ -21,10 +21,10 @@ from quorate.pmxcfs.tree.tree import Tree
 from quorate.pmxcfs.tree.vmlist import RegisteredGuest
 
 MAX_KEPT: Final = 4
-"""Different lists of properties whose findings are kept. The existing clients ask for two or three."""
+"""Number of property lists with cached results. Existing clients use two or three."""
 
 PORTION: Final = 16
-"""Guests between two points at which the caller may do something else: a fraction of a millisecond."""
+"""Guests scanned between yields: a fraction of a millisecond."""
 
 MAX_ALTERNATIVES: Final = 8
 """Names that a regular expression looks for. It tries all of them on each line; with more, and a request may
@@ -48,7 +48,7 @@ def item(vmid: int, names: Sequence[bytes], values: dict[bytes, bytes]) -> bytes
 
 
 class GuestScan:
-    """Answers for the guests of one tree after the other; keeps what it found."""
+    """Serves guest property queries and caches the results across trees."""
 
     def __init__(self) -> None:
         self._kept: OrderedDict[tuple[bytes, ...], dict[int, tuple[Entry, int, bytes]]] = OrderedDict()

@@ -1,6 +1,6 @@
-"""Keys and values that nodes tell each other: tables with version counters, UPDATE payloads, RRD texts.
+"""The replicated key-value store: tables with version counters, UPDATE payloads, RRD texts.
 
-Rules of status 1.3-1.8 and 3.6; who tells whom is in ``status``.
+Implements status 1.3-1.8 and 3.6; messaging is in ``status``.
 """
 
 from __future__ import annotations

@@ -91,7 +91,7 @@ class Ring:
     def walk(self) -> Iterator[Visit]:
         """From the newest entry to the oldest that is still whole. Ends at the first fault."""
         head = position = self.newest
-        for _ in range(len(self.data) // OVERHEAD):  # a circle of links ends too
+        for _ in range(len(self.data) // OVERHEAD):  # bounded, in case the links form a cycle
             if position == 0 or head < position <= head + MAX_ENTRY:
                 return
             try:
@@ -147,14 +147,14 @@ def is_ahead(time: int, now: int) -> bool:
 
 
 def room_of(entry: Entry) -> int:
-    """The bytes that it takes in a ring."""
+    """Return the bytes that the entry occupies in a ring."""
     return -(-entry.size // 8) * 8
 
 
 def in_order(items: Iterable[Packed]) -> list[Packed]:
-    """Newest first in the order of the format; the same for the same entries, however they came in.
+    """Sort newest first in the format's order, independently of the input order.
 
-    It goes round in a circle for some names of nodes, so it does not suffice alone.
+    That order is cyclic for some node names, so the entries are presorted by identity.
     """
     fixed = sorted(items, key=lambda item: item.entry.identity, reverse=True)
     return sorted(fixed, key=lambda item: sort_key(item.entry), reverse=True)

@@ -94,7 +94,7 @@ class Status:
         self._own = KeyValues()
         self._peers: dict[int, KeyValues] = {}
         self._early: dict[Address, dict[bytes, Update]] = {}
-        """What others told before the first cluster info: they tell it but once, after a synchronisation."""
+        """Updates received before the first cluster info; peers send them only once per synchronisation."""
         self._rrd = RrdTexts()
         self._log = ClusterLog()
         self.log(ident=b"root", tag=b"cluster", pid=pid, priority=6, message=b"starting cluster log")
@@ -181,7 +181,7 @@ class Status:
         return [Message(MessageType.UPDATE, update.parts()) for update in updates]
 
     def members_changed(self, members: Sequence[Address], clock: Clock) -> None:
-        """Who is in the group is online (status 1.9)."""
+        """Mark the group's members as online (status 1.9)."""
         self._present = frozenset(nodeid for nodeid, _ in members)
         if self.info is not None:
             self._bump()
@@ -197,7 +197,7 @@ class Status:
         own: bool,
         lowest: bool,
     ) -> Delivery:
-        """Take in what another node says. Whatever is malformed is logged and ignored (status 1.2, 2.9)."""
+        """Apply a peer's message. Malformed messages are logged and ignored (status 1.2, 2.9)."""
         if own:  # applied before it was sent
             return Delivery(0)
         try:
@@ -234,11 +234,11 @@ class Status:
         return bytes(32)
 
     def mark(self) -> object:
-        """Nobody waits for an answer here ..."""
+        """Return None: this group's messages are all asynchronous."""
         return None
 
     def resolve(self, requests: Sequence[Request], mark: object, nodeid: int) -> list[int | None]:
-        """... so nothing is certain."""
+        """Report every outcome as unknown."""
         return [None] * len(requests)
 
     # Texts (status 4)
@@ -348,13 +348,13 @@ class Status:
         return "" if stored else f"key {key!r}: too many keys"
 
     def _is_same(self, nodeid: int, before: ClusterInfo | None, info: ClusterInfo) -> bool:
-        """Whether a node stays. Its id may be another one's by now, but not while it is in the group."""
+        """Return whether the ID still denotes the same node; it can be reused only outside the group."""
         if before is None or nodeid not in info.nodes or nodeid not in before.nodes:
             return False
         return nodeid in self._present or before.nodes[nodeid].name == info.nodes[nodeid].name
 
     def _keep_early(self, sender: Address, update: Update) -> None:
-        """For the first cluster info. Metrics are told again within seconds."""
+        """Buffer an update until the first cluster info. Skip metrics, which are resent within seconds."""
         updates = self._early.setdefault(sender, {})
         if not update.key.startswith(RRD) and (update.key in updates or len(updates) < kvstore.MAX_KEYS):
             updates[update.key] = update

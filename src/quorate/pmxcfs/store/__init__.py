@@ -1,0 +1,1 @@
+"""Persistence: SQLite database, journal, repair and restore."""

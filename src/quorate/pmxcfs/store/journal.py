@@ -1,4 +1,4 @@
-"""Answered changes that no transaction holds yet: appended to a file before anybody is told.
+"""Journal of changes not yet committed to the database, appended before they are acknowledged.
 
 A transaction for each change costs ten times what an append costs. So the database gets them some moments
 later, many at once, and `quorate.configdb.journal` reads back what a killed daemon left. Nothing is synced
@@ -75,14 +75,14 @@ class Journal:
         self._sizes = [0, 0]
         self._current = 0
         self._covered: int | None = None
-        """The transaction with all that is in the file which is not the current one; None: it is empty."""
+        """The transaction that covers the inactive file's records; None if that file is empty."""
 
     def read(self) -> list[list[Record]]:
-        """What a killed daemon left. Raises OSError."""
+        """Read the records that a killed daemon left. Raises OSError."""
         return read_journal(self._database)
 
     def open(self) -> None:
-        """Begin anew, with nothing in the files: the database has it all. Raises OSError."""
+        """Open and truncate both files; the database must hold all their changes. Raises OSError."""
         flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_APPEND | os.O_NOFOLLOW | os.O_CLOEXEC
         with contextlib.ExitStack() as opened:
             files = []
@@ -93,7 +93,7 @@ class Journal:
         self._files = files
 
     def append(self, before: State, batch: RowBatch) -> bool:
-        """Give a change to the kernel. False: it did not take it, only the database can keep it."""
+        """Append a change without syncing. Return False on failure: only the database can persist it."""
         if not self._files:
             return False
         current = self._current
@@ -113,13 +113,13 @@ class Journal:
         return False
 
     def turn(self, transaction: int) -> None:
-        """``transaction`` gets everything so far: what follows goes to the other file if it is free."""
+        """Switch to the other file if it is free; ``transaction`` covers all records so far."""
         if self._files and self._covered is None and self._sizes[self._current]:
             self._current = 1 - self._current
             self._covered = transaction
 
     def stored(self, transaction: int) -> None:
-        """This one and all before it are in the database."""
+        """Record that all transactions up to this one are committed; empty the inactive file if covered."""
         covered = self._covered
         if covered is not None and covered <= transaction:
             other = 1 - self._current
@@ -127,12 +127,12 @@ class Journal:
                 self._covered = None
 
     def close(self) -> None:
-        """After the store, whose thread uses the files to its end; it removes them when it has everything."""
+        """Close the files. Close the store first: it uses them, and removes them once all is committed."""
         while self._files:
             os.close(self._files.pop())
 
     def _cut_back(self, which: int, size: int) -> bool:
-        """Nothing may follow half a record, for it would not be found."""
+        """Truncate a file and return whether that worked. Records after a partial one are unreadable."""
         try:
             os.ftruncate(self._files[which], size)
         except OSError as error:

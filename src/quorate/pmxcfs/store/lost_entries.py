@@ -16,8 +16,8 @@ from quorate.pmxcfs.tree.takeover import LostEntry
 PREFIX: Final = "replaced-"
 """Changes of this node that the cluster does not have."""
 OUTDATED_PREFIX: Final = "outdated-"
-"""Old versions that a node replaces after it was off: kept apart, and fewer, or a few restarts would push out
-what nobody else has."""
+"""Old versions replaced after downtime. They have their own, smaller retention, so that a few restarts do not
+evict archives of unique data."""
 SUFFIX: Final = ".tar.gz"
 KEEP: Final = files.KEEP
 KEEP_OUTDATED: Final = 2

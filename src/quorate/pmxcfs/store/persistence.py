@@ -1,8 +1,7 @@
-"""From changes of the tree to the database: one batch of rows per round or per moment, and who waits for it.
+"""Persist tree changes in batches of rows and notify the waiting callers.
 
-The tree hands out its changes once; here they are passed to the mount and, in a cluster, appended to the
-journal before anybody is told. The store gets them at the end of the round, in a cluster some moments later.
-What a failing store means for the node is decided in ``recovery``.
+Each change is passed to the mount and, in a cluster, journaled before it is acknowledged. The store receives
+it at the end of the round, or slightly later in a cluster. ``recovery`` handles store failures.
 """
 
 from __future__ import annotations
@@ -42,7 +41,7 @@ class RowStore(Protocol):
 
 
 class Persistence:
-    """Keeps the database behind the tree. Used from the loop's thread."""
+    """Writes the tree's changes to the database. Used from the loop's thread."""
 
     def __init__(
         self,
@@ -70,11 +69,11 @@ class Persistence:
         self._changes: list[Change] = []
         """Taken from the tree, and not yet made rows."""
         self._untold: list[Change] = []
-        """Those of which the mount does not know."""
+        """Changes not yet passed to the mount."""
         self._rows: dict[int, Row | None] = {}
         """Not yet submitted, by inode; None: to be deleted."""
         self._state = State.of(root_row(tree.root))
-        """After these."""
+        """Database state after applying ``_rows``."""
         self._submitted = 0
         self._finished = 0
         self._needed = 0
@@ -100,9 +99,10 @@ class Persistence:
         self._untold += changes
 
     def keep(self) -> bool:
-        """Whether every change so far survives the end of this process.
+        """Journal pending changes; return whether all changes so far would survive a process crash.
 
-        The mount is not told here: before it is, whoever made a change says that his answer tells the kernel.
+        The mount is not notified here: the originator of a change must first record that its reply updates
+        the kernel.
         """
         if self.tree.changes:
             self._take()
@@ -182,7 +182,7 @@ class Persistence:
         self.tree = new
         first, self._first = self._first, None
         self._submit(row_changes(old, new), first)
-        # What follows is of use only behind this one.
+        # Later journal records are usable only once this transaction is committed.
         self._needed = self._submitted
         self._state = State.of(root_row(new.root))
 
@@ -200,7 +200,7 @@ class Persistence:
             then(0)
             return
         self._waiting.append((number, then))
-        if self._finished >= number:  # the store's thread looked for somebody waiting just before
+        if self._finished >= number:  # the store's thread checked for waiters just before
             self._loop.call_soon(self._release)
 
     def _open_journal(self, result: int) -> None:

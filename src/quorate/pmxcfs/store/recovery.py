@@ -1,7 +1,7 @@
-"""What a failing database means for the node, and the way back (W19). No I/O, no clock.
+"""Handle database write failures and recover from them (W19). No I/O, no clock.
 
-Nothing is acknowledged any more that the disk does not have, reading goes on, and the rows that could not be
-written are tried again until there is room, whether or not anything else happens in the cluster.
+Unsaved changes are no longer acknowledged, but reads continue. Failed rows are retried until there is space,
+even if the cluster is idle.
 """
 
 from __future__ import annotations

@@ -54,7 +54,7 @@ class Examination(NamedTuple):
     """Of the file and its schema."""
     findings: Findings
     rebuild: bool = False
-    """The table has to be made anew, with the same rows."""
+    """The table must be recreated with the same rows."""
     left: Left = Left({}, 0, False)
     """Changes that a killed daemon left beside the file; they count as if they were in it."""
     entries: int = 0
@@ -82,7 +82,7 @@ class Repaired(NamedTuple):
 
 
 def examine(database: Path) -> Examination:
-    """Look at everything and change nothing. Raises OSError if there is no such file or no right to read."""
+    """Check the database without modifying it. Raises OSError if it is missing or unreadable."""
     with database.open("rb"):
         pass
     try:
@@ -185,7 +185,7 @@ def _apply(database: Path, examination: Examination) -> None:
 
 
 def _lost(aside: SetAside) -> LostEntry:
-    """As an archive can hold it; the backup has every value as it was."""
+    """Sanitize a row for the archive; the backup keeps the exact values."""
     row = aside.row
     path = b"/".join(
         b"_" + part if part in (b"", b".", b"..") else part.replace(b"\0", b"_")

@@ -209,7 +209,7 @@ def _move_logs_aside(database: Path, now: int, say: Callable[[str], None]) -> No
 
 
 def _compare(database: Path, backup: Path) -> None:
-    """That the database in its place holds what the backup holds, and nothing else."""
+    """Verify that the restored database matches the backup. Raises RestoreError."""
     with closing(open_reader(database)) as connection:
         if summarise(connection) != read_summary(backup):
             raise RestoreError(

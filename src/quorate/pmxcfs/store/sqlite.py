@@ -121,7 +121,7 @@ class Store:
         return rows
 
     def _recover(self, rows: list[Row]) -> list[Row]:
-        """Add what a killed daemon had answered and not yet stored. The next transaction has it too."""
+        """Replay changes that a killed daemon acknowledged; queue them for the next transaction."""
         left = left_beside(self._path, rows)
         saved = save_dropped(self._path, left.added_to(rows), self._path.with_name(BACKUPS), int(time.time()))
         if left.gap or saved is not None:
@@ -168,7 +168,7 @@ class Store:
                 self._condition.notify()
 
     def set_durable(self, durable: bool) -> None:
-        """Change the promise from the next batch on (a single node became a member, or the reverse)."""
+        """Set durability from the next batch on (the node joined or left a cluster)."""
         with self._condition:
             self._durable = durable
             self._condition.notify()
@@ -208,7 +208,7 @@ class Store:
                 first: list[First] = []
                 closing, durable = self._closing, self._durable
                 pending: dict[int, Row | None] = {}
-                # Rows of a failed transaction wait for the next batch: no retries in a circle.
+                # Rows of a failed transaction wait for the next batch, to avoid a tight retry loop.
                 if waiting or closing:
                     pending, self._pending = self._pending, {}
                     first, self._first = self._first, []
@@ -291,8 +291,7 @@ class Store:
 
 
 def _call_all(calls: list[First]) -> list[First]:
-    """One after the other; returns those that failed. Nothing else of them is kept, for they hold what they
-    save."""
+    """Run the callbacks in order and return the failed ones. Drop the rest to free the data they hold."""
     failed = []
     while calls:
         call = calls.pop(0)

@@ -101,7 +101,7 @@ def _root_fault(version: int, type_: int, name: object) -> str | None:
 
 
 def link(root: Entry, entries: dict[int, Entry]) -> list[str]:
-    """Hang every entry into its directory. Returns all faults of structure.
+    """Link every entry into its directory and return all structural faults.
 
     ``entries`` is without the root; ``root.children`` must be empty.
     """

@@ -44,7 +44,7 @@ class LockTable:
         self._timers.pop(path, None)
 
     def rebuilt(self, locks: Iterable[tuple[bytes, bytes]], now: float) -> LockTable:
-        """A table of exactly ``locks`` (path, checksum). Timers of unchanged locks go on (remedy of W13)."""
+        """Return a table of ``locks`` (path, checksum). Unchanged locks keep their timers (fixes W13)."""
         table = LockTable()
         for path, checksum in locks:
             timer = self._timers.get(path)

@@ -1,4 +1,4 @@
-"""What this node must not send: refused before a message is made, for the whole cluster's sake.
+"""Sender-side checks that reject operations harmful to the cluster before they are broadcast.
 
 Receivers stay as the original, because replicas must agree (W8 to W12). Pure functions over
 the tree as it is now: 0, or -errno. They do not repeat what every receiver decides alike (ENOENT, EEXIST).

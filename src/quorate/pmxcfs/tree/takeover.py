@@ -86,7 +86,7 @@ def row_changes(old: Tree, new: Tree) -> RowBatch:
 
 
 class LostEntry(NamedTuple):
-    """Something that this node had and that a synchronisation takes away (W24)."""
+    """A local entry that a synchronisation removes or overwrites (W24)."""
 
     path: bytes
     type: int

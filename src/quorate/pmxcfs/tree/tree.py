@@ -64,7 +64,7 @@ class Tree:
     locks: LockTable
 
     def __init__(self, root: Entry, entries: dict[int, Entry]) -> None:
-        """Of checked and linked entries (load.link); ``entries`` is without the root, ascending."""
+        """Build from validated, linked entries (load.link); ``entries`` ascends and excludes the root."""
         self.root = root
         self.by_inode = {0: root, **entries}
         self.total_size = sum(entry.size for entry in entries.values())
@@ -374,7 +374,7 @@ class Tree:
         return 0
 
     def rebuild_locks(self, now: float) -> None:
-        """Make the lock table match the directories in ``priv/lock``; timers of unchanged ones go on."""
+        """Rebuild the lock table from ``priv/lock``; unchanged locks keep their timers."""
         directory = self.lookup(LOCK_DIRECTORY)
         locks: list[tuple[bytes, bytes]] = []
         if directory is not None and directory.children is not None:
