@@ -1,0 +1,1 @@
+"""Authentication and authorization: users, realms, permissions, tickets and second factors."""

@@ -25,8 +25,9 @@ from quorate.access.users import (
 from quorate.base.errors import QuorateError
 
 _UNSAFE_IN_USERID: Final = re.compile(r"[,;!%\"'\x00-\x20\x7f]|^[@#]")
-"""What the formats of files, lists and tickets give a meaning of its own: a name with a comma would be two
-members of a group, one with a percent sign another user in a ticket."""
+"""Characters with special meaning in files, lists and tickets. A name with a comma would become two group
+members, and one with a percent sign would decode to another user in a ticket.
+"""
 
 
 class ChangeError(QuorateError):
@@ -51,7 +52,7 @@ def add_user(config: UserConfig, userid: str, values: Mapping[str, object], grou
     wanted = list(groups)
     _require_groups(config, wanted)
     for token in [token for token in config.tokens if split_token(token)[0] == userid]:
-        # Of one of the same name who was taken out by hand: somebody knows their secrets.
+        # Left by a manually removed user of the same name, who still knows the secret.
         remove_token(config, token)
     user = User()
     _set_user(user, values)
@@ -82,7 +83,7 @@ def update_user(
 
 
 def remove_user(config: UserConfig, userid: str) -> list[str]:
-    """Forget a user with memberships, rules and tokens; the ids of the tokens that went."""
+    """Remove a user with their memberships, ACL entries and tokens; return the removed token IDs."""
     require_user(config, userid)
     if userid == ROOT:
         raise ChangeError(f"user '{ROOT}' cannot be deleted")
@@ -115,7 +116,7 @@ def require_token(config: UserConfig, token_id: str) -> Token:
 
 
 def remove_token(config: UserConfig, token_id: str) -> None:
-    """Forget an API token and its rules."""
+    """Remove an API token and its ACL entries."""
     require_token(config, token_id)
     for entry in config.acl.values():
         entry.tokens.pop(token_id, None)
@@ -201,12 +202,12 @@ def change_acl(
     propagate: bool = True,
     delete: bool = False,
 ) -> None:
-    """Give roles on a normalised path, or take them away."""
+    """Grant or revoke roles on a normalized path."""
     wanted, who = list(roles), {"users": list(users), "groups": list(groups), "tokens": list(tokens)}
     for role in wanted:
         require_role(config, role)
     if not delete:
-        # Rules for what is gone can still be taken away.
+        # Only grants are checked, so that entries for deleted subjects can still be revoked.
         for userid in who["users"]:
             require_user(config, userid)
         _require_groups(config, who["groups"])
@@ -306,14 +307,14 @@ def remove_pool(config: UserConfig, name: str) -> None:
 
 
 def forget_guest(config: UserConfig, vmid: str) -> None:
-    """Take a guest that is gone out of its pool, and drop the rules for it."""
+    """Remove a deleted guest's pool membership and ACL entries."""
     config.acl.pop(f"/vms/{vmid}", None)
     for pool in config.pools.values():
         pool.vms.discard(vmid)
 
 
 def forget_storage(config: UserConfig, name: str) -> None:
-    """The same of a storage: one that gets its name later is another one."""
+    """Remove a deleted storage from pools and ACLs, so that a new one with its name inherits nothing."""
     config.acl.pop(f"/storage/{name}", None)
     for pool in config.pools.values():
         pool.storage.discard(name)

@@ -1,4 +1,4 @@
-"""Whether this node's clock can be trusted: what gets a date here may have to be valid on every node."""
+"""Checks this node's clock against the others, since its timestamps may have to be valid on every node."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ TOLERANCE: Final = 300
 
 
 def is_clock_agreed(now: float, others: Collection[float]) -> bool:
-    """Whether this clock is the nodes' middle one, give or take the tolerance.
+    """Return whether this clock is within `TOLERANCE` of the median of all nodes.
 
-    Of two the later one counts: a clock that starts anew without a battery is behind.
+    Of two middle values the later one is used, because a clock that was reset by a dead battery is behind.
     """
     clocks = sorted([*others, now])
     return abs(clocks[len(clocks) // 2] - now) <= TOLERANCE
 
 
 def other_clocks(settings: Settings) -> list[float]:
-    """Of the other nodes that are online; none where that is not known."""
+    """Return the times of the other online nodes, omitting unknown ones."""
     try:
         state = cluster_state_of(settings).state()
     except CfsError:

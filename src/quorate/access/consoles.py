@@ -1,7 +1,7 @@
 """Console tickets, and the privileges they require (pvecm 7.1).
 
-Asked three times: by who passes bytes on, by the program behind the port, and by ``POST /access/vncticket``.
-The program asks for the privileges again as long as it runs.
+A ticket is checked in three places: the proxy, the console server, and ``POST /access/vncticket``. The
+console server keeps rechecking the privileges while it runs.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ def verify_console(
     privileges: Sequence[str],
     port: int | None = None,
 ) -> None:
-    """Raises `AuthenticationError` unless the ticket was made for this user or API token, path and port a
-    moment ago, and the user is enabled and holds every one of the privileges.
+    """Raise `AuthenticationError` unless the ticket was just issued for this user or API token, path and
+    port, and the account is enabled and has all the privileges.
 
-    Raises `KeyFileError` when nothing can be verified.
+    Raises `KeyFileError` if the key is unavailable.
     """
     normal = normalize_path(path)
     try:
@@ -42,22 +42,25 @@ def verify_console(
 
 
 def require_rights(directory: Directory, auth_id: str, path: str, privileges: Sequence[str]) -> None:
-    """Raises `AuthenticationError` unless the user or token may act and holds all of them on the path,
-    whatever became of the ticket; `KeyFileError` or OSError where no cluster file system is there to say.
+    """Raise `AuthenticationError` unless the account is active and has all the privileges on the path.
+
+    Checks no ticket. Raises `KeyFileError` or OSError if the cluster file system is unavailable.
     """
     directory.keys.require()
     try:
         directory.check_account(auth_id)
         require_privileges(directory, auth_id, path, privileges)
     except AuthenticationError:
-        # Without the file system there is no user either: that it was there before is not enough.
+        # The file system may have gone away since the first check, which also makes users unknown.
         directory.keys.require()
         raise
 
 
 def require_privileges(directory: Directory, auth_id: str, path: str, privileges: Sequence[str]) -> None:
-    """Raises `AuthenticationError` unless the user or token holds all of them on the path. None is refused:
-    who asks for nothing in particular has made a mistake."""
+    """Raise `AuthenticationError` unless the user or token has all the privileges on the path.
+
+    An empty list of privileges is a mistake by the caller, and is rejected.
+    """
     normal = normalize_path(path)
     if (
         normal is None

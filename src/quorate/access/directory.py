@@ -1,6 +1,6 @@
-"""All that this node knows about users, read from the cluster file system and kept while unchanged.
+"""A cached view of the users, realms and keys in the cluster file system.
 
-The one object that pveproxy and pvedaemon ask: who is this, may they. Passwords are checked in `login`.
+pveproxy and pvedaemon use it for authentication and authorization. Passwords are checked in `login`.
 """
 
 from __future__ import annotations
@@ -40,15 +40,16 @@ class Directory:
         self._domains = CachedFile(settings.mountpoint / "domains.cfg", _parse_domains)
         self._tokens = CachedFile(settings.mountpoint / "priv/token.cfg", _parse_tokens)
         self.logs_warnings = False
-        """Whether what has no effect in user.cfg is logged. It stays there, and every call has a process that
-        reads the file: one of them all is enough."""
+        """Whether to log warnings about user.cfg. They persist, and every API call's process reads the file,
+        so only one process should log them.
+        """
         self._logged: set[str] = set()
 
     @property
     def users(self) -> UserConfig:
-        """user.cfg; without the file root@pam alone. The same object as long as nothing changes.
+        """The parsed user.cfg, cached until it changes. If the file is missing, only root@pam exists.
 
-        Raises OSError when the file system does not answer.
+        Raises OSError if the file system is unavailable.
         """
         try:
             return self._users.get()[0]
@@ -75,7 +76,7 @@ class Directory:
         return user
 
     def user_of_token(self, credential: str) -> str:
-        """The full token id of ``ID=SECRET``; needs root, for the secrets' sake."""
+        """Verify ``ID=SECRET`` and return the full token ID. Needs root to read the secrets."""
         token_id, mark, value = credential.rpartition("=")
         try:
             check_format("pve-tokenid", token_id)
@@ -108,7 +109,7 @@ class Directory:
 
 @lru_cache(maxsize=8)
 def directory_of(settings: Settings) -> Directory:
-    """The one directory of these settings in this process, so that all handlers share what was parsed."""
+    """Return the process-wide `Directory` for these settings, so that all handlers share its cache."""
     return Directory(settings)
 
 

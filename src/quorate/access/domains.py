@@ -39,7 +39,8 @@ _GRAMMAR: Final = replace(
     ),
     old_names={"".join(letters): _FACTOR for letters in product("tT", "fF", "aA")},
 )
-"""A second factor is demanded however its key is written: a slip must not open a realm."""
+"""Accepts the ``tfa`` key in any case and with other separators: a typo must not disable the second factor.
+"""
 _MISPLACED: Final = re.compile(r"\s*tfa(?:[\s:=]+(.*))?\s*", re.IGNORECASE)
 _KINDS: Final = [re.compile(rf"{before}(oath|yubico)\b", re.IGNORECASE) for before in (r"\btype\b\W*", r"\b")]
 _QUOTED: Final = re.compile(r"(?<=ignore config line: )([^\s:=]*)[\s:=].*", re.DOTALL)
@@ -64,7 +65,7 @@ class Realm:
     type: str
     options: dict[str, str] = field(default_factory=dict)
     misplaced_factor: str | None = None
-    """What a line outside of the realm's section demands."""
+    """The value of a ``tfa`` line that appears outside the realm's section."""
 
     @property
     def comment(self) -> str:
@@ -94,8 +95,7 @@ class Realm:
 
 
 def parse_domains(text: str) -> dict[str, Realm]:
-    """Realms by name, the built-in ones included; lines that fit nowhere are skipped, but for a second factor
-    that one of them demands."""
+    """Return the realms by name, including built-in ones. Misplaced lines are skipped, except ``tfa``."""
     realms: dict[str, Realm] = {}
     file = SectionFile(text, _GRAMMAR)
     for section in file:
@@ -119,9 +119,9 @@ def parse_domains(text: str) -> dict[str, Realm]:
 
 
 def _mistakes(file: SectionFile) -> Warnings:
-    """Options of realms that other programs run are taken as they are, but for those that all realms have.
+    """Return the file's warnings. In external realms, only the options common to all realms are validated.
 
-    What is told quotes no line and no second factor: they may hold the keys of OpenID or Yubico.
+    Warnings quote neither whole lines nor ``tfa`` values, which may contain OpenID or Yubico keys.
     """
     builtin = {kind: SectionType(_KEYS) for kind in BUILTIN}
     warnings = check_sections(file, builtin, _name_problem, others=SectionType(_KEYS, others=_TEXT))[1]
@@ -143,7 +143,7 @@ def _name_problem(name: str) -> str | None:
 
 
 def _factors(text: str, realms: Mapping[str, Realm]) -> Iterator[tuple[int, str, str]]:
-    """Every line that demands a second factor, with the realm that was named last before it."""
+    """Yield the line number, the preceding realm and the value of each ``tfa`` line."""
     name = None
     for number, line in enumerate(split_lines(split_mark(text)[1]), 1):
         words = line.replace(":", " ").split()
@@ -159,7 +159,7 @@ def _factors(text: str, realms: Mapping[str, Realm]) -> Iterator[tuple[int, str,
 
 
 def format_domains(realms: dict[str, Realm]) -> str:
-    """The file's text. The built-in realms stand in it like the others, so that their options last."""
+    """Serialize the realms, including the built-in ones so that their options persist."""
     sections = []
     for name, realm in sorted(realms.items()):
         lines = [f"{realm.type}: {name}\n"]
@@ -169,7 +169,7 @@ def format_domains(realms: dict[str, Realm]) -> str:
 
 
 def change_domains_text(text: str, realms: dict[str, Realm]) -> str:
-    """The text of domains.cfg with what ``realms`` says now; the rest stays byte for byte."""
+    """Apply ``realms`` to the text of domains.cfg, preserving everything else byte for byte."""
     before = parse_domains(text)
     if not text.strip():
         return format_domains(realms)

@@ -1,7 +1,7 @@
-"""The layouts of ``priv/tfa.cfg``: the present one is written, older ones are read (pvecm 7.6). Pure.
+"""Reads all formats of ``priv/tfa.cfg``, and writes the current one (pvecm 7.6). Pure.
 
-The original refuses the whole file, and with it every login, for a single key that it does not know. So
-nothing of ours is added to it; keys that newer nodes wrote are kept.
+A single unknown key makes Proxmox VE reject the whole file, and thus every login. So quorate adds no keys of
+its own. Keys written by newer nodes are preserved.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class FactorError(QuorateError):
 
 
 def parse(text: str) -> dict[str, Any]:
-    """The content in the present layout, ``users`` always there. Raises `FactorError`."""
+    """Return the content in the current format, always with a ``users`` key. Raises `FactorError`."""
     text = text.removeprefix("\ufeff").strip()
     if not text:
         return {"users": {}}
@@ -47,7 +47,7 @@ def parse(text: str) -> dict[str, Any]:
 
 
 def to_text(content: dict[str, Any], now: float) -> str:
-    """The file's text. What says nothing is left out: the original does so, and its readers expect it."""
+    """Serialize the content. Empty and default values are omitted, as Proxmox VE's readers expect."""
     users = {user: _brief(stored, now) for user, stored in sorted(content["users"].items())}
     kept = {user: stored for user, stored in users.items() if stored}
     return json.dumps({**content, "users": kept}, separators=(",", ":"), ensure_ascii=False)
@@ -65,7 +65,7 @@ def _flattened(stored: dict[str, Any]) -> dict[str, Any]:
         recovery = dict(recovery)
         recovery.pop("description", None)
         if not recovery.pop("enable", True) and isinstance(recovery.get("entries"), list):
-            # Keys that were switched off must not open anything, and the file cannot say so.
+            # The format cannot mark recovery keys as disabled, so mark them as used.
             recovery["entries"] = [None] * len(recovery["entries"])
         result[RECOVERY] = recovery
     return result
@@ -122,7 +122,7 @@ def _from_lines(text: str) -> dict[str, Any]:
 
 
 def _from_line(user: str, kind: str, data: dict[str, Any]) -> tuple[str, list[tuple[int, Any]]]:
-    """The present kind, and the numbered secrets."""
+    """Convert a legacy entry to its current factor type and its numbered secrets."""
     if kind == "u2f":
         return kind, [(0, data)]
     keys = re.split(r"[\s,;]+", str(data.get("keys", "")).strip())

@@ -1,7 +1,7 @@
 """Reads, changes and checks second factors on disk, while holding the cluster-wide lock. Root only.
 
-What was used and what failed is kept in a file of its own, so that nodes that know nothing of it find
-priv/tfa.cfg as they know it. Without quorum that file is the node's.
+Used codes and failure counts go into a separate file, so that priv/tfa.cfg stays compatible with nodes that
+do not track them. Without quorum, a node-local file is used.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ def read_factors(settings: Settings) -> Factors:
 
 
 def read_attempts(settings: Settings, now: float | None = None) -> dict[str, Attempts]:
-    """What the cluster and this node remember beside the factors' own file (`second_factor.recalled`)."""
+    """Merge the cluster-wide and local attempts. `second_factor.recalled` adds the state in tfa.cfg."""
     now = time.time() if now is None else now
     known = {user: entry.as_of(now) for user, entry in _parsed(_text(Cfs(settings), ATTEMPTS))}
     for user, entry in _parsed(_local_text(settings)):
@@ -58,20 +58,20 @@ def change_factors(settings: Settings) -> Iterator[tuple[Factors, HeldLock]]:
 
 
 def store(settings: Settings, factors: Factors, held: HeldLock) -> None:
-    """Write them before the block of `change_factors` ends. Raises `CfsError`."""
+    """Write the factors early, from within a `change_factors` block. Raises `CfsError`."""
     held.remaining()
     _store_factors(Cfs(settings), factors, time.time())
 
 
 @contextmanager
 def forgetting(settings: Settings, user: str) -> Iterator[None]:
-    """While a user is made: nobody of the same name who is gone has left factors that the new one lacks.
+    """Wrap the creation of a user, who must not inherit the factors of a deleted user of the same name.
 
-    They are removed when the block ends without an error.
+    Leftover factors are removed if the block succeeds.
     """
     try:
         left = bool(read_factors(settings).of(user))
-    except FactorError:  # nobody logs in until that is mended
+    except FactorError:  # all logins fail until the file is fixed
         left = False
     if not left:
         yield
@@ -83,10 +83,10 @@ def forgetting(settings: Settings, user: str) -> Iterator[None]:
 
 
 def check(settings: Settings, user: str, answer: str, clock: Callable[[], float] = time.time) -> None:
-    """Raise `SecondFactorError` unless ``TYPE:VALUE`` is right; what was used or failed is stored before.
+    """Verify ``TYPE:VALUE`` and record the attempt; then raise `SecondFactorError` if it was invalid.
 
-    Without quorum a TOTP code is checked against what the cluster and this node remember; a recovery key
-    needs quorum, because it has to be struck out everywhere.
+    Without quorum, a TOTP code is checked against the cluster-wide and local state. A recovery key needs
+    quorum, because it must be invalidated on all nodes.
     """
     cfs = Cfs(settings)
     try:
@@ -111,7 +111,7 @@ def check(settings: Settings, user: str, answer: str, clock: Callable[[], float]
 
 
 def unlock(settings: Settings, user: str, clock: Callable[[], float] = time.time) -> bool:
-    """Forget a user's failures; whether something was locked. Raises `CfsError`."""
+    """Reset a user's failure counts; return whether a factor was locked. Raises `CfsError`."""
     cfs = Cfs(settings)
     now = clock()
     with cfs.lock(LOCK):
@@ -126,9 +126,9 @@ def unlock(settings: Settings, user: str, clock: Callable[[], float] = time.time
 
 
 def forget_wrong_clock(settings: Settings, clock: Callable[[], float] = time.time) -> int:
-    """End the locks that a clock which was ahead has made; how many users are concerned. Raises `CfsError`.
+    """Clear lockouts caused by a clock that was ahead; return the number of users. Raises `CfsError`.
 
-    To be called when the clock has been set back: later the dates do not show it any more.
+    Call this right after the clock is set back, while the timestamps are still in the future.
     """
     cfs = Cfs(settings)
     with cfs.lock(LOCK) as held:
@@ -146,7 +146,7 @@ def forget_wrong_clock(settings: Settings, clock: Callable[[], float] = time.tim
 
 
 def forget_attempts(settings: Settings, user: str) -> None:
-    """For a user that is gone. The lock of the factors must be held."""
+    """Remove a deleted user's attempts. The caller must hold `LOCK`."""
     cfs = Cfs(settings)
     known = second_factor.parse_attempts(_text(cfs, ATTEMPTS))
     if known.pop(user, None) is not None:
@@ -159,7 +159,7 @@ def _judge(settings: Settings, factors: Factors, user: str, answer: str, now: fl
 
 
 def _store_factors(cfs: Cfs, factors: Factors, now: float) -> None:
-    """Write them unless the file says the same already."""
+    """Write the factors if they differ from the file."""
     text = factors.text(now)
     if text != _text(cfs, FACTORS):
         cfs.write(FACTORS, encode(text), mode=PRIVATE)

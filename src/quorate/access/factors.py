@@ -1,7 +1,7 @@
 """``priv/tfa.cfg``: reading and changing the second factors of users. Pure.
 
-How they are written is `factor_layout`. Entries that are not understood (keys for hardware, settings of newer
-nodes) are kept as they came. Whether somebody is let in is decided in `second_factor`.
+`factor_layout` defines the format, and `second_factor` decides on logins. Unsupported entries (hardware keys,
+settings of newer nodes) are preserved.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ __all__ = ["KINDS", "RECOVERY", "TOTP", "Factor", "FactorError", "Factors"]
 SUPPORTED: Final = (TOTP, RECOVERY)
 RECOVERY_KEYS: Final = 10
 MAX_ENTRIES: Final = 16
-"""Entries of one user; nobody has as many devices, and each one gives an attacker more right codes."""
+"""Limit per user: more than enough devices, and each entry adds valid codes for an attacker to guess."""
 
 
 @dataclass(frozen=True, slots=True)
 class Factor:
-    """What may be shown of one entry."""
+    """The non-secret fields of an entry."""
 
     id: str
     kind: str
@@ -49,12 +49,12 @@ class Factors:
     """The whole file. Changes are made in place; ``text()`` writes it."""
 
     def __init__(self, text: str = "") -> None:
-        """Raises `FactorError` when this is no such file: nobody may get in because it is broken."""
+        """Parse the file. Raises `FactorError` if it is corrupt, so that logins fail closed."""
         self._content = factor_layout.parse(text)
         self._users: dict[str, dict[str, Any]] = self._content["users"]
 
     def text(self, now: float = 0) -> str:
-        """The file's content; with ``now`` (seconds) without locks that have ended."""
+        """Serialize the file, omitting lockouts that have expired by ``now`` (epoch seconds)."""
         return factor_layout.to_text(self._content, now)
 
     def users(self) -> list[str]:
@@ -93,7 +93,7 @@ class Factors:
         return steps
 
     def set_last_step(self, user: str, entry_id: str, step: int) -> None:
-        """Remember which code was used, for all nodes."""
+        """Record the time step of a used code, to prevent its replay on any node."""
         for kind, entry in self._entries(user):
             if kind == TOTP and _describe(kind, entry).id == entry_id:
                 known = entry["entry"] if isinstance(entry.get("entry"), dict) else {}
@@ -124,7 +124,7 @@ class Factors:
         return [n for n, value in enumerate(hashes) if value] if isinstance(hashes, list) else []
 
     def add_totp(self, user: str, key_uri: str, description: str, now: int) -> str:
-        """The id of the new entry. The URI must have been checked."""
+        """Add a TOTP entry and return its ID. The caller must have validated the URI."""
         if len(self.of(user)) >= MAX_ENTRIES:
             raise FactorError(f"user '{user}' has {MAX_ENTRIES} TFA entries already: delete one first")
         entry_id = secrets.token_hex(16)
@@ -133,7 +133,7 @@ class Factors:
         return entry_id
 
     def add_recovery(self, user: str, now: int) -> list[str]:
-        """New recovery keys; they are not stored and cannot be shown again."""
+        """Generate and return recovery keys. Only hashes are stored, so they cannot be shown again."""
         if isinstance(self._users.get(user, {}).get(RECOVERY), dict):
             raise FactorError(f"user '{user}' already has recovery keys: delete them first")
         keys = [_recovery_key() for _ in range(RECOVERY_KEYS)]
@@ -143,7 +143,7 @@ class Factors:
         return keys
 
     def use_recovery(self, user: str, key: str) -> bool:
-        """Whether this is one of the user's recovery keys; it is struck out then."""
+        """Consume one of the user's recovery keys; return False if the key is invalid."""
         left = self.recovery_left(user)
         if not left:
             return False
@@ -159,7 +159,7 @@ class Factors:
         return True
 
     def update(self, user: str, entry_id: str, *, description: str | None, enable: bool | None) -> None:
-        """Raises `FactorError` for an unknown id, and for what the file has no place for."""
+        """Update an entry. Raises `FactorError` for an unknown ID or for recovery keys."""
         if self.find(user, entry_id).kind == RECOVERY:
             raise FactorError("recovery keys cannot be described or switched off: delete them instead")
         for kind, entry in self._entries(user):
@@ -170,7 +170,7 @@ class Factors:
                     entry["enable"] = enable
 
     def remove(self, user: str, entry_id: str | None = None) -> None:
-        """Forget one entry of a user, or all without an id. Raises `FactorError` for an unknown id."""
+        """Remove one entry of a user, or all if no ID is given. Raises `FactorError` for an unknown ID."""
         if entry_id is None:
             self._users.pop(user, None)
             return
@@ -209,7 +209,7 @@ def _describe(kind: str, entry: dict[str, Any]) -> Factor:
 
 
 def _totp_uri(entry: dict[str, Any]) -> str:
-    """A text as long as no code was used, an object with the last one's step since then."""
+    """Return the entry's URI. It is stored as a string until first use, then in an object with the step."""
     stored = entry.get("entry", "")
     return str(stored.get("totp", "") if isinstance(stored, dict) else stored)
 

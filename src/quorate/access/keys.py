@@ -22,22 +22,22 @@ if TYPE_CHECKING:  # imported on use: root's commands need no keys, and would st
 
 HALF_LOGIN: Final = "!tfa!"
 CHALLENGE_SECONDS: Final = 300
-"""How long a second factor may be shown after the password: long enough to look for the telephone."""
+"""Time allowed between the password and the second factor: enough to find a phone."""
 MAX_FILE = 1 << 20
-"""No file read here is larger than what the cluster file system lets a file be."""
+"""The cluster file system's file size limit."""
 
 T = TypeVar("T")
 
 
 class KeyFileError(QuorateError):
-    """A key file is missing or unusable; the text says which and what makes it."""
+    """A key file is missing or unusable. The message names it, and says how to create a missing one."""
 
 
 class CachedFile(Generic[T]):
     """A file's parsed content, parsed again when the content changed.
 
-    Neither time nor size nor inode tell that: the cluster file system counts time in seconds and numbers
-    inodes from one, so a node that joins may find the cluster's file with the very marks of its own.
+    Comparing mtime, size and inode is not enough: pmxcfs has one-second timestamps and numbers inodes from
+    one, so after a join the cluster's file may have the same metadata as the node's former file.
     """
 
     def __init__(self, path: Path, parse: Callable[[bytes], T]) -> None:
@@ -60,7 +60,7 @@ class CachedFile(Generic[T]):
 
 
 class TicketKeys:
-    """Makes (as root) and verifies login tickets and CSRF tokens with the cluster's keys."""
+    """Issues (as root) and verifies login tickets and CSRF tokens with the cluster's keys."""
 
     def __init__(self, settings: Settings, clock: Callable[[], float] = time.time) -> None:
         self._clock = clock
@@ -71,7 +71,7 @@ class TicketKeys:
         self._csrf = CachedFile(settings.mountpoint / "pve-www.key", tickets.csrf_secret)
 
     def require(self) -> None:
-        """Raises `KeyFileError` where no ticket can be verified, as without the cluster file system."""
+        """Raise `KeyFileError` if the public key is unavailable, for example without pmxcfs."""
         _usable(self._public)
 
     def login_ticket(self, data: str) -> str:
@@ -93,13 +93,13 @@ class TicketKeys:
         return data
 
     def challenge_ticket(self, user: str, challenge: dict[str, object]) -> str:
-        """What a user gets who has shown the password, and still has to show a second factor."""
+        """Issue a ticket for a user who has passed the password check but still needs a second factor."""
         key, _ = _usable(self._private)
         data = HALF_LOGIN + json.dumps(challenge, separators=(",", ":"))
         return tickets.assemble(tickets.LOGIN_PREFIX, data, int(self._clock()), key, secret=user)
 
     def verify_challenge_ticket(self, ticket: str, user: str) -> None:
-        """Raises `TicketError` unless ``user`` has shown the password, a short time ago."""
+        """Raise `TicketError` unless the ticket proves that ``user`` recently passed the password check."""
         now = self._clock()
         key, mtime = _usable(self._public)
         window = self._current_window(mtime, now)
@@ -140,7 +140,7 @@ class TicketKeys:
 
     def _current_window(self, mtime: float, now: float) -> tickets.AgeWindow:
         if mtime - now > tickets.GRACE:
-            # Dated by a clock that was ahead: its age is unknown, and says nothing of its tickets.
+            # The mtime is from a clock that was ahead, so the key's age cannot bound a ticket's age.
             return tickets.AgeWindow(-tickets.GRACE, tickets.LIFETIME)
         return tickets.current_key_window(max(0, int(now - mtime)), quorate=is_quorate(self._local))
 
@@ -159,7 +159,7 @@ class TicketKeys:
 
 
 def is_quorate(local: Path) -> bool:
-    """Whether the cluster file system takes changes: it clears the write bits of ``local`` otherwise."""
+    """Return whether pmxcfs is writable; otherwise it clears the write bits of ``local``."""
     try:
         return bool(local.lstat().st_mode & 0o200)
     except OSError:

@@ -1,6 +1,6 @@
 """Logging in with a password or a ticket (``POST /access/ticket``, pvecm 6.7, 7.5).
 
-Needs root: PAM, password hashes. May block for seconds. No text of this module holds a password.
+Needs root for PAM and the password hashes. May block for seconds. No message contains a password.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from quorate.config.lines import decode
 from quorate.schema.formats import FormatError, parse_user_id
 
 _DUMMY_HASH = "$5$quorate.$WXZNt/.UH0rzDkfJlMfD5q1GVm1MQB8PX3CBQqCWed7"
-"""Checked for users without a password, so that the time taken does not tell who exists."""
+"""Checked for users without a password, so that timing does not reveal which users exist."""
 
 PamCheck = Callable[[str, str, str], None]
 
@@ -38,10 +38,10 @@ def authenticate(
     pam_check: PamCheck = pam.authenticate,
     allow_ticket: bool = True,
 ) -> str:
-    """The user id of who knows the password; raises `AuthenticationError` for all others.
+    """Verify the password and return the user ID. Raises `AuthenticationError`.
 
-    ``username`` is a full user id. A valid ticket of the same user, or of root@pam, may stand for the
-    password; then no second factor is needed, else see `challenge_of`.
+    ``username`` is a full user ID. A valid ticket of the same user, or of root@pam, may replace the password,
+    and then no second factor is needed. Otherwise see `challenge_of`.
     """
     userid, realm = _known_user(directory, username)
     name = userid.rpartition("@")[0]
@@ -61,12 +61,12 @@ def authenticate(
 
 
 def is_ticket(password: str) -> bool:
-    """Whether a ticket stands for the password."""
+    """Return whether the password field contains a login ticket."""
     return password.startswith(f"{LOGIN_PREFIX}:")
 
 
 def challenge_of(settings: Settings, directory: Directory, user: str) -> dict[str, object] | None:
-    """What the user has to show after the password, None for nothing. Raises `AuthenticationError`."""
+    """Return the user's second-factor challenge, or None if none is needed. Raises `AuthenticationError`."""
     entry = directory.users.users.get(user)
     realm = directory.realms.get(user.rpartition("@")[2])
     demanded = realm.second_factor if realm is not None else ""
@@ -84,7 +84,7 @@ def check_answer(settings: Settings, user: str, answer: str) -> None:
 def answer_challenge(
     settings: Settings, directory: Directory, username: str, ticket: str, answer: str
 ) -> str:
-    """The second step: the user whose password was shown for ``ticket``. Raises `AuthenticationError`."""
+    """Verify the challenge ticket and second factor; return the user ID. Raises `AuthenticationError`."""
     userid, _ = _known_user(directory, username)
     with raising(AuthenticationError, TicketError):
         directory.keys.verify_challenge_ticket(ticket, userid)
@@ -93,11 +93,11 @@ def answer_challenge(
 
 
 def _known_user(directory: Directory, username: str) -> tuple[str, Realm]:
-    """The user who is meant and may act, and the realm. Raises `AuthenticationError`."""
+    """Resolve the name to an active user's ID and realm. Raises `AuthenticationError`."""
     try:
         userid, _name, realm_name = parse_user_id(username)
     except FormatError as err:
-        # Without the name: the text goes into the log, and the caller wrote it.
+        # Omit the name: it is untrusted input, and the message is logged.
         raise AuthenticationError("malformed user name") from err
     realm = directory.realms.get(realm_name)
     if realm is None:

@@ -51,7 +51,7 @@ class PamError(QuorateError):
 def authenticate(user: str, password: str, client_ip: str = "", *, confdir: str | None = None) -> None:
     """Raise `PamError` unless password and account are good. Every prompt is answered with the password.
 
-    ``confdir`` stands for /etc/pam.d.
+    ``confdir`` overrides /etc/pam.d.
     """
     if not password:
         raise PamError("empty password refused")

@@ -38,12 +38,12 @@ def check_account(config: UserConfig, auth_id: str, now: int) -> None:
 
 
 def roles(config: UserConfig, auth_id: str, path: str) -> RoleGrants:
-    """Roles of a user, or a token's own roles, on a normalised path; value: passed on to what lies below."""
+    """Return a user's roles, or a token's own, on a normalized path, each with its propagate flag."""
     if auth_id == ROOT:
         return {ADMINISTRATOR: True}
     found = _roles_along(config, auth_id, _levels(path))
     for pool in _pools_of(config, path):
-        # What is forbidden everywhere may be allowed for a guest again: only the pool's own rules forbid it.
+        # A guest's ACL can override NoAccess on "/", so only the pool's own ACLs contribute NoAccess.
         levels = _levels(f"/pool/{pool}")
         own = _roles_along(config, auth_id, levels[1:])
         more = own or _roles_along(config, auth_id, levels)
@@ -75,7 +75,7 @@ def has_any(config: UserConfig, auth_id: str, path: str, wanted: Iterable[str]) 
 
 
 def capabilities(config: UserConfig, auth_id: str) -> dict[str, dict[str, int]]:
-    """What the interface shows: per area the privileges held anywhere in it (``cap`` of a login)."""
+    """Return the privileges held anywhere in each area, for the web UI (``cap`` in a login response)."""
     result: dict[str, dict[str, int]] = {area: {} for area in sorted({*_AREAS, "dc"})}
     paths = {*DEFAULT_PATHS, *config.acl, "/mapping"}
     for path in paths:
@@ -121,7 +121,7 @@ def _privileges_of(config: UserConfig, auth_id: str, path: str) -> dict[str, boo
 
 
 def _roles_along(config: UserConfig, auth_id: str, levels: Sequence[str]) -> RoleGrants:
-    """Each level that says something about the user replaces what came from above."""
+    """Resolve roles along a path: a level with matching ACL entries replaces the inherited roles."""
     found: RoleGrants = {}
     for level in levels:
         entry = config.acl.get(level)

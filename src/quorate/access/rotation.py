@@ -1,6 +1,6 @@
-"""Renewing the key that signs login tickets (pvecm 4.6): once a day, under a cluster-wide lock.
+"""Rotates the key that signs login tickets (pvecm 4.6): once a day, under a cluster-wide lock.
 
-Needs root and quorum. Making the first key is part of setting up a node, in `quorate.cluster`.
+Needs root and quorum. The first key is created during node setup, in `quorate.cluster`.
 """
 
 from __future__ import annotations
@@ -35,19 +35,19 @@ KEY_BITS: Final = 2048
 def needs_rotation(
     public_mtime: float | None, old_mtime: float | None, now: float, others: Collection[float] = ()
 ) -> bool:
-    """Whether this node makes a new key: daily, for as long as the cluster lives.
+    """Return whether this node should perform the daily key rotation now.
 
-    The files' times and ``now`` in seconds, None for a missing file; ``others``: the clocks of the other
-    nodes that are online. A node whose clock is wrong renews nothing, or it and the others would do so in
-    turns, each finding the other's key too old or dated in the future, and every login would end at once.
+    Times are epoch seconds, or None for a missing file. ``others``: the clocks of the other online nodes. A
+    node with a wrong clock does not rotate. Otherwise it and the others would take turns replacing keys that
+    seem expired or future-dated, invalidating every ticket at once.
     """
     if public_mtime is None:
         return True
     if not is_clock_agreed(now, others):
         return False
     if public_mtime - now > GRACE:
-        # Made by a clock that was ahead, or this one was just set back. The previous key tells: had it been
-        # replaced by the present time, renewing the new one at once would end the logins of both.
+        # The key was created under a clock that was ahead, or this clock was just set back. If the previous
+        # key's mtime shows a recent rotation, another would invalidate both keys' tickets.
         just_made = old_mtime is not None and old_mtime - now <= GRACE and public_mtime - old_mtime < LIFETIME
         return not just_made
     return now - public_mtime >= KEY_LIFETIME
@@ -75,7 +75,7 @@ def rotate_if_due(settings: Settings, clock: Callable[[], float] = time.time) ->
 
 
 def replace_now(settings: Settings) -> None:
-    """Make a new key, and forget the old one: all tickets end. Raises `CfsError`."""
+    """Generate a new key and discard the old one, invalidating all tickets. Raises `CfsError`."""
     cfs = Cfs(settings)
     with cfs.lock(LOCK) as held:
         _rotate(cfs, held)
@@ -85,8 +85,8 @@ def replace_now(settings: Settings) -> None:
 def _is_due(cfs: Cfs, settings: Settings, now: float) -> bool:
     public, old = _mtime(cfs, PUBLIC), _mtime(cfs, OLD_PUBLIC)
     if public is not None and not _is_pair(cfs):
-        return True  # a renewal broke off between its two halves: nobody can log in
-    # The other nodes are looked at only when the answer depends on them.
+        return True  # a rotation was interrupted between its two writes, so all logins fail
+    # Read the other nodes' clocks only if the result depends on them.
     return needs_rotation(public, old, now) and needs_rotation(public, old, now, other_clocks(settings))
 
 
@@ -100,11 +100,11 @@ def _mtime(cfs: Cfs, path: str) -> float | None:
 
 
 def _rotate(cfs: Cfs, held: HeldLock) -> None:
-    """The order keeps every ticket verifiable: the old public key is in place before anything changes."""
+    """Replace the key pair. The old public key is saved first, so that every ticket stays verifiable."""
     key = rsa.generate_private_key(65537, KEY_BITS)
     private = key.private_bytes(Encoding.PEM, PrivateFormat.TraditionalOpenSSL, NoEncryption())
     public = key.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
-    # What has signed the present tickets, also where the public key is already another one's
+    # Prefer the key that signed the current tickets: the public file may already have been replaced
     before = _public_half(_read(cfs, PRIVATE)) or _read(cfs, PUBLIC)
     held.remaining()
     if before is not None:
@@ -125,7 +125,7 @@ def _rotate(cfs: Cfs, held: HeldLock) -> None:
 
 
 def _is_pair(cfs: Cfs) -> bool:
-    """Whether what is signed with the private key can be verified with the public one."""
+    """Return whether the public key matches the private key."""
     half, public = _public_half(_read(cfs, PRIVATE)), _read(cfs, PUBLIC)
     try:
         return half is not None and load_pem_public_key(public or b"") == load_pem_public_key(half)
@@ -135,7 +135,7 @@ def _is_pair(cfs: Cfs) -> bool:
 
 @lru_cache(maxsize=1)
 def _public_half(private: bytes | None) -> bytes | None:
-    """None where this is no key. Reading one takes a tenth of a second."""
+    """Derive the public key; return None for an invalid key. Cached, because loading takes 0.1 s."""
     try:
         key = load_pem_private_key(private or b"", password=None)
     except ValueError:

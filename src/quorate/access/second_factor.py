@@ -1,6 +1,6 @@
 """Checks of second factors: accepted types, replay, wrong codes in a row, locking. Pure.
 
-The factors themselves are `factors`; reading, locking and writing is `factor_store`.
+`factors` holds the data model; `factor_store` reads, locks and writes the files.
 """
 
 from __future__ import annotations
@@ -14,10 +14,11 @@ from quorate.base.clock import EARLIEST
 from quorate.base.errors import QuorateError
 
 MAX_TOTP_FAILURES: Final = 8
-"""Wrong codes in a row after which TOTP is locked until a recovery key or an administrator opens it: an
-attacker who knows the password has one chance in some 40,000."""
+"""Consecutive wrong codes that lock TOTP until a recovery key or an administrator unlocks it. An attacker who
+knows the password has a chance of about 1 in 40,000.
+"""
 MAX_FAILURES: Final = 24
-"""Wrong answers of any kind in a row after which the second factor is locked for a while."""
+"""Consecutive failures of any type that lock all second factors for `LOCK_SECONDS`."""
 LOCK_SECONDS: Final = 3600
 CLOCK_TOLERANCE: Final = 300
 """Seconds by which the nodes' clocks may differ."""
@@ -26,20 +27,20 @@ MARKER: Final = "x"
 
 
 def is_marked(keys: str) -> bool:
-    """Whether the field has the mark, and no secret as before there was one."""
+    """Return whether the ``keys`` field holds `MARKER` rather than a legacy inline secret."""
     return keys.partition("!")[0] == MARKER
 
 
 class SecondFactorError(QuorateError):
-    """The second factor does not let this user in; the text is for the log."""
+    """The second-factor check failed. The message is for the log."""
 
 
 @dataclass(frozen=True, slots=True)
 class Attempts:
-    """What is remembered of one user's second factor beside its secrets.
+    """A user's replay protection and lockout state.
 
-    ``steps``: the TOTP step that was used last, by entry; ``changed``: when, in seconds. ``wrong_clock``:
-    there was more, which a wrong clock has counted.
+    ``steps``: the last used TOTP step, by entry ID. ``changed``: the last update, in epoch seconds.
+    ``wrong_clock``: state recorded under a wrong clock was discarded.
     """
 
     steps: dict[str, int] = field(default_factory=dict)
@@ -54,13 +55,16 @@ class Attempts:
         return self.totp_failures >= MAX_TOTP_FAILURES
 
     def as_of(self, now: float) -> Attempts:
-        """The same, or nothing of a wrong clock: it refused right codes, its dates may be years ahead."""
+        """Return this state, or an empty one if it was recorded under a wrong clock.
+
+        Such a clock rejects valid codes, and its timestamps may be years ahead.
+        """
         if self.changed > now + CLOCK_TOLERANCE or 0 < self.changed < EARLIEST <= now:
             return Attempts(wrong_clock=True)
         return self
 
     def merged(self, other: Attempts) -> Attempts:
-        """What two nodes remember: no step may be used again; counters as the one that knew last."""
+        """Merge two states: the highest steps, to prevent replay, and the newer state's counters."""
         newer = self if self.changed >= other.changed else other
         ids = self.steps.keys() | other.steps.keys()
         steps = {key: max(self.steps.get(key, 0), other.steps.get(key, 0)) for key in ids}
@@ -68,9 +72,9 @@ class Attempts:
 
 
 def recalled(factors: Factors, attempts: Attempts, user: str, now: float) -> Attempts:
-    """``attempts`` with what the factors' own file remembers, also of logins on other kinds of nodes.
+    """Merge ``attempts`` with the state in priv/tfa.cfg, which also covers logins on Proxmox VE nodes.
 
-    What a clock left there that was ahead does not count.
+    State recorded under a clock that was ahead is ignored.
     """
     attempts = attempts.as_of(now)
     steps = dict(attempts.steps)
@@ -92,9 +96,9 @@ def recalled(factors: Factors, attempts: Attempts, user: str, now: float) -> Att
 
 
 def recorded(factors: Factors, attempts: Attempts, user: str) -> Attempts:
-    """Put into ``factors`` what their file has a place for; the rest, to be remembered elsewhere.
+    """Store used steps and lockouts in ``factors``; return the state for the attempts file.
 
-    A lock stands in one place only: an administrator may open it on another kind of node.
+    Lockouts are stored only in priv/tfa.cfg, so that an administrator can clear them on a Proxmox VE node.
     """
     known = factors.last_steps(user)
     for entry_id in factors.totp_keys(user):
@@ -107,7 +111,7 @@ def recorded(factors: Factors, attempts: Attempts, user: str) -> Attempts:
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """``accepted``, why not (for the log), what to remember; ``spent``: a recovery key was struck out."""
+    """The result of a check. ``reason`` is for the log. ``spent``: a recovery key was consumed."""
 
     accepted: bool
     reason: str
@@ -116,10 +120,10 @@ class Verdict:
 
 
 def required(factors: Factors, user: str, keys: str, realm_tfa: str = "") -> dict[str, object] | None:
-    """What the user has to be asked for, or None if the password is enough.
+    """Return the user's challenge, or None if the password is sufficient.
 
-    ``keys`` is the field of user.cfg, ``realm_tfa`` the kind of second factor that the realm demands.
-    Raises `SecondFactorError` when there is a second factor, but none that can be asked for.
+    ``keys``: the field in user.cfg. ``realm_tfa``: the factor type that the realm requires. Raises
+    `SecondFactorError` if a second factor is required but none is usable.
     """
     enabled = [factor for factor in factors.of(user) if factor.enable]
     totp = bool(factors.totp_keys(user))
@@ -136,7 +140,7 @@ def required(factors: Factors, user: str, keys: str, realm_tfa: str = "") -> dic
     if enabled:
         kinds = ", ".join(sorted({factor.kind for factor in enabled}))
         raise SecondFactorError(f"the user's second factors ({kinds}) cannot be used here")
-    # A comment behind the user's line is none, and would lock the user out.
+    # Ignore a trailing comment: treating it as a key would lock the user out.
     if keys.partition("#")[0].strip() and not factors.of(user):
         raise SecondFactorError(
             "user.cfg says that the user has a second factor, priv/tfa.cfg knows none that can be used: "
@@ -148,7 +152,7 @@ def required(factors: Factors, user: str, keys: str, realm_tfa: str = "") -> dic
 
 
 def judge(factors: Factors, attempts: Attempts, user: str, answer: str, now: float) -> Verdict:
-    """Try ``TYPE:VALUE``. Strikes a recovery key out of ``factors`` when it was right."""
+    """Verify ``TYPE:VALUE``. A valid recovery key is marked as used in ``factors``."""
     attempts = recalled(factors, attempts, user, now)
     if now < attempts.locked_until:
         return Verdict(False, "the second factor is locked for a while after too many failures", attempts)
@@ -170,14 +174,15 @@ def judge(factors: Factors, attempts: Attempts, user: str, answer: str, now: flo
 
 
 def unlocked(attempts: Attempts, now: float) -> Attempts:
-    """The same without its failures. Codes that were used stay used."""
+    """Return the state with failures and lockouts cleared. Used codes stay used."""
     return Attempts(attempts.steps, changed=int(now))
 
 
 def parse_attempts(text: str) -> dict[str, Attempts]:
-    """What was remembered, by user. Invalid content counts as an empty file.
+    """Parse the attempts by user. Invalid content counts as an empty file.
 
-    That forgets failures and used codes of the last minute, and lets nobody in: the factors lie elsewhere.
+    That loses the failure counts and recently used codes, but grants no access: the factors are stored in
+    another file.
     """
     try:
         content = json.loads(text) if text.strip() else {}

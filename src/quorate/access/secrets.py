@@ -32,17 +32,17 @@ def format_shadow(hashes: dict[str, str]) -> str:
 
 
 def change_shadow(text: str, changed: Mapping[str, str | None]) -> str:
-    """The file's text with other hashes, by user name; None: without one."""
+    """Return the text with the given hashes set, by user name. None removes an entry."""
     return _changed(text, changed, lambda line: line.partition(":")[0], "{}:{}:")
 
 
 def change_token_secrets(text: str, changed: Mapping[str, str | None]) -> str:
-    """The file's text with other secrets, by token id; None: without one."""
+    """Return the text with the given secrets set, by token ID. None removes an entry."""
     return _changed(text, changed, lambda line: "".join(line.split()[:1]), "{} {}")
 
 
 def _changed(text: str, changed: Mapping[str, str | None], name_of: Callable[[str], str], form: str) -> str:
-    """Lines with other names, and what is no entry, stay as they are; new ones go where they are sorted."""
+    """Insert, replace or remove entries in sort order, preserving all other lines."""
     mark, text = split_mark(text)
     end = line_end(text)
     lines = [line for line in split_lines(text) if name_of(line.strip()) not in changed]

@@ -1,7 +1,7 @@
 """Changing user.cfg and the private files beside it: lock, read, change, write (pvecm 3.6, 7.3 to 7.5).
 
-Needs root and quorum. What a change does is `changes`; several locks are taken in the order: second factors,
-users, one of the others.
+Needs root and quorum. The changes themselves are in `changes`. Lock order: second factors, users, then one of
+the other files.
 """
 
 from __future__ import annotations
@@ -37,9 +37,9 @@ class PasswordError(QuorateError):
 
 @contextmanager
 def change_users(settings: Settings, *, write: bool = True) -> Iterator[tuple[UserConfig, HeldLock]]:
-    """user.cfg as it is now, written when the block ends without an error. Raises `CfsError`.
+    """Lock and yield user.cfg, and write it back if the block succeeds. Raises `CfsError`.
 
-    Without ``write`` it is only kept from changing.
+    With ``write=False``, the file is only locked and read.
     """
     cfs = Cfs(settings)
     with cfs.lock(file_lock_id(USERS)) as held:
@@ -53,7 +53,7 @@ def change_users(settings: Settings, *, write: bool = True) -> Iterator[tuple[Us
 
 @contextmanager
 def change_domains(settings: Settings) -> Iterator[tuple[dict[str, Realm], str]]:
-    """domains.cfg and its text as it is now; written when the block ends without an error."""
+    """Lock domains.cfg, yield its realms and text, and write it back if the block succeeds."""
     cfs = Cfs(settings)
     with cfs.lock(file_lock_id(DOMAINS)) as held:
         text = _text(cfs, DOMAINS)
@@ -64,7 +64,7 @@ def change_domains(settings: Settings) -> Iterator[tuple[dict[str, Realm], str]]
 
 
 def set_token_secret(settings: Settings, token_id: str, secret: str | None) -> None:
-    """Store an API token's secret; None forgets it."""
+    """Store an API token's secret; None deletes it."""
     set_token_secrets(settings, {token_id: secret})
 
 
@@ -79,7 +79,7 @@ def set_token_secrets(settings: Settings, changed: dict[str, str | None]) -> Non
 
 
 def set_password(settings: Settings, realm: Realm | None, name: str, password: str) -> None:
-    """The password of a user of realm type ``pve`` (for the cluster) or ``pam`` (on this node alone)."""
+    """Set a user's password: cluster-wide for realm type ``pve``, only on this node for ``pam``."""
     kind = realm.type if realm is not None else "unknown"
     if kind == "pve":
         _set_shadow(settings, name, hash_password(password))
@@ -90,7 +90,7 @@ def set_password(settings: Settings, realm: Realm | None, name: str, password: s
 
 
 def forget_password(settings: Settings, name: str) -> None:
-    """For a user of realm ``pve`` that is gone."""
+    """Remove the password hash of a deleted user of realm ``pve``."""
     _set_shadow(settings, name, None)
 
 
@@ -105,7 +105,7 @@ def _set_shadow(settings: Settings, name: str, value: str | None) -> None:
 
 
 def _set_host_password(name: str, value: str) -> None:
-    """Through standard input: everybody on the host can read a command's arguments."""
+    """Pass the hash to chpasswd on stdin, since any local user can read a command's arguments."""
     if not _HOST_USER.fullmatch(name):
         raise PasswordError(f"'{name}' cannot be a user of this host")
     try:

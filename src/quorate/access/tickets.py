@@ -1,6 +1,6 @@
 """Creating and verifying tickets and CSRF tokens (pvecm 7.1, 7.2).
 
-Pure: keys, time and the state of the cluster are handed in. Where keys come from is `keys`.
+Pure: the caller passes in keys, time and cluster state. `keys` loads the keys.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ LIFETIME: Final = 7200
 GRACE: Final = 300
 KEY_LIFETIME: Final = 86400
 MAX_TICKET: Final = 4096
-"""Longest text looked at; real tickets have about 400 characters."""
+"""Maximum accepted length; real tickets have about 400 characters."""
 
 _SIGNED = re.compile(r"(\S+)::([^:\s]+)")
 _CSRF = re.compile(r"([A-Z0-9]{8}):(\S+)")
@@ -42,14 +42,14 @@ class AgeWindow(NamedTuple):
 
 
 def assemble(prefix: str, data: str, now: int, key: RSAPrivateKey, secret: str | None = None) -> str:
-    """A ticket for ``data`` made now; ``secret`` is signed too and must be known to the verifier."""
+    """Issue a ticket for ``data``. ``secret`` is also signed, and the verifier must know it."""
     if re.search(r"\s", data):
         raise TicketError("ticket data must not contain white space")
-    # The percent sign too, or a user whose name holds an escape would get another one's ticket.
+    # Escape "%" too, or a name containing an escape sequence would decode to another user.
     escaped = data.replace("%", "%25").replace(":", "%3A")
     plain = f"{prefix}:{escaped}:{now:08X}" if data else f"{prefix}:{now:08X}"
     signed = plain if secret is None else f"{plain}:{secret}"
-    # SHA-1 is what all deployed nodes make and check: a cluster of mixed nodes needs it.
+    # All deployed nodes sign and verify with SHA-1, so mixed clusters need it.
     from cryptography.hazmat.primitives import hashes
     from cryptography.hazmat.primitives.asymmetric import padding
 
@@ -87,24 +87,27 @@ def verify(
 
 
 def current_key_window(key_age: int, *, quorate: bool) -> AgeWindow:
-    """What the current key may have signed. No ticket is older than its key; without quorum keys live on."""
+    """Return the valid ticket ages for the current key.
+
+    No ticket is older than its key. Without quorum, the key does not expire.
+    """
     minimum = key_age - KEY_LIFETIME if key_age > KEY_LIFETIME and quorate else -GRACE
     return AgeWindow(minimum, key_age + GRACE if key_age < LIFETIME else LIFETIME)
 
 
 def old_key_window(key_age: int) -> AgeWindow | None:
-    """What the previous key (age by its file's time) may have signed; None when nothing any more."""
+    """Return the valid ticket ages for the previous key (aged by its mtime), or None if all expired."""
     minimum = key_age - GRACE
     return None if minimum > LIFETIME else AgeWindow(minimum, LIFETIME)
 
 
 def console_window() -> AgeWindow:
-    """Console tickets open a connection that is made at once."""
+    """Return the valid ages of a console ticket: a short window, since clients connect immediately."""
     return AgeWindow(-20, 40)
 
 
 def csrf_secret(key_file: bytes) -> bytes:
-    """The HMAC key made of the content of pve-www.key."""
+    """Derive the HMAC key from the content of pve-www.key."""
     return _unpadded(hmac.new(key_file, b"", hashlib.sha256).digest()).encode()
 
 

@@ -1,6 +1,6 @@
 """Time-based one-time passwords (RFC 6238): the URI of the secret, and checking codes. Pure.
 
-Where secrets lie is `factors`; who is let in is `second_factor`.
+`factors` stores the secrets, and `second_factor` decides on logins.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from cryptography.hazmat.primitives.twofactor.totp import TOTP
 from quorate.base.errors import QuorateError
 
 MAX_URI: Final = 2048
-"""Longest URI looked at; real ones have about 150 characters."""
+"""Maximum accepted length; real URIs have about 150 characters."""
 STEPS_AROUND: Final = 1
 """Steps before and after the present one whose codes count: clocks differ, typing takes time."""
 SECRET_BYTES: Final = range(10, 129)
-"""80 bits is what some apps make; more than the hash's block only costs time."""
+"""Some apps generate only 80 bits; exceeding the hash's block size only costs time."""
 PERIODS: Final = range(10, 121)
 
 _Algorithm = type[hashes.SHA1] | type[hashes.SHA256] | type[hashes.SHA512]
@@ -40,7 +40,7 @@ class TotpError(ValueError, QuorateError):
 
 @dataclass(frozen=True, slots=True)
 class TotpKey:
-    """What a code is made of. ``secret`` is kept out of ``repr``."""
+    """A TOTP secret and its parameters. ``repr`` omits the secret."""
 
     secret: bytes
     digits: int = 6
@@ -54,7 +54,7 @@ class TotpKey:
 
     def code_at(self, step: int) -> str:
         """The code of a step, which is time divided by the period."""
-        # The length of the key is checked where it is read; apps make shorter ones than the RFC wants.
+        # The key length is checked during parsing; apps generate shorter keys than the RFC requires.
         maker = TOTP(
             self.secret, self.digits, _ALGORITHMS[self.algorithm](), self.period, enforce_key_length=False
         )
@@ -73,7 +73,7 @@ class TotpKey:
         return found
 
     def uri(self) -> str:
-        """The ``otpauth`` URI, as apps read it from a picture."""
+        """Return the ``otpauth`` URI, which authenticator apps read from a QR code."""
         label = f"{self.issuer}:{self.account}" if self.issuer else self.account
         query = {
             "secret": base64.b32encode(self.secret).decode().rstrip("="),

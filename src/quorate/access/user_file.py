@@ -1,4 +1,4 @@
-"""Changing user.cfg by line: all that a change does not concern stays byte for byte (pvecm 7.4). Pure."""
+"""Edits user.cfg line by line, preserving unaffected text byte for byte (pvecm 7.4). Pure."""
 
 from __future__ import annotations
 
@@ -29,11 +29,11 @@ from quorate.schema.formats import split_list
 
 _PATH: Final = 2
 _MEMBERS: Final = 3
-"""Where the access path and the members stand in a rule's line; the roles follow."""
+"""Field indexes of the path and the members in an ACL line; the roles follow."""
 
 
 def change_text(text: str, config: UserConfig) -> str:
-    """The text of user.cfg with what ``config`` says now."""
+    """Return the text of user.cfg, updated to match ``config``."""
     before = parse_user_config(text)[0]
     if not text.strip() or text == format_user_config(before):
         return format_user_config(config)
@@ -48,13 +48,13 @@ def change_text(text: str, config: UserConfig) -> str:
 
 
 def rule_below(line: str, top: str) -> str | None:
-    """The rest of an access path, maybe nothing, if a line has a rule for ``top`` or below; else None."""
+    """Return an ACL line's path after ``top``, possibly empty; None unless it is at or below ``top``."""
     kind, path = parse_lines([line])[2][0] or ("", "")
     return path.removeprefix(top) if kind == "acl" and f"{path}/".startswith(f"{top}/") else None
 
 
 def move_rule(line: str, old: str, new: str) -> str:
-    """The line with ``new`` for ``old`` where it is an access rule for that or what lies below."""
+    """Replace the path prefix ``old`` with ``new`` if the line is an ACL entry at or below ``old``."""
     rest = rule_below(line, old)
     if rest is None:
         return line
@@ -67,7 +67,7 @@ def move_rule(line: str, old: str, new: str) -> str:
 class _Line:
     text: str
     entry: Entry | None
-    """What it is about."""
+    """The entry that the line defines, if any."""
 
 
 class _Lines:
@@ -96,13 +96,13 @@ class _Lines:
 
     @staticmethod
     def _is_needed(entry: Entry, after: Mapping[Entry, Sequence[str]]) -> bool:
-        """root@pam is there without a line; its API tokens are not."""
+        """Return whether the entry is root@pam and has tokens; only then does it need an explicit line."""
         return entry == ("user", ROOT) and any(
             kind == "token" and split_token(name)[0] == ROOT for kind, name in after
         )
 
     def change_rules(self, path: str, before: Mapping[Rule, bool], after: Mapping[Rule, bool]) -> None:
-        """Members whose rules are as before keep their place."""
+        """Update the ACL lines of a path. Members with unchanged roles keep their position."""
         missing = dict(after)
         for line in [line for line in self._lines if line.entry == ("acl", path)]:
             fields = split_fields(line.text) + [""] * _MEMBERS
@@ -124,7 +124,7 @@ class _Lines:
             self._insert(_Line(text + self._end, ("acl", path)))
 
     def _put(self, text: str, before: Sequence[str], after: Sequence[str], at: int = 2) -> str:
-        """The line with the fields that changed, counted from ``at``; the others as they are written."""
+        """Replace the changed fields, starting at index ``at``; keep the others verbatim."""
         body = text.rstrip("\r\n")
         end = text[len(body) :]
         fields = body.split(":")
@@ -138,7 +138,7 @@ class _Lines:
         self._lines = [line for line in self._lines if line.entry != entry or line is but]
 
     def _insert(self, new: _Line) -> None:
-        """Where it stands in the order of kinds and names, as far as the file keeps to it."""
+        """Insert a line in order of type and name, as far as the file is sorted."""
         assert new.entry is not None
         order = _order(new.entry)
         known = [(_order(line.entry), place) for place, line in enumerate(self._lines) if line.entry]
@@ -146,7 +146,7 @@ class _Lines:
         before = [place + 1 for other, place in known if other <= order]
         behind = [place for other, place in known if other > order]
         place = max(same or before or [min(behind, default=len(self._lines))])
-        # What is named further down is known there.
+        # A definition must precede the sections that can refer to it.
         place = min([place, *(at for other, at in known if other[0] > order[0])])
         if place and not self._lines[place - 1].text.endswith(ENDS):
             self._lines[place - 1].text += self._end

@@ -1,7 +1,7 @@
 """user.cfg: users, API tokens, groups, pools, roles and access rules; parse and write (pvecm 7.4).
 
-Text in, text out. A file that exists is changed by `user_file`, which keeps what is not understood. What
-follows from the rules is `permissions`; passwords and secrets are elsewhere.
+No I/O. `user_file` edits an existing file and preserves unrecognized text. `permissions` evaluates the ACLs,
+and `secrets` handles password hashes and token secrets.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class Token:
 
 @dataclass(slots=True)
 class Group:
-    """``users``: also those that are missing at the moment."""
+    """A user group. ``users`` may name users that do not currently exist."""
 
     users: set[str] = field(default_factory=set)
     comment: str = ""
@@ -63,12 +63,12 @@ class Pool:
 
 
 RoleGrants = dict[str, bool]
-"""Role name -> whether it is passed on to what lies below."""
+"""Role name -> whether it propagates to child paths."""
 
 
 @dataclass(slots=True)
 class AclEntry:
-    """The rules of one path, by who they are for. Whoever or whatever role is missing may come back."""
+    """The ACL of one path, by subject. Unknown subjects and roles are kept, since they may be restored."""
 
     users: dict[str, RoleGrants] = field(default_factory=dict)
     groups: dict[str, RoleGrants] = field(default_factory=dict)
@@ -79,7 +79,7 @@ class AclEntry:
 class UserConfig:
     """The whole file. Tokens are keyed by their full id, ``USER@REALM!NAME``.
 
-    ``roles`` may name privileges that are not known here: nodes of other versions go by them.
+    ``roles`` may contain unknown privileges, which nodes of other versions use.
     """
 
     users: dict[str, User] = field(default_factory=dict)
@@ -91,18 +91,18 @@ class UserConfig:
 
 
 def split_token(auth_id: str) -> tuple[str, str | None]:
-    """User id and token name of who acts; the name is None for a user."""
+    """Split an authentication ID into user ID and token name; the name is None for a user."""
     user, mark, name = auth_id.partition("!")
     return user, name if mark else None
 
 
 def role_names(text: str) -> list[str]:
-    """The roles of a rule. ``noaccess`` is NoAccess too: ignored, it would allow what somebody forbade."""
+    """Parse an ACL's roles. NoAccess is case-insensitive: ignoring ``noaccess`` would grant access."""
     return [NO_ACCESS if name.lower() == NO_ACCESS.lower() else name for name in split_list(text)]
 
 
 def normalize_path(path: str) -> str | None:
-    """An access path in its one form, or None when it cannot be one."""
+    """Return the canonical form of an ACL path, or None if it is invalid."""
     text = "/" + "/".join(part for part in path.split("/") if part)
     return text if _ACL_PATH.fullmatch(text) else None
 
@@ -119,11 +119,11 @@ def parse_user_config(text: str) -> tuple[UserConfig, list[str]]:
 
 
 Entry = tuple[str, str]
-"""What a line is about: its kind, and the name or path."""
+"""Identifies a line's entry: its type, and its name or path."""
 
 
 def parse_lines(lines: Iterable[str]) -> tuple[UserConfig, list[str], list[Entry | None]]:
-    """The configuration, the warnings, and what each line is about (None: nothing, or it was skipped)."""
+    """Return the config, the warnings, and each line's entry (None for blank, comment or skipped lines)."""
     config = UserConfig(roles=dict(BUILTIN_ROLES))
     entries: list[Entry | None] = []
     understood: list[tuple[int, str, list[str]]] = []
@@ -142,11 +142,11 @@ def parse_lines(lines: Iterable[str]) -> tuple[UserConfig, list[str], list[Entry
         except (FormatError, ValueError) as err:
             warnings.append((number, f"{str(err).strip()}, skipped"))
             if (kind.lower(), fields[0]) == ("user", ROOT) and not _true(fields[1]):
-                root.enable = False  # others are unknown without their line, root@pam would be back
+                root.enable = False  # unlike other users, root@pam would default to enabled
         else:
             understood.append((number, kind, fields))
     config.users.setdefault(ROOT, root)
-    # At the end: a rule may stand before what it names.
+    # Check references last: an ACL line may precede the entries that it names.
     for number, kind, fields in understood:
         warnings += [
             (number, f"{problem} has no effect") for problem in _without_effect(config, kind, fields)
@@ -169,11 +169,11 @@ def format_user_config(config: UserConfig) -> str:
 
 
 SECTIONS: Final = {"user": 0, "token": 0, "group": 1, "pool": 2, "role": 3, "acl": 4}
-"""The order in which the kinds of entries stand in the file, so that each is known before it is named."""
+"""The order of entry types in the file, so that definitions precede references."""
 
 
 def entries_of(config: UserConfig) -> dict[Entry, tuple[str, ...]]:
-    """All but the access rules, in their order: the fields that follow the name, as they are written."""
+    """Return all non-ACL entries in file order, each with the serialized fields after its name."""
     entries: dict[Entry, tuple[str, ...]] = {}
     for userid, user in sorted(config.users.items()):
         names = escape(user.firstname), escape(user.lastname)
@@ -201,11 +201,11 @@ def _tokens_of(config: UserConfig, owners: set[str]) -> dict[Entry, tuple[str, .
 
 
 Rule = tuple[str, str]
-"""Who (groups begin with ``@``), and the role."""
+"""The subject (groups start with ``@``) and the role."""
 
 
 def rules_of(entry: AclEntry) -> dict[Rule, bool]:
-    """The rules of a path, and whether they are passed on. root@pam may do all without any."""
+    """Return a path's rules with their propagate flags. Omits root@pam, which needs none."""
     tables = (("", entry.users), ("@", entry.groups), ("", entry.tokens))
     return {
         (prefix + who, role): propagate
@@ -217,7 +217,7 @@ def rules_of(entry: AclEntry) -> dict[Rule, bool]:
 
 
 def acl_lines(path: str, rules: dict[Rule, bool]) -> list[str]:
-    """As few lines as say it."""
+    """Serialize a path's rules, combining subjects with the same roles on one line."""
     lines = []
     for propagate in (False, True):
         roles: dict[str, list[str]] = {}
@@ -237,7 +237,7 @@ def to_line(*fields: str) -> str:
 
 
 def escape(text: str) -> str:
-    """Names and comments as the original writes them."""
+    """Percent-encode a name or comment as Proxmox VE does."""
     return "".join(
         chr(byte) if 32 <= byte < 127 and byte not in b"%:" else f"%{byte:02X}"
         for byte in text.encode("utf-8", "surrogateescape")
@@ -249,17 +249,17 @@ def _text(field_text: str) -> str:
 
 
 def _keep(text: str) -> str:
-    """Addresses and marks stand in the file as they are."""
+    """Escape only colons and control characters: the email and keys fields are stored verbatim."""
     return re.sub(r"[\x00-\x1f:]", lambda match: f"%{ord(match[0]):02X}", text)
 
 
 def _kept(field_text: str) -> str:
-    """Version 0.1 escaped all but ASCII; no real address has such escapes."""
+    """Reverse `_keep`, and version 0.1's escaping of non-ASCII. No real address has such escapes."""
     return re.sub(r"(?:%(?:[01][0-9A-F]|3A|[89A-F][0-9A-F]))+", lambda match: unquote(match[0]), field_text)
 
 
 def _true(field_text: str, *, unclear: bool = False) -> bool:
-    """``unclear``: what grants less, for a text that is neither yes nor no."""
+    """Parse a boolean field. ``unclear``: the less permissive value, returned for invalid text."""
     found = _switch(field_text)
     return unclear if found is None else found
 
@@ -349,7 +349,7 @@ _PARSERS: Final[dict[str, Callable[[UserConfig, list[str]], str]]] = {
 
 
 _SWITCHES: Final = {"user": (1, 1), "token": (2, 0), "acl": (0, 1)}
-"""The field that is one, and what it has to hold to grant more."""
+"""By entry type, the index of the boolean field and its more permissive value."""
 
 
 def _is_token(name: str) -> bool:
@@ -361,7 +361,7 @@ def _is_token(name: str) -> bool:
 
 
 def _without_effect(config: UserConfig, kind: str, fields: list[str]) -> Iterator[str]:
-    """What a line names and there is not, and a switch that is neither on nor off."""
+    """Yield a line's dangling references and invalid values."""
     if kind in _SWITCHES:
         place, expected = _SWITCHES[kind]
         if _switch(fields[place]) is None:

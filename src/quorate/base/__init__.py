@@ -1,0 +1,1 @@
+"""Shared foundations: errors, settings, locks, atomic files and processes."""

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 
 EARLIEST: Final = 1_672_531_200
-"""The beginning of 2023. A clock that shows less has lost its battery."""
+"""The start of 2023. An earlier time means that the hardware clock has lost its battery."""
 
 
 @dataclass(frozen=True, slots=True)

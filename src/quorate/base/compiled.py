@@ -1,7 +1,7 @@
-"""The busiest modules of ``pmxcfs`` as machine code, where they were built and still fit (decision 51).
+"""Loads the compiled versions of the busiest ``pmxcfs`` modules, if they are up to date (decision 51).
 
-They lie in ``quorate/_compiled``, made by ``./dev compile`` and carried by the Debian package. What counts
-are the modules in Python: once one of these is changed, or the interpreter is another one, all run in Python.
+``./dev compile`` builds them in ``quorate/_compiled``, and the Debian package ships them. The Python sources
+are authoritative: if any has changed, or the interpreter differs, no compiled module is used.
 """
 
 from __future__ import annotations
@@ -20,17 +20,17 @@ PACKAGES: Final = Path(__file__).resolve().parents[2]
 DIRECTORY: Final = PACKAGES / "quorate/_compiled"
 SUFFIX: Final = EXTENSION_SUFFIXES[0]
 SOURCES: Final = "sources"
-"""What was compiled: a line for each module, with the digest of its source."""
+"""The file that lists each compiled module with the digest of its source."""
 IMPORTED: Final = "imported"
-"""The same for modules that were not compiled, but whose constants are in those that were."""
+"""The same list for uncompiled modules whose constants are inlined in compiled ones."""
 LIBRARY: Final = "library"
-"""Stands there for what has no source of its own: where the code of all of them is."""
+"""Placeholder digest for the shared library, which holds all compiled code and has no source."""
 SWITCH: Final = "QUORATE_COMPILED"
-"""Set to 0 in the environment: Python alone."""
+"""Set this environment variable to 0 to disable the compiled modules."""
 
 
 class Finder:
-    """Finds the compiled modules of a directory, before Python looks for the others."""
+    """An import finder that gives a directory's compiled modules precedence over their sources."""
 
     def __init__(self, directory: Path, names: Sequence[str]) -> None:
         self._files = {name: directory / (name + SUFFIX) for name in names}
@@ -45,14 +45,14 @@ class Finder:
 
 
 def digest_of(packages: Path, module: str) -> str:
-    """Of its source below ``packages``, and of that in C beside it. Raises OSError."""
+    """Hash the module's source below ``packages``, and its C file if there is one. Raises OSError."""
     source = _source(packages, module)
     beside = source.with_suffix(".c")
     return sha256(source.read_bytes() + (beside.read_bytes() if beside.exists() else b"")).hexdigest()
 
 
 def use(directory: Path = DIRECTORY) -> str:
-    """Have the compiled modules imported from now on; else say why not."""
+    """Use the compiled modules for later imports. Return why that is impossible, or an empty string."""
     reason = f"{SWITCH}=0" if os.environ.get(SWITCH) == "0" else why_not(directory)
     if not reason:
         sys.meta_path.insert(0, Finder(directory, list(_digests(directory))))
@@ -60,7 +60,7 @@ def use(directory: Path = DIRECTORY) -> str:
 
 
 def why_not(directory: Path, packages: Path = PACKAGES) -> str:
-    """What is wrong with the compiled modules of a directory; nothing: they do what the sources say."""
+    """Return why the compiled modules are unusable, or an empty string if they match their sources."""
     try:
         digests, imported = _digests(directory), _digests(directory, IMPORTED)
     except (OSError, ValueError):
@@ -78,7 +78,7 @@ def why_not(directory: Path, packages: Path = PACKAGES) -> str:
 
 
 def modules(directory: Path) -> set[str]:
-    """Which were compiled. Raises OSError, ValueError."""
+    """Return the names of the compiled modules. Raises OSError, ValueError."""
     return set(_digests(directory))
 
 
@@ -87,7 +87,7 @@ def _source(packages: Path, module: str) -> Path:
 
 
 def _digests(directory: Path, name: str = SOURCES) -> dict[str, str]:
-    """Raises ValueError for what was not written to its end."""
+    """Read the digests by module name. Raises ValueError for a truncated file."""
     lines = (directory / name).read_text().splitlines()
     if not lines:
         raise ValueError(f"{directory / name} is empty")

@@ -1,4 +1,4 @@
-"""What a module tells the compiler (decision 51), without needing it at run time."""
+"""Annotations for mypyc (decision 51) that add no runtime dependency."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, TypeVar
 
 if TYPE_CHECKING:
-    # Classes that tests change rule by rule: @mypyc_attr(allow_interpreted_subclasses=True)
+    # For classes whose rules tests override: @mypyc_attr(allow_interpreted_subclasses=True)
     from mypy_extensions import mypyc_attr as mypyc_attr
 else:
     Kind = TypeVar("Kind")
 
     def mypyc_attr(**_: bool) -> Callable[[Kind], Kind]:
-        """Means something to the compiler alone."""
+        """Return a no-op decorator; only the compiler interprets the arguments."""
         return lambda kind: kind

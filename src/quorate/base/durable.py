@@ -1,6 +1,6 @@
 """Atomic file writes: readers see the old file or the new one, never a part.
 
-A writer that is killed leaves a file that `is_temporary` knows by its name.
+A killed writer leaves a temporary file, which `is_temporary` recognizes by its name.
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 MAX_TEMPORARY: Final = 100
-"""Temporary files of one process beside one file: its threads' and killed namesakes'."""
+"""Temporary names per target and PID. Other threads, or killed processes with that PID, may hold some."""
 
 MAKING_SECONDS: Final = 86400.0
-"""Nobody writes for so long."""
+"""No write takes this long, so an older temporary file is abandoned."""
 
 T = TypeVar("T")
 
@@ -32,18 +32,18 @@ def write_file(
     durable: bool = True,
     set_mode: bool = True,
 ) -> None:
-    """Put a file with this content in the place of ``path``. Raises OSError; then nothing has changed.
+    """Atomically replace ``path``. Raises OSError; a failure before the rename changes nothing.
 
-    ``owner``: user and group. Nobody whom ``mode`` shuts out can open it at any time. ``durable``: when this
-    returns it is on disk; without it a power failure may leave an empty file. ``set_mode``: unless the file
-    system decides about modes itself, as the cluster's does.
+    ``owner``: UID and GID. The permissions never exceed ``mode``. ``durable``: sync before returning;
+    otherwise a power failure may leave an empty file. ``set_mode``: pass False if the file system determines
+    modes itself, as pmxcfs does.
     """
     with _in_place_of(path, lambda temporary: _create(temporary, mode)) as (temporary, fd):
         with os.fdopen(fd, "wb") as file:
             if owner is not None:
                 os.fchown(fd, *owner)
             if set_mode:
-                os.fchmod(fd, mode)  # whatever the umask is
+                os.fchmod(fd, mode)  # regardless of the umask
             file.write(content)
             if durable:
                 file.flush()
@@ -54,35 +54,35 @@ def write_file(
 
 
 def write_link(path: Path, target: str | Path) -> None:
-    """Put a symbolic link in the place of ``path``, whatever that is. Raises OSError."""
+    """Atomically replace ``path`` with a symbolic link. Raises OSError."""
     with _in_place_of(path, lambda temporary: temporary.symlink_to(target)) as (temporary, _):
         temporary.replace(path)
     sync_directory(path.parent)
 
 
 def sync_directory(directory: Path) -> None:
-    """Have the names in it on disk. Raises OSError."""
+    """Flush the directory's entries to disk. Raises OSError."""
     _sync(directory, os.O_DIRECTORY)
 
 
 def sync_file(path: Path) -> None:
-    """Have the content on disk that another program or library wrote. Raises OSError."""
+    """Flush a file that another program or library wrote to disk. Raises OSError."""
     _sync(path)
 
 
 def is_temporary(name: str) -> bool:
-    """Whether a file of this name is one that was to take another's place: ``NAME.tmp.PID``.
+    """Return whether the name is that of an atomic write's temporary file, ``NAME.tmp.PID``.
 
-    The original's programs call theirs the same.
+    Proxmox VE uses the same pattern.
     """
     return _TEMPORARY.fullmatch(name) is not None
 
 
 def remove_temporary(directory: Path, now: float) -> int:
-    """Remove what killed writers left below a directory; how many files. Raises OSError.
+    """Recursively remove abandoned temporary files, and return their count. Raises OSError.
 
-    A file of less than a day may be in the making; other hosts may remove the same ones. Of directories only
-    hidden ones are temporary, with all that is in them.
+    Files less than a day old are kept, since they may be in use. Other hosts may clean up concurrently. All
+    files in a hidden directory with a temporary name count as temporary.
     """
     removed = 0
     for above, _, names in os.walk(directory):
@@ -109,7 +109,7 @@ def _create(temporary: Path, mode: int) -> int:
 
 @contextlib.contextmanager
 def _in_place_of(path: Path, create: Callable[[Path], T]) -> Iterator[tuple[Path, T]]:
-    """Make something new beside ``path``, which goes away again after an error."""
+    """Create a temporary file or link next to ``path``, and remove it if the block fails."""
     name = f"{path.name}.tmp.{os.getpid()}"
     for number in range(MAX_TEMPORARY):
         temporary = path.with_name(f"{name}-{number}" if number else name)

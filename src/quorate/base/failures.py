@@ -9,7 +9,7 @@ from typing import Final
 _log = logging.getLogger(__name__)
 
 MAX_TEXT: Final = 500
-"""Characters of a reason: another program's words may be many."""
+"""Maximum length of a logged reason; another program's output can be long."""
 
 
 class Failures:
@@ -17,7 +17,7 @@ class Failures:
         self._present: set[str] = set()
 
     def began(self, what: str, why: object, *, warn: bool = True) -> None:
-        """``what`` completes "unable to". Without ``warn`` it is nothing that somebody must look at."""
+        """Log "unable to ``what``" once: as a warning, or at INFO level if ``warn`` is false."""
         if what in self._present:
             return
         self._present.add(what)
@@ -31,5 +31,5 @@ class Failures:
             _log.info("able to %s again", what)
 
     def forget_others(self, whats: Iterable[str]) -> None:
-        """Nobody tries the others any longer."""
+        """Drop the failures that are not in ``whats``, because they are no longer retried."""
         self._present &= set(whats)

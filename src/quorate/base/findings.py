@@ -43,7 +43,7 @@ def warnings(reports: Iterable[Report]) -> list[str]:
 
 
 def numbered(reports: Iterable[Report]) -> dict[str, str]:
-    """``warning0``, ``warning1`` ..., ``error0`` ...: the form in which the API hands reports on."""
+    """Return the texts under the API's keys: ``warning0``, ``warning1`` ..., ``error0`` ..."""
     listed = list(reports)
     found = {f"warning{n}": text for n, text in enumerate(warnings(listed))}
     found.update({f"error{n}": text for n, text in enumerate(errors(listed))})

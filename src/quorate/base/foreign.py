@@ -1,6 +1,6 @@
-"""C libraries by cffi, whose declarations are parsed at first use.
+"""Lazy cffi bindings: C declarations are parsed on first use.
 
-That takes a fifth as long as all else that pvesh or pvedaemon load at their start, and few calls need it.
+Parsing would add a fifth to the import time of pvesh and pvedaemon, and few calls need it.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from typing import Any
 
 
 class Declarations:
-    """Stands for a ``cffi.FFI`` with these C declarations."""
+    """A lazy proxy for a ``cffi.FFI`` with the given C declarations."""
 
     def __init__(self, text: str) -> None:
         self._text = text
@@ -18,8 +18,8 @@ class Declarations:
         self._parsed: Any = None
 
     def __getattr__(self, name: str) -> Any:
-        """Called once a name: what it finds is an attribute from then on."""
-        with self._lock:  # two would be strangers to each other's types
+        """Look up the name in the FFI, and cache the result as an attribute."""
+        with self._lock:  # two FFI instances would have incompatible types
             if self._parsed is None:
                 from cffi import FFI
 

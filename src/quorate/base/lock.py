@@ -1,4 +1,4 @@
-"""Locks between processes of this node with flock(2), released when their holder ends."""
+"""Locks between processes of this node with flock(2), released when their holder exits."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ class LockTimeoutError(QuorateError):
 
 
 def try_lock(fd: int) -> bool:
-    """Lock an open file; whether nobody else has. Raises OSError where the file system has no locks."""
+    """Lock an open file without blocking; return False if it is already locked.
+
+    Raises OSError if the file system does not support locks.
+    """
     try:
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
@@ -31,7 +34,7 @@ def try_lock(fd: int) -> bool:
 def lock_within(
     fd: int, seconds: float, *, clock: Clock | None = None, waiting: Callable[[], None] | None = None
 ) -> bool:
-    """Lock an open file, waiting no longer than that; whether it worked. ``waiting`` is called once."""
+    """Lock an open file; return False on timeout. ``waiting`` is called once, before the first sleep."""
     clock = clock or Clock()
     end = clock.monotonic() + seconds
     while not try_lock(fd):
@@ -53,7 +56,7 @@ def file_lock(
     clock: Clock | None = None,
     waiting: Callable[[], None] | None = None,
 ) -> Iterator[None]:
-    """Hold the file ``path``, which is made if need be. Raises LockTimeoutError, OSError."""
+    """Hold a lock on ``path``, creating the file if needed. Raises LockTimeoutError, OSError."""
     path.parent.mkdir(parents=True, exist_ok=True)
     fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, mode)
     try:

@@ -1,4 +1,4 @@
-"""How the kernel writes its tables of mounts, /proc/mounts and /proc/self/mountinfo."""
+"""Decodes the fields of /proc/mounts and /proc/self/mountinfo."""
 
 from __future__ import annotations
 
@@ -9,5 +9,5 @@ _ESCAPE: Final = re.compile(r"\\([0-7]{3})")
 
 
 def unescaped(field: str) -> str:
-    """A path or source as it is: blanks, tabs, line feeds and backslashes stand there in octal."""
+    """Decode the octal escapes for spaces, tabs, newlines and backslashes in a path or source."""
     return _ESCAPE.sub(lambda found: chr(int(found[1], 8)), field)

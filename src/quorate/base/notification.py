@@ -1,4 +1,4 @@
-"""What a service tells systemd (sd_notify(3)). Where systemd did not start it, nothing happens."""
+"""Sends service notifications to systemd (sd_notify(3)). Does nothing outside of systemd."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ _log = logging.getLogger(__name__)
 
 
 def tell_ready() -> None:
-    """The service does its work from now on: what waits for it starts."""
+    """Report that the service is ready, so that dependent units can start."""
     notify("READY=1")
 
 
 def notify(text: str, *fds: int) -> None:
-    """``fds``: descriptors that belong to the text."""
+    """Send a notification, with the file descriptors ``fds`` attached. Send errors are only logged."""
     address = os.environ.get("NOTIFY_SOCKET")
     if not address:
         return

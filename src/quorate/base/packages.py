@@ -63,7 +63,7 @@ def missing_tool_text(tool: str) -> str:
 
 
 def missing_programs(programs: Iterable[str]) -> list[str]:
-    """Return those that are not installed."""
+    """Return the programs that are not installed."""
     return [program for program in programs if shutil.which(program, path=COMMAND_PATH) is None]
 
 

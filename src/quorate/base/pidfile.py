@@ -17,9 +17,9 @@ class AlreadyRunningError(QuorateError):
 
 @contextmanager
 def only_one(path: Path) -> Iterator[None]:
-    """Hold ``PATH.lock``, and name this process in ``PATH``. Raises AlreadyRunningError, OSError.
+    """Lock ``PATH.lock``, and write the PID to ``PATH``. Raises AlreadyRunningError, OSError.
 
-    The kernel gives the lock back whenever and however the process ends; a PID file alone proves nothing.
+    The kernel releases the lock however the process exits; a PID file alone may be stale.
     """
     lock = os.open(f"{path}.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o644)
     try:
@@ -35,19 +35,21 @@ def only_one(path: Path) -> Iterator[None]:
 
 
 def name_process(path: Path, pid: int | None = None) -> None:
-    """Name this process, or ``pid``, in a new file that all may read, in the place of what is there; follows
-    no links. Raises OSError."""
+    """Write ``pid`` (default: this process) to a new, world-readable PID file.
+
+    Replaces an existing file, and does not follow symlinks. Raises OSError.
+    """
     path.unlink(missing_ok=True)
     file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o644)
     try:
-        os.fchmod(file, 0o644)  # whatever the umask is
+        os.fchmod(file, 0o644)  # regardless of the umask
         os.write(file, f"{os.getpid() if pid is None else pid}\n".encode())
     finally:
         os.close(file)
 
 
 def names_process(path: Path) -> bool:
-    """Whether this process is the one that the file names."""
+    """Return whether the file contains this process's PID."""
     return _holder(path) == str(os.getpid())
 
 
@@ -55,4 +57,4 @@ def _holder(path: Path) -> str:
     try:
         return path.read_text("ascii", "replace").strip()[:20] or "?"
     except OSError:
-        return "?"  # it begins or ends just now
+        return "?"  # the holder is starting or exiting

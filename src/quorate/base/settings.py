@@ -1,7 +1,7 @@
 """All paths, ports and names that the programs use, in one object.
 
-Nothing else in the package spells out a path of the host. The defaults are those of the manual; a test
-or a laboratory hands in another object.
+Other modules resolve host paths through it. The defaults follow the manual; tests and labs pass in their own
+instance.
 """
 
 from __future__ import annotations
@@ -14,19 +14,19 @@ GROUP = "www-data"
 
 PACKAGE_DIR = Path(__file__).resolve().parents[1]
 PROGRAM_DIR = PACKAGE_DIR.parents[1]
-"""A clone: what holds src/ and web/. An installed package has the built web interface in itself."""
+"""In a source checkout, the parent of src/ and web/. An installed package contains the built web UI."""
 
 API_PORT = 8006
 CONSOLE_PORTS = range(5900, 6000)
 """Where consoles listen, on 127.0.0.1 alone."""
 API_VERSION = "9.2.0"
-"""The generation of the API that clients may expect; they compare it, so it is not the package's version."""
+"""The API version that clients compare against, which is independent of the package's version."""
 JOIN_API_VERSION = 1
 
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """Paths of one node. ``root`` stands before all of them (``/`` on a real host)."""
+    """The paths of one node. ``root`` is the prefix of all of them (``/`` on a real host)."""
 
     root: Path = field(default_factory=lambda: Path("/"))
 
@@ -57,7 +57,7 @@ class Settings:
 
     @property
     def confirmed_corosync_conf(self) -> Path:
-        """The last corosync.conf with which all members worked, for the way back."""
+        """The last corosync.conf that worked on all members, kept for rollback."""
         return self.state_dir / "corosync.conf.confirmed"
 
     @property
@@ -105,7 +105,7 @@ class Settings:
 
     @property
     def cluster_conf(self) -> Path:
-        """The cluster's copy, the source."""
+        """The authoritative, cluster-wide copy."""
         return self.mountpoint / "corosync.conf"
 
     @property
@@ -151,7 +151,7 @@ class Settings:
     # Consoles
     @property
     def login_program(self) -> Path:
-        """What a console on this node runs."""
+        """The program that a node console runs."""
         return self.at("/bin/login")
 
     # Local locks, API, tasks
@@ -175,12 +175,12 @@ class Settings:
 
     @property
     def proxy_pidfile(self) -> Path:
-        """In a directory of the web user's own."""
+        """Stored in a directory that www-data owns."""
         return self.at("/run/pveproxy/pveproxy.pid")
 
     @property
     def graph_dir(self) -> Path:
-        """Graphs that were asked for lately."""
+        """Cache of recently requested graphs."""
         return self.at("/run/pvedaemon/graphs")
 
     @property
@@ -194,7 +194,7 @@ class Settings:
 
     @property
     def proxy_config(self) -> Path:
-        """Who may connect to the HTTPS front, and how it speaks TLS."""
+        """pveproxy's access restrictions and TLS settings."""
         return self.at("/etc/default/pveproxy")
 
     @property
@@ -205,5 +205,5 @@ class Settings:
 
     @property
     def host_files(self) -> Path:
-        """Units, PAM and other files as a host has them. Only a wheel brings them."""
+        """The systemd units, PAM config and other files to install on a host. Only in a wheel."""
         return PACKAGE_DIR / "host"

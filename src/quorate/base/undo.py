@@ -1,4 +1,4 @@
-"""What has to be taken back when an operation of several steps fails in the middle."""
+"""Rolls back a multi-step operation that fails partway."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class _Entry:
 
 @dataclass(slots=True)
 class UndoList:
-    """Actions to run backwards. Each says what it restores and how a person does it if it fails."""
+    """Undo actions, each with a description and manual instructions in case it fails."""
 
     _entries: list[_Entry] = field(default_factory=list)
 
@@ -27,11 +27,11 @@ class UndoList:
         self._entries.append(_Entry(what, by_hand, action))
 
     def commit(self) -> None:
-        """The operation has passed the point up to which it can be taken back."""
+        """Discard the undo actions, once the operation can no longer be rolled back."""
         self._entries.clear()
 
     def run(self, report: Callable[[str], None]) -> list[str]:
-        """Take everything back, last first; returns what a person has to do for what failed."""
+        """Run the undo actions in reverse order; return manual instructions for those that failed."""
         left = []
         with uninterrupted():
             while self._entries:
@@ -47,9 +47,9 @@ class UndoList:
 
 @contextmanager
 def uninterrupted() -> Iterator[None]:
-    """Hold an interrupt back while something is taken back: half of that is worse than either end.
+    """Defer SIGTERM and SIGHUP during a rollback, since a partial one is worse than none.
 
-    Ctrl-C is then forgotten. It asked for an end, which is here, and would hide what is left for a person.
+    SIGINT is discarded: the operation is already aborting, and it would hide the remaining manual steps.
     """
     blocked = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT, signal.SIGTERM, signal.SIGHUP})
     try:
@@ -62,7 +62,7 @@ def uninterrupted() -> Iterator[None]:
 
 @contextmanager
 def taken_back(undo: UndoList, report: Callable[[str], None], what: str) -> Iterator[None]:
-    """Run the undo list when the body fails; the error says what could not be taken back of ``what``."""
+    """Roll back the operation ``what`` if the block fails. A ClusterError lists any failed undo steps."""
     try:
         yield
     except BaseException as e:

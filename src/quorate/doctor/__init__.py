@@ -1,0 +1,1 @@
+"""Diagnoses a node and its cluster for `pvecm doctor`."""

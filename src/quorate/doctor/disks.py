@@ -1,4 +1,4 @@
-"""Room on this node's own disks, and mounted shares that do not answer."""
+"""Checks the free space on this node's disks, and finds unresponsive network mounts."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from quorate.storage.usage import mounted_types
 DISKS: Final = ("/", "/var/lib/pve-cluster", "/var/log")
 SHARE_SECONDS: Final = 3.0
 SHARES: Final = re.compile(r"nfs4?|cifs|smb3|ceph|9p|fuse(\..+)?")
-"""Types of file systems that hang with a server or a daemon."""
+"""File system types that hang when their server or daemon does."""
 
 
 def read_disks(settings: Settings) -> list[Disk]:
-    """Each file system once; raises OSError."""
+    """Return the usage of each distinct file system in `DISKS`. Raises OSError."""
     found: dict[int, Disk] = {}
     for path in DISKS:
         place = settings.at(path)
@@ -35,13 +35,13 @@ def read_disks(settings: Settings) -> list[Disk]:
         )
         device = place.stat().st_dev
         found.setdefault(device, disk)
-        if usage.f_flag & os.ST_RDONLY and path != "/":  # some have a root that nothing writes to
+        if usage.f_flag & os.ST_RDONLY and path != "/":  # a read-only root may be intentional
             found[device] = replace(found[device], read_only=True)
     return list(found.values())
 
 
 def stuck_shares(settings: Settings) -> list[str]:
-    """Where shares are mounted that do not answer; raises OSError. /etc/pve is judged elsewhere."""
+    """Return the unresponsive mount points. /etc/pve is checked separately. Raises OSError."""
     places = shares(settings.at("/proc/mounts").read_text("utf-8", "replace"))
     places.discard(str(settings.mountpoint))
     prober = Prober(wait_seconds=SHARE_SECONDS)
@@ -53,5 +53,5 @@ def stuck_shares(settings: Settings) -> list[str]:
 
 
 def shares(mounts: str) -> set[str]:
-    """Where file systems are mounted that depend on a server or a daemon, of ``/proc/mounts``."""
+    """Return the mount points in ``/proc/mounts`` that depend on a server or a daemon."""
     return {place for place, kind in mounted_types(mounts).items() if SHARES.fullmatch(kind)}

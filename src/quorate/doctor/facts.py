@@ -1,6 +1,6 @@
-"""What `rules` judges: all that was found out about this node and its cluster. Pure data.
+"""The collected facts about this node and its cluster, which `rules` evaluates. Pure data.
 
-What could not be found out is None, or missing; ``unchecked`` says why.
+Facts that could not be collected are None or missing; ``unchecked`` gives the reasons.
 """
 
 from __future__ import annotations
@@ -17,8 +17,11 @@ ACCEPTED_VOLUMES: Final = "/etc/pve/accepted-volumes"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Answer:
-    """What another node said over SSH. ``offset``: seconds by which its clock is ahead of ours, give or take
-    ``uncertainty``; ``key``: digest of its Corosync key; ``lists_us``: whether its corosync.conf does."""
+    """Another node's response over SSH.
+
+    ``offset``: seconds by which its clock is ahead, plus or minus ``uncertainty``. ``key``: the digest of its
+    Corosync key. ``lists_us``: whether its corosync.conf lists this node.
+    """
 
     offset: float = 0.0
     uncertainty: float = 0.0
@@ -30,7 +33,7 @@ class Answer:
     stopped_units: Mapping[str, str] = field(default_factory=dict)
     """The state of each daemon that should run and does not."""
     addresses: Sequence[str] = ()
-    """Of its interfaces that are up."""
+    """The addresses of its interfaces that are up."""
     down_links: Sequence[Link] = ()
     key_authorized: bool = True
     """Whether the cluster's authorized_keys has its root's key."""
@@ -58,7 +61,7 @@ class Readdress:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Other:
-    """Another node. ``online``: in the membership; ``refusal``: why SSH did not get through."""
+    """Another node. ``online``: in the membership; ``refusal``: why SSH failed."""
 
     address: str = ""
     online: bool | None = None
@@ -77,8 +80,11 @@ class Other:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Device:
-    """The QDevice, as this node sees it. ``registered``: its daemon runs here; ``connected``: to the server;
-    ``votes``: for the nodes that this one reaches."""
+    """The QDevice, as this node sees it.
+
+    ``registered``: its daemon runs here. ``connected``: the daemon reaches the server. ``votes``: it votes
+    for this node's partition.
+    """
 
     address: str = ""
     registered: bool = True
@@ -97,7 +103,7 @@ class Quorum:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Link:
-    """From this node to another one; latency in microseconds."""
+    """A Corosync link from this node to another; latency in microseconds."""
 
     node: str
     number: int
@@ -115,14 +121,14 @@ class Disk:
     free: int
     total: int
     free_files: int | None = None
-    """None: it has no fixed number of them."""
+    """Free inodes; None if the file system has no fixed limit."""
     read_only: bool = False
-    """Though this node has to write there."""
+    """Whether it is mounted read-only although this node must write to it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Certificate:
-    """``begin``, ``end``: epoch seconds; ``ours``: made by the cluster, which renews it."""
+    """``begin``, ``end``: epoch seconds; ``ours``: issued and renewed by the cluster."""
 
     path: str
     begin: int
@@ -167,25 +173,25 @@ class Facts:
     clustered: bool = False
     """Whether this node has a configuration of Corosync."""
     mounted: bool | None = True
-    """/etc/pve; None: it hangs."""
+    """Whether /etc/pve is mounted; None if it hangs."""
     mount_error: str = ""
     """Why /etc/pve could not be read; empty if it could, or if nothing is mounted."""
     in_cluster_conf: bool | None = None
     """Whether the corosync.conf in /etc/pve lists this node; None: there is no such file."""
     unfinished_join: str = ""
-    """What a join that was cut off left on this node."""
+    """Describes the leftovers of an interrupted join on this node."""
     has_certificate: bool = True
     stopped: str = ""
     """Why Corosync does not run."""
     not_in_force: str = ""
-    """Why it does not run with the cluster's corosync.conf."""
+    """Why Corosync is not using the cluster's corosync.conf."""
     version: int = 0
-    """Of this host's corosync.conf."""
+    """The config_version of this host's corosync.conf."""
     key: str = ""
     corosync: str = ""
     unresolvable: Sequence[str] = ()
     split_risk: str = ""
-    """Why parts of the cluster that do not reach each other could both have quorum."""
+    """Why two partitions of the cluster could both have quorum."""
     quorum: Quorum | None = None
     awaited_copies: Sequence[str] = ()
     """Nodes whose pmxcfs this one waits for before it becomes writable."""
@@ -201,11 +207,11 @@ class Facts:
     """The new name of each node whose rename is unfinished, by its old name."""
     readdress: Readdress | None = None
     removed: Mapping[str, Other] = field(default_factory=dict)
-    """Nodes that /etc/pve still has a directory of."""
+    """Removed nodes that still have a directory in /etc/pve."""
     strangers: Sequence[str] = ()
     """Addresses that are not in corosync.conf, but send to this node's Corosync with the cluster's key."""
     versions: Mapping[str, str] = field(default_factory=dict)
-    """Of the product, by node."""
+    """The product version, by node."""
     disks: Sequence[Disk] = ()
     stuck: Sequence[str] = ()
     certificates: Sequence[Certificate] = ()

@@ -1,4 +1,4 @@
-"""Finds out the facts that `rules` judges. Needs root; changes nothing, and waits for nothing for ever."""
+"""Collects the facts that `rules` evaluates. Needs root, changes nothing, and bounds every wait."""
 
 from __future__ import annotations
 
@@ -37,13 +37,13 @@ from quorate.node.background_call import Look
 from quorate.node.host import Host
 
 LOCAL_SECONDS: Final = 8.0
-"""For the mount, Corosync and the disks together."""
+"""Timeout shared by the checks of the mount, Corosync and the disks."""
 MEMBERS_SECONDS: Final = 18.0
-"""For all other nodes together: each has two addresses that do not answer."""
+"""Timeout shared by all other nodes; allows for two unresponsive addresses each."""
 
 
 def gather(host: Host, timeout: float = LOCAL_SECONDS) -> Facts:
-    """All facts, by default within half a minute whatever hangs. ``timeout``: for the local ones."""
+    """Collect all facts, by default within 30 s even if checks hang. ``timeout``: for local checks."""
     heard, end = Look(functools.partial(_strangers, host)), time.monotonic() + timeout
     storages = StorageChecks(host)
     here = _look_here(host, timeout)
@@ -97,9 +97,11 @@ def gather(host: Host, timeout: float = LOCAL_SECONDS) -> Facts:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Here:
-    """This node, without any other one. ``clustered``: whether its Corosync has a configuration; ``conf``:
-    what can be read of that; ``hangs``: whether /etc/pve does; ``corosync``: see `_corosync`;
-    ``qdevice``: what its daemon says."""
+    """The facts that need no other node.
+
+    ``clustered``: Corosync is configured. ``conf``: that config, if readable. ``hangs``: /etc/pve is
+    unresponsive. ``corosync``: see `_corosync`. ``qdevice``: the QDevice daemon's status.
+    """
 
     clustered: bool
     conf: CorosyncConf
@@ -117,7 +119,7 @@ class _Here:
 
 
 def _look_here(host: Host, timeout: float) -> _Here:
-    """Everything at the same time: each of it may hang."""
+    """Run the local checks concurrently, since any of them may hang."""
     settings = host.settings
     text, key = _read(settings.corosync_conf), _read(settings.corosync_authkey)
     conf = _parse(text)
@@ -215,7 +217,7 @@ def _unfinished_readdress(conf: CorosyncConf) -> Readdress | None:
 
 
 def _corosync(host: Host) -> dict[str, Any]:
-    """Quorum and links, or why Corosync does not run; whether it runs with the cluster's file."""
+    """Return Corosync's version, and either its quorum, links and config state or why it is stopped."""
     said = host.run(["corosync", "-v"], check=False).stdout
     version = re.search(r"version '([^']+)'", said)
     found: dict[str, Any] = {"version": version[1] if version else ""}
@@ -227,7 +229,7 @@ def _corosync(host: Host) -> dict[str, Any]:
 
 
 def _strangers(host: Host) -> list[str]:
-    """Whose Corosync has the cluster's key and sends to this node, but is not in its node list."""
+    """Return the addresses that send packets with the cluster's key, but are not in the node list."""
     path, key = host.settings.corosync_conf, _read(host.settings.corosync_authkey)
     conf = _parse(_read(path))
     if not key or not conf.nodes or _is_placeholder(conf):
@@ -281,7 +283,7 @@ def _device(found: Mapping[str, Any], here: _Here) -> Device:
 
 
 def _unknown_keys(pve: Pve, others: Mapping[str, Other]) -> list[str]:
-    """Where SSH could not know the other nodes."""
+    """Report the nodes whose SSH host keys could not be verified because /etc/pve is not mounted."""
     names = [name for name, other in others.items() if UNKNOWN_KEY.search(other.refusal)]
     return [f"{', '.join(names)}: their SSH host keys are in /etc/pve"] if names and not pve.mounted else []
 
@@ -304,7 +306,7 @@ def _unresolvable(host: Host, conf: CorosyncConf) -> list[str]:
 
 
 def _unfinished_join(host: Host) -> str:
-    """One that runs holds the lock."""
+    """Describe an interrupted join, if any. A join that holds the lock is still running."""
     left = Path(f"{host.settings.database}{ASIDE}")
     if not left.exists():
         return ""
@@ -319,7 +321,7 @@ def _unfinished_join(host: Host) -> str:
 
 
 def _is_placeholder(conf: CorosyncConf) -> bool:
-    """Whether it is the file that Debian's package brings: this host is in no cluster then."""
+    """Return whether this is Debian's default config, which means that the host is in no cluster."""
     addresses = [address for section in conf.nodes.values() for address in node_links(section).values()]
     return conf.cluster_name == "debian" and addresses == ["127.0.0.1"]
 

@@ -1,4 +1,4 @@
-"""All links of the cluster from both sides: what is wrong with them, and a table for a terminal. Pure."""
+"""Diagnoses the cluster's links in both directions, and formats them as a table. Pure."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 SLOW_MICROSECONDS: Final = 5_000
-"""Corosync's limit between nodes."""
+"""Corosync's maximum latency between nodes."""
 JITTER_MICROSECONDS: Final = 2_000
 WIDTH: Final = 80
 DOWN: Final = "down"
@@ -43,7 +43,7 @@ class Way:
 
 
 def remarks(ways: Sequence[Way]) -> list[str]:
-    """What an administrator should look at; empty if all is well."""
+    """Return warnings about the links; none if all are healthy."""
     seen = {(way.source, way.target, way.link): way for way in ways}
     found: list[str] = []
     for way in sorted(ways, key=lambda way: (way.link, way.source, way.target)):
@@ -76,7 +76,7 @@ def _of_one(way: Way, back: Way | None) -> Iterator[str]:
 
 
 def to_text(nodes: Sequence[str], ways: Sequence[Way]) -> str:
-    """A table for each link, in parts where the nodes do not fit beside each other."""
+    """Format a table for each link, split into parts if it is wider than `WIDTH`."""
     cells = {(way.link, way.source, way.target): _cell(way) for way in ways}
     lines: list[str] = []
     for link in sorted({way.link for way in ways}):

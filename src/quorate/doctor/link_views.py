@@ -1,4 +1,4 @@
-"""Every node's view of its links, asked for over SSH as members do."""
+"""Queries every node's view of its links over SSH."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from quorate.node.net.link_quality import measured
 
 
 def read_ways(host: Host) -> tuple[list[str], list[Way], dict[str, str]]:
-    """All nodes, the links that were told, and why some nodes told nothing. Raises CfsError, CsError."""
+    """Return all nodes, the reported links, and the query failures by node. Raises CfsError, CsError."""
     members = host.cfs.members().nodes
     others = [name for name in members if name != host.node]
     online = [name for name in others if members[name].online and members[name].ip is not None]

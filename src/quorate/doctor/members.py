@@ -1,4 +1,4 @@
-"""Asks other nodes over SSH what `pvecm doctor` wants to know of them. Originals answer as well."""
+"""Queries other nodes over SSH for `pvecm doctor`. Also works with Proxmox VE nodes."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ CONNECT_SECONDS: Final = 3
 SLOW_CONNECT_SECONDS: Final = 10
 """For a second attempt: ssh's limit includes the server's greeting, which an overloaded node sends late."""
 ADDRESS_SECONDS: Final = 15.0
-"""For connecting and the answer."""
+"""Timeout per attempt, covering connection and response."""
 _MARK: Final = "-- doctor --"
 _UNAUTHORIZED: Final = "-- key is not authorized --"
 _KEY_CHECK: Final = (
@@ -86,7 +86,7 @@ def _query(host: Host, node: str, address: str, connect_timeout: int) -> Answer 
 
 
 def read_answer(output: str, us: str, before: float, after: float) -> Answer | None:
-    """What COMMAND printed between two moments of our clock; None if it did not run."""
+    """Parse the output of `COMMAND`, run between two local times. Return None if it did not run."""
     health, mark, said = output.partition(f"{_MARK}\n")
     lines = said.split("\n", 2)
     if not mark or len(lines) < 3 or not re.fullmatch(r"\d+\.\d+", lines[0]):

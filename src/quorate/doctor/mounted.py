@@ -1,4 +1,4 @@
-"""What `pvecm doctor` reads in /etc/pve. Any of it may hang with the file system."""
+"""Reads the facts in /etc/pve for `pvecm doctor`. Any read blocks if the file system hangs."""
 
 from __future__ import annotations
 
@@ -37,17 +37,17 @@ class Pve:
     awaited_copies: tuple[str, ...] = ()
 
     def has_stale_key(self, node: str) -> bool:
-        """Whether SSH would take the node for another one."""
+        """Return whether known_hosts has a different key than the node announces."""
         key = self.host_keys.get(node)
         return key is not None and knows_other_key(self.known_hosts, node, self.addresses.get(node, ""), key)
 
     def former_addresses(self, node: str) -> list[str]:
-        """Where a node was whose entry in corosync.conf is gone: SSH still knows its key there."""
+        """Return a removed node's addresses, by finding its key in known_hosts."""
         return addresses_with_key(self.known_hosts, f"{node} ssh-rsa {self.host_keys.get(node)}")
 
 
 def read_pve(host: Host) -> Pve:
-    """Raises CfsError, OSError."""
+    """Read the facts in /etc/pve. Raises CfsError, OSError."""
     cfs = host.cfs
     if not cfs.mounted():
         return Pve(mounted=False)
@@ -104,7 +104,7 @@ def _conf(host: Host) -> CorosyncConf | None:
     except FileNotFoundError:
         return None
     except ConfError:
-        return CorosyncConf()  # what is wrong with it is told by Corosync's state
+        return CorosyncConf()  # the check of Corosync's state reports the error
 
 
 def _text(host: Host, path: str) -> str:

@@ -1,6 +1,6 @@
-"""The troubles that `pvecm doctor` knows, with what each of them means. Pure.
+"""The problems that `pvecm doctor` can report, with their explanations. Pure.
 
-`rules` recognises them; those of HA are recognised by `quorate.doctor.checks.ha_rules`.
+`rules` and the modules in `quorate.doctor.checks` detect them.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ _ERROR, _WARNING = Severity.ERROR, Severity.WARNING
 
 
 class Kind(Enum):
-    """``severity``, ``title``, ``meaning`` of each; the name is its code for programs."""
+    """A problem type with its severity, title and meaning. The name is its machine-readable code."""
 
     FILE_SYSTEM_DOWN = (
         _ERROR,
@@ -542,10 +542,10 @@ class Kind(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Trouble:
-    """One that was found. ``evidence``: what was seen; ``commands``: what mends it, in this order.
+    """A detected problem. ``evidence``: what was observed; ``commands``: the fix, in order.
 
-    A command that belongs on another node begins with ``NODE# ``. One that may do harm ends with its
-    condition, as a comment: so it is copied with it.
+    A command for another node starts with ``NODE# ``. A risky one ends with its precondition as a shell
+    comment, so that both are copied together.
     """
 
     kind: Kind

@@ -1,6 +1,6 @@
-"""Recognises troubles in what is known of a node. Pure: facts in, troubles out; the most urgent come first.
+"""Detects problems in the facts about a node, and sorts them by urgency. Pure.
 
-A rule says nothing where its facts are missing, and leaves out what another trouble explains already.
+A rule reports nothing if its facts are missing, and omits symptoms that another problem explains.
 """
 
 from __future__ import annotations
@@ -24,21 +24,21 @@ SLOW_MICROSECONDS: Final = 5_000
 CLOCK_SECONDS: Final = 2.0
 DISK_SHARE: Final = 0.05
 DISK_BYTES: Final = 1 << 30
-"""What is less than both is too little: 5 % of a large disk is enough, and 500 MiB of a small one."""
+"""Free space is low only below both limits: 5 % of a large disk is enough, as is 500 MiB of a small one."""
 FULL_BYTES: Final = 16 << 20
 """Less than this is full on any disk."""
 DAY: Final = 86_400
 CERTIFICATE_DAYS: Final = 14
 OWN_CERTIFICATE_DAYS: Final = 12
-"""The cluster renews its own when 14 days are left: two days later something kept it from that."""
+"""The cluster renews its certificates 14 days before expiry; two days later, the renewal must have failed."""
 _RUNS: Final = re.compile(f"{UNKNOWN_KEY.pattern}|refused|denied|closed|reset by peer", re.IGNORECASE)
-"""What SSH says of a machine that does not let it in: at least it is on."""
+"""SSH errors which show that the host is up, although the login failed."""
 
 Rule = Callable[[Facts], Iterator[Trouble]]
 
 
 def troubles(facts: Facts) -> list[Trouble]:
-    """All that is found; errors before warnings, else in the order of `Kind`."""
+    """Run all rules, and return the problems: errors before warnings, then in the order of `Kind`."""
     return by_urgency(trouble for rule in RULES for trouble in rule(facts))
 
 
@@ -132,7 +132,7 @@ def _nameless(facts: Facts) -> Iterator[Trouble]:
 
 
 def _wrong_key(facts: Facts) -> Iterator[Trouble]:
-    """The right key is the one of a node with quorum, else that of most nodes."""
+    """Report mismatched Corosync keys. The reference is a quorate node's key, else the most common one."""
     if not facts.key or _was_removed(facts):
         return
     answers = _answers(facts)
@@ -160,7 +160,7 @@ def _wrong_key(facts: Facts) -> Iterator[Trouble]:
 
 
 def _remote(host: str, path: str) -> str:
-    """A file of another node, as scp takes it."""
+    """Format a remote path for scp."""
     return f"root@[{host}]:{path}" if ":" in host else f"root@{host}:{path}"
 
 
@@ -175,8 +175,11 @@ def _removed_here(facts: Facts) -> Iterator[Trouble]:
 
 
 def _quorum(facts: Facts) -> Iterator[Trouble]:
-    """Fewer votes are to be expected only where the missing nodes are off: a second partition would decide
-    for itself. From here a node that is off looks like one behind a broken network."""
+    """Report a loss of quorum.
+
+    Lowering the expected votes risks split brain unless the missing nodes are off, and this node cannot
+    distinguish a powered-off node from a network failure.
+    """
     quorum = facts.quorum
     if quorum is None or quorum.quorate or _was_removed(facts):
         return
@@ -248,7 +251,7 @@ def _split(facts: Facts) -> Iterator[Trouble]:
 
 def _offline(facts: Facts) -> Iterator[Trouble]:
     if facts.quorum is None or not facts.quorum.quorate:
-        return  # explained there
+        return  # `_quorum` lists the offline nodes
     for name, other in facts.others.items():
         answer = other.answer
         if other.online is not False or other.has_certificate is False:
@@ -258,14 +261,14 @@ def _offline(facts: Facts) -> Iterator[Trouble]:
             yield Trouble(Kind.NODE_OFFLINE, evidence, (f"pvecm delnode {name} --plan",))
             continue
         if answer and (answer.key != facts.key or answer.version < facts.version):
-            continue  # that is why
+            continue  # `_wrong_key` or `_old_configuration` reports the cause
         seen = "answers over SSH" if answer else "does not answer"
         look = "pvecm doctor" if answer else "systemctl status corosync pve-cluster"
         yield Trouble(Kind.NODE_OFFLINE, f"{name} is not in the membership, and {seen}", (f"{name}# {look}",))
 
 
 def _links(facts: Facts) -> Iterator[Trouble]:
-    """One link alone: a node whose links are all down is offline."""
+    """Report links that are down or slow. A node with all links down is reported as offline instead."""
     reached = {link.node for link in facts.links if link.connected}
     for link in facts.links:
         where = f"link {link.number} to {link.node}"
@@ -280,7 +283,7 @@ def _links(facts: Facts) -> Iterator[Trouble]:
 
 
 def _clocks(facts: Facts) -> Iterator[Trouble]:
-    """If most nodes differ by the same it is this node's clock that is wrong."""
+    """Report clock skew. If several nodes respond and all differ from this one, blame this node's clock."""
     answers = _answers(facts)
     wrong = {
         name: answer.offset
@@ -328,8 +331,11 @@ def _stuck(facts: Facts) -> Iterator[Trouble]:
 
 
 def _removed_nodes(facts: Facts) -> Iterator[Trouble]:
-    """After a clean-up nothing tells a node's name, but its Corosync is heard. Only a node with quorum knows
-    for sure who is a member, and only if all members have names."""
+    """Report removed nodes that still run with the cluster's key.
+
+    After cleanup, only its Corosync traffic reveals such a node. The member list is reliable only with
+    quorum, and only if all members have names.
+    """
     if any(map(is_ip, facts.others)):
         return
     for name, other in facts.removed.items():
@@ -377,7 +383,7 @@ def _certificates(facts: Facts) -> Iterator[Trouble]:
 
 
 def _was_removed(facts: Facts) -> bool:
-    """Whether members whose configuration is newer than ours do not list this node, or logged that here."""
+    """Return whether a member's newer config omits this node, or Corosync logged its removal here."""
     return facts.removal_logged or any(_leaves_us_out(facts, other) for other in facts.others.values())
 
 

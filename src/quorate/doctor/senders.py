@@ -1,6 +1,6 @@
-"""Hears which machines send to this node's Corosync with the cluster's key, members or not. Needs root.
+"""Detects the hosts, members or not, that send Corosync packets with the cluster's key. Needs root.
 
-A removed node does so for as long as its Corosync runs, also when nothing in /etc/pve tells of it any more.
+A removed node keeps sending while its Corosync runs, even after /etc/pve has no record of it.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _LARGEST: Final = 65_535
 
 
 def senders(ports: Collection[int], key: bytes, seconds: float = LISTEN_SECONDS) -> set[str]:
-    """Their addresses. Corosync gets the same packets all the same. Raises OSError."""
+    """Capture packets and return the senders' addresses. Corosync still receives them. Raises OSError."""
     found: set[str] = set()
     end = time.monotonic() + seconds
     with ExitStack() as stack:
@@ -53,7 +53,10 @@ def senders(ports: Collection[int], key: bytes, seconds: float = LISTEN_SECONDS)
 
 
 def unpack(packet: bytes, *, has_header: bool) -> tuple[int, bytes]:
-    """Port and content of a UDP packet; port 0: it is none. ``has_header``: that of IPv4 stands before it."""
+    """Return a UDP packet's destination port and payload; port 0 if it is too short.
+
+    ``has_header``: the packet starts with an IPv4 header.
+    """
     if has_header:
         packet = packet[(packet[0] & 15) * 4 :] if packet else b""
     if len(packet) < _UDP.size:

@@ -30,12 +30,12 @@ class Result:
 
     @property
     def exit_status(self) -> int:
-        """As a shell tells it, to end with it: 128 + N for a program that signal N has ended."""
+        """The exit status in shell convention: 128 + N for a program killed by signal N."""
         return self.status if self.status >= 0 else 128 - self.status
 
 
 class CommandError(QuorateError):
-    """A program failed, could not be started or took too long; the text holds what it said."""
+    """A program failed, could not be started or timed out. The message includes its error output."""
 
     def __init__(self, argv: Sequence[str], reason: str, stderr: str = "") -> None:
         self.argv = list(argv)
@@ -69,7 +69,7 @@ def own_command(module: str) -> list[str]:
 
 
 def command_environment() -> dict[str, str]:
-    """Ours, with the system's programs and messages that do not depend on the caller's language."""
+    """Return this process's environment with a fixed PATH and locale."""
     # Tools such as systemctl would report to our unit's socket, which systemd logs as a warning
     inherited = {name: value for name, value in os.environ.items() if name != "NOTIFY_SOCKET"}
     return {**inherited, "PATH": COMMAND_PATH, "LC_ALL": "C.UTF-8"}
@@ -84,7 +84,7 @@ def run_command(
     interactive: bool = False,
     stdin: str = "",
 ) -> Result:
-    """Runner for a real node. ``stdin``: for secrets, since everybody on the host can read arguments."""
+    """The `Runner` for a real node. Pass secrets in ``stdin``, since any local user can read arguments."""
     sys.stdout.flush()
     sys.stderr.flush()
     pipe = None if interactive else subprocess.PIPE
@@ -121,9 +121,9 @@ def run_connected(
     stdout: int = subprocess.DEVNULL,
     environment: Mapping[str, str] | None = None,
 ) -> None:
-    """Run a program on open descriptors, as long as what is at their other ends takes. Raises CommandError.
+    """Run a program on the given file descriptors, without a timeout. Raises CommandError.
 
-    ``environment``: instead of ours.
+    ``environment`` replaces the default environment.
     """
     try:
         done = subprocess.run(
@@ -149,7 +149,7 @@ def start(
     own_session: bool = False,
     environment: Mapping[str, str] | None = None,
 ) -> subprocess.Popen[bytes]:
-    """Start a program for somebody who talks with it while it runs, and ends it. Raises CommandError.
+    """Start a program that the caller communicates with and must stop. Raises CommandError.
 
     ``own_session``: Ctrl-C on our terminal does not reach it. ``environment``: further variables.
     """

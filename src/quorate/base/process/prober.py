@@ -1,8 +1,8 @@
 """Queries other programs in parallel, so that one that hangs blocks nothing else.
 
-A program that is stuck in the kernel (a dead network share, a lost disk) cannot even be ended. So every
-question is a process of its own, a round waits for all its questions together and briefly, and an answer
-that comes later is taken in a later round.
+A program that is blocked in the kernel (a dead network share, a lost disk) cannot even be killed. So each
+query runs in its own process, all queries of a round share one short timeout, and late results are collected
+in a later round.
 """
 
 from __future__ import annotations
@@ -20,27 +20,27 @@ from typing import IO, Final, NamedTuple
 from quorate.base.process.commands import COMMAND_PATH
 
 WAIT_SECONDS: Final = 2.0
-"""For all questions of a round together."""
+"""Timeout shared by all queries of a round."""
 FRESH_SECONDS: Final = 30.0
-"""Half of the step of the RRD files: an answer is given again for so long."""
+"""How long a result is cached: half the step of the RRD files."""
 KEPT_SECONDS: Final = 60.0
-"""An answer stands in for the next one while that one is late; the RRD files bridge 120 s."""
+"""Maximum age of a result that substitutes for a late one; the RRD files bridge gaps of 120 s."""
 END_SECONDS: Final = 60.0
-"""Who has not answered by then is killed. If that does not help it is waited for, and not asked again."""
+"""A query is killed after this time. It is not repeated until its process has exited."""
 SLOW_SECONDS: Final = 600.0
-"""Who was late is not waited for in a round again for so long."""
+"""After a query was late, rounds do not wait for it for this long."""
 MAX_AT_ONCE: Final = 16
 MAX_KNOWN: Final = 4096
 MAX_OUTPUT: Final = 1 << 20
-"""Bytes of an answer; 5000 logical volumes are some 600 kB."""
+"""Maximum bytes of stdout; 5000 logical volumes take about 600 kB."""
 MAX_ERROR: Final = 2000
-"""Bytes of what a program says about its failure."""
+"""Maximum bytes of stderr to report."""
 READ_BYTES: Final = 1 << 16
 CLOSE_SECONDS: Final = 0.2
 
 
 class Question(NamedTuple):
-    """``name`` stands for the same question in every round."""
+    """A query. ``name`` identifies it across rounds."""
 
     name: str
     argv: Sequence[str]
@@ -48,14 +48,14 @@ class Question(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Answer:
-    """What a program printed, or why there is nothing."""
+    """A program's output, or the reason why there is none."""
 
     text: str = ""
     failure: str | None = None
     refused: bool = False
-    """It said so itself, by its exit status."""
+    """Whether the program exited with a nonzero status."""
     late: bool = False
-    """It may still come."""
+    """Whether the result is still pending."""
 
 
 @dataclass(slots=True)
@@ -78,7 +78,7 @@ class _Running:
 
 
 class Prober:
-    """Remembers answers, and who still waits."""
+    """Runs queries, caches their results, and tracks the processes that are still running."""
 
     def __init__(
         self, monotonic: Callable[[], float] = time.monotonic, wait_seconds: float = WAIT_SECONDS
@@ -90,7 +90,7 @@ class Prober:
         self._slow: dict[str, float] = {}
 
     def ask(self, questions: Iterable[Question]) -> dict[str, Answer]:
-        """By name, for every question."""
+        """Run one round, and return a result for every query, by name."""
         asked = {question.name: question for question in questions}
         now = self._monotonic()
         self._slow = {name: until for name, until in self._slow.items() if now < until}
@@ -109,17 +109,17 @@ class Prober:
         self._known = {name: known for name, known in self._known.items() if not known[1].refused}
 
     def close(self) -> None:
-        """End what still runs."""
+        """Kill the queries that are still running."""
         for running in self._running.values():
             running.process.kill()
-            # Not waited for where the kernel does not let it go: it is then init's.
+            # Abandon a process that is blocked in the kernel; init will inherit it.
             with contextlib.suppress(subprocess.TimeoutExpired):
                 running.process.wait(CLOSE_SECONDS)
             running.release()
         self._running.clear()
 
     def _run(self, waiting: deque[Question], deadline: float) -> None:
-        """Begin all, at most some at once, and collect until none is left or the time is over."""
+        """Run the queries with limited concurrency, until all finish or the deadline passes."""
         begun: set[str] = set()
         while True:
             while waiting and len(begun) < MAX_AT_ONCE:
@@ -165,7 +165,7 @@ class Prober:
         return True
 
     def _collect(self, name: str) -> bool:
-        """Take what it printed; whether it has ended. Ends it when it prints or waits too much."""
+        """Read a query's output; return whether it has exited. Kill it at the output or time limit."""
         running = self._running[name]
         too_much = _read(running)
         if running.process.poll() is None:
@@ -178,7 +178,7 @@ class Prober:
                 )
                 running.process.kill()
             return False
-        _read(running)  # between the two it may have said more, and ended
+        _read(running)  # it may have written more between the first read and its exit
         running.release()
         del self._running[name]
         self._learn(name, _judge(running))
@@ -190,7 +190,7 @@ class Prober:
         self._known[name] = (self._monotonic(), answer)
 
     def _known_for(self, name: str, seconds: float) -> Answer | None:
-        """The last answer if it is no older."""
+        """Return the cached result if it is less than ``seconds`` old."""
         since, answer = self._known.get(name, (0.0, None))
         return answer if self._monotonic() - since < seconds else None
 
@@ -207,19 +207,19 @@ class Prober:
 
 
 def _read(running: _Running) -> bool:
-    """Whether there is more than the limit of answers."""
+    """Read the available output; return whether stdout exceeds `MAX_OUTPUT`."""
     for name, pipe in running.pipes():
         kept = running.kept[name]
         limit = MAX_OUTPUT if name == "out" else MAX_ERROR
         while (data := pipe.read(READ_BYTES)) and len(kept) <= limit:
             kept += data
         if data == b"":
-            pipe.close()  # its end, which would be ready for ever
+            pipe.close()  # at EOF the selector would always report it as ready
     return len(running.kept["out"]) > MAX_OUTPUT
 
 
 def _judge(running: _Running) -> Answer:
-    """Of a program that has ended."""
+    """Build the result of a program that has exited."""
     status = running.process.returncode
     if running.killed is not None:
         return Answer(failure=f"'{running.program}' {running.killed}")

@@ -10,9 +10,9 @@ COMM: Final = Path("/proc/self/comm")
 
 
 def set_process_name(name: str) -> None:
-    """Be called ``name`` (15 bytes) instead of ``python3``: procedures say ``killall pmxcfs`` (pvecm 4.2).
+    """Set the process name (at most 15 bytes), so that ``killall pmxcfs`` works (pvecm 4.2).
 
-    A convenience: where /proc is not there, or not writable, the name stays as it is.
+    Best effort: if /proc is missing or not writable, the name remains ``python3``.
     """
     with contextlib.suppress(OSError):
         COMM.write_text(name)

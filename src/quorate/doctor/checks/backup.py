@@ -25,7 +25,7 @@ from quorate.node.host import Host
 
 
 def check_backups(host: Host) -> list[Trouble]:
-    """Raises CfsError, BackupError."""
+    """Return the problems of backup jobs, results and locks. Raises CfsError, BackupError."""
     jobs = {name: job for name, job in read_jobs(host.cfs).items() if job.enabled}
     troubles = [
         Trouble(Kind.BACKUP_JOB_INVALID, warning, (f"edit {DEFAULTS_FILE}",))
@@ -105,7 +105,7 @@ def _result_trouble(guest: Protection, jobs: Mapping[str, Job], now: float) -> T
 
 
 def _has_missed_two(job: Job, since: int, now: float) -> bool:
-    """One run may still be waiting for its turn."""
+    """Return whether two runs were due after ``since``; a single one may still be queued."""
     first = next_run(job, since)
     second = None if first is None else next_run(job, first)
     return second is not None and second < now

@@ -17,7 +17,7 @@ from quorate.schema.formats import is_ip
 QUERY_SECONDS: Final = 20.0
 """A little more than Ceph's client waits for a monitor, so that its own message is reported."""
 CEPH_SECONDS: Final = QUERY_SECONDS + 6.0
-"""For the whole diagnosis."""
+"""Timeout for the whole diagnosis."""
 MAX_DETAILS: Final = 3
 """Lines per health check; Ceph lists every affected placement group."""
 

@@ -46,10 +46,10 @@ def check_container_volumes(host: Host) -> list[Trouble]:
 
 
 def _mount_points(host: Host) -> Iterator[tuple[int, MountPoint]]:
-    """Under these locks, a config may name volumes that do not exist here yet, or any more."""
+    """Yield the mount points, skipping containers whose lock means that volumes may not exist here."""
     for vmid, section in local_configs(host):
         if section.values.get("lock") not in ("create", "destroyed", "migrate", "rollback"):
-            with suppress(ValueError):  # `checkup` reports it
+            with suppress(ValueError):  # `containers` reports it
                 yield from ((vmid, point) for point in mount_points(section.values))
 
 

@@ -48,6 +48,6 @@ def check_firewall(host: Host) -> list[Trouble]:
 
 
 def _is_meant_to_be_enabled(host: Host) -> bool:
-    """As with ``enabled: 1``, or with ``enable: 1`` below a mistyped header."""
+    """Detect a failed attempt to enable it: ``enabled: 1``, or ``enable: 1`` below a mistyped header."""
     text = host.cfs.read(CLUSTER_FILE) if host.cfs.exists(CLUSTER_FILE) else b""
     return any(b"ebtables" not in found.lower() for found in _ENABLE_LIKE.findall(text))

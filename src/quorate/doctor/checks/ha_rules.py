@@ -21,7 +21,7 @@ FROZEN_SECONDS: Final = 600
 FENCE_SECONDS: Final = 300
 """Twice what fencing by watchdog takes."""
 MAX_LINES: Final = 10
-"""Of one problem's evidence or commands: a dead node may have hundreds of guests."""
+"""Limit on one problem's evidence or commands: a dead node may have hundreds of guests."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -158,7 +158,7 @@ def _majority(facts: HaFacts) -> Iterator[Trouble]:
 
 
 def _failover(facts: HaFacts) -> Iterator[Trouble]:
-    """The other causes are reported as problems of their own."""
+    """Report guests whose failover is blocked by storage, rules or nodes. Other checks cover the rest."""
     resources = facts.view.config.resources
     down = [
         guest

@@ -26,7 +26,7 @@ _VOLUME: Final = re.compile(r"(?<=[\s:=])(?<!\n)(?:[\w.-]+:[^\s,:=]+|/[^\s,]+)")
 
 
 def check_orphans(host: Host) -> list[Trouble]:
-    """Storages that do not answer have a finding of their own. Raises CfsError, StorageError."""
+    """Report unused volumes. Unavailable storages are reported separately. Raises CfsError, StorageError."""
     storages = Storages(host)
     volumes = list(_volumes(storages))  # before the configs: a task adds its volume to a config later
     if not volumes:

@@ -22,7 +22,7 @@ OVERDUE: Final = 3600
 
 
 def check_replication(host: Host) -> list[Trouble]:
-    """Raises CfsError."""
+    """Return the problems of the replication config and jobs. Raises CfsError."""
     jobs = read_jobs(host.cfs)
     troubles = [
         Trouble(Kind.REPLICATION_CONFIG, problem, (f"editor /etc/pve/{FILE}",))
@@ -51,7 +51,10 @@ def check_replication(host: Host) -> list[Trouble]:
 
 
 def check_lost_writes(host: Host) -> list[Trouble]:
-    """Storages that do not answer have a finding of their own. Raises CfsError."""
+    """Report disks with unreplicated writes. Unavailable storages are reported separately.
+
+    Raises CfsError.
+    """
     return [
         Trouble(
             Kind.REPLICA_LOST_WRITES,

@@ -22,7 +22,7 @@ MIN_ADVICE, MAX_ADVICE = 2 * GIB, 16 * GIB
 
 
 def diagnose(host: Host) -> list[Trouble]:
-    """Raises StorageError, OSError."""
+    """Return the problems of the ZFS pools and the ARC limit. Raises StorageError, OSError."""
     troubles: list[Trouble] = []
     pools = usable_pools(host.settings)
     for pool in pools:
