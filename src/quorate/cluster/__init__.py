@@ -1,0 +1,1 @@
+"""Cluster management: creation, membership, links, keys and quorum."""

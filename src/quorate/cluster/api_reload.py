@@ -11,5 +11,5 @@ RELOAD_SECONDS: Final = 90.0
 
 
 def reload_api(host: Host, *units: str) -> None:
-    """Raises CommandError."""
+    """Reload or restart the units. Raises CommandError."""
     host.run(["systemctl", "reload-or-restart", *units], timeout=RELOAD_SECONDS * len(units))

@@ -1,8 +1,8 @@
-"""Another name for the running cluster.
+"""Rename a running cluster.
 
-Corosync takes over ``cluster_name`` when it starts. The name is not part of what nodes send each other, so
-those that run with the old one and those with the new one work together, and nothing has to be restarted.
-Only a QDevice needs the new name in use; its setup sees to that (`running_name`).
+Corosync reads ``cluster_name`` at startup. The name is not sent between nodes, so nodes with the old and new
+names interoperate and no restart is needed. Only a QDevice needs the new name to be active; its setup ensures
+that (`running_name`).
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from quorate.tasks.worker import TaskInterrupted
 
 
 def plan(host: Host, name: str) -> PlannedChange:
-    """Raises ClusterError, CfsError for a refusal."""
+    """Plan the rename. Raises ClusterError or CfsError if it is refused."""
     conffile.require_cluster(host)
     require_quorum(host)
     if (reason := refusal(conffile.read(host), name)) is not None:
@@ -33,7 +33,7 @@ def plan(host: Host, name: str) -> PlannedChange:
 
 
 def refusal(conf: CorosyncConf, name: str) -> str | None:
-    """Why the cluster cannot be called so. Pure."""
+    """Return why the cluster cannot take this name, or None. Pure."""
     if conf.cluster_name == name:
         return f"the cluster is called '{name}' already"
     if "device" in conf.quorum:
@@ -45,7 +45,7 @@ def refusal(conf: CorosyncConf, name: str) -> str | None:
 
 
 def carry_out(host: Host, name: str, steps: type[Steps]) -> None:
-    """Raises ClusterError if the nodes do not confirm it; then they keep the old name."""
+    """Rename the cluster. Raises ClusterError if the nodes do not confirm; they then keep the old name."""
     for step in steps:
         step.begin()
         host.out.line(str(step))

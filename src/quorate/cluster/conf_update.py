@@ -1,6 +1,6 @@
-"""Fetching the members' newer corosync.conf: before this node's Corosync starts, and while it has no quorum.
+"""Fetch a newer corosync.conf from the members, before Corosync starts and while there is no quorum.
 
-Over ssh, which members have among each other anyway, so originals answer as well. `newer_conf` decides.
+Uses the SSH access between members, so it also works with the original's nodes. `newer_conf` picks the file.
 """
 
 from __future__ import annotations
@@ -31,11 +31,11 @@ CONNECT_SECONDS: Final = 3
 ADDRESS_SECONDS: Final = 5.0
 """For connecting and the answer."""
 ALL_SECONDS: Final = 8.0
-"""For all members together: after a power failure nobody answers, and Corosync starts with what it has."""
+"""Overall timeout: after a power failure no member responds, and Corosync starts with the local file."""
 
 
 def find(host: Host) -> Choice:
-    """Ask the members, and decide. Raises HostFileError, OSError."""
+    """Query the members and choose a config. Raises HostFileError, OSError."""
     settings = host.settings
     own = read_file(settings.corosync_conf)
     others = addresses_of_others((own, _cluster_conf(host)), host.node)
@@ -46,7 +46,7 @@ def find(host: Host) -> Choice:
 
 
 def fetch(host: Host) -> bool:
-    """Before Corosync starts: put a newer file in place. False if it must not start: the node was removed."""
+    """Install any newer config before Corosync starts. Return False if it must not start (node removed)."""
     choice = find(host)
     if choice.text is None:
         return True
@@ -65,9 +65,9 @@ def fetch(host: Host) -> bool:
 
 
 def catch_up(host: Host) -> bool:
-    """While the node has no quorum: restart a Corosync that runs with an old file; whether it was.
+    """Without quorum, restart Corosync if its config is outdated; return whether it was restarted.
 
-    One that was stopped stays stopped.
+    A stopped Corosync stays stopped.
     """
     if host.cfs.quorate() or _state(host) not in ("active", "failed"):
         return False
@@ -86,15 +86,15 @@ def catch_up(host: Host) -> bool:
 def _is_removed(host: Host, reason: str | None) -> bool:
     """Whether a newer file was refused because this node is not in it any more.
 
-    One that is not found in its own file either has another name or no address yet, and was not removed.
+    A node that is missing from its own config too was not removed: it has another name or no address yet.
     """
     return reason == NOT_LISTED and refusal(read_file(host.settings.corosync_conf), host.run) != NOT_LISTED
 
 
 def ask(host: Host, others: Mapping[str, Sequence[str]]) -> list[MemberConf]:
-    """The members' answers; no more are waited for once one with quorum has answered: its file is the newest.
+    """Collect the members' configs, stopping at the first quorate member, whose config is the newest.
 
-    The members are asked at the same time, each at one address after the other.
+    Members are queried in parallel, and each member's addresses in sequence.
     """
     answers: queue.SimpleQueue[MemberConf | None] = queue.SimpleQueue()
 
@@ -132,7 +132,7 @@ def _ask(host: Host, node: str, address: str) -> MemberConf | None:
 
 
 def _cluster_conf(host: Host) -> bytes:
-    """What the file system of this node has; nothing where it does not run."""
+    """Read corosync.conf from the local pmxcfs; empty if that is not running."""
     try:
         return host.settings.cluster_conf.read_bytes()
     except OSError:

@@ -16,7 +16,7 @@ from quorate.node.host import Host
 CONF: Final = "corosync.conf"
 CONF_NEW: Final = "corosync.conf.new"
 RELOAD_SECONDS: Final = 15.0
-"""Until Corosync has read a new file: a second, or some where several changes follow each other."""
+"""Timeout for a Corosync reload, which takes a second, or several after consecutive changes."""
 _POLL_SECONDS: Final = 0.2
 
 
@@ -31,7 +31,7 @@ def read(host: Host) -> CorosyncConf:
 
 
 def activate(host: Host, conf: CorosyncConf) -> CorosyncConf:
-    """Raise the version and put the file in place; the caller holds the lock. Returns what was written."""
+    """Increment the version, install the config and return it. The caller holds the lock."""
     if (move := under_way(conf)) is not None:
         conf = noting(conf, move)  # the votes in it depend on the nodes
     with raising(ClusterError, ConfError):
@@ -52,7 +52,7 @@ def activate(host: Host, conf: CorosyncConf) -> CorosyncConf:
 
 
 def _refused(host: Host, reason: str) -> str:
-    """Most often the fault stands in the present file, whose lines people see."""
+    """Build the error message. The fault is usually in the current file, so prefer its line numbers."""
     present = refusal(host.cfs.read(CONF), host.run) if host.cfs.exists(CONF) else None
     if present is None:
         reason = re.sub(r"^line \d+: ", "", reason)
@@ -64,7 +64,7 @@ def _refused(host: Host, reason: str) -> str:
 
 
 def wait_for_reload(host: Host, version: int) -> None:
-    """Until Corosync on this node uses what `activate` has written, or a warning says that it does not."""
+    """Wait until the local Corosync uses the version that `activate` wrote; warn on timeout."""
     end = host.clock.monotonic() + RELOAD_SECONDS
     while host.clock.monotonic() < end:
         shown = host.run(["corosync-cmapctl", "-g", "totem.config_version"], check=False)

@@ -1,4 +1,4 @@
-"""Why Corosync does not run on this node, or not with the cluster's configuration, and the way out."""
+"""Diagnose why the local Corosync is stopped or not using the cluster's config, and suggest a fix."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _REASONS: Final = (
 )
 _RELOAD_REASONS: Final = ("new config has", "Crypto configuration is not valid")
 RELOAD_SECONDS: Final = 20.0
-"""Until Corosync has read a new file, also where another node had to tell it."""
+"""Time allowed for a Corosync reload, including one triggered by another node."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -42,11 +42,11 @@ class Facts:
     host_refusal: str | None = None
     cluster_refusal: str | None = None
     state: str = ""
-    """Of the unit, as `systemctl is-active` says it."""
+    """The unit's state from `systemctl is-active`."""
     log: str = ""
     """The last lines of the unit's log."""
     running: int | None = None
-    """The version that Corosync uses; None if it does not say, or may still be about to read a new file."""
+    """The config version in use; None if unknown or if a reload may be pending."""
 
 
 def running_version(host: Host) -> int | None:
@@ -63,7 +63,7 @@ def running_version(host: Host) -> int | None:
 
 
 def is_in_force(host: Host) -> bool:
-    """Whether Corosync uses the cluster's file, as far as a quick look tells."""
+    """Check cheaply whether Corosync uses the cluster's config."""
     ours = _read(host.settings.corosync_conf)
     return ours == _read(host.settings.cluster_conf) and running_version(host) in (
         None,
@@ -91,7 +91,7 @@ def gather(host: Host) -> Facts:
 
 
 def why_stopped(host: Host, facts: Facts) -> str:
-    """For a Corosync that does not answer."""
+    """Explain why Corosync does not respond."""
     conf, cluster = host.settings.corosync_conf, host.settings.cluster_conf
     if facts.host_conf is None:
         return f"corosync does not run: '{conf}' is missing. Run 'systemctl restart pve-cluster corosync'"
@@ -104,7 +104,7 @@ def why_stopped(host: Host, facts: Facts) -> str:
             f" corosync does not run. Once there is quorum make the same change in '{cluster}' and raise its"
             " config_version"
         )
-    # What was said before its last start, such as a removal before it joined again, is over
+    # Ignore messages from before the last start, such as a removal followed by a rejoin
     last = _newest(facts.log.rpartition(" starting up")[2], _REASONS)
     if REMOVED in last:
         return f"corosync does not run: {last}"
@@ -122,7 +122,7 @@ def why_stopped(host: Host, facts: Facts) -> str:
 
 
 def not_in_force(host: Host, facts: Facts) -> str | None:
-    """For a Corosync that runs: why it does not do so with the cluster's file; None if it does."""
+    """Explain why a running Corosync does not use the cluster's config; None if it does."""
     if not facts.cluster_conf:
         return None
     cluster, ours = config_version(facts.cluster_conf), config_version(facts.host_conf or b"")
@@ -148,7 +148,7 @@ def not_in_force(host: Host, facts: Facts) -> str | None:
             f"'{host.settings.cluster_conf}' has version {cluster} and is not in force: corosync uses version"
             f" {ours}. Raise its config_version above {ours}"
         )
-    return None  # on its way to the host
+    return None  # not yet copied to the host
 
 
 def _members_refusal(host: Host, text: bytes) -> str | None:
@@ -162,7 +162,7 @@ def _members_refusal(host: Host, text: bytes) -> str | None:
 
 
 def _newest(log: str, words: Sequence[str]) -> str:
-    """The newest line that tells a reason."""
+    """Return the last log line that contains one of ``words``."""
     lines = (line.strip() for line in reversed(log.splitlines()))
     return next((line for line in lines if any(word in line for word in words)), "")
 

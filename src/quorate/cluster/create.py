@@ -30,7 +30,7 @@ QUORUM_SECONDS: Final = 30.0
 """A single node is quorate within two seconds of its start."""
 QUORUM_POLL_SECONDS: Final = 0.1
 BACK_SECONDS: Final = 10.0
-"""Until a restart that was interrupted is done: systemd goes on with it."""
+"""Time for systemd to finish a restart after the command was interrupted."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +49,7 @@ class CreateSteps(Steps):
 
 
 def assert_not_clustered(host: Host) -> None:
-    """Refused before any task is made of it."""
+    """Raise ClusterError if this node is in a cluster; checked before a task is started."""
     if host.settings.cluster_conf.exists():
         raise ClusterError(f"cluster config '{host.settings.cluster_conf}' already exists")
 
@@ -57,8 +57,8 @@ def assert_not_clustered(host: Host) -> None:
 def create_cluster(host: Host, request: CreateRequest) -> None:
     """Make this node the first of a new cluster; raises ClusterError.
 
-    A failure takes back what would keep the node from joining another cluster: configuration and key. Files
-    that any later attempt uses stay.
+    A failure rolls back the config and key, which would block joining another cluster. Files that any later
+    attempt can reuse are kept.
     """
     with local_lock(host, host.settings.pvecm_lock):
         assert_not_clustered(host)
@@ -98,14 +98,14 @@ def _links(host: Host, wanted: Mapping[int, Link]) -> dict[int, Link]:
     links = resolve_own_links(host, wanted) if wanted else {0: Link(host.local_ip())}
     if 0 not in links:
         raise ClusterError("link0 is missing: Corosync counts the votes by it, the others are further links")
-    # Corosync or the file system would not start, and without them nothing could be taken back.
+    # Corosync or pmxcfs would not start, and rollback needs them.
     if problems := findings.errors(check_addresses(host, links)):
         raise ClusterError("\n".join(problems))
     return links
 
 
 def _ensure_corosync_key(host: Host) -> bool:
-    """Whether the key had to be made."""
+    """Generate the Corosync key if it is missing or empty; return whether it was generated."""
     key = host.settings.corosync_authkey
     if key.exists() and key.stat().st_size:
         return False
@@ -120,20 +120,20 @@ def _ensure_corosync_key(host: Host) -> bool:
 
 
 def _wait_until_usable(host: Host) -> None:
-    """So that the next command, here or a join from elsewhere, finds a cluster that accepts it."""
+    """Wait for quorum, so that the next local command or remote join is accepted."""
     if not wait_until(host.cfs.quorate, QUORUM_SECONDS, QUORUM_POLL_SECONDS, host.clock):
         host.out.warning(f"the new cluster is not quorate after {QUORUM_SECONDS:g} s, see 'pvecm status'")
         return
 
 
 def _wait_until_writable(host: Host) -> None:
-    """What is not mounted just now has no file to remove, and has it again afterwards."""
+    """Wait for pmxcfs: while it is unmounted, the config cannot be removed and would reappear."""
     if not wait_until(host.cfs.quorate, BACK_SECONDS, QUORUM_POLL_SECONDS, host.clock):
         raise ClusterError(f"'{host.cfs.root}' is not writable after {BACK_SECONDS:g} s")
 
 
 def _take_back(host: Host, *, made_key: bool, restarted: bool) -> str:
-    """Undo the configuration so that the node is as it was; says what could not be undone."""
+    """Roll back the cluster config; return a message that includes any manual cleanup needed."""
     try:
         if restarted:
             _wait_until_writable(host)

@@ -1,4 +1,4 @@
-"""Expected votes for a limited time, and what an action on this node would cost the quorum."""
+"""Override expected votes temporarily, and check whether an action would lose quorum."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ from quorate.corosync.quorumtool import voters_of
 from quorate.node.host import Host
 
 TIMER: Final = "pve-expected-votes"
-"""A timer of systemd's, so that it does not depend on a login. A restart of Corosync ends them as well."""
+"""A systemd timer, so that it outlives the login session. A Corosync restart also resets the override."""
 TIME: Final = r"[1-9][0-9]{0,4}[smh]"
 ASK_SECONDS: Final = 5.0
 _SECONDS: Final = {"s": 1, "m": 60, "h": 3600}
 
 
 def expect(host: Host, wanted: int, time: str | None = None) -> None:
-    """Have Corosync expect so many votes. Raises ClusterError, CfsError, CommandError."""
+    """Set Corosync's expected votes. Raises ClusterError, CfsError, CommandError."""
     conffile.require_cluster(host)
     status = host.run(STATUS, check=False).stdout
     if accept_present_copies(host, wanted, status):
@@ -39,14 +39,14 @@ def expect(host: Host, wanted: int, time: str | None = None) -> None:
 
 
 def refused(host: Host, wanted: int, status: str) -> str | None:
-    """Why Corosync would not take the number. ``status``: what its quorum tool says."""
+    """Return why Corosync would reject ``wanted``. ``status``: output of its quorum tool."""
     found = parse_status(status)
     if found is None:
         return None
     try:
         configured = configured_votes(conffile.read(host))
     except ClusterError:
-        configured = 0  # a broken file is no reason to stay without quorum: it is mended with one
+        configured = 0  # fixing a broken config needs quorum, so do not refuse
     return plan_expected(wanted, found.present, configured or found.expected).refusal
 
 
@@ -58,9 +58,9 @@ def seconds_of(time: str) -> int:
 
 
 def end_after(host: Host, time: str | None) -> None:
-    """Have the configured votes expected again after this time; None: not by itself."""
+    """Schedule a reset to the configured votes after ``time``; None only cancels earlier timers."""
     units = [f"{TIMER}.timer", f"{TIMER}.service"]
-    host.run(["systemctl", "stop", *units], check=False)  # what an earlier call had ordered
+    host.run(["systemctl", "stop", *units], check=False)  # cancel an earlier call's timer
     host.run(["systemctl", "reset-failed", *units], check=False)
     _forget_others(host)
     if time is not None:
@@ -74,11 +74,11 @@ def end_after(host: Host, time: str | None) -> None:
 
 
 def _forget_others(host: Host) -> None:
-    """What calls on other nodes had ordered: Corosync counts anew on all nodes together."""
+    """Cancel the timers on other nodes, since Corosync recalculates votes cluster-wide."""
     try:
         members = host.cfs.members().nodes
     except CfsError:
-        return  # without its file system this node knows no others
+        return  # the member list needs pmxcfs
     online = [name for name, member in members.items() if member.online and member.ip and name != host.node]
     stop = f"systemctl stop {TIMER}.timer 2>/dev/null || true"  # most have none
     for name, said in ask_nodes(host, online, stop).items():
@@ -98,9 +98,9 @@ def loss_of_quorum(host: Host, what: str) -> str | None:
 
 
 def cost_of_absence(host: Host, what: str, nodes: Collection[str] = ()) -> str | None:
-    """The same for these nodes together; without any for this one. Raises ClusterError.
+    """Return why taking ``nodes`` (default: this node) offline would lose quorum. Raises ClusterError.
 
-    Only Corosync is asked: a file system that hangs is a reason to restart a node.
+    Only Corosync is queried, since a hung pmxcfs may be the reason for restarting the node.
     """
     try:
         conf = parse(host.settings.corosync_conf.read_bytes())

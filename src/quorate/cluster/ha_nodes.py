@@ -54,7 +54,7 @@ def removal_refusal(host: Host, node: str, *, online: bool) -> str | None:
 
 @contextmanager
 def removing(host: Host, node: str, address: str) -> Iterator[None]:
-    """Around the removal of a node that is online: it gives up the master's role, and nothing is reset."""
+    """Wrap the removal of an online node, so that it gives up the master role and no node is reset."""
     with ha_guard.ha_disarmed(host):
         if ha_guard.read_manager(host).master_node is None:
             yield
@@ -96,7 +96,7 @@ def rename_refusal(host: Host, node: str) -> str | None:
 
 @contextmanager
 def renaming(host: Host, old: str, new: str) -> Iterator[None]:
-    """Around the rename of this node. Raises ClusterError, CfsError or CommandError.
+    """Disarm HA while this node is renamed. Raises ClusterError, CfsError or CommandError.
 
     HA stays disarmed after a failure: it would take the old name for a dead node and start its guests again.
     """

@@ -37,7 +37,7 @@ TAKE_BACK_QUORUM_SECONDS: Final = 10.0
 """After lowering the expected votes; the file system follows within a second."""
 LOWERING_SECONDS: Final = 15.0
 LOWERED_SECONDS: Final = 2.0
-"""With quorum for so long it is not lost by the reload any more."""
+"""Once quorum has held this long, the reload can no longer drop it."""
 LEAVING_SECONDS: Final = 10.0
 _POLL_SECONDS: Final = 0.2
 NOT_CLUSTERED: Final = "node is not in a cluster, no join info available!"
@@ -104,18 +104,18 @@ def add(host: Host, new: NewNode) -> Admission:
         if addition.conf.nodes != conf.nodes:
             record(host.settings, f"adding node {new.name} to cluster", priority=syslog.LOG_NOTICE)
             conffile.activate(host, addition.conf)
-        # Else a node that is joining asks once more for the present file: a new version of it, of the same
-        # content, would make the next one that is joining right now stale in turn.
+        # Otherwise a joining node is only refetching the config. A new version with the same content would
+        # make the config of any concurrently joining node stale.
         return Admission(authkey, host.cfs.read(conffile.CONF), findings.warnings(found))
 
 
 def remove(host: Host, name_or_address: str, *, take_back: bool = False) -> None:
     """Remove a node from the configuration (pvecm 4.1).
 
-    ``take_back`` is asked for by a node whose own join failed: if every other configured node is online here
-    and the node itself is not, the expected votes are lowered first. Without that a cluster of one node that
-    entered a second one, which then did not come, would stay without quorum. Corosync counts a new entry from
-    a second after it was written on: quorum may go while it is taken back, and is regained then.
+    A node whose join failed requests ``take_back``: if it is offline and all other configured nodes are
+    online, expected votes are lowered first. Otherwise a one-node cluster would stay without quorum after a
+    failed join. Corosync counts a new entry one second after it is written, so quorum may be lost during the
+    rollback and is then regained.
     """
     if not take_back:
         _remove_member(host, name_or_address)
@@ -202,7 +202,7 @@ def _remove(host: Host, name_or_address: str, *, take_back: bool) -> None:
 
 
 def votes_around_removal(host: Host, conf: CorosyncConf, changed: CorosyncConf) -> tuple[Votes, Votes]:
-    """The votes now, and with the configuration that a node is missing in."""
+    """Return the votes before and after a node's removal."""
     members = host.cfs.members()
     device_online = "device" not in conf.quorum or qdevice_update.gives_vote(host)
     before, after = (count(each, members, host.node, device_online=device_online) for each in (conf, changed))
@@ -210,7 +210,7 @@ def votes_around_removal(host: Host, conf: CorosyncConf, changed: CorosyncConf) 
 
 
 def _refuse_if_online(host: Host, members: Members, name: str, present: Section, entry: Section) -> None:
-    """A machine that is called like a member must not take over that member's entry."""
+    """Keep a machine with the same name from taking over an online member's entry."""
     member = members.nodes.get(name)
     online = name == host.node or (member is not None and member.online)
     if online and node_links(present) != node_links(entry):
@@ -218,8 +218,10 @@ def _refuse_if_online(host: Host, members: Members, name: str, present: Section,
 
 
 def _wait_for_lowered_votes(host: Host) -> None:
-    """After `pvecm expected` a reload costs quorum for a moment (`corosync.expected_votes`): the next command
-    is not to fail by it."""
+    """Wait for stable quorum, so that the next command does not fail.
+
+    After `pvecm expected`, a reload briefly drops quorum (`corosync.expected_votes`).
+    """
     end = host.clock.monotonic() + LOWERING_SECONDS
     quorate_since = None
     while (now := host.clock.monotonic()) < end:
@@ -234,9 +236,9 @@ def _wait_for_lowered_votes(host: Host) -> None:
 
 
 def _end_corosync(host: Host, nodeid: str | None) -> None:
-    """Of a removed node, if it runs: it would go on trying to get in.
+    """Kill Corosync on a removed node, which would otherwise keep trying to rejoin.
 
-    It hears of that over the cluster's network, so it must be gone before that gets another key.
+    The request travels over the cluster network, so the node must be gone before the key is rotated.
     """
     if nodeid is None:
         return
@@ -251,8 +253,11 @@ def _end_corosync(host: Host, nodeid: str | None) -> None:
 
 
 def _keep_ended(host: Host, node: str, address: str, version: int) -> None:
-    """systemd starts Corosync again. The node then asks the members whether it was removed, which may not let
-    it in any more. Its `pvecm status` finds the reason in Corosync's log."""
+    """Stop the removed node's Corosync unit, and log the reason there for `pvecm status`.
+
+    Otherwise systemd restarts it, and the node may no longer have access to ask the members about its
+    removal.
+    """
     fields = ["OBJECT_SYSTEMD_UNIT=corosync.service", "SYSLOG_IDENTIFIER=pvecm"]
     entry = shlex.join(["printf", r"%s\n", *fields, f"MESSAGE={removed_text(node, version)}"])
     command = f"systemctl stop corosync && {{ {entry} | logger --journald || true; }}"

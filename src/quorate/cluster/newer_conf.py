@@ -1,7 +1,7 @@
-"""Which of the members' corosync.conf this node's Corosync should start with. Pure: texts in, a choice out.
+"""Choose which member's corosync.conf the local Corosync should start with. Pure.
 
-A node that was off while the cluster's configuration changed has an old one. With it Corosync does not get
-in, and if it does not know a new member it makes all the others form their membership anew every few seconds.
+A node that was offline during a config change has a stale config and cannot join with it. If that config
+lacks a new member, all other nodes re-form their membership every few seconds.
 """
 
 from __future__ import annotations
@@ -24,8 +24,7 @@ MEMBER_COMMAND: Final = "; ".join(
         "base64 /etc/corosync/corosync.conf",
     ]
 )
-"""What a member is asked over ssh; originals understand it too. The host's copy is the one in force.
-A shell's start-up file may print something before the mark."""
+"""Run on a member over SSH; also works on the original's nodes. The host's copy is the active config."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,14 +78,14 @@ def choose(own: bytes, own_key: str, answers: Iterable[MemberConf]) -> Choice:
     own_version = (present.config_version or 0) if present else 0
     if version < own_version or answer.text == own:
         return KEEP
-    # While a change is undone one version has two texts: that of the quorum counts, else the old settings
+    # During a rollback one version has two texts: prefer the quorate member's, else the old settings
     if version == own_version and not quorate and undone_by(answer.text) != mark_of(own):
         return KEEP
     return Choice(answer.text, version)
 
 
 def _same(own: CorosyncConf, other: CorosyncConf) -> bool:
-    """Whether both are of one cluster. It may have got another name; then its nodes tell."""
+    """Return whether both configs belong to one cluster, by name or, after a rename, by shared nodes."""
     return own.cluster_name in (None, other.cluster_name) or bool(_identities(own) & _identities(other))
 
 

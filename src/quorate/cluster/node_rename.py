@@ -1,7 +1,6 @@
-"""Another name for a node of the running cluster, carried out on the node itself.
+"""Rename a node of a running cluster; runs on that node.
 
-Each step brings a part of the node to the new name and may run again. So the same command goes on where an
-earlier one stopped, and the command with exchanged names is the way back.
+Each step is idempotent, so repeating the command resumes it, and swapping the names rolls it back.
 """
 
 from __future__ import annotations
@@ -47,17 +46,17 @@ SERVICE_SECONDS: Final = 90.0
 QUORUM_SECONDS: Final = 60.0
 MEMBER_SECONDS: Final = 60.0
 MADE_ANEW: Final = frozenset({"pve-ssl.pem", "pve-ssl.key", "ssh_known_hosts", "lrm_status", LEAVING_FILE})
-"""Files of a node that are about its name."""
+"""Files tied to the node's name, which are regenerated instead of moved."""
 SERVICES: Final = ("pvestatd", "qmeventd", "pvescheduler", "spiceproxy", "pve-firewall", *ha_nodes.DAEMONS)
-"""They remember their node's name; not every host has them all."""
+"""Services that cache the node name; not every host has them all."""
 
 
 CONSOLES: Final = frozenset({"vncshell", "vncproxy", "termproxy", "spiceshell", "spiceproxy"})
-"""Tasks that do not mind: the command may have been typed in one."""
+"""Task types that do not block a rename: the command may have been typed in one of these consoles."""
 
 
 class Part(enum.Enum):
-    """What carries a node's name, in the order in which it changes."""
+    """The steps of a rename, in order."""
 
     LIST = "Enter '{new}' in corosync.conf"
     HOST = "Give the host its new name and restart the cluster file system"
@@ -71,7 +70,7 @@ class Part(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class Names:
-    """Which of the two names is where. ``references``: files of /etc/pve with the old one."""
+    """Where the old and new names are in use. ``references``: files in /etc/pve with the old name."""
 
     old: str
     new: str
@@ -84,7 +83,7 @@ class Names:
 
 
 def parts(names: Names) -> dict[Part, str]:
-    """What is yet to be done, with a title for people. Pure."""
+    """Return the remaining steps and their titles. Pure."""
     wanted = {
         Part.LIST: names.listed != names.new,
         Part.HOST: names.host != names.new,
@@ -103,14 +102,14 @@ def parts(names: Names) -> dict[Part, str]:
 
 
 def plan(host: Host, old: str, new: str) -> PlannedChange:
-    """On the node itself. Raises ClusterError, CfsError for a refusal."""
+    """Plan renaming the local node. Raises ClusterError or CfsError if it is refused."""
     if (other := other_node(host, old, new)) is not None:
         raise ClusterError(f"'{other}' is another node: rename it there")
     require_quorum(host)
     conf = conffile.read(host)
     listed = listed_name(conf, old, new)
     if listed == old and (left := unfinished(conf)):
-        raise ClusterError(left)  # its notes in the file know the nodes by their names
+        raise ClusterError(left)  # the notes in corosync.conf refer to nodes by name
     guests = {vmid: guest for vmid, guest in host.cfs.guests().items() if guest.node == old}
     if (refusal := ha_nodes.rename_refusal(host, old)) is not None:
         raise ClusterError(refusal)
@@ -157,7 +156,7 @@ def plan(host: Host, old: str, new: str) -> PlannedChange:
 
 
 def other_node(host: Host, old: str, new: str) -> str | None:
-    """Under which name the node is listed, unless it is this host. Raises ClusterError."""
+    """Return the node's name in corosync.conf, or None if it is this host. Raises ClusterError."""
     conffile.require_cluster(host)
     conf = conffile.read(host)
     listed = listed_name(conf, old, new)
@@ -168,7 +167,7 @@ def other_node(host: Host, old: str, new: str) -> str | None:
 
 
 def listed_name(conf: CorosyncConf, old: str, new: str) -> str:
-    """Under which of the two the node is listed. Raises ClusterError if that is not clear."""
+    """Return whichever name is in corosync.conf. Raises ClusterError for ambiguous or invalid names."""
     if old == new:
         raise ClusterError(f"the node is called '{old}' already")
     if new in conf.nodes and old in conf.nodes:
@@ -221,7 +220,7 @@ def _run_parts(host: Host, old: str, new: str, steps: Mapping[Part, Steps]) -> N
 
 
 def take_over(host: Host, old: str, new: str) -> None:
-    """Another node's new name in this host's own files: /etc/hosts, and the history of its usage."""
+    """Apply a node's new name to this host's /etc/hosts and usage history."""
     change_host_file(host, "/etc/hosts", lambda text: in_hosts(text, old, new))
     rrd_files.rename_node(host.settings.rrd_dir, host.settings.rrdcached_socket, old, new)
 
@@ -246,7 +245,7 @@ def _refuse_taken(host: Host, new: str, *, is_new: bool) -> None:
     try:
         found = host.lookup(new)
     except OSError:
-        return  # it stands for nothing yet
+        return  # the name does not resolve yet
     for address in found:
         if not ipaddress.ip_address(address).is_loopback and not host.has_address(address):
             raise ClusterError(
@@ -256,7 +255,7 @@ def _refuse_taken(host: Host, new: str, *, is_new: bool) -> None:
 
 
 def _refuse_removed(host: Host, old: str, new: str) -> None:
-    """The node has its new name already: the old one must have been its own, not that of a removed node."""
+    """When resuming, check that the old name belonged to this host and not to a removed node."""
     directory = host.cfs.root / "nodes" / old
     if any(path.is_file() for path in directory.rglob("*")) and not _is_of_this_host(host, old):
         raise ClusterError(
@@ -281,7 +280,7 @@ def _enter(host: Host, old: str, new: str) -> None:
 
 
 def _name_host(host: Host, old: str, new: str) -> None:
-    """If the file system does not start with the new name, the host gets its old one back."""
+    """Change the host name; roll back if pmxcfs does not start with it."""
     address = host.local_ip()
     before = host.run(["hostname"]).stdout.strip()
     # The firewall follows the name at once, and would be without the node's rules until the files move
@@ -306,7 +305,7 @@ def _name_host(host: Host, old: str, new: str) -> None:
 
 
 def _set_host_name(host: Host, old: str, new: str, full: str, address: str) -> None:
-    """``full``: with its domain, if the host has that in its name."""
+    """Set the host name. ``full`` includes the domain if the host name has one."""
 
     # pmxcfs does not start unless the host's name resolves, so both names do until /etc/hostname is written
     marker = "# during a rename\n"
@@ -343,7 +342,7 @@ def _restart_file_system(host: Host) -> None:
 
 
 def move_files(host: Host, old: str, new: str) -> None:
-    """One by one: a guest's configuration is always at one of both places."""
+    """Move the node's files one by one, so that each guest config is always in one of the two directories."""
     source, target = host.cfs.root / "nodes" / old, host.cfs.root / "nodes" / new
     left = []
     for path in sorted(source.rglob("*"), key=lambda path: path.name in MADE_ANEW):
@@ -370,7 +369,7 @@ def move_files(host: Host, old: str, new: str) -> None:
 def _change_references(host: Host, old: str, new: str) -> None:
     change_files(host, lambda path, text: node_references.rename(path, text, old, new))
     if old.lower() == new.lower():
-        return  # what has the old one still means this node
+        return  # the old name still refers to this node
     for trace in node_references.find(read_files(host), old):
         if trace.path == "ceph.conf" and trace.text.startswith("["):
             continue  # a daemon's ID, which stays

@@ -1,4 +1,4 @@
-"""One command on several nodes at the same time, over SSH as members do: originals answer as well."""
+"""Run a command on several nodes in parallel over SSH, which also works with the original's nodes."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ AT_ONCE: Final = 16
 
 
 class Said(NamedTuple):
-    """``failure``: why there is no output; empty if there is."""
+    """A node's command output. ``failure``: the error, empty on success."""
 
     output: str
     failure: str = ""
 
 
 def ask_nodes(host: Host, nodes: Iterable[str], command: str) -> dict[str, Said]:
-    """What the command prints, by node. One that fails keeps nobody from being asked."""
+    """Return the command's output by node. A failure on one node does not affect the others."""
 
     def ask(node: str) -> Said:
         try:

@@ -1,4 +1,4 @@
-"""A change of the cluster that is shown before it is made, and carried out as a task with these steps."""
+"""A cluster change that is previewed first and then run as a task with the same steps."""
 
 from __future__ import annotations
 
@@ -11,8 +11,10 @@ from quorate.tasks.steps import Steps
 
 @dataclass(frozen=True, slots=True)
 class PlannedChange:
-    """``titles``: the steps for people. ``carry_out`` begins them, in this order; it raises ClusterError at
-    the first unexpected state, with the way on and the way back."""
+    """A plan whose ``carry_out`` runs the steps named in ``titles``, in order.
+
+    At the first unexpected state it raises ClusterError with instructions to resume or roll back.
+    """
 
     titles: Sequence[str]
     carry_out: Callable[[type[Steps]], None]
@@ -20,5 +22,5 @@ class PlannedChange:
 
     def steps(self) -> type[Steps]:
         names = [(f"STEP_{number}", title) for number, title in enumerate(self.titles)]
-        make = cast("Callable[[str, list[tuple[str, str]]], type[Steps]]", Steps)  # as enum offers it
+        make = cast("Callable[[str, list[tuple[str, str]]], type[Steps]]", Steps)  # the functional Enum API
         return make("PlannedSteps", names)

@@ -1,4 +1,4 @@
-"""What changes of the cluster need first, and what to do where it is missing."""
+"""The quorum check for cluster changes, with recovery hints."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ NOT_READY = "cluster not ready - no quorum?"
 
 
 def require_quorum(host: Host) -> None:
-    """Raises NoQuorumError with the way on."""
+    """Raise NoQuorumError with a recovery hint unless the node is quorate."""
     if not host.cfs.quorate():
         way_on = hint(host)
         raise NoQuorumError(f"{NOT_READY}{way_on}, then repeat the command" if way_on else NOT_READY)
 
 
 def hint(host: Host) -> str:
-    """How there is quorum again, to put behind a sentence; empty if it is not for a lack of votes."""
+    """Return a hint on regaining quorum, to append to an error; empty unless votes are lacking."""
     from quorate.cluster.quorum_device import qdevice_update
 
     try:

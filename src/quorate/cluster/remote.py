@@ -12,7 +12,7 @@ from quorate.node.host import Host
 
 @dataclass(frozen=True, slots=True)
 class Remote:
-    """``address``: None for the node's own, whose lookup raises AddressError. ``options``: of ``ssh``."""
+    """An SSH target. With ``address`` None, the node's address is looked up, which may raise AddressError."""
 
     host: Host
     node: str

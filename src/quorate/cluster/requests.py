@@ -1,4 +1,4 @@
-"""What is asked of a cluster, from the checked parameters of the API and of pvecm."""
+"""Build cluster requests from validated API and pvecm parameters."""
 
 from __future__ import annotations
 

@@ -24,7 +24,7 @@ def run(
     run_command: bool,
     command: Sequence[str],
 ) -> int:
-    """Serve one caller; the exit status. Raises ClusterError."""
+    """Serve one caller and return the exit status. Raises ClusterError."""
     if not host.cfs.quorate():
         out.line("no quorum")
         return 0

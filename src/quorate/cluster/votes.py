@@ -1,7 +1,7 @@
-"""What a change of the cluster does to its quorum, known before anything is changed. Pure.
+"""Predict how a cluster change affects quorum. Pure.
 
-More than half of the expected votes must be present, or `/etc/pve` is read-only. Corosync counts the expected
-votes anew whenever it reads a list of nodes, so a change may cost the quorum that its own next step needs.
+More than half of the expected votes must be present, or `/etc/pve` is read-only. Corosync recalculates
+expected votes whenever it reads a node list, so a change may lose the quorum that its next step needs.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ class Votes:
     nodes: Mapping[str, Voter]
     device: int = 0
     device_online: bool = True
-    """Whether it gives them now: not while its server is off."""
+    """Whether the QDevice is voting; False while its server is down."""
 
     @property
     def expected(self) -> int:
@@ -70,7 +70,7 @@ class Votes:
 
     @property
     def to_start(self) -> str:
-        """All that has a vote and does not give it now."""
+        """The offline nodes, and the QDevice if it is not voting."""
         device = [_DEVICE] if self.device and not self.device_online else []
         return ", ".join([*self.offline, *device])
 
@@ -84,14 +84,14 @@ class Plan:
 
 
 def count(conf: CorosyncConf, members: Members, local: str, *, device_online: bool = True) -> Votes:
-    """The votes of a configuration with those members online; this node certainly is."""
+    """Count the votes of a config given the online members; the local node always counts as online."""
     online = {name for name, member in members.nodes.items() if member.online} | {local}
     nodes = {name: Voter(node_votes(section), name in online) for name, section in conf.nodes.items()}
     return Votes(nodes, device_votes(conf), device_online)
 
 
 def lost_quorum_hint(votes: Votes) -> str:
-    """How there is quorum again, to put behind the error; empty if it is not for a lack of votes."""
+    """Return a hint on regaining quorum, to append to an error; empty unless votes are lacking."""
     if votes.enough:
         return ""
     return (
@@ -104,7 +104,7 @@ def plan_removal(votes: Votes, after: Votes, name: str) -> Plan:
     """``pvecm delnode``, in a cluster with quorum. ``after``: without the node."""
     is_online = votes.nodes[name].online
     if after.enough or not is_online:
-        # Fewer nodes never cost quorum. With too few votes there is one because `pvecm expected` said so.
+        # This removal cannot lose quorum. If votes are too few, quorum comes from `pvecm expected`.
         warnings = _device_costs(after)
         if votes.device and is_online and after.present < votes.needed:
             warnings.append(
@@ -129,7 +129,7 @@ def plan_removal(votes: Votes, after: Votes, name: str) -> Plan:
 
 
 def _device_costs(votes: Votes) -> list[str]:
-    """A QDevice breaks ties, which an odd number of nodes does not have."""
+    """Warn about a QDevice with an odd number of nodes, where there is no tie to break."""
     if not votes.device or len(votes.nodes) % 2 == 0:
         return []
     if len(votes.nodes) == 1:
@@ -143,7 +143,7 @@ def _device_costs(votes: Votes) -> list[str]:
 
 
 def plan_absence(votes: Votes, names: Collection[str], what: str, counted: Count | None = None) -> Plan:
-    """Nodes that will be off for some time, or without Corosync; they stay in the configuration.
+    """Check that quorum survives while these nodes, which stay configured, are off or without Corosync.
 
     ``counted``: Corosync's own numbers, which differ after ``pvecm expected`` and in the mode for two nodes.
     """
@@ -161,7 +161,7 @@ def plan_absence(votes: Votes, names: Collection[str], what: str, counted: Count
 
 
 def plan_addition(votes: Votes, after: Votes, name: str) -> Plan:
-    """The member's side of ``pvecm add``, in a cluster with quorum. ``after``: with the new node, yet off."""
+    """Check ``pvecm add`` on a quorate member. ``after``: the votes with the new node, still offline."""
     warnings = _device_costs(after)
     if not after.enough and votes.offline and votes.enough:  # with lowered expected votes the quorum stays
         warnings.append(
@@ -172,8 +172,10 @@ def plan_addition(votes: Votes, after: Votes, name: str) -> Plan:
 
 
 def plan_expected(wanted: int, present: int, configured: int) -> Plan:
-    """``pvecm expected``: Corosync takes only what gives the votes that are present quorum, and says no more
-    than that the number is invalid."""
+    """Validate the value for ``pvecm expected``.
+
+    Corosync only accepts values that make the present votes quorate, and does not explain a rejection.
+    """
     if present <= wanted <= max(present, configured) and wanted // 2 + 1 <= present:
         return Plan()
     of = f"{present} of {configured} votes are present"

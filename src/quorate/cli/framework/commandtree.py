@@ -1,6 +1,6 @@
-"""A program's commands: finding and running one of them, usage texts.
+"""Command lookup, dispatch and usage text for a program.
 
-Each command is looked up without loading what it does; that is loaded when it runs.
+A command's implementation is only imported when it runs.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from quorate.schema import Parameters
 
 FAILED: Final = 255
 _HELP: Final = ("--help", "-h")
-"""No options of any command, so they are looked at only when the others were not understood."""
+"""No command declares these options, so they are only checked after parsing fails."""
 
 
 class CommandFailed(QuorateError):
@@ -31,12 +31,11 @@ class CommandFailed(QuorateError):
 
 @dataclass(frozen=True, kw_only=True)
 class Command:
-    """One command. ``run`` gets the checked parameters and returns the exit status.
+    """One command. ``run`` takes the validated parameters and returns the exit status.
 
-    ``group``: commands of one group stand together in the short usage; ``mounted``: needs /etc/pve;
-    ``statuses``: what its exit statuses mean, where they say more than whether it succeeded;
-    ``new_names``: parameters that name what does not exist yet; ``internal``: for programs, not in the
-    overview.
+    ``group``: its section in the short usage; ``mounted``: needs /etc/pve; ``statuses``: meanings of exit
+    statuses beyond success and failure; ``new_names``: parameters that name a new object; ``internal``: for
+    programs, hidden from the overview.
     """
 
     name: str
@@ -55,13 +54,13 @@ class CommandTree:
     """The commands of one program. Names of several words (``qdevice setup``) make command groups."""
 
     def __init__(self, program: str, commands: Sequence[Command], older: Collection[str] = ()) -> None:
-        """``older``: commands whose abbreviations scripts use; those that came later do not change them."""
+        """``older``: commands that win an ambiguous abbreviation, so that newer ones do not break scripts."""
         self.program = program
         self.commands = {command.name: command for command in commands}
         self._older = older
 
     def run(self, argv: Sequence[str], *, prepare: Callable[[Command], None]) -> int:
-        """Run the command in ``argv``; the exit status. ``prepare`` may refuse with CommandFailed."""
+        """Run the command in ``argv`` and return its exit status. ``prepare`` may raise CommandFailed."""
         try:
             command, words = self._match(list(argv))
         except UsageError as e:
@@ -126,7 +125,7 @@ class CommandTree:
         return "\n".join([*lines, "", hint, ""])
 
     def completions(self, line: str, point: int, known: KnownNames | None = None) -> list[str]:
-        """What may stand where the cursor is. ``known``: names that exist in the cluster."""
+        """Return the completions at the cursor. ``known``: names that exist in the cluster."""
         words, current = split_at_cursor(line, point)
         before = words[1:]
         try:
@@ -157,7 +156,7 @@ class CommandTree:
         return self.commands[name], rest
 
     def _complete(self, words: list[str]) -> tuple[str, list[str]]:
-        """The full name of the command or group at the head of ``words``, and the words behind it."""
+        """Return the full name of the command or group that starts ``words``, and the remaining words."""
         if not words:
             raise self._unknown("")
         found: list[str] = []
@@ -191,7 +190,7 @@ class CommandTree:
         return 0
 
     def refusal(self, command: Command, error: UsageError) -> CommandFailed:
-        """A 400 with its details, as it is shown."""
+        """Format a usage error as a 400 with its details."""
         lines = [*error.lines, f"400 {error.message}", *error.details, self._usage(command)]
         return CommandFailed("\n".join(lines))
 

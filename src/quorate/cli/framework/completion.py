@@ -1,4 +1,4 @@
-"""What may stand where the cursor is in a command line, from the declarations of its parameters.
+"""Shell completion from parameter declarations.
 
 A word that ends in ``/`` or ``=`` is the beginning of a longer one.
 """
@@ -16,7 +16,7 @@ FILES: Final = ("<file>", "<filepath>")
 
 
 def split_at_cursor(line: str, point: int) -> tuple[list[str], str]:
-    """The words before the one in which the cursor is, and that one as far as it goes."""
+    """Return the words before the current one, and the current word up to the cursor."""
     words = line[:point].split()
     current = "" if line[:point].endswith((" ", "\t")) or not words else words.pop()
     return words, current
@@ -39,9 +39,9 @@ def complete_arguments(
     known: KnownNames | None,
     new: Collection[str] = (),
 ) -> list[str]:
-    """``words``: the arguments before the cursor. ``new``: parameters that name what does not exist yet.
+    """Complete ``current`` after the arguments ``words``. ``new``: parameters that name a new object.
 
-    Nothing where a value is awaited that is not known: shells offer files then.
+    Return nothing if a value is expected but none is known; the shell then offers files.
     """
     options = option_names(declared, positionals)
     if current.startswith("-"):

@@ -10,16 +10,16 @@ from dataclasses import dataclass
 from typing import Final, TextIO
 
 NARROWEST: Final = 12
-"""Columns; a table of narrower ones is harder to read than a list."""
+"""Minimum column width; a table with narrower columns is harder to read than a list."""
 TALLEST: Final = 4
-"""Lines that a cell may be broken into; more are harder to read than a list, unless the column is wide."""
+"""Maximum lines of a wrapped cell; more are harder to read than a list, unless the column is wide."""
 
 Row = Sequence[str]
 
 
 @dataclass(frozen=True, slots=True)
 class Lines:
-    """The strokes of a table: corners and crossings from left to right, for its three horizontal lines."""
+    """Border characters: corners and junctions, left to right, for the three horizontal rules."""
 
     top: str
     middle: str
@@ -34,7 +34,7 @@ ASCII: Final = Lines("+++", "+++", "+++", "-", "|")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Style:
-    """How a text table looks. ``human``: bytes, times and shares as people write them."""
+    """Table style. ``human``: show bytes, times and fractions in human-readable form."""
 
     border: Lines | None = UNICODE
     header: bool = True
@@ -44,7 +44,7 @@ class Style:
 
 
 def terminal_width(stream: TextIO) -> int | None:
-    """For `Style`: how wide lines may be that go to ``stream``."""
+    """Return the terminal width for `Style`; None if ``stream`` is not a terminal."""
     return shutil.get_terminal_size().columns if stream.isatty() else None
 
 
@@ -54,11 +54,10 @@ def fits(titles: Row, rows: Sequence[Row], style: Style) -> bool:
 
 
 def table(titles: Row, rows: Sequence[Row], style: Style, *, below: int = 0) -> str:
-    """Rows under their titles; cells of several lines take several lines.
+    """Render rows under their titles; cells may span several lines.
 
-    On a terminal that is too narrow long cells are broken, and up to ``below`` cells at the end of each row
-    get lines of their own. Where that is not enough each row becomes a table of its own, with a line for each
-    of its cells that is not empty.
+    On a narrow terminal, wrap long cells and move up to ``below`` trailing cells of each row to their own
+    lines. If that is not enough, render each row as a key/value table of its non-empty cells.
     """
     if fits(titles, rows, style):
         return _draw(titles, rows, _widths(titles, rows, style), style)
@@ -70,8 +69,10 @@ def table(titles: Row, rows: Sequence[Row], style: Style, *, below: int = 0) -> 
 
 
 def _narrow(titles: Row, rows: Sequence[Row], style: Style, columns: int) -> str | None:
-    """The table with broken cells, and those behind the first ``columns`` below their row; None if that would
-    be hard to read."""
+    """Render with wrapped cells, moving those after the first ``columns`` below their row.
+
+    Return None if the result would be hard to read.
+    """
     assert style.width is not None
     room = style.width - _frame_width(1, style.border)
     below = [[cell for cell in row[columns:] if cell] for row in rows]
@@ -112,7 +113,7 @@ def _record(pairs: Sequence[Row], style: Style) -> str:
 def _draw(
     titles: Row, rows: Sequence[Row], widths: Sequence[int], style: Style, below: Sequence[Sequence[str]] = ()
 ) -> str:
-    """``below``: for each row the lines that stand under it, across all columns."""
+    """Draw the table. ``below``: the full-width lines to print under each row."""
     border = style.border
     edges = _frame_width(1, border)
     longest = max((_width(line) for lines in below for line in lines), default=0)
@@ -137,7 +138,7 @@ def _draw(
 
 
 def _widths(titles: Row, rows: Sequence[Row], style: Style) -> list[int]:
-    """As wide as their longest lines."""
+    """Return the width of each column's longest line."""
     shown = [titles, *rows] if style.header else rows
     return [
         max((_width(line) for row in shown for line in row[n].split("\n")), default=0)
@@ -146,7 +147,7 @@ def _widths(titles: Row, rows: Sequence[Row], style: Style) -> list[int]:
 
 
 def _fit(widths: Sequence[int], limit: int) -> list[int] | None:
-    """The widths with the widest columns made narrower until all fit; None if they would be too narrow."""
+    """Shrink the widest columns until all fit; return None if they would be too narrow."""
     fitting = list(widths)
     while sum(fitting) > limit:
         widest = max(fitting)
@@ -161,7 +162,7 @@ def _full_width(widths: Sequence[int], border: Lines | None) -> int:
 
 
 def _frame_width(columns: int, border: Lines | None) -> int:
-    """What a line has besides its cells."""
+    """Return the width taken by borders and padding."""
     return columns - 1 if border is None else 3 * columns + 1
 
 
@@ -170,7 +171,7 @@ def _broken_row(row: Row, widths: Sequence[int]) -> list[str]:
 
 
 def _broken(text: str, width: int) -> str:
-    """The text with no line wider than that; broken at a blank if there is one, else behind a comma."""
+    """Wrap the text to ``width``, at a space if possible, else after punctuation."""
     lines: list[str] = []
     for line in text.split("\n"):
         rest = line

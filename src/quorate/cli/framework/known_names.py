@@ -1,7 +1,6 @@
 """Names that exist in the cluster, for completing command lines.
 
-Nothing here holds up a shell: processes of their own read `/etc/pve`, and one that does not answer at once is
-done without.
+Completion must not block the shell: subprocesses read `/etc/pve`, and slow ones are skipped.
 """
 
 from __future__ import annotations
@@ -36,7 +35,7 @@ class KnownNames:
         self._guests = guests
 
     def of(self, kind: str) -> list[str]:
-        """All that exists of what a parameter's format names, such as ``pve-node``."""
+        """List the existing names for a parameter format such as ``pve-node``."""
         if kind in ("pve-node", "pve-ha-node"):
             return self._ask("ls", "nodes").split()
         if kind == "pve-vmid":
@@ -59,7 +58,7 @@ class KnownNames:
         return self._tasks() if kind == UPID else []
 
     def guests(self, node: str | None, kind: str | None) -> list[str]:
-        """The numbers of guests; None: of all nodes, of all kinds."""
+        """List the VMIDs on ``node`` of type ``kind``; None matches any."""
         found: dict[str, Any] = json.loads(self._ask("cat", ".vmlist") or "{}")
         return [
             vmid

@@ -1,7 +1,7 @@
-"""Commands that stand for operations of the API and call them on this node, as root@pam.
+"""Commands that wrap API operations and call them on this node as root@pam.
 
-What such a command takes, checks and returns is said by the operation; a program adds the names and the order
-of the arguments. What costs time to load is loaded when a command runs.
+The operation defines parameters, validation and result; the program adds command names and argument order.
+Slow imports are deferred until a command runs.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 ROOT: Final = "root@pam"
 ASK: Final = "-"
-"""In the place of a password: ask for it."""
+"""The password value that requests a prompt."""
 PASSWORDS: Final = ("password", "cipassword")
 
 OUTPUT: Final[Parameters] = {
@@ -57,7 +57,8 @@ class Entry:
     """A command and the operation that it calls. ``fixed``: parameters that the command itself means;
     ``silent``: the result is not shown; ``files``: parameters for which a file is named that has the value.
 
-    The ``node`` of a path is always this one.
+    ``fixed``: parameters set by the command; ``silent``: do not print the result; ``files``: parameters whose
+    value is read from the named file. The path's ``node`` is the local node unless it is a positional.
     """
 
     operation: str
@@ -75,7 +76,7 @@ def by_name(operations: Iterable[Operation]) -> dict[str, Operation]:
 def operation_command(
     settings: Settings, name: str, entry: Entry, operation: Operation, *, group: int = 0
 ) -> Command:
-    """The command ``name``, which calls ``operation`` and shows its result; a task is followed to its end."""
+    """Build the command ``name``, which calls ``operation`` and prints its result or follows its task."""
     local = "{node}" in operation.path and "node" not in entry.positionals
     parameters = _offered(operation, {*entry.fixed, *(["node"] if local else [])})
     if not (entry.silent or isinstance(operation.returns, Null)):
@@ -113,14 +114,14 @@ def operation_command(
 
 
 def _new_names(operation: Operation, positionals: Iterable[str]) -> frozenset[str]:
-    """Parameters that name what the operation makes: those that a POST to a collection begins with."""
+    """Return the parameters that name a new object: ``newid``, and positionals of a POST to a collection."""
     in_path = set(re.findall(r"{([\w-]+)}", operation.path))
     makes = operation.method == "POST" and in_path <= {"node"} and "target" not in positionals
     return frozenset({"newid", *(set(positionals) - in_path if makes else ())})
 
 
 def call(settings: Settings, operation: Operation, values: Mapping[str, object]) -> object:
-    """The result as plain data; raises CommandFailed with what was wrong."""
+    """Run the operation and return its result as plain data. Raises CommandFailed."""
     from quorate.api.dispatch import calls
     from quorate.api.http.protocol import plain
     from quorate.api.http.results import Page
@@ -135,7 +136,7 @@ def call(settings: Settings, operation: Operation, values: Mapping[str, object])
 
 
 def refusal(error: ApiError) -> str:
-    """An error of the API as commands show it."""
+    """Format an API error for the command line."""
     lines = [error.message.rstrip()]
     if error.errors:
         lines[0] = f"{error.status} {lines[0]}"
@@ -145,7 +146,7 @@ def refusal(error: ApiError) -> str:
 
 
 def show(operation: Operation, result: object, output: Mapping[str, Any]) -> None:
-    """Print a result in the form that the options of `OUTPUT` ask for."""
+    """Print a result in the format selected by the `OUTPUT` options."""
     from quorate.cli.framework.tables import render
 
     form = cast("OutputFormat", output.get("output-format", "text"))
@@ -154,7 +155,7 @@ def show(operation: Operation, result: object, output: Mapping[str, Any]) -> Non
 
 
 def style_of(output: Mapping[str, Any]) -> Style:
-    """How tables look on this standard output."""
+    """Return the table style for standard output."""
     from quorate.cli.framework.tables import ASCII, UNICODE, Style, terminal_width
 
     unicode_terminal = (sys.stdout.encoding or "").lower().replace("-", "") == "utf8"
@@ -190,7 +191,7 @@ def _offered(operation: Operation, fixed: Set[str]) -> dict[str, Parameter]:
         name: parameter for name, parameter in operation.parameters.items() if name not in fixed
     }
     if isinstance(password := parameters.get("password"), String):
-        # The operation checks its length; here it may be the sign that it is to be asked for.
+        # The operation validates the length; here the value may be the short `ASK` placeholder.
         text = (
             f"{password.description} '{ASK}': ask for it, so that it does not show in the list of processes."
         )
@@ -209,7 +210,7 @@ def _content(name: str) -> str:
 
 
 def _as_given(params: Mapping[str, Any], operation: Operation) -> dict[str, object]:
-    """Values as the operation checks them again: lists and property strings are text there."""
+    """Convert lists and property strings back to text, which the operation validates again."""
     values: dict[str, object] = {}
     for key, value in params.items():
         declared = operation.parameters[key]

@@ -23,14 +23,14 @@ from quorate.schema import (
 )
 
 WIDTH: Final = 80
-"""Columns of a terminal that help fits."""
+"""Line width of help text."""
 CONTINUED: Final = " " * 13
-"""Before the second line of a parameter's type."""
+"""Indent for continuation lines of a parameter's type."""
 _INDEXED: Final = re.compile(r"(.*?)(\d+)$")
 
 
 class UsageError(QuorateError):
-    """The words do not fit the command. ``lines`` go before the error, ``details`` after it."""
+    """The arguments are invalid. ``lines`` are printed before the error, ``details`` after it."""
 
     def __init__(self, message: str, *, lines: Sequence[str] = (), details: Sequence[str] = ()) -> None:
         super().__init__(message)
@@ -40,7 +40,7 @@ class UsageError(QuorateError):
 
 
 def parse(words: Sequence[str], declared: Parameters, positionals: Sequence[str]) -> dict[str, object]:
-    """Checked values of all parameters that were given; raises UsageError.
+    """Parse and validate the arguments. Raises UsageError.
 
     Options and positional words mix freely. A positional declared as Array takes all words that are left.
     """
@@ -52,7 +52,7 @@ def parse(words: Sequence[str], declared: Parameters, positionals: Sequence[str]
 
 
 def collect(words: Sequence[str], declared: Parameters, positionals: Sequence[str]) -> dict[str, object]:
-    """The parameters that were given, not yet checked; raises UsageError for words that fit nowhere.
+    """Parse the arguments without validating their values. Raises UsageError.
 
     An option given several times makes a list where it is declared as one.
     """
@@ -112,7 +112,7 @@ def option_names(declared: Parameters, positionals: Sequence[str]) -> list[str]:
 
 
 def awaited(words: Sequence[str], declared: Parameters, positionals: Sequence[str]) -> str | None:
-    """The parameter whose value the next word is: that of the last option, or the next positional one."""
+    """Return the parameter that the next word sets: the last option, or the next positional."""
     options = {name: parameter for name, parameter in declared.items() if name not in positionals}
     placed = position = 0
     while position < len(words):

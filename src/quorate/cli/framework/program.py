@@ -14,7 +14,7 @@ from quorate.base.process.title import set_process_name
 def run_command_line(name: str, main: Callable[[Sequence[str]], int]) -> NoReturn:
     """Run ``main`` with the process's arguments and exit with its status.
 
-    The caller's search path and home count for nothing: what root's commands start must not depend on them.
+    PATH and HOME are reset: programs started as root must not depend on the caller's values.
     """
     os.environ["PATH"] = "/sbin:/bin:/usr/sbin:/usr/bin"
     os.environ["HOME"] = "/root"
@@ -26,7 +26,7 @@ def run_command_line(name: str, main: Callable[[Sequence[str]], int]) -> NoRetur
         print("interrupted", file=sys.stderr)
         status = 130
     except BrokenPipeError:
-        # The reader of our output went away; nobody is left to tell.
+        # The reader closed our output, so exit silently.
         os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
         status = 1
     sys.stdout.flush()

@@ -23,7 +23,7 @@ class PromptError(QuorateError):
 
 
 def read_password(prompt: str) -> str:
-    """A password from the terminal, shown as stars; one line without prompt if input is no terminal.
+    """Read a password, echoing asterisks; if stdin is not a terminal, read one line without a prompt.
 
     TAB, or backspace at the beginning, turns the stars off. Raises PromptError.
     """
@@ -35,7 +35,7 @@ def read_password(prompt: str) -> str:
     fd = sys.stdin.fileno()
     before = termios.tcgetattr(fd)
     try:
-        # Before the prompt: what is typed upon it must neither be shown nor lost.
+        # Enter raw mode before prompting, so that early input is neither echoed nor lost.
         tty.setraw(fd, termios.TCSADRAIN)
         sys.stdout.write(prompt)
         sys.stdout.flush()
@@ -47,7 +47,7 @@ def read_password(prompt: str) -> str:
 
 
 def member_of(hostname: str, fingerprint: str | None) -> tuple[Peer, str]:
-    """A member of a cluster whose certificate the user trusts, and root's password on it.
+    """Prompt for a member's root password and verify its certificate; return the peer and the password.
 
     Raises PromptError, PeerError.
     """
@@ -60,7 +60,7 @@ def member_of(hostname: str, fingerprint: str | None) -> tuple[Peer, str]:
 
 
 def confirm_fingerprint(host: str, fingerprint: str) -> bool:
-    """Ask whether the peer is the one that is meant."""
+    """Ask the user to confirm the peer's fingerprint."""
     print(f"The authenticity of host '{host}' can't be established.", flush=True)
     print(f"X509 SHA256 key fingerprint is {fingerprint}.", flush=True)
     print("Are you sure you want to continue connecting (yes/no)? ", end="", flush=True)

@@ -1,4 +1,4 @@
-"""What programs have in common whose commands are root's, on a node whose /etc/pve is mounted."""
+"""Shared entry points for programs that need root and a mounted /etc/pve."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ NOT_MOUNTED: Final = "pve configuration filesystem (pmxcfs) not mounted"
 
 
 def tree_with_help(program: str, commands: Sequence[Command], older: Collection[str] = ()) -> CommandTree:
-    """The commands, and ``help`` behind them. ``older``: see `CommandTree`."""
+    """Build a command tree with ``help`` appended. ``older``: see `CommandTree`."""
 
     def show_help(params: dict[str, Any]) -> int:
         try:
@@ -51,7 +51,7 @@ def tree_with_help(program: str, commands: Sequence[Command], older: Collection[
 
 
 def run_tree(tree: CommandTree, argv: Sequence[str], settings: Settings, guests: str | None = None) -> int:
-    """Run the command in ``argv``, or complete a line for the shell; the exit status.
+    """Run the command in ``argv``, or complete a shell line; return the exit status.
 
     ``guests``: the kind of guests that the program deals with, on this node.
     """

@@ -1,4 +1,4 @@
-"""Results as people and programs read them: tables, JSON, YAML (pvecm 6.10). Pure: data in, text out."""
+"""Render results as tables, JSON or YAML (pvecm 6.10). No I/O."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def render(data: object, declared: Parameter, form: OutputFormat, style: Style) 
     if form == "json-pretty":
         return json.dumps(data, sort_keys=True, ensure_ascii=False, indent=3) + "\n"
     if form == "yaml":
-        import yaml  # only when asked for: it costs half the start-up
+        import yaml  # imported lazily: it accounts for half the startup time
 
         return str(yaml.safe_dump(data, allow_unicode=True, explicit_start=True))
     return _text(data, declared, style)
@@ -77,7 +77,7 @@ def _is_file(name: str, rows: Sequence[Mapping[str, object]], declared: Object) 
 
 
 def _columns(rows: Sequence[Mapping[str, object]], properties: Mapping[str, Parameter]) -> list[str]:
-    """Properties that every element has come first, then the others; each by name."""
+    """Return the column names: required properties first, then the others, each group sorted."""
     present = {str(key) for row in rows for key in row}
     always = {name for name in present if name in properties and not properties[name].optional}
     return [*sorted(always), *sorted(present - always)]
@@ -107,7 +107,7 @@ def _human(value: float, declared: Parameter | None) -> str:
         try:
             return datetime.fromtimestamp(value).astimezone().isoformat(sep=" ", timespec="seconds")
         except (ValueError, OverflowError):
-            return str(value)  # milliseconds, for example, are a year that there is not
+            return str(value)  # out of range, e.g. a timestamp in milliseconds
     if unit == "fraction":
         return f"{value * 100:.2f}%"
     return str(value)
@@ -133,5 +133,5 @@ def human_duration(seconds: int) -> str:
 
 
 def _printable(text: str) -> str:
-    """Nothing that moves the cursor or colours the screen: texts come from files and other nodes."""
+    """Replace terminal control characters, since the text comes from files and other nodes."""
     return "".join(char if char.isprintable() or char == "\n" else "?" for char in text)

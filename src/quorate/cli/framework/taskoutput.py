@@ -1,4 +1,4 @@
-"""Waiting for a task that a command started: its log is shown as it grows."""
+"""Wait for a task that a command started, streaming its log."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ FAILED: Final = 255
 
 
 def follow(upid: Upid, settings: Settings, stream: TextIO) -> int:
-    """Copy the log to ``stream`` until the task has ended; 0, or 255 with the error on standard error.
+    """Copy the log to ``stream`` until the task exits; return 0, or 255 with the error on stderr.
 
-    The last line of the log says how the task ended and is not copied. Ctrl-C stops the task.
+    The log's final status line is not copied. Ctrl-C stops the task.
     """
     store = TaskStore(settings)
     log = store.open_log(upid)

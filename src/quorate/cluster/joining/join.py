@@ -1,7 +1,7 @@
 """``pvecm add``: this node joins a cluster over the API of a member (pvecm 3.3 to 3.5).
 
-Every change has its undo: up to the moment at which the node is a member in sync, a failure leaves it as it
-was and takes its entry in the cluster back. After that moment the error says how to resume.
+Every change registers an undo. Until the node is a synchronized member, a failure restores it and rolls back
+its entry in the cluster. After that, the error explains how to resume.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ RESUME: Final = (
 
 @dataclass(frozen=True, slots=True)
 class JoinRequest:
-    """What the joining side asks for; the password is kept out of it."""
+    """Join parameters, excluding the password."""
 
     hostname: str
     links: Mapping[int, Link] = field(default_factory=dict)
@@ -53,7 +53,7 @@ class JoinRequest:
 
 
 def checked_join(host: Host, request: JoinRequest, peer: Peer, password: str | JoinToken) -> None:
-    """`join`, unless Corosync could not work between this node and the cluster: then only with ``force``."""
+    """Run `join` with the Corosync preflight checks, which ``request.force`` overrides."""
     join(host, request, peer, password, partial(refuse_if_unreachable, host, peer, force=request.force))
 
 
@@ -64,10 +64,10 @@ def join(
     password: str | JoinToken,
     check: Callable[[Mapping[int, Link]], None] | None = None,
 ) -> None:
-    """Make this node a member of the peer's cluster; raises ClusterError (see the head of this file).
+    """Join the peer's cluster. Raises ClusterError; see the module docstring for rollback.
 
-    ``password``: root's on the peer, or a join token, which is used up by this; ``check``: a look at the way
-    to the cluster with this node's addresses, which may raise before anything is changed.
+    ``password``: the peer's root password, or a join token, which is consumed. ``check``: a preflight check
+    of this node's links, which may raise before anything is changed.
     """
     with local_lock(host, host.settings.pvecm_lock):
         links = resolve_own_links(host, request.links)
@@ -98,7 +98,7 @@ def join(
 
 
 def finish(host: Host) -> None:
-    """The member's own files and services (pvecm 3.5 from step 6); may be repeated."""
+    """Set up the new member's files and services (pvecm 3.5 from step 6); safe to repeat."""
     try:
         ssh.setup_sshd(host)
         JoinSteps.MAKE_FILES.begin()
@@ -116,13 +116,13 @@ def finish(host: Host) -> None:
 
 
 def taken_back_on_failure(host: Host, undo: UndoList) -> AbstractContextManager[None]:
-    """Run the undo list when the body fails, and say in the error what could not be taken back."""
+    """Run the undo list if the block fails, and report in the error what could not be rolled back."""
     return taken_back(undo, host.out.line, "The join")
 
 
 @contextmanager
 def _spent(password: str | JoinToken) -> Iterator[None]:
-    """After the login: who used a token needs another one to try again."""
+    """Add to errors after a token login that a retry needs a new token."""
     try:
         yield
     except ClusterError as e:
@@ -182,7 +182,7 @@ def _request_addition(
             by_hand=node_entry.put_back_by_hand(host.node, before),
         )
     elif known and before is None:
-        # Also after an answer that never came: the entry may have been made all the same.
+        # Register the undo first: the entry may be created even if the response is lost.
         undo.add(
             f"take back the entry of '{host.node}' in the cluster",
             lambda: node_entry.take_back(peer, host.node),
@@ -191,9 +191,9 @@ def _request_addition(
     try:
         data = peer.call("POST", f"/cluster/config/nodes/{host.node}", form)
     except PeerError as e:
-        # An error may also come after the entry was made: the member ran out of time, say.
+        # The error may come after the entry was created, e.g. a timeout on the member.
         if not e.sent or (e.status and _is_unchanged(peer, host.node, before)):
-            undo.commit()  # never asked, or refused: nothing was entered
+            undo.commit()  # not sent, or refused: no entry was created
         host.out.error(f"An error occurred on the cluster node: {e.reason}")
         for key, text in sorted(e.errors.items()):
             host.out.error(f"{'*' if key.startswith('warning') else '!'} {text}")
@@ -204,9 +204,9 @@ def _request_addition(
 def _present_conf(
     host: Host, request: JoinRequest, links: Mapping[int, Link], version: int, peer: Peer
 ) -> bytes:
-    """The cluster's corosync.conf as it is now: the answer to the same request once more.
+    """Fetch the cluster's current corosync.conf by repeating the join request.
 
-    Not if somebody gave the entry other addresses meanwhile: they are not to be overwritten.
+    Raises ClusterError if the entry's addresses have changed meanwhile, to avoid overwriting them.
     """
     known = parse(host.settings.corosync_conf.read_bytes()).nodes
     listed = node_entry.list_entries(peer)
@@ -245,7 +245,7 @@ def _form(
 
 
 def _entry_before(peer: Peer, node: str) -> tuple[bool, Entry | None]:
-    """Whether the cluster tells its nodes, and the entry of this name."""
+    """Return whether the node list could be read, and the node's entry if any."""
     try:
         return True, node_entry.find(peer, node)
     except PeerError:
@@ -258,7 +258,7 @@ def _is_unchanged(peer: Peer, node: str, before: Entry | None) -> bool:
 
 
 def _admission(host: Host, data: Any, *, say: bool = True) -> tuple[bytes, bytes]:
-    """Both files; every byte travels as one code point below 256 (pvecm 3.4 step 7)."""
+    """Decode the authkey and config, which are sent as one code point per byte (pvecm 3.4 step 7)."""
     try:
         authkey = str(data["corosync_authkey"]).encode("latin-1")
         conf = str(data["corosync_conf"]).encode("latin-1")

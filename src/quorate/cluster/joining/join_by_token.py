@@ -1,4 +1,4 @@
-"""The joining node's side of a join token: which member to ask, and this node's addresses on the links."""
+"""Join with a token: select a member to contact and this node's link addresses."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ from quorate.node.host import Host
 from quorate.node.net.addresses import parse_links
 
 IDENTIFY_SECONDS: Final = 10.0
-"""For each member: one that is off may not answer at all, and the next one is asked then."""
+"""Timeout per member: an offline one may never respond, and the next is then tried."""
 MakePeer = Callable[..., Peer]
 
 
 def request_by_token(
     host: Host, token: JoinToken, params: Mapping[str, Any], address: str | None = None
 ) -> tuple[JoinRequest, Peer]:
-    """The join that a token stands for, and whom to ask; ``params`` are for `join_request`.
+    """Return the join request for a token, and the peer to contact. ``params`` go to `join_request`.
 
     Raises ClusterError.
     """
@@ -34,7 +34,7 @@ def request_by_token(
 
 
 def find_member(host: Host, token: JoinToken, address: str | None = None, make: MakePeer = Peer) -> Peer:
-    """The first member that answers and is of the token's cluster; ``address``: only this one.
+    """Return the first reachable member of the token's cluster; with ``address``, try only that one.
 
     Raises ClusterError.
     """
@@ -63,7 +63,7 @@ def find_member(host: Host, token: JoinToken, address: str | None = None, make: 
 
 
 def links_for(host: Host, token: JoinToken) -> dict[int, Link]:
-    """This node's addresses on the cluster's links; empty: the one of its name. Raises ClusterError."""
+    """Return this node's link addresses; empty means use the host name's address. Raises ClusterError."""
     listed = host.run(["ip", "-json", "address", "show", "up", "scope", "global"]).stdout
     try:
         own = [

@@ -1,4 +1,4 @@
-"""``pvecm add --use_ssh``: the join by way of secure shell, for members without the API (pvecm 1.5.1)."""
+"""``pvecm add --use_ssh``: join over SSH, for members without the API (pvecm 1.5.1)."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ SHOW_CONF: Final = ("cat", "/etc/pve/corosync.conf")
 
 
 def join_by_ssh(host: Host, request: JoinRequest) -> None:
-    """As join(), over ssh; what has to be taken back in the cluster on failure is done with delnode."""
+    """Like join(), over SSH; on failure, the cluster's entry is rolled back with delnode."""
     if request.hostname.startswith("-"):
         raise ClusterError(f"'{request.hostname}' is not a host name")
     with local_lock(host, host.settings.pvecm_lock):
@@ -68,7 +68,7 @@ def _join(host: Host, request: JoinRequest) -> None:
 
 
 def _ssh(hostname: str, *command: str) -> list[str]:
-    # sshd hands the words to a shell: they are quoted for it.
+    # sshd passes the command to a shell, so quote it.
     return ["ssh", hostname, "-o", "BatchMode=yes", shlex.join(command)]
 
 
@@ -96,7 +96,7 @@ def _add_node(
         command += ["--apiversion", "1"]
     argv = _ssh(request.hostname, *command)
     if _is_unlisted(host, request.hostname):
-        # Also after an answer that never came: the entry may have been made all the same.
+        # Register the undo first: the entry may be created even if the response is lost.
         undo.add(
             f"take back the entry of '{host.node}' in the cluster",
             lambda: _delete_node(host, request.hostname),

@@ -1,7 +1,7 @@
-"""The text that lets one node join without root's password, and this node's links for it. Pure.
+"""The join token format, which lets one node join without root's password, and link selection. Pure.
 
-It carries all that the joining node has to know before it trusts anybody: where members answer, the cluster's
-links, and the fingerprint of its CA.
+A token holds what the joining node needs to establish trust: member addresses, the cluster's links and the
+CA's fingerprint.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from typing import Any, Final
 from quorate.base.errors import QuorateError
 
 PREFIX: Final = "QUORATE1."
-"""By which people and programs recognise it; the number is its format."""
+"""Identifies a token; the number is the format version."""
 MAX_TEXT: Final = 16 * 1024
 _BROKEN: Final = "this is no join token, or not all of it: 'pvecm token create' on a member prints one line"
 
 
 class JoinTokenError(QuorateError):
-    """A text is no token, or the token does not fit."""
+    """The token is malformed or does not match this node's networks."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,7 +55,7 @@ class JoinToken:
 
 
 def read_token(text: str) -> JoinToken:
-    """Also one that a mail program broke into lines. Raises JoinTokenError, which never quotes the text."""
+    """Parse a token, even if line-wrapped by mail. Raises JoinTokenError, which never quotes the text."""
     joined = "".join(text.lstrip("\ufeff").split())
     if not joined.startswith(PREFIX) or len(joined) > MAX_TEXT:
         raise JoinTokenError(_BROKEN)
@@ -72,15 +72,15 @@ def read_token(text: str) -> JoinToken:
 
 
 def digest(secret: str) -> str:
-    """What is stored of a secret. It is random and long, so that nothing slower is needed."""
+    """Hash a secret for storage. Secrets are long and random, so a fast hash is enough."""
     return hashlib.sha256(secret.encode()).hexdigest()
 
 
 def own_links(links: Mapping[int, str], own: Iterable[str]) -> dict[int, str]:
-    """This node's address on each link: the only one in the network of the member's. ``own``: with prefixes.
+    """Pick, per link, the only local address in the member's network. ``own``: addresses in CIDR form.
 
-    Raises JoinTokenError where it is not clear. Host names are left to the person, as single links are to the
-    address of the node's name.
+    Raises JoinTokenError without a unique match, as for links given by host name. With a single link the
+    result is empty instead, which selects the address of the node's name.
     """
     interfaces = [ipaddress.ip_interface(text) for text in own]
     found: dict[int, str] = {}

@@ -1,6 +1,6 @@
-"""The cluster's side of join tokens: made, listed, revoked, and exchanged for a login, once.
+"""Create, list, revoke and redeem single-use join tokens.
 
-`/etc/pve/priv/join-tokens.json` holds the digests of their secrets, and goes with the last token.
+`/etc/pve/priv/join-tokens.json` stores the digests of their secrets and is deleted with the last token.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ LOCK: Final = file_lock_id(FILE)
 MAX_TOKENS: Final = 100
 SECRET_BYTES: Final = 32
 CLOCK_SECONDS: Final = 300
-"""So far may the members' clocks be apart."""
+"""Tolerated clock skew between members."""
 REFUSED: Final = (
     "the join token is not valid: it was used, revoked, or has ended. 'pvecm token create' on a member makes"
     " another one"
@@ -38,11 +38,11 @@ Entries = dict[str, dict[str, Any]]
 
 
 class TokenRefusedError(ClusterError):
-    """Somebody showed a secret that opens nothing."""
+    """The token or its secret is not valid."""
 
 
 def create(host: Host, *, seconds: int, comment: str = "", user: str = "") -> JoinToken:
-    """A new token; its secret exists in the result alone. Raises ClusterError, CfsError."""
+    """Create a token; its secret is returned but not stored. Raises ClusterError, CfsError."""
     conf = conffile.read(host)
     if not conf.nodes:
         raise NotClusteredError(NOT_CLUSTERED)
@@ -71,7 +71,7 @@ def create(host: Host, *, seconds: int, comment: str = "", user: str = "") -> Jo
 
 
 def listed(host: Host) -> list[dict[str, Any]]:
-    """Those that can still be used, without their digests. Raises ClusterError, CfsError."""
+    """List the valid tokens, without their digests. Raises ClusterError, CfsError."""
     return [
         {"id": name, **{key: value for key, value in entry.items() if key != "digest"}}
         for name, entry in sorted(_read(host).items(), key=lambda item: (item[1]["ends"], item[0]))
@@ -98,7 +98,7 @@ def redeem(host: Host, token_id: str, secret: str, node: str) -> None:
 
 @contextmanager
 def _changing(host: Host) -> Iterator[Entries]:
-    """The entries under the cluster's lock; written if they changed and nothing was raised."""
+    """Yield the entries under the cluster lock, and save them unless the block raises."""
     require_quorum(host)
     with host.cfs.lock(LOCK, waiting=host.out.error) as held:
         entries = _read(host)
@@ -112,7 +112,7 @@ def _changing(host: Host) -> Iterator[Entries]:
 
 
 def _read(host: Host) -> Entries:
-    """Without those whose time is over, and those of a clock that was ahead: they would live on for years."""
+    """Read the tokens, skipping expired ones and future-dated ones, which could stay valid for years."""
     try:
         found = json.loads(host.cfs.read(FILE))
     except FileNotFoundError:
@@ -133,7 +133,7 @@ def _read(host: Host) -> Entries:
 
 
 def _members(host: Host, conf: CorosyncConf) -> Iterator[MemberAddress]:
-    """Those that are online, this node first."""
+    """Yield the online members, this node first."""
     members = host.cfs.members().nodes
     for name in sorted(conf.nodes, key=lambda name: (name != host.node, name)):
         member = members.get(name)

@@ -21,7 +21,7 @@ _LEFT_OVER: Final = {"AUTHKEY_EXISTS", "CONF_EXISTS"}
 
 
 def check_joinable(host: Host, links: Mapping[int, Link]) -> list[Report]:
-    """Everything that speaks against a join of this node."""
+    """Return all problems that block this node from joining."""
     settings = host.settings
     found: list[Report] = []
     if settings.corosync_authkey.exists():
@@ -57,8 +57,7 @@ def assert_joinable(host: Host, links: Mapping[int, Link], *, force: bool) -> No
 
 
 def check_addresses(host: Host, links: Mapping[int, Link]) -> list[Report]:
-    """Everything that is wrong with this node's own address, without which /etc/pve is not mounted, and with
-    those of its links."""
+    """Validate the link addresses and this node's own address, which is needed to mount /etc/pve."""
     found: list[Report] = []
     try:
         ip = host.local_ip()

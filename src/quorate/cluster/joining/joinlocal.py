@@ -23,19 +23,19 @@ SERVICE_SECONDS: Final = 90.0
 QUORUM_SECONDS: Final = 120.0
 """A member is quorate 2 to 5 s after its start; a large or loaded cluster takes longer, but not for ever."""
 MAX_REFRESHES: Final = 10
-"""Each answers to another node that joined meanwhile: more than a person adds within the limit above."""
+"""One refresh per concurrent join; more than an administrator starts within `QUORUM_SECONDS`."""
 LOOK_SECONDS: Final = 5.0
-"""How long corosync gets to find the members before the cluster is asked for its present file."""
+"""Time for corosync to find the members before the cluster's config is fetched again."""
 SYNC_SECONDS: Final = 60.0
 POLL_SECONDS: Final = 1.0
 SYNC_POLL_SECONDS: Final = 0.1
 
 ASIDE: Final = ".pre-join"
-"""Behind the name of the old database until the join has succeeded."""
+"""Suffix of the old database until the join succeeds."""
 
 
 class JoinSteps(Steps):
-    """Of the whole join; those before and after this file's are begun in `join`."""
+    """All steps of a join; `join` begins those outside this module."""
 
     CHECK = "Check this node"
     LOG_IN = "Log in to the peer"
@@ -60,7 +60,7 @@ def install(
     if host.settings.watchdog_active.exists():
         # An LRM keeps its watchdog for a while after its last guest, and could not feed it during the join.
         _systemctl(host, "try-restart", "pve-ha-lrm", "pve-ha-crm")
-    # A forced join of a node that is still in a cluster: its Corosync would go on with the old configuration.
+    # On a forced join of a clustered node, the running Corosync would keep its old config.
     clustered = host.settings.corosync_conf.exists() and _corosync_runs(host)
     units = ("pve-cluster", "corosync") if clustered else ("pve-cluster",)
     # First on the list, so that it happens last: with the old files and the old database in place.
@@ -114,7 +114,7 @@ def _stop_cluster_service(host: Host) -> None:
 
 
 def _set_database_aside(host: Host, undo: UndoList) -> bool:
-    """Back the database up and move it out of the way; whether the backup succeeded."""
+    """Back up the database and move it aside; return whether the backup succeeded."""
     saved = True
     JoinSteps.SET_ASIDE.begin()
     try:
@@ -147,15 +147,15 @@ def _start_services(host: Host, undo: UndoList) -> None:
 
 def _stop_services(host: Host) -> None:
     _systemctl(host, "stop", "corosync", "pve-cluster")
-    # A unit that failed would be shown as failed from now on, and after some attempts not start again.
+    # Otherwise a failed unit stays marked as failed, and eventually hits its start limit.
     host.run(["systemctl", "reset-failed", "corosync", "pve-cluster"], check=False, timeout=SERVICE_SECONDS)
 
 
 def _wait_for_quorum(host: Host, present_conf: Callable[[], bytes]) -> None:
-    """Wait, and keep up with a corosync.conf that changes meanwhile, as when another node joins.
+    """Wait for quorum, refreshing corosync.conf if it changes, as when another node joins.
 
-    With an older file corosync either ends itself or, not knowing the other newcomer, makes the membership
-    of the whole cluster form anew every few seconds: it must get the present file soon.
+    The refresh is urgent: with a stale config corosync either exits or, not knowing the other new node, makes
+    the whole cluster re-form its membership every few seconds.
     """
     end = host.clock.monotonic() + QUORUM_SECONDS
     look = host.clock.monotonic() + LOOK_SECONDS
@@ -179,10 +179,10 @@ def _wait_for_quorum(host: Host, present_conf: Callable[[], bytes]) -> None:
 
 
 def _refresh(host: Host, present_conf: Callable[[], bytes], *, runs: bool) -> bool:
-    """Give corosync the present file if it has an older one or does not run; whether it was started.
+    """Restart corosync with the current config if it is outdated or stopped; return whether it was.
 
-    The cluster may be without quorum itself until one of those that join at the same time is there: then it
-    does not answer, and is asked again.
+    The cluster may lack quorum until one of the concurrently joining nodes is up. The request then fails and
+    is retried on the next call.
     """
     try:
         conf = present_conf()
@@ -216,7 +216,7 @@ def _no_quorum_text(runs: bool) -> str:
 
 
 def _wait_for_sync(host: Host, present_conf: Callable[[], bytes]) -> None:
-    """The cluster made this node's directory when it let it in: once it is here, so is the rest."""
+    """Wait for this node's directory, created on admission, to appear: pmxcfs is then in sync."""
     end = host.clock.monotonic() + SYNC_SECONDS
     look = host.clock.monotonic() + LOOK_SECONDS
     while not _in_sync(host):
@@ -239,7 +239,7 @@ def _in_sync(host: Host) -> bool:
 
 
 def _drop_database(host: Host, saved: bool) -> None:
-    """The old database has its backup; without one it stays under a name that says when."""
+    """Delete the old database if it was backed up; otherwise keep it under a timestamped name."""
     database = host.settings.database
     if saved:
         for part in PARTS:
@@ -249,7 +249,7 @@ def _drop_database(host: Host, saved: bool) -> None:
 
 
 def _move_database(database: Path, source: str, target: str) -> None:
-    """Rename the database with what SQLite keeps beside it; a database that is in the way is dropped.
+    """Rename the database and its SQLite sidecar files, replacing any database at the target.
 
     The main file goes last, so that an interrupted move never leaves a database without its log.
     """

@@ -1,7 +1,7 @@
-"""The joining node's entry in the cluster's list of nodes, seen and changed over a member's API.
+"""Read and change the joining node's entry in the cluster's node list through a member's API.
 
-An entry of the same name may be there: this machine's own from before it was installed anew, or that of
-another machine, which must not lose its address to this one.
+An entry with the same name may exist: this machine's from before a reinstall, or another machine's, whose
+address must not be overwritten.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ Entry = Mapping[str, Any]
 
 
 def find(peer: Peer, node: str) -> Entry | None:
-    """The entry of this name. Raises PeerError when the cluster does not say."""
+    """Return the node's entry, or None. Raises PeerError if the request fails."""
     return named(list_entries(peer), node)
 
 
@@ -82,11 +82,11 @@ def take_back(peer: Peer, node: str) -> None:
             return  # the request had not been carried out
         if e.status != 400:
             raise
-        peer.call("DELETE", path)  # a member that does not know the word
+        peer.call("DELETE", path)  # the member does not support `takeback`
 
 
 def delnode_by_hand(node: str) -> str:
-    """What a person does about an entry that could not be taken back."""
+    """Return manual instructions for an entry that could not be rolled back."""
     return (
         f"run 'pvecm delnode {node}' on any member of the cluster ('is not a known host' there means that"
         " nothing was entered; if it has no quorum, start the other members first. Only if they are off and"

@@ -1,6 +1,6 @@
 """Client for the API of another node: TLS with a pinned certificate, login, calls (pvecm 3.3).
 
-The certificate is judged before anything is sent. Nothing here knows what the calls mean.
+The certificate is verified before a call is sent. This module does not interpret the calls.
 """
 
 from __future__ import annotations
@@ -55,10 +55,11 @@ class PeerError(ClusterError):
 
 
 class Peer:
-    """One node's API. With ``pin`` only that certificate is accepted and nothing else is looked at; with
-    ``ca`` only one that was signed by the CA with this fingerprint, for whatever host.
+    """Client for one node's API.
 
-    Without, the system's trust store decides, then ``ask``; what was accepted is remembered.
+    ``pin`` accepts only that certificate, without further checks. ``ca`` accepts only certificates signed by
+    the CA with this fingerprint, for any host name. Otherwise the system trust store decides, then ``ask``; a
+    certificate accepted by ``ask`` is pinned.
     """
 
     def __init__(
@@ -89,10 +90,10 @@ class Peer:
         return self._pin
 
     def identify(self, seconds: float | None = None) -> str | None:
-        """Decide on the peer's certificate without sending anything; the fingerprint to pin.
+        """Verify the peer's certificate without sending credentials; return the fingerprint to pin.
 
-        None if the system's trust store vouches for it. Raises ClusterError when it is not accepted.
-        ``seconds``: to wait at most, if not as long as for the answer to a call.
+        Return None if a trusted CA signed it. Raises ClusterError if it is rejected. ``seconds`` overrides
+        the request timeout.
         """
         usual = self._timeout
         self._timeout = usual if seconds is None else seconds
@@ -230,7 +231,7 @@ class Peer:
 
 
 def _clock_offset(date: str) -> float | None:
-    """Of the answer's ``Date``, which knows only seconds."""
+    """Estimate the peer's clock offset from the ``Date`` header, which has one-second resolution."""
     try:
         return parsedate_to_datetime(date).timestamp() + 0.5 - time.time()
     except ValueError:
@@ -245,7 +246,7 @@ def _unverified() -> ssl.SSLContext:
 
 
 def _context_of(host: str, ca_pem: str, expected: str) -> ssl.SSLContext:
-    """Accepts what this CA signed, if it is the expected one: a fingerprint is all that is known before."""
+    """Return a TLS context that trusts this CA, after checking it against the expected fingerprint."""
     try:
         shown = hashlib.sha256(ssl.PEM_cert_to_DER_cert(ca_pem)).digest().hex(":").upper()
     except ValueError as e:

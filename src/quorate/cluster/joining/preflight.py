@@ -1,4 +1,4 @@
-"""What speaks against joining a cluster, known before anything is changed. Pure: facts in, reports out."""
+"""Evaluate the preflight checks for a join, before anything is changed. Pure."""
 
 from __future__ import annotations
 
@@ -14,14 +14,16 @@ LATENCY_SECONDS: Final = 0.005
 """Corosync's limit between nodes."""
 JITTER_SECONDS: Final = 0.002
 CLOCK_SECONDS: Final = 3.0
-"""The other clock is known to the second."""
+"""Tolerated clock skew; the peer's time has one-second resolution."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Link:
-    """Between this node and a member. ``port``: of UDP; ``large``: whether packets as large as the interface
-    allows get through; ``arrives``: whether the member's packets reach the port, and the answers the member.
-    None: not tried. Times in seconds."""
+    """Probe results for a link to a member. Times are in seconds; None means not tested.
+
+    ``port``: UDP port; ``large``: whether MTU-sized packets get through; ``arrives``: whether the member's
+    packets reach the port and the replies return.
+    """
 
     number: int
     own: str
@@ -57,7 +59,7 @@ class Facts:
 
 
 def judge(facts: Facts) -> list[Report]:
-    """Errors: the join would fail; warnings: it would succeed, and trouble follow."""
+    """Return errors for what would fail the join, and warnings for what would cause problems later."""
     found = []
     for port in facts.closed:
         text = f"{facts.member} does not answer on TCP port {port}, which migrations and consoles need"

@@ -1,4 +1,4 @@
-"""Finds out what `preflight` judges: this node's ports and ways to a member, tried from both sides."""
+"""Gather facts for `preflight`: probe local ports and the links to a member in both directions."""
 
 from __future__ import annotations
 
@@ -28,19 +28,19 @@ from quorate.node.net.udp_echo import Echo, Place, try_places
 from quorate.schema.formats import is_ip
 
 PORT: Final = 5405
-"""Of link 0; the others follow."""
+"""UDP port of link 0; link N uses this plus N."""
 TCP_PORTS: Final = (22,)
-"""Besides that of the API, over which the member was reached."""
+"""Ports to check besides the API port, which is already known to work."""
 CONNECT_SECONDS: Final = 3.0
 LISTEN_SECONDS: Final = 1.5
 """A Corosync that lists this node sends to it every second."""
 MARK: Final = b"quorate-probe "
 _IP_HEADERS: Final = {4: 28, 6: 48}
-"""Of IP and ICMP, in bytes."""
+"""Combined IP and ICMP header size in bytes, by IP version."""
 
 
 def look_at_member(host: Host, peer: Peer, links: Mapping[int, Link]) -> Facts:
-    """Everything about the way to ``peer``, which is logged in to. ``links``: this node's addresses."""
+    """Probe connectivity to ``peer``, which must be logged in. ``links``: this node's addresses."""
     own = {number: link.address for number, link in links.items()} or {0: host.local_ip()}
     info = _asked(peer, "GET", "/cluster/config/join") or {}
     member = info.get("preferred_node") or peer.host
@@ -98,7 +98,7 @@ def look_without_login(
 
 
 def _used(us: str, nodes: Mapping[str, Section], own: Mapping[int, str]) -> list[str]:
-    """What of this node's the cluster has already."""
+    """Report conflicts of this node's name and addresses with existing members."""
     found = [
         f"address {address} is already that of '{name}' in the cluster"
         for name, node in nodes.items()
@@ -114,8 +114,8 @@ def _used(us: str, nodes: Mapping[str, Section], own: Mapping[int, str]) -> list
 
 
 def refuse_if_unreachable(host: Host, peer: Peer, links: Mapping[int, Link], *, force: bool) -> None:
-    """Before a join: say everything; raise ClusterError if it would fail, unless ``force``."""
-    # What is taken or missing is refused by the member, also where '--force' is given
+    """Report all preflight findings; raise ClusterError if the join would fail, unless ``force``."""
+    # The member itself rejects conflicts and missing links, even with '--force'
     facts = look_at_member(host, peer, links)
     reports = judge(replace(facts, used=(), options="" if facts.incomplete else facts.options))
     if facts.incomplete:
@@ -130,7 +130,7 @@ def refuse_if_unreachable(host: Host, peer: Peer, links: Mapping[int, Link], *, 
 
 
 def look_at_own_ports(host: Host, links: Mapping[int, Link]) -> list[Report]:
-    """What can be known without a member: whether the ports are free, and who sends to them already."""
+    """Check, without a member, whether the Corosync ports are free and which hosts already send to them."""
     with watching_own_ports(host, links) as reports:
         host.clock.sleep(LISTEN_SECONDS)
     return reports
@@ -138,7 +138,7 @@ def look_at_own_ports(host: Host, links: Mapping[int, Link]) -> list[Report]:
 
 @contextmanager
 def watching_own_ports(host: Host, links: Mapping[int, Link]) -> Iterator[list[Report]]:
-    """The same while something else is done; the reports are there at its end."""
+    """Monitor the Corosync ports during the block; the yielded list is filled on exit."""
     own = {number: link.address for number, link in links.items()} or {0: host.local_ip()}
     reports: list[Report] = []
     with Echo(MARK, [Place(address, PORT + number) for number, address in own.items()]) as echo:
@@ -155,7 +155,7 @@ def watching_own_ports(host: Host, links: Mapping[int, Link]) -> Iterator[list[R
 
 
 def _with_our_key(host: Host, strangers: Mapping[str, bytes]) -> list[str]:
-    """Which of them are in a cluster that has the key that a cluster created here would use."""
+    """Return the senders whose packets are signed with the local key, which a new cluster would reuse."""
     try:
         key = host.settings.corosync_authkey.read_bytes()
     except FileNotFoundError:
@@ -164,14 +164,14 @@ def _with_our_key(host: Host, strangers: Mapping[str, bytes]) -> list[str]:
 
 
 def _taken(host: Host, echo: Echo) -> set[int]:
-    """Ports on which something else than Corosync listens: that one is restarted."""
+    """Return the ports in use; none if Corosync is running, since it will be restarted."""
     if echo.taken and host.run(["systemctl", "is-active", "--quiet", "corosync"], check=False).status == 0:
         return set()
     return {place.port for place in echo.taken}
 
 
 def probe(host: Host, mark: str, theirs: Mapping[int, str]) -> list[dict[str, object]]:
-    """A member's part: try the ports of Corosync on a node that wants to join."""
+    """Probe a joining node's Corosync ports from this member."""
     conf = conffile.read(host)
     own = node_links(conf.nodes.get(host.node, {}))
     places = {
@@ -187,7 +187,7 @@ def probe(host: Host, mark: str, theirs: Mapping[int, str]) -> list[dict[str, ob
 
 
 def port_of(totem: Mapping[str, Any], link: int) -> int:
-    """Where Corosync listens on this link."""
+    """Return Corosync's UDP port for the link."""
     interfaces = totem.get("interface")
     interface: Section = interfaces.get(str(link), {}) if isinstance(interfaces, dict) else {}
     text = text_of(interface, "mcastport") or ""
@@ -197,7 +197,7 @@ def port_of(totem: Mapping[str, Any], link: int) -> int:
 def _ping(
     host: Host, own: Mapping[int, str], theirs: Mapping[int, str]
 ) -> dict[int, tuple[Echoes, bool | None]]:
-    """Per link the round trips, and whether packets as large as the interface allows get through."""
+    """Return, per link, the round-trip times and whether MTU-sized packets get through."""
     ways = {number: Target(theirs[number], address) for number, address in own.items() if number in theirs}
     small = ping(ways.values())
     found: dict[int, tuple[Echoes, bool | None]] = {}
@@ -226,7 +226,7 @@ def _link(
 
 
 def _mtu(host: Host, address: str) -> int:
-    """Of the interface with this address; 0 if it is not known."""
+    """Return the MTU of the interface with this address; 0 if unknown."""
     shown = host.run(["ip", "-json", "address", "show", "to", address], check=False).stdout
     try:
         return next((int(interface["mtu"]) for interface in parse_links(shown)), 0)
@@ -248,7 +248,7 @@ def _own_interfaces(host: Host) -> list[Interface]:
 
 
 def _asked(peer: Peer, method: str, path: str, form: Mapping[str, object] | None = None) -> Any:
-    """None where the member does not know the call: an original, or an older version."""
+    """Call the peer; return None on failure, as when the original or an older version lacks the call."""
     try:
         return peer.call(method, path, form)
     except PeerError:

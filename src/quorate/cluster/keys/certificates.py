@@ -1,6 +1,6 @@
 """The cluster's certificate authority and the nodes' certificates (pvecm 4.5), the ticket key (pvecm 4.6).
 
-What is created where and when it is missing; who calls this and in which order is nodefiles' business.
+Creates the files that are missing; `nodefiles` decides when and in which order.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ AUTH_PUBLIC_KEY: Final = "authkey.pub"
 AUTH_LOCK: Final = "authkey"
 CA_LOCK: Final = file_lock_id(CA_CERTIFICATE)
 SERIAL_LOCK: Final = file_lock_id(CA_SERIAL)
-"""Nodes that join together would sign with the same number, and browsers refuse the second of them."""
+"""Keeps concurrently joining nodes from using the same serial number, which browsers reject."""
 
 CA_DAYS: Final = 3650
 NODE_DAYS: Final = 730
@@ -41,10 +41,10 @@ ONE_DAY: Final = datetime.timedelta(days=1)
 """Certificates start a day early, so that a node whose clock is behind accepts them."""
 FIRST_SERIAL: Final = "0000000000000000"
 MAX_COMMON_NAME: Final = 64
-"""Characters, by the standard. Clients look at the alternative names, which may be longer."""
+"""X.509 limit in characters. Clients check the alternative names, which may be longer."""
 CA_ORGANIZATION: Final = "PVE Cluster Manager CA"
 NODE_UNIT: Final = "PVE Cluster Node"
-"""By which our own certificates are known."""
+"""Identifies the certificates that the cluster issued."""
 _WITH_OWN_HASH: Final = (ed25519.Ed25519PrivateKey, ed448.Ed448PrivateKey)
 _SIGNING: Final = (rsa.RSAPrivateKey, ec.EllipticCurvePrivateKey, *_WITH_OWN_HASH)
 """Without DSA, which browsers reject and cryptography is about to remove."""
@@ -72,10 +72,10 @@ def ensure_ca(host: Host) -> bool:
     key_pem = new_key(CA_KEY_BITS)  # takes seconds
     with cfs.lock(CA_LOCK) as held:
         if _has_ca(cfs):
-            return True  # another node was faster: ours is to be signed by its CA
+            return True  # another node created the CA first; our certificate must be signed by it
         certificate = new_ca(key_pem, _now(host))
         held.remaining()
-        cfs.remove(CA_CERTIFICATE)  # never beside a key that is not its own
+        cfs.remove(CA_CERTIFICATE)  # never leave a mismatched certificate and key
         cfs.write(CA_KEY, key_pem, mode=0o600)
         cfs.write(CA_CERTIFICATE, certificate)
     return True
@@ -91,7 +91,7 @@ def ensure_node_key(host: Host, node: str) -> None:
 
 
 def ensure_www_key(host: Host) -> None:
-    """The secret from which CSRF tokens are made."""
+    """Create the secret for CSRF tokens if it is missing."""
     if not host.cfs.exists(WWW_KEY):
         host.cfs.write(WWW_KEY, new_key(KEY_BITS))
 
@@ -131,7 +131,7 @@ def ensure_node_certificate(host: Host, node: str, ip: str, *, force: bool = Fal
 
 
 def new_ca(key_pem: bytes, now: datetime.datetime, before: bytes | None = None) -> bytes:
-    """A self-signed CA certificate for the key; the one ``before`` gives its name."""
+    """Create a self-signed CA certificate for the key, reusing the subject of ``before`` if given."""
     key = load_key(key_pem)
     name = x509.Name(
         [
@@ -240,7 +240,7 @@ def public_key(key_pem: bytes) -> bytes:
 
 
 def search_domain(host: Host) -> str | None:
-    """Of the host's names, without the dot at its end."""
+    """Return the DNS search domain without a trailing dot."""
     try:
         text = host.settings.at("/etc/resolv.conf").read_text(errors="replace")
     except OSError:
@@ -249,7 +249,7 @@ def search_domain(host: Host) -> str | None:
 
 
 def _next_serial(host: Host) -> int:
-    """Count the serial file up. A file that holds no number is an error: a serial must not come twice."""
+    """Increment the serial file. Invalid content is an error, since a serial must never be reused."""
     if not host.cfs.exists(CA_SERIAL):
         host.cfs.write(CA_SERIAL, f"{FIRST_SERIAL}\n".encode(), mode=0o600)
     text = host.cfs.read(CA_SERIAL).decode("ascii", "replace").strip()
@@ -265,7 +265,7 @@ def _next_serial(host: Host) -> int:
 
 
 def load_key(pem: bytes) -> rsa.RSAPrivateKey:
-    """One that we made."""
+    """Load an RSA private key, the type that we generate."""
     key = _load_any_key(pem)
     if not isinstance(key, rsa.RSAPrivateKey):
         raise ClusterError("unable to use a private key: it is not an RSA key")
@@ -273,7 +273,7 @@ def load_key(pem: bytes) -> rsa.RSAPrivateKey:
 
 
 def _load_any_key(pem: bytes) -> CertificateIssuerPrivateKeyTypes:
-    """People put their own CA in place, and most make elliptic curves today."""
+    """Load any supported signing key: administrators install their own CAs, often with EC keys."""
     try:
         key = serialization.load_pem_private_key(pem, password=None)
     except (ValueError, TypeError) as e:

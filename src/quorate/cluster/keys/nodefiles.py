@@ -18,8 +18,10 @@ from quorate.node.host import Host
 
 UPDATE_SECONDS: Final = 80.0
 WITH_CERTIFICATE_SECONDS: Final = 20.0
-"""At the start of the web server: without quorum it is needed most, and only the first certificate is worth
-waiting for. The daily update does what is left out."""
+"""Shorter quorum timeout at web server startup, since the server is needed most without quorum.
+
+Only the first certificate is worth waiting for. The daily update performs the skipped steps.
+"""
 QUORUM_POLL_SECONDS: Final = 0.1
 QUORUM_MESSAGE_SECONDS: Final = 5.0
 
@@ -49,7 +51,7 @@ class UpdateTimeoutError(ClusterError):
 
 
 def make_directories(host: Host, node: str) -> None:
-    """The directories of a node (pvecm 4.4)."""
+    """Create a node's directories (pvecm 4.4)."""
     cfs = host.cfs
     if not cfs.mounted():
         raise ClusterError(f"pve configuration filesystem (pmxcfs) not mounted ({cfs.root})")
@@ -61,7 +63,7 @@ def make_directories(host: Host, node: str) -> None:
 
 
 def remove_empty_directories(host: Host, node: str) -> None:
-    """Take back what make_directories() made for a node that did not come; what holds a file stays."""
+    """Undo make_directories() after a failed join; keep directories that are not empty."""
     directory = host.cfs.root / "nodes" / node
     for path in (*(directory / name for name in NODE_DIRECTORIES), directory):
         with suppress(OSError):
@@ -69,9 +71,9 @@ def remove_empty_directories(host: Host, node: str) -> None:
 
 
 def generate_node_files(host: Host, *, force_certificate: bool = False) -> bool:
-    """Directories, ticket key, CSRF key, node key, CA and node certificate, where missing or due.
+    """Create any missing directories, ticket key, CSRF key, node key, CA and node certificate.
 
-    Whether the certificate was replaced because it was due.
+    Return whether the certificate was replaced because it was due for renewal.
     """
     from quorate.cluster.keys import certificates as certs
 
@@ -87,7 +89,7 @@ def generate_node_files(host: Host, *, force_certificate: bool = False) -> bool:
 
 
 def _is_certificate_due(host: Host) -> bool:
-    """The daily look may be hours away, for a node that was off for months."""
+    """Check for renewal now: a node that was off for months cannot wait hours for the daily check."""
     from quorate.cluster.keys import certificates as certs, renewal
 
     if not host.cfs.exists(certs.node_certificate(host.node)):
@@ -100,7 +102,7 @@ def _is_certificate_due(host: Host) -> bool:
 
 
 def setup_local_files(host: Host) -> None:
-    """Root's SSH key and client configuration, the link of the backup schedule."""
+    """Set up root's SSH key and client config, and the backup schedule's symlink."""
     ssh.setup_root_client(host)
     link_vzdump_cron(host)
 

@@ -1,4 +1,4 @@
-"""When the cluster's CA and a node's certificate are due for new ones (pvecm 4.5), and making them."""
+"""Renew the cluster's CA and the node's certificate when due (pvecm 4.5)."""
 
 from __future__ import annotations
 
@@ -20,10 +20,11 @@ from quorate.node.host import Host
 SHORT: Final = datetime.timedelta(days=14)
 """Renewed when no more than this is left."""
 LONG: Final = datetime.timedelta(days=certs.NODE_DAYS)
-"""Clients refuse certificates that are good for longer; the product once made such."""
+"""Maximum validity that clients accept; older certificates may exceed it."""
 CA_SHORT: Final = LONG + SHORT
-"""No certificate outlives its CA: so nodes always get the full time, and people have two years to import the
-new one where they trust the old one."""
+"""CA renewal threshold. No certificate outlives its CA, so renewing early gives nodes their full validity and
+users two years to import the new CA.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +53,7 @@ def judge(certificate_pem: bytes, ca_pem: bytes, now: datetime.datetime) -> Verd
 
 
 def judge_ca(ca_pem: bytes, now: datetime.datetime) -> Verdict:
-    """Whether the CA is one that we made, and due. One that was put there by hand is its owner's business."""
+    """Decide whether the CA is due for renewal. A manually installed CA is never renewed."""
     ca = _load(ca_pem, "the CA's certificate")
     begin, end = ca.not_valid_before_utc, ca.not_valid_after_utc
     if certs.CA_ORGANIZATION not in _names(ca, NameOID.ORGANIZATION_NAME):
@@ -63,9 +64,9 @@ def judge_ca(ca_pem: bytes, now: datetime.datetime) -> Verdict:
 
 
 def renew_if_due(host: Host) -> bool:
-    """Make a new certificate for this node if it is due, and let pveproxy serve it; whether it did.
+    """Renew this node's certificate if due and reload pveproxy; return whether it was renewed.
 
-    Raises ClusterError, CfsError, CommandError. Without quorum nothing can be made; the next day comes.
+    Raises ClusterError, CfsError, CommandError. Without quorum, renewal is left to the next daily run.
     """
     cfs = host.cfs
     if not cfs.mounted() or not cfs.quorate():
@@ -85,9 +86,9 @@ def renew_if_due(host: Host) -> bool:
 
 
 def look(host: Host) -> Verdict:
-    """Whether this node's certificate is due; before that the CA gets a new one if it is.
+    """Renew the CA if due, then decide whether this node's certificate is due.
 
-    By a wrong clock nothing is: what it dates would be refused once it is right.
+    Nothing is due while the clock is wrong: the new dates would be rejected once it is corrected.
     """
     seconds = host.clock.now()
     if seconds < EARLIEST or not is_clock_agreed(seconds, other_clocks(host.settings)):
@@ -99,7 +100,7 @@ def look(host: Host) -> Verdict:
 
 
 def _renew_ca(host: Host, now: datetime.datetime) -> None:
-    """With the same name and key: what the old one signed stays valid for everybody who trusts either."""
+    """Renew the CA with the same subject and key, so that issued certificates validate against either."""
     with host.cfs.lock(certs.CA_LOCK) as held:
         before = host.cfs.read(certs.CA_CERTIFICATE)
         verdict = judge_ca(before, now)

@@ -28,7 +28,7 @@ AUTHORIZED_KEYS: Final = "priv/authorized_keys"
 KNOWN_HOSTS: Final = "priv/known_hosts"
 AUTHORIZED_KEYS_LOCK: Final = file_lock_id(AUTHORIZED_KEYS)
 KNOWN_HOSTS_LOCK: Final = file_lock_id(KNOWN_HOSTS)
-"""Every node adds to these two: without a lock the keys of nodes that join together get lost."""
+"""Every node adds to both files; without the locks, concurrent joins would lose keys."""
 KEY_BITS: Final = 4096
 KEYGEN_SECONDS: Final = 120.0
 CLIENT_CONFIG: Final = (
@@ -41,7 +41,7 @@ _KIND: Final = (
 )
 _KEY: Final = re.compile(rf"(?:^|\s)(?:{_KIND})\s+([A-Za-z0-9+/=]+)(?=\s|$)")
 _HOST_LINE: Final = re.compile(rf"(?P<names>[^\s#]\S*)\s+(?P<kind>{_KIND})\s+(?P<key>\S+)(?:\s.*)?")
-"""Of known hosts: names separated by commas, or a hashed one, and perhaps a comment at the end."""
+"""A known_hosts line: comma-separated or hashed names, key type, key and optional comment."""
 _RSA: Final = "ssh-rsa"
 
 
@@ -49,7 +49,7 @@ _RSA: Final = "ssh-rsa"
 
 
 def setup_sshd(host: Host) -> None:
-    """Make sure that sshd lets root in, and say what keeps it from that."""
+    """Enable root login in sshd, and warn about settings that still block it."""
     path = host.settings.ssh_dir / "sshd_config"
     try:
         text = path.read_bytes().decode(errors="surrogateescape")
@@ -67,7 +67,7 @@ def setup_sshd(host: Host) -> None:
 
 
 def _check_root_login(host: Host) -> None:
-    """A file in sshd_config.d comes first, and a Match block counts for the addresses that it names."""
+    """Warn if root login is still denied: sshd_config.d files and Match blocks take precedence."""
     try:
         who = f"user=root,host={host.node},addr={host.local_ip()}"
         said = host.run(["/usr/sbin/sshd", "-T", "-C", who], check=False).stdout
@@ -75,7 +75,7 @@ def _check_root_login(host: Host) -> None:
         return
     value = re.search(r"^permitrootlogin (\S+)$", said, re.MULTILINE)
     if value is None or value[1] not in ("no", "forced-commands-only"):
-        return  # with keys is enough among members
+        return  # members only need key authentication
     directory = host.settings.ssh_dir
     files = [directory / "sshd_config", *sorted((directory / "sshd_config.d").glob("*.conf"))]
     places = [
@@ -91,9 +91,9 @@ def _check_root_login(host: Host) -> None:
 
 
 def setup_root_client(host: Host) -> None:
-    """Root's key pair and client configuration, where missing.
+    """Create root's key pair and client config if missing.
 
-    A power failure may leave either half of the pair empty; people delete the public one.
+    A power failure may leave either key file empty, and users sometimes delete the public key.
     """
     directory = host.settings.root_ssh_dir
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -153,7 +153,7 @@ def merge_shared_keys(host: Host) -> None:
     with host.cfs.lock(AUTHORIZED_KEYS_LOCK) as held:
         shared, more, own = map(_text, (host.cfs.root / AUTHORIZED_KEYS, original, directory / "id_rsa.pub"))
         kept = shared
-        if host.cfs.exists(f"nodes/{host.node}/ssh_known_hosts"):  # else no node has been called so
+        if host.cfs.exists(f"nodes/{host.node}/ssh_known_hosts"):  # otherwise no node has had this name
             kept = without_former_keys(shared, host.node, own, map(_text, directory.glob("*.pub")))
         merged = merge_authorized_keys([kept, more, own])
         held.remaining()
@@ -165,12 +165,12 @@ def merge_shared_keys(host: Host) -> None:
 
 
 def write_node_host_key(host: Host, node: str) -> None:
-    """The node's own known-hosts file below /etc/pve/nodes."""
+    """Write the node's own known-hosts file under /etc/pve/nodes."""
     host.cfs.write(f"nodes/{node}/ssh_known_hosts", f"{node} ssh-rsa {own_host_key(host)}".encode())
 
 
 def merge_host_keys(host: Host, *, create_link: bool) -> None:
-    """Bring the own host key into the shared known-hosts file; with ``create_link`` make the local one it."""
+    """Merge the host key into the shared known-hosts file; ``create_link`` symlinks the local file to it."""
     local = host.settings.ssh_dir / "ssh_known_hosts"
     local_text = "" if local.is_symlink() else _text(local)
     ip, key = host.local_ip(), own_host_key(host)
@@ -213,7 +213,7 @@ def _host_keys(host: Host) -> dict[str, str]:
 
 
 def member_command(host: Host, node: str, ip: str) -> list[str]:
-    """The ssh command line up to the command, as members use it among each other."""
+    """Return the ssh argv for reaching a member, without the remote command."""
     return ["/usr/bin/ssh", "-e", "none", *_member_options(host, node), f"root@{ip}"]
 
 
@@ -263,7 +263,7 @@ def root_login_refusals(text: str) -> list[int]:
 
 
 def merge_authorized_keys(texts: Iterable[str]) -> str:
-    """The first text with what the others add; of lines with the same key only the first."""
+    """Merge authorized_keys texts, keeping the first line for each key."""
     seen: set[str] = set()
     merged: list[str] = []
     for number, text in enumerate(texts):
@@ -278,10 +278,10 @@ def merge_authorized_keys(texts: Iterable[str]) -> str:
 
 
 def without_former_keys(shared: str, node: str, own: str, present: Iterable[str]) -> str:
-    """The list without keys that root had on this node before it got the one in ``own``.
+    """Remove this node's former root keys, which ``own`` replaces, from the shared list.
 
-    They are known by what `ssh-keygen` writes behind them. Those with options stay, and so do those that root
-    still has (``present``). While the list has the own key nothing is to be replaced.
+    They are recognized by their `ssh-keygen` comment. Keys with options and keys that root still has
+    (``present``) are kept. Nothing is removed if the list already contains ``own``.
     """
     lines = _lines(shared)
     if _key_of(own) is None or _key_of(own) in map(_key_of, lines):
@@ -292,7 +292,7 @@ def without_former_keys(shared: str, node: str, own: str, present: Iterable[str]
 
 
 def _key_of(line: str) -> str | None:
-    """Of a line of authorized_keys, or of a file with a public key."""
+    """Extract the key from an authorized_keys line or a public key file."""
     match = None if line.startswith("#") else _KEY.search(line)
     return match[1] if match else None
 
@@ -300,11 +300,10 @@ def _key_of(line: str) -> str | None:
 def merge_known_hosts(
     shared: str, local: str, node: str, ip: str, key: str, others: Mapping[str, str] | None = None
 ) -> str:
-    """The shared known-hosts text with this node's name and address under its present key.
+    """Return the shared known-hosts text with this node's name and address mapped to its current key.
 
-    Entries of the own name or address with another key are dropped, however they are written: left in front
-    they would make every connection to a node that was installed anew fail. ``key`` is the RSA key;
-    ``others``: all that are known, by their kind. All other lines of the shared text stay as they are.
+    Entries for them with another key, plain or hashed, are dropped: they would break every connection to a
+    reinstalled node. ``key`` is the RSA key; ``others``: all host keys by type. Other shared lines are kept.
     """
     own = (node.lower(), ip.lower())
     keys = {**(others or {}), _RSA: key}
@@ -318,7 +317,7 @@ def merge_known_hosts(
             return
         matched = _matches(names, own)
         if matched and keys.get(kind, match["key"]) != match["key"]:
-            # With the own name, the others in the entry are those of the same machine
+            # If the entry has this node's name, its other names are aliases of the same machine
             left = [name for name in names.split(",") if name not in matched]
             if own[0] in matched.values() or not left:
                 return
@@ -349,7 +348,7 @@ def is_host_line_of(line: str, node: str, addresses: Iterable[str]) -> bool:
 
 
 def addresses_with_key(known_hosts: str, own_line: str) -> list[str]:
-    """The addresses at which SSH knows the host key of ``own_line``, which a node tells of itself."""
+    """Return the known-hosts addresses that have the host key which a node published in ``own_line``."""
     own = _HOST_LINE.fullmatch(own_line.strip())
     found = (_HOST_LINE.fullmatch(line) for line in _lines(known_hosts))
     entries = [match["names"] for match in found if own and match and match["key"] == own["key"]]
@@ -357,12 +356,12 @@ def addresses_with_key(known_hosts: str, own_line: str) -> list[str]:
 
 
 def _lines(text: str) -> list[str]:
-    """Without the line feeds, which alone end a line."""
+    """Split into lines at line feeds only."""
     return text.removesuffix("\n").split("\n") if text else []
 
 
 def _matches(names: str, own: tuple[str, ...]) -> dict[str, str]:
-    """The names of an entry that are among the own ones, and which."""
+    """Map each matching name of an entry to its name in ``own``."""
     return {name: matched for name in names.split(",") if (matched := _match(name, own)) is not None}
 
 
@@ -384,7 +383,7 @@ def _match(name: str, own: tuple[str, ...]) -> str | None:
 
 
 def _text(path: Path) -> str:
-    """Bytes that are no text survive. The marks of Windows' editors, with which SSH reads nothing, do not."""
+    """Read text, preserving undecodable bytes but dropping a byte order mark, which SSH cannot parse."""
     return split_mark(decode(_read(path), errors="surrogateescape"))[1]
 
 

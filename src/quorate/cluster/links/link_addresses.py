@@ -10,7 +10,7 @@ Interface: TypeAlias = ipaddress.IPv4Interface | ipaddress.IPv6Interface
 
 
 def options(members: Mapping[int, str], own: Mapping[int, str], here: Sequence[Interface]) -> str:
-    """For `pvecm add`: an address of this node for each link of a member. ``own``: the present choice."""
+    """Return `pvecm add` options with a local address for each link. ``own``: the current choice."""
     found = _fitting(members, own, here)
     return " ".join(f"--link{number} {found.get(number, 'ADDRESS')}" for number in sorted(members))
 
@@ -22,7 +22,7 @@ def are_mixed_up(members: Mapping[int, str], own: Mapping[int, str], here: Seque
 
 
 def _fitting(members: Mapping[int, str], own: Mapping[int, str], here: Sequence[Interface]) -> dict[int, str]:
-    """By link the address in the network of the member's."""
+    """Return, per link, a local address in the same network as the member's."""
     found = {}
     for number, member in members.items():
         near = [str(each.ip) for each in here if ipaddress.ip_address(member) in each.network]

@@ -28,16 +28,16 @@ from quorate.tasks.steps import Steps
 from quorate.tasks.worker import TaskInterrupted
 
 CONFIRM_SECONDS: Final = 120.0
-"""The nodes undo what is not confirmed in less."""
+"""Longer than the nodes take to roll back an unconfirmed change."""
 CONNECT_SECONDS: Final = 30.0
-"""Corosync takes a new link into use after some answers, which come within seconds."""
+"""Corosync brings a new link up after a few replies, which arrive within seconds."""
 POLL_SECONDS: Final = 0.5
 
 Planner = Callable[[CorosyncConf, Connected], LinkPlan]
 
 
 class UndoneError(ClusterError):
-    """The nodes went back to the settings of before, or never took the new ones."""
+    """The nodes rolled back the change or never applied it."""
 
 
 def make_plan(host: Host, planner: Planner) -> LinkPlan:
@@ -59,7 +59,7 @@ def make_plan(host: Host, planner: Planner) -> LinkPlan:
 
 
 def planned(host: Host, planner: Planner, name: node_address.AddressChange | None = None) -> PlannedChange:
-    """Raises ClusterError for a refusal. ``name``: a node's name that has to follow its address."""
+    """Plan a link change; raises ClusterError if refused. ``name``: a host name to repoint as well."""
     plan = make_plan(host, planner)
     dropped = _addresses(conffile.read(host)) - _addresses(plan.steps[-1].conf) if plan.steps else set()
     return PlannedChange(
@@ -78,7 +78,7 @@ def _addresses(conf: CorosyncConf) -> set[str]:
 def carry_out(
     host: Host, plan: LinkPlan, steps: type[Steps], name: node_address.AddressChange | None = None
 ) -> None:
-    """Raises ClusterError at the first unexpected state; then it tells where the cluster stands."""
+    """Execute the plan. On the first failure, raise a ClusterError that describes the cluster's state."""
     with ha_disarmed(host):
         shown = list(steps)
         try:
@@ -118,9 +118,9 @@ def _run_steps(host: Host, plan: LinkPlan, steps: Sequence[Steps]) -> None:
 
 
 def _where(plan: LinkPlan, number: int, *, stays: bool, resumes: bool) -> str:
-    """Where the cluster stands after a failure in this step, with the way on and the way back.
+    """Describe the state after a failure in this step, and how to resume or roll back.
 
-    ``stays``: the step is in corosync.conf all the same. ``resumes``: an earlier command had begun.
+    ``stays``: the step remains in corosync.conf. ``resumes``: an earlier command started the change.
     """
     if not (number or stays or resumes):
         return "Nothing was changed. To try again repeat the command"
@@ -136,7 +136,7 @@ def _where(plan: LinkPlan, number: int, *, stays: bool, resumes: bool) -> str:
 
 
 def _write(host: Host, step: Step, expected: str) -> bytes:
-    """Returns the new file. It is made from the one that was planned with, whose lines all steps keep."""
+    """Write the step's config and return its text. All steps preserve the lines of the plan's base file."""
     with config_change_lock(host):
         present = conffile.read(host)
         if present.digest != expected:
@@ -147,7 +147,7 @@ def _write(host: Host, step: Step, expected: str) -> bytes:
 
 
 def wait_until_confirmed(host: Host, mark: str) -> None:
-    """Until all nodes use the text with this mark. Raises ClusterError if they do not."""
+    """Wait until all nodes use the config with this mark. Raises ClusterError if they do not."""
     end = host.clock.monotonic() + CONFIRM_SECONDS
     while True:
         told = {name: Report.from_json(value) for name, value in host.cfs.status_of_all(KEY).items()}

@@ -1,7 +1,7 @@
-"""What a change of an address that is under way notes in corosync.conf, as comments. Pure.
+"""Record an in-progress address change as comments in corosync.conf. Pure.
 
-A link that is removed for the time being leaves no trace of its addresses and options there, and who goes on,
-or back, needs them. Where the nodes undo a change, the note goes back with the rest of the file.
+Temporarily removing a link drops its addresses and options, which are needed to resume or roll back. If the
+nodes undo a change, the note is reverted with the rest of the file.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from quorate.corosync.conf import CorosyncConf, Section, node_links
 from quorate.corosync.conf_changes import configured_votes
 
 _LINE: Final = re.compile(r"^# readdress (\S+): (.*)\n", re.MULTILINE)
-"""One for each value: Corosync reads what exceeds 511 characters as a line of its own."""
+"""One line per value: Corosync parses anything beyond 511 characters as a separate line."""
 
 
 @dataclass(frozen=True, slots=True)
 class Move:
-    """``node`` gets ``address`` on ``link``. ``before``: all nodes' addresses on it, ``options``: its own."""
+    """``node`` gets ``address`` on ``link``; ``before`` and ``options`` hold the link's old settings."""
 
     node: str
     link: int
@@ -29,13 +29,13 @@ class Move:
     before: Mapping[str, str]
     options: Mapping[str, str] = field(default_factory=dict)
     spare: int | None = None
-    """The link that exists only for this."""
+    """The temporary link added for this change."""
     adds_votes: bool = False
-    """Corosync counts the nodes by link 0: one that restarts without it has to know the votes."""
+    """Corosync counts nodes by link 0, so a node that restarts without it needs explicit expected votes."""
 
 
 def under_way(conf: CorosyncConf) -> Move | None:
-    """What was begun and neither finished nor taken back."""
+    """Return the address change in progress, if any."""
     said = dict(_LINE.findall(conf.text))
     try:
         move = Move(
@@ -53,7 +53,7 @@ def under_way(conf: CorosyncConf) -> Move | None:
 
 
 def noting(conf: CorosyncConf, move: Move) -> CorosyncConf:
-    """The same with the note, as long as something is left to do."""
+    """Return a copy of the config with the note, or without it if the change is complete."""
     changed = copy.deepcopy(conf)
     if move.adds_votes and has_link(conf, move.link):
         changed.quorum.pop("expected_votes", None)
@@ -77,7 +77,10 @@ def options_of(conf: CorosyncConf, link: int) -> dict[str, str]:
 
 
 def _left(conf: CorosyncConf, move: Move) -> Move | None:
-    """None where the link is there and the spare one is not. Somebody may have removed either by hand."""
+    """Return the pending move; None if the link exists and the spare does not.
+
+    Either link may have been removed manually.
+    """
     if has_link(conf, move.spare):
         return move
     return None if has_link(conf, move.link) else replace(move, spare=None)

@@ -1,7 +1,7 @@
-"""Changes of links and addresses in a running cluster, as steps that each leave a working one. Pure.
+"""Plan link and address changes as steps that each leave the cluster working. Pure.
 
-Corosync gives a link that it uses no other address: the link has to go and come back. Meanwhile another one
-carries the cluster, if need be a spare one that exists only for this.
+Corosync cannot change the address of an active link, so the link is removed and added again. Meanwhile
+another link carries the traffic, if necessary a temporary spare.
 """
 
 from __future__ import annotations
@@ -36,13 +36,13 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class LinkPlan:
-    """``refusal``: why nothing must be done, and what to do first."""
+    """The steps of a change. ``refusal``: why the change is refused, and what to do first."""
 
     steps: tuple[Step, ...] = ()
     refusal: str | None = None
     warnings: tuple[str, ...] = field(default=())
     back: str = ""
-    """The command that leads back, from the end and from every step on the way. Empty: there is none."""
+    """The rollback command, valid after any step; empty if there is none."""
 
 
 def numbers(conf: CorosyncConf) -> list[int]:
@@ -67,7 +67,7 @@ def listed(conf: CorosyncConf) -> list[dict[str, Any]]:
 
 @dataclass(frozen=True, slots=True)
 class Unfinished:
-    """A change of an address that has begun. ``address`` leads on, ``before`` back, if there is a way."""
+    """An incomplete address change. Use ``address`` to resume, or ``before`` (if set) to roll back."""
 
     node: str
     link: int
@@ -85,7 +85,7 @@ def begun(conf: CorosyncConf) -> Unfinished | None:
 
 
 def unfinished(conf: CorosyncConf) -> str:
-    """What was begun and has to be finished, or taken back, before the link changes otherwise; else empty."""
+    """Describe the incomplete change that must first be finished or rolled back; empty if there is none."""
     move, left = under_way(conf), begun(conf)
     if move is None or left is None:
         return ""
@@ -103,7 +103,7 @@ def plan_add(
     priority: int | None = None,
     connected: Connected | None = None,
 ) -> LinkPlan:
-    """A further link for all nodes."""
+    """Plan adding a link to all nodes."""
     addresses = {name: plain_ip(address) for name, address in addresses.items()}
     move = under_way(conf)
     if move is not None and move.spare is not None and number in (move.link, move.spare):
@@ -126,7 +126,7 @@ def plan_add(
 
 
 def plan_remove(conf: CorosyncConf, number: int, connected: Connected) -> LinkPlan:
-    """Only while every pair of nodes that is online is connected over another link."""
+    """Plan removing a link; refused unless another link connects every pair of online nodes."""
     present, move = numbers(conf), under_way(conf)
     if move is not None and (number == move.link or present == [number]):
         return LinkPlan(refusal=unfinished(conf))
@@ -162,7 +162,7 @@ def plan_priority(conf: CorosyncConf, number: int, priority: int) -> LinkPlan:
 def plan_addresses(
     conf: CorosyncConf, node: str, addresses: Mapping[int, str], connected: Connected
 ) -> LinkPlan:
-    """Other addresses for a node, on links that may be the only ones; goes on where it was interrupted."""
+    """Plan new addresses for a node, even on its only link; resumes an interrupted change."""
     addresses = {number: plain_ip(address) for number, address in addresses.items()}
     if node not in conf.nodes:
         return LinkPlan(refusal=f"'{node}' is no member: there are {_list(conf.nodes)}")
@@ -199,7 +199,7 @@ def plan_addresses(
 
 
 def _plan_address(conf: CorosyncConf, node: str, number: int, address: str, connected: Connected) -> LinkPlan:
-    """On one link, from the beginning or from where the note in the file says that it stands."""
+    """Plan the change on one link, resuming from the note in the config if there is one."""
     ends, move = _ends(conf, number), under_way(conf)
     if move is None:
         if ends[node] == address:
@@ -235,7 +235,7 @@ def _plan_address(conf: CorosyncConf, node: str, number: int, address: str, conn
 
 
 def _replace_link(conf: CorosyncConf, move: Move) -> list[Step]:
-    """The link goes, if it is there, and comes back; then the spare one goes."""
+    """Return the steps that remove the link if present, add it again, and remove the spare."""
     steps = []
     ends = _ends(_settled(conf, move), move.link) | {move.node: move.address}
     if move.link in numbers(conf):
@@ -252,7 +252,7 @@ def _remove_spare(conf: CorosyncConf, move: Move) -> Step:
 
 
 def _settled(conf: CorosyncConf, move: Move) -> CorosyncConf:
-    """Without the spare link, and with the other one as it is, or was."""
+    """Return the config without the spare link, and with the changing link restored if it is missing."""
     if move.link in numbers(conf):
         ends = _ends(conf, move.link)
     else:
@@ -264,19 +264,19 @@ def _settled(conf: CorosyncConf, move: Move) -> CorosyncConf:
 
 
 def _after(links: frozenset[int], number: int, conf: CorosyncConf) -> frozenset[int]:
-    """What connects two nodes once the address on the link has changed."""
+    """Return the links that connect two nodes after the address change."""
     return (links | {number}) & frozenset(numbers(conf))
 
 
 def _mover(conf: CorosyncConf, move: Move) -> str:
-    """Whose address changes. Where that node was removed meanwhile, another one brings the link in order."""
+    """Return the node being readdressed; if it was removed, another node with which to restore the link."""
     return move.node if move.node in conf.nodes else next(iter(conf.nodes))
 
 
 def _old_addresses(
     present: Mapping[int, str], wanted: Mapping[int, str], move: Move | None
 ) -> dict[int, str]:
-    """What the way back leads to: from the way back itself, it is the way on."""
+    """Return the addresses to roll back to; during a rollback, those of the original change."""
     old = {number: present[number] for number in sorted(wanted)}
     if move is not None:
         before = move.before.get(move.node, "")
@@ -296,7 +296,7 @@ def _ends(conf: CorosyncConf, number: int) -> dict[str, str]:
 
 
 def pairs_without(connected: Connected, links: Iterable[int]) -> list[str]:
-    """The pairs of nodes that one of the links does not connect, for people."""
+    """Describe each pair of nodes that one of the links does not connect."""
     return [
         f"{' and '.join(sorted(pair))} on link {link}"
         for link in links
@@ -329,7 +329,7 @@ def _wrong_addresses(conf: CorosyncConf, addresses: Mapping[str, str]) -> str:
 
 
 def _owner(conf: CorosyncConf, address: str, node: str, number: int | None) -> str:
-    """Who else uses the address; the same node may not have it on two links either."""
+    """Name any other node and link using the address, including another link of the same node."""
     for name, section in conf.nodes.items():
         for link, used in node_links(section).items():
             if used == address and (name, link) != (node, number):
@@ -360,7 +360,7 @@ def _without_link(conf: CorosyncConf, number: int) -> CorosyncConf:
 
 
 def _interfaces(conf: CorosyncConf) -> Section:
-    """The sections of the links, to change. Where one link has a section all need one."""
+    """Return the mutable interface sections. If one link has a section, all need one."""
     interfaces = conf.totem.setdefault("interface", {})
     assert isinstance(interfaces, dict)
     if not interfaces:

@@ -1,4 +1,4 @@
-"""Which links connect which nodes, asked at every node that is online."""
+"""Query link connectivity on every online node."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _NODE: Final = re.compile(r"^\s*nodeid:\s*(\d+):\s*(\w+)")
 
 
 def connected_links(host: Host, conf: CorosyncConf) -> Connected:
-    """The links over which both ends reach each other. Raises ClusterError if a node does not say."""
+    """Return the links that work in both directions. Raises ClusterError if a node does not respond."""
     members = host.cfs.members().nodes
     online = [name for name, member in members.items() if member.online and name in conf.nodes]
     views = {}
@@ -55,7 +55,7 @@ def addresses_in(host: Host, conf: CorosyncConf, network: str) -> dict[str, str]
 def not_there(host: Host, conf: CorosyncConf, planned: Iterable[CorosyncConf]) -> list[str]:
     """New addresses that online nodes do not have, so that Corosync could not use them.
 
-    Raises ClusterError if a node does not say.
+    Raises ClusterError if a node does not respond.
     """
     wanted = new_addresses(conf, planned)
     members = host.cfs.members().nodes
@@ -70,7 +70,7 @@ def not_there(host: Host, conf: CorosyncConf, planned: Iterable[CorosyncConf]) -
 
 
 def new_addresses(conf: CorosyncConf, planned: Iterable[CorosyncConf]) -> dict[str, list[Address]]:
-    """Node -> what it gets. Host names are left out: each node looks them up itself."""
+    """Return the new addresses by node. Host names are omitted: each node resolves them itself."""
     found: dict[str, list[Address]] = {}
     for changed in planned:
         for name, node in changed.nodes.items():

@@ -1,4 +1,4 @@
-"""This node's ends of the cluster's links: each must be another address of this node."""
+"""Validate this node's link addresses, which must be local and distinct."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def resolve_own_links(host: Host, links: Mapping[int, Link]) -> dict[int, Link]:
 
 
 def check_links(host: Host, links: Mapping[int, Link]) -> list[Report]:
-    """Everything that is wrong with resolved links; one message for each link."""
+    """Validate resolved links; return at most one error per link."""
     found = []
     for number, link in sorted(links.items()):
         fault = address_fault(number, links) or (

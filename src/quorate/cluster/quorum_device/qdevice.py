@@ -29,7 +29,7 @@ STATUS_KEYS: Final = frozenset(
 
 
 def daemon_status(host: Host) -> dict[str, str]:
-    """What the daemon says about itself; empty where none runs. Raises ClusterError."""
+    """Return the daemon's status; empty if it is not running. Raises ClusterError."""
     path = _socket(host)
     if path is None:
         return {}
@@ -49,7 +49,7 @@ def daemon_status(host: Host) -> dict[str, str]:
 def configured(host: Host) -> dict[str, object] | None:
     """The QDevice of corosync.conf: ``model``, ``host``, ``algorithm``, ``votes``; None without one.
 
-    Whether its daemon runs or not, which `daemon_status` tells. Raises ClusterError.
+    Independent of whether the daemon is running; see `daemon_status`. Raises ClusterError.
     """
     return device_of(conffile.read(host))
 

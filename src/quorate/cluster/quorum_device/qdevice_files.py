@@ -1,4 +1,4 @@
-"""A QDevice without SSH to its server: a file that is carried there and run, and one that is carried back."""
+"""QDevice setup without SSH to the server: a script to run there, and the certificate file it returns."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from quorate.cluster.keys.certificates import load_key, new_key
 from quorate.node.host import Host
 
 KEY_FILE: Final = "priv/qdevice.key"
-"""Below /etc/pve, from the request until the QDevice is set up: any node can do that."""
+"""Stored in /etc/pve from the request until setup, so that any node can finish the setup."""
 KEY_BITS: Final = 2048
-"""What the server's own tool makes."""
+"""The key size that the server's own tool uses."""
 NICKNAME: Final = b"Cluster Cert"
-"""Under which the daemon looks for its certificate."""
+"""The nickname under which the daemon looks up its certificate."""
 
 _SCRIPT: Final = """#!/bin/sh
 # Run this as root on the host with corosync-qnetd. It signs the certificate of the cluster '{cluster}' and
@@ -56,7 +56,7 @@ _CERTIFICATE: Final = re.compile(rb"-----BEGIN CERTIFICATE-----.+?-----END CERTI
 
 
 def make_request(host: Host) -> str:
-    """The script for the server. Its key stays in the cluster; a second request replaces the first."""
+    """Return the script for the server. The key stays in the cluster; a new request replaces the old one."""
     conffile.require_cluster(host)
     cluster = conffile.read(host).cluster_name or ""
     if not re.fullmatch(r"[A-Za-z0-9._-]+", cluster):

@@ -27,8 +27,7 @@ FORGET: Final = "rm -rf /etc/corosync/qdevice"
 """Removes the certificates that a node has for a QDevice."""
 STEP_SECONDS: Final = 60.0
 RELOAD_SECONDS: Final = 30.0
-"""Until Corosync on a node has read the new file: pmxcfs has it reloaded a second after the change, or later
-where several changes follow each other."""
+"""Timeout for a Corosync reload; pmxcfs triggers it after a second, or later after consecutive changes."""
 POLL_SECONDS: Final = 0.2
 CONNECT_SECONDS: Final = 30.0
 """The daemon tries to connect every few seconds."""
@@ -45,9 +44,9 @@ REQUEST_FILE: Final = "qdevice-net-node.crq"
 
 
 def setup(host: Host, address: str, *, force: bool, answer: bytes | None = None) -> None:
-    """Make ``address`` the cluster's external vote; raises ClusterError, then everything is as before.
+    """Set up the QDevice at ``address``. On failure, roll back and raise ClusterError.
 
-    ``answer``: what its server wrote for `qdevice_files.make_request`. Without it root's SSH is used there.
+    ``answer``: the server's response to `qdevice_files.make_request`. Without it, use SSH as root.
     """
     conffile.require_cluster(host)
     allow_server(host, address)
@@ -76,7 +75,7 @@ def setup(host: Host, address: str, *, force: bool, answer: bytes | None = None)
             lambda: on_all(host, nodes, FORGET),
             by_hand=f"run '{FORGET}' on every node",
         )
-        # What a node has of an earlier server, or of another cluster, would be kept, and not trust this one
+        # A store from an earlier server or another cluster would be reused and would not trust this server
         on_all(host, nodes, FORGET)
         if certificates is None:
             _exchange_certificates(host, members, conf.cluster_name or "", address)
@@ -102,7 +101,7 @@ def setup(host: Host, address: str, *, force: bool, answer: bytes | None = None)
 
 
 def require_login(host: Host, address: str) -> None:
-    """Raise ClusterError unless root gets into the server without being asked for anything."""
+    """Raise ClusterError unless root can log in to the server non-interactively."""
     allow_server(host, address)
     result = host.run([*SERVER_COMMAND, address, "true"], timeout=STEP_SECONDS, check=False)
     if result.status != 0:
@@ -113,9 +112,9 @@ def require_login(host: Host, address: str) -> None:
 
 
 def remove(host: Host) -> None:
-    """Take the external vote out of the configuration and off all nodes; raises ClusterError.
+    """Remove the QDevice from the config and from all nodes. Raises ClusterError.
 
-    Once more after an error, it goes on with what is left.
+    Repeating the call after an error resumes the removal.
     """
     conffile.require_cluster(host)
     nodes = sorted(_all_online(host).nodes)
@@ -123,7 +122,7 @@ def remove(host: Host) -> None:
         raise ClusterError("No QDevice configured!")
     with ha_disarmed(host):
         _unconfigure(host, nodes)
-    # This node last: by its certificates the next attempt knows that something is left
+    # This node goes last: its certificates show a retry that the removal is incomplete
     own_last = sorted(nodes, key=lambda node: node == host.node)
     on_all(host, own_last, FORGET)
     host.run(["corosync-cfgtool", "-R"], echo=True)
@@ -163,18 +162,18 @@ def _configure(host: Host, address: str, algorithm: str, undo: UndoList) -> None
     with host.cfs.lock(COROSYNC_LOCK, waiting=host.out.error) as held:
         conf = conffile.read(host)
         if "device" in conf.quorum:
-            undo.commit()  # somebody else has just set it up: what would be taken back is theirs
+            undo.commit()  # a concurrent setup finished first; do not roll back its work
             raise ClusterError("Qdevice already configured, must be removed before setting up new one!")
         held.remaining()
         conffile.activate(host, with_device(conf, address, algorithm))
 
 
 def _unconfigure(host: Host, nodes: Sequence[str]) -> None:
-    """The daemons off, then the device out of the configuration: without it they would fail, and be started
-    again until systemd gives up, also at the next setup.
+    """Stop the daemons, then remove the device from the config.
 
-    The other way round where one node is left, which could not write without the QDevice's vote. Corosync
-    goes on expecting that until its configuration changes, whatever `pvecm expected` says.
+    Without the device they would fail until systemd's start limit is hit, which also blocks the next setup.
+    The order is reversed for a last node that needs the QDevice's vote to write: Corosync expects that vote
+    until its config changes, regardless of `pvecm expected`.
     """
     needs_vote = not count(conffile.read(host), host.cfs.members(), host.node, device_online=False).enough
     if not needs_vote:
@@ -194,7 +193,7 @@ def _unconfigure(host: Host, nodes: Sequence[str]) -> None:
 
 
 def require_package(host: Host, nodes: Sequence[str]) -> None:
-    """On every node, before anything is changed on one of them."""
+    """Check that corosync-qdevice is installed on every node, before any is changed."""
     ask = _missing("corosync-qdevice-net-certutil")
     missing = [
         node
@@ -225,7 +224,7 @@ def _require_server(host: Host, address: str, cluster: str) -> None:
 
 
 def _missing(program: str) -> str:
-    """A shell's command that prints MISSING where the program is."""
+    """Return a shell command that prints MISSING if the program is not installed."""
     return f"command -v {program} >/dev/null || echo {MISSING}"
 
 
@@ -299,7 +298,7 @@ def install_certificates(host: Host, nodes: Sequence[str], ca: bytes, packed: by
 
 
 def _wait_for_reload(host: Host, node: str) -> None:
-    """Until Corosync on ``node`` knows the device: the daemon ends at once where it does not (pvecm 5.1)."""
+    """Wait until Corosync on ``node`` has loaded the device; the daemon would exit otherwise (pvecm 5.1)."""
     argv = [*member_command(host, node), "corosync-cmapctl -g quorum.device.model"]
     end = host.clock.monotonic() + RELOAD_SECONDS
     while (result := host.run(argv, timeout=STEP_SECONDS, check=False)).status != 0:
@@ -313,7 +312,7 @@ def _wait_for_reload(host: Host, node: str) -> None:
 
 
 def wait_until_connected(host: Host, node: str, address: str) -> None:
-    """Until the daemon on ``node`` has reached the server: without it the device has no vote to give."""
+    """Wait until the daemon on ``node`` connects to the server, which the device needs in order to vote."""
     argv = [*member_command(host, node), "corosync-qdevice-tool -s"]
     end = host.clock.monotonic() + CONNECT_SECONDS
     while True:

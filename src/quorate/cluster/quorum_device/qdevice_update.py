@@ -44,7 +44,7 @@ EXPORT: Final = (
     f" && pk12util -d {STORE} -k {STORE}/pwdfile.txt -W '' -n 'Cluster Cert' -o \"$file\" >&2"
     ' && base64 "$file"'
 )
-"""The server's CA as PEM, and behind it the cluster's certificate with its key."""
+"""Prints the server's CA as PEM, followed by the cluster's certificate and key."""
 STOP: Final = "systemctl disable --now corosync-qdevice"
 COUNT_SECONDS: Final = 30.0
 BETWEEN_COUNTS: Final = 2.0
@@ -87,10 +87,10 @@ def update(host: Host) -> None:
 
 
 def update_after_join(host: Host) -> None:
-    """A QDevice's fault is no reason for a join to fail: then a warning says what to do."""
+    """Set up the QDevice on a new member. A failure is only a warning, so that the join succeeds."""
     try:
         if qdevice.configured(host) is not None:
-            # What this node has is of another cluster, or of its own time before
+            # Any local certificates are from another cluster or an earlier membership
             host.run(["sh", "-c", f"{STOP}; {FORGET}"], timeout=STEP_SECONDS, check=False)
             update(host)
     except (ClusterError, CfsError, CommandError) as e:
@@ -98,7 +98,7 @@ def update_after_join(host: Host) -> None:
 
 
 def gives_vote(host: Host) -> bool:
-    """Whether the cluster has the QDevice's vote now; also True where Corosync does not say."""
+    """Return whether the QDevice is voting; True if Corosync does not report it."""
     try:
         said = host.run([*STATUS, "-H"], check=False).stdout
     except CommandError:
@@ -107,13 +107,13 @@ def gives_vote(host: Host) -> bool:
 
 
 def votes_now(host: Host, conf: CorosyncConf) -> Votes:
-    """Those of this configuration, as they are given now. Raises CfsError."""
+    """Count the current votes under this config. Raises CfsError."""
     device_online = "device" not in conf.quorum or gives_vote(host)
     return count(conf, host.cfs.members(), host.node, device_online=device_online)
 
 
 def take_off(host: Host, node: str) -> None:
-    """Before a running node is removed. Raises ClusterError; `update` takes it back."""
+    """Disconnect a running node from the QDevice before removal; `update` undoes it. Raises ClusterError."""
     try:
         on_node(host, node, f"{STOP} && {FORGET}")
     except ClusterError as e:
@@ -124,7 +124,7 @@ def take_off(host: Host, node: str) -> None:
 
 
 def count_without(host: Host, expected: int) -> None:
-    """After a node has left: beside a QDevice Corosync may go on expecting its vote until it counts again."""
+    """Make Corosync recalculate votes: with a QDevice, it may still expect a removed node's vote."""
     end = host.clock.monotonic() + COUNT_SECONDS
     while (found := parse_status(host.run(STATUS, check=False).stdout)) and found.expected > expected:
         if host.clock.monotonic() >= end:

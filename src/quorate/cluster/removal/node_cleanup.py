@@ -1,4 +1,4 @@
-"""After a node was removed: taking out what still refers to it, and new secrets that it does not know."""
+"""After a node's removal, delete references to it and rotate the secrets that it knows."""
 
 from __future__ import annotations
 
@@ -29,14 +29,14 @@ from quorate.corosync.conf_edit import find_node, remove_node
 from quorate.node.host import Host
 
 KEY_BYTES: Final = 256
-"""As corosync-keygen makes them."""
+"""The key size that corosync-keygen uses."""
 SHARED_KEY: Final = "priv/corosync-authkey.new"
-"""Where all members find the new key while it is handed out."""
+"""Holds the new key while it is distributed to the members."""
 MEMBER_SECONDS: Final = 60.0
 
 
 def plan(host: Host, node: str) -> dict[str, object]:
-    """What removing the node would mean: votes, guests, and what refers to it.
+    """Preview a node's removal: votes, guests and references to it.
 
     Raises ClusterError, CfsError.
     """
@@ -68,17 +68,17 @@ def plan(host: Host, node: str) -> dict[str, object]:
 
 
 def find(host: Host, node: str) -> list[Trace]:
-    """Raises CfsError."""
+    """List the lines that refer to the node. Raises CfsError."""
     return node_references.find(read_files(host), node, _addresses(host, node))
 
 
 def was_member(host: Host, node: str) -> bool:
-    """Whether there is anything of a node that was removed. Raises CfsError."""
+    """Return whether a removed node's directory or any reference to it remains. Raises CfsError."""
     return host.cfs.exists(f"nodes/{node}") or bool(find(host, node))
 
 
 def revoke_access(host: Host, node: str) -> None:
-    """Take out the SSH key of a removed node, by which it could fetch new secrets. Raises CfsError."""
+    """Revoke a removed node's SSH key, with which it could fetch the new secrets. Raises CfsError."""
     change_files(
         host,
         lambda path, text: (
@@ -88,9 +88,9 @@ def revoke_access(host: Host, node: str) -> None:
 
 
 def clean_up(host: Host, node: str) -> list[Trace]:
-    """Take out what can go, with the node's directory unless it has guests; what is left for a person.
+    """Delete references to the node where safe, and its directory unless it has guests.
 
-    Raises ClusterError, CfsError.
+    Return the references that need manual cleanup. Raises ClusterError, CfsError.
     """
     if (member := find_node(conffile.read(host), node)) is not None:
         raise ClusterError(f"'{member}' is a member: run 'pvecm delnode {member}' first")
@@ -111,9 +111,9 @@ def clean_up(host: Host, node: str) -> list[Trace]:
 
 
 def renew_secrets(host: Host) -> None:
-    """New keys for Corosync, tickets and certificates, which no former member knows. Raises ClusterError.
+    """Rotate the Corosync, ticket and certificate keys to lock out former members. Raises ClusterError.
 
-    All members must be online: one that is off would keep the old key, and not get in any more.
+    All members must be online: an offline one would keep the old key and could not rejoin.
     """
     require_quorum(host)
     others = _members(host)
@@ -133,7 +133,7 @@ def renew_secrets(host: Host) -> None:
 
 
 def _renew_corosync_key(host: Host, others: Mapping[str, str]) -> None:
-    """Every host gets the new key, then all Corosyncs read it together; or all keep the old one."""
+    """Distribute a new key, then reload Corosync cluster-wide; on failure, restore the old key."""
     path = host.settings.corosync_authkey
     before = path.read_bytes()
 
@@ -156,7 +156,7 @@ def _renew_corosync_key(host: Host, others: Mapping[str, str]) -> None:
 
 
 def _on_all(host: Host, others: Mapping[str, str], command: str) -> None:
-    """On this node and all others; raises ClusterError with every failure once all have been tried."""
+    """Run the command on all nodes, then raise ClusterError listing any failures."""
     failures = []
     for node, address in {host.node: "", **others}.items():
         argv = ["sh", "-c", command] if not address else Remote(host, node, address).argv(command)
@@ -182,7 +182,7 @@ def _members(host: Host) -> dict[str, str]:
 
 
 def _addresses(host: Host, node: str) -> list[str]:
-    """Where it is or was, as far as that is known."""
+    """Return the node's known current or former addresses."""
     conf = conffile.read(host)
     member = host.cfs.members().nodes.get(node)
     found = [*node_links(conf.nodes.get(node, {})).values(), *([member.ip] if member and member.ip else [])]

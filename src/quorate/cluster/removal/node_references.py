@@ -1,7 +1,7 @@
-"""What in /etc/pve still refers to a node, and the files without it. Pure: texts in, texts out.
+"""Find, remove and rename references to a node in the files of /etc/pve. Pure.
 
-Only what loses nothing is taken out by itself: its keys, its entries in resource mappings, and its name in
-lists that have others.
+Only lossless removals are automatic: the node's keys, its entries in resource mappings, and its name in lists
+that contain other nodes.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ FILES: Final = (
     "ceph.conf",
     notifications.FILE,
 )
-"""Where the product and its original name nodes."""
+"""Files in which quorate or the original refer to nodes."""
 _NODE_LIST: Final = re.compile(r"(\s+nodes[\s:=]+)(\S.*?)((?:\s+#.*)?\s*)")
 _NAMES: Final = re.compile(r"(\s+(?:nodes?|source|target|exitnodes(?:-primary)?)[\s:=]+)(\S.*)", re.DOTALL)
 """Lines of section files whose value is nodes and nothing else."""
@@ -67,7 +67,7 @@ def find(files: Mapping[str, str], node: str, addresses: Iterable[str] = ()) -> 
 
 
 def clean(path: str, text: str, node: str, addresses: Iterable[str] = ()) -> str:
-    """The file without what can go; every other byte stays."""
+    """Remove the references that are safe to remove, preserving every other byte."""
     addresses = tuple(addresses)
     refers = _referring(path, node, addresses)
     mark, text = split_mark(text)
@@ -76,10 +76,10 @@ def clean(path: str, text: str, node: str, addresses: Iterable[str] = ()) -> str
 
 
 def rename(path: str, text: str, old: str, new: str) -> str:
-    """The file with a node's new name where it can stand for nothing but the node; every other byte stays.
+    """Rename unambiguous references to the node, preserving every other byte.
 
-    SSH's known hosts lose their lines of the old name: the node itself enters the new one. To SSH, names in
-    capitals are the same.
+    Known-hosts lines with the old name are dropped; the node adds its new name itself. SSH ignores case in
+    host names.
     """
     if path == notifications.FILE:
         return notifications.rename_node(text, old, new)
@@ -116,17 +116,17 @@ def _referring(path: str, node: str, addresses: tuple[str, ...]) -> Callable[[st
 
 
 def _root_at(node: str) -> re.Pattern[str]:
-    """What `ssh-keygen` notes behind a key: the host's name, with its domain where that is part of it."""
+    """Match the key comment from `ssh-keygen`: root at the host name, with an optional domain."""
     return re.compile(rf"(\sroot@){re.escape(node)}((?:\.\S+)?\s*)$", re.IGNORECASE)
 
 
 def _word(node: str) -> re.Pattern[str]:
-    """Names of hosts are the same in capitals."""
+    """Match the host name as a whole word, ignoring case."""
     return re.compile(rf"(?<![\w.-]){re.escape(node)}(?![\w.-])", re.IGNORECASE)
 
 
 def _without(path: str, line: str, node: str, addresses: tuple[str, ...]) -> str | None:
-    """None: the whole line can go."""
+    """Return the line without the node where that is safe; None to delete the whole line."""
     if path in (AUTHORIZED_KEYS, KNOWN_HOSTS):
         return None
     if path == "user.cfg":
@@ -137,6 +137,6 @@ def _without(path: str, line: str, node: str, addresses: tuple[str, ...]) -> str
     if match is None:
         return line
     names = split_list(match[2])
-    # HA groups give priorities behind a colon. An empty list would mean all nodes.
+    # HA groups append a priority after a colon. An empty list would mean all nodes.
     left = [name for name in names if name.partition(":")[0].lower() != node.lower()]
     return f"{match[1]}{','.join(left)}{match[3]}" if left and left != names else line

@@ -1,4 +1,4 @@
-"""The files of /etc/pve that name nodes: read, and changed under their locks."""
+"""Read the files in /etc/pve that refer to nodes, and update them under their locks."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from quorate.node.host import Host
 
 
 def read_files(host: Host) -> dict[str, str]:
-    """Those that exist, by path. Raises CfsError."""
+    """Return the contents of the existing files by path. Raises CfsError."""
     found = {}
     for path in FILES:
         try:
@@ -23,7 +23,7 @@ def read_files(host: Host) -> dict[str, str]:
 
 
 def change_files(host: Host, change: Callable[[str, str], str]) -> None:
-    """Give each file the text that ``change`` makes of its path and text. Raises CfsError."""
+    """Rewrite each file with ``change(path, text)``. Raises CfsError."""
     for path, text in read_files(host).items():
         if change(path, text) == text:
             continue
