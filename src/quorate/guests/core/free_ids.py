@@ -1,7 +1,7 @@
-"""Free numbers for new guests, each kept for who asked (pvecm 6.6).
+"""Finds and reserves free VMIDs (pvecm 6.6).
 
-A reservation is a lock of the cluster file system, ``priv/lock/vmid-NUMBER``: only one program of the cluster
-can make it, and it expires by itself. It ends early once the guest is there.
+A reservation is a lock of the cluster file system, ``priv/lock/vmid-NUMBER``: only one process in the cluster
+can create it, and it expires by itself. It is released early once the guest exists.
 """
 
 from __future__ import annotations
@@ -16,26 +16,26 @@ from quorate.base.clock import Clock
 from quorate.cfs.client import Cfs
 
 RESERVED_SECONDS: Final = 120
-"""After which the file system gives a lock to others."""
+"""The cluster file system expires a lock after this time."""
 MAX_RESERVED: Final = 5000
-"""At a time; more are not worth the cluster's memory."""
+"""Concurrent reservations; more are not worth the cluster's memory."""
 CLEANED: Final = 10
-"""Reservations that each call looks at, the lowest first: more than it makes."""
+"""Reservations that each call checks, lowest first: more than it creates."""
 
 _PREFIX: Final = "vmid-"
 _NAME: Final = re.compile(rf"{_PREFIX}([1-9][0-9]{{2,8}})")
 
 
 def free_id(cfs: Cfs, lower: int, upper: int) -> int | None:
-    """The lowest number from ``lower`` to before ``upper`` that no guest has; None: there is none."""
+    """Return the lowest unused VMID from ``lower`` to ``upper`` (exclusive), or None."""
     used = cfs.guests()
     return next((number for number in range(lower, upper) if number not in used), None)
 
 
 def reserve_id(cfs: Cfs, lower: int, upper: int, clock: Clock | None = None) -> int | None:
-    """As `free_id`, and nobody else gets the number for two minutes.
+    """Like `free_id`, but reserve the VMID for two minutes.
 
-    Without quorum nothing can be reserved, and no guest be made. Raises CfsError.
+    Without quorum nothing can be reserved, and no guest can be created. Raises CfsError.
     """
     locks = cfs.root / "priv" / "lock"
     used = cfs.guests()
@@ -61,7 +61,7 @@ def reserve_id(cfs: Cfs, lower: int, upper: int, clock: Clock | None = None) -> 
             if err.errno in (errno.EACCES, errno.EROFS, errno.EPERM):
                 return number
             raise
-        # A guest that another node made before our lock was taken is known here by now
+        # A guest that another node created before our lock was taken is known here by now
         used = cfs.guests()
         if number not in used:
             return number
@@ -74,7 +74,7 @@ def _reserved(cfs: Cfs) -> set[int]:
 
 
 def _is_over(cfs: Cfs, number: int, now: float, *, is_used: bool) -> bool:
-    """Whether a reservation has ended; then it is gone."""
+    """Return whether a reservation is expired or used; if so, it is removed."""
     path = cfs.root / "priv" / "lock" / f"{_PREFIX}{number}"
     with suppress(OSError):
         if is_used:

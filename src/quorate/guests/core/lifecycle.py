@@ -20,7 +20,7 @@ from quorate.storage.names import StorageError, VolumeInUseError, parse_any_name
 from quorate.storage.storages import Storages
 
 VMID_TIMEOUT: Final = 5.0
-"""Seconds to wait for the lock of a new VMID; who holds it is about to use that VMID."""
+"""Seconds to wait for the lock of a new VMID; its holder is about to use that VMID."""
 INTERRUPTED: Final = ("create", "clone", "destroyed")
 """Locks of guests that are incomplete, and can only be destroyed."""
 

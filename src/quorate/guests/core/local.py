@@ -28,7 +28,7 @@ Warn = Callable[[str], None]
 
 
 def local_guests(cfs: Cfs, node: str, warn: Warn) -> list[LocalGuest]:
-    """The node's guests; one that leaves it in this moment is left out. Raises CfsError."""
+    """List the node's guests, omitting any that leaves it during the call. Raises CfsError."""
     found = []
     for vmid, guest in sorted(cfs.guests().items()):
         if guest.node != node or guest.kind not in DIRECTORIES:
@@ -56,7 +56,7 @@ def local_guests(cfs: Cfs, node: str, warn: Warn) -> list[LocalGuest]:
 
 
 def guests_on_storage(cfs: Cfs, storage: str) -> list[int]:
-    """Guests of the cluster whose configuration names volumes of the storage. Raises CfsError."""
+    """List the guests of the cluster whose configuration names volumes of the storage. Raises CfsError."""
     return [
         vmid
         for vmid, guest in sorted(cfs.guests().items())
@@ -86,7 +86,7 @@ def user_of_disk(
 
 
 def _names_storage(file: GuestFile, storage: str) -> bool:
-    """In the current section, in pending changes or in snapshots."""
+    """Return whether the current section, pending changes or snapshots refer to the storage."""
     return any(
         part.startswith(f"{storage}:")
         for section in (file.current, *(file[name] for name in file))
@@ -97,7 +97,7 @@ def _names_storage(file: GuestFile, storage: str) -> bool:
 
 
 def managed_guests(cfs: Cfs, *, started: bool = False) -> set[int]:
-    """Guests that the HA stack starts and stops; ``started``: those that it would start. Raises CfsError."""
+    """List the guests that HA manages; ``started``: only those that it would start. Raises CfsError."""
     try:
         managed = parse_managed(decode(cfs.read(RESOURCES_FILE)), started=started)
     except FileNotFoundError:
@@ -108,9 +108,9 @@ def managed_guests(cfs: Cfs, *, started: bool = False) -> set[int]:
 
 
 def remove_backup_locks(settings: Settings, cfs: Cfs, node: str, warn: Warn) -> None:
-    """Take away the locks of backups that the node's last end interrupted: such guests could not be started.
+    """Remove the locks of backups interrupted when the node went down, since they block a start.
 
-    While a backup runs, its locks are its own. What cannot be done is told; the guests' start will fail then.
+    The locks of a running backup are kept. A failure is reported; that guest's start will then fail.
     """
     host = Host(settings=settings, node=node)
     locked = [
@@ -131,7 +131,7 @@ def remove_backup_locks(settings: Settings, cfs: Cfs, node: str, warn: Warn) -> 
 
 
 def without_backup_lock(text: str) -> str:
-    """A guest's file without ``lock: backup`` in its current section; all else as it is."""
+    """Return the config without ``lock: backup`` in its current section, otherwise unchanged."""
     file = GuestFile(text)
     if file.current.values.get("lock") == "backup":
         del file.current.values["lock"]

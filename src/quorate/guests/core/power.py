@@ -11,27 +11,27 @@ from quorate.guests.core.errors import GuestError
 from quorate.guests.core.startup import LocalGuest
 
 MAX_TEXT: Final = 1 << 22
-"""Bytes of one text of the kernel."""
+"""Maximum bytes to read from one kernel file."""
 
 
 class Job(Protocol):
-    """One guest's start or end, under way in a task of its own."""
+    """A guest's start or shutdown, running in its own task."""
 
     def status(self) -> str | None:
-        """None while it goes on; then ``OK``, ``WARNINGS: N`` or what went wrong."""
+        """Return None while the job runs; then ``OK``, ``WARNINGS: N`` or the error."""
 
 
 class GuestPower(Protocol):
     def begin(self) -> None:
-        """Look anew at what runs, before each group."""
+        """Refresh the list of running guests; called before each group."""
 
     def is_running(self, guest: LocalGuest) -> bool: ...
 
     def start(self, guest: LocalGuest) -> Job:
-        """Begin to start it. Raises GuestError."""
+        """Begin to start the guest. Raises GuestError."""
 
     def shut_down(self, guest: LocalGuest, seconds: int, *, force: bool) -> Job:
-        """Ask it to end within so many seconds; ``force``: end it then. Raises GuestError."""
+        """Begin a shutdown with a timeout; ``force``: stop the guest when it expires. Raises GuestError."""
 
 
 class NoGuests:
@@ -48,7 +48,7 @@ class NoGuests:
         if guest.kind == "lxc":
             return guest.vmid in self._containers
         pid = self._text(f"/run/qemu-server/{guest.vmid}.pid").strip()
-        # A PID file stays behind after a kill, and its number may be another process's.
+        # A PID file survives a kill, and the PID may have been reused.
         return pid.isdecimal() and guest_usage.is_machine(
             self._text(f"/proc/{pid}/cmdline").encode("utf-8", "surrogateescape"), guest.vmid
         )
@@ -60,7 +60,7 @@ class NoGuests:
         raise GuestError("NoGuests cannot stop containers or VMs: use LocalPower")
 
     def _text(self, path: str) -> str:
-        """Nothing where there is no such file, or its process has just ended."""
+        """Read a file; the result is empty if it is missing or its process has just exited."""
         place: Path = self._settings.at(path)
         try:
             with place.open(encoding="utf-8", errors="surrogateescape") as file:

@@ -1,4 +1,4 @@
-"""What other files say of a guest: replication, backup jobs, HA. Found, and taken out with the guest."""
+"""Finds and removes references to a guest in the replication, backup job and HA configs."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _HA_TYPES: Final = ("vm", "ct")
 
 
 def check_unreferenced(host: Host, vmid: int, label: str = "VM") -> None:
-    """Raises GuestError for what would go on looking for the guest."""
+    """Raise GuestError if removing the guest would leave a dangling reference."""
     for section in _sections(host, replication.FILE):
         if section.partition("-")[0] == str(vmid):
             raise GuestError(
@@ -38,7 +38,7 @@ def check_unreferenced(host: Host, vmid: int, label: str = "VM") -> None:
 
 
 def purge(host: Host, vmid: int, label: str = "VM") -> None:
-    """Take the guest out of all of them. Its replicas stay. Raises CfsError or HaError."""
+    """Remove the guest from all these configs. Its replicas stay. Raises CfsError or HaError."""
     host.out.line(f"purging {label} {vmid} from related configurations..")
     unmanage(host, vmid)
     for job in jobs_of(host.cfs, vmid):
@@ -52,7 +52,7 @@ def purge(host: Host, vmid: int, label: str = "VM") -> None:
 
 
 def unmanage(host: Host, vmid: int) -> None:
-    """Take the guest out of HA's resources and rules. Raises CfsError or HaError."""
+    """Remove the guest from HA's resources and rules. Raises CfsError or HaError."""
     if host.cfs.exists(ha.RESOURCES_FILE) or host.cfs.exists(ha.RULES_FILE):
         for kind in _HA_TYPES:
             ResourceStore(host.cfs, host.out.error).remove_resource(ha.resource_id(kind, vmid))
@@ -84,8 +84,10 @@ def _remove_jobs(file: SectionFile, vmid: int) -> None:
 
 
 def _leave_backups(file: SectionFile, vmid: int) -> None:
-    """A job that names guests loses this one; one that has no other left goes. A job that leaves it out would
-    leave out the next guest of its number."""
+    """Remove the guest from backup jobs, and delete a job that has no guests left.
+
+    Exclusions are removed too: they would apply to the next guest with this VMID.
+    """
     for section in list(file):
         excluded = split_list(section.values.get("exclude", ""))
         if str(vmid) in excluded:

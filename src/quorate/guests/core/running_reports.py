@@ -62,7 +62,7 @@ def _usage_samples(host: Host, node: str) -> set[tuple[str, ...]]:
 
 
 def _numbers(value: bytes) -> list[object]:
-    """Nothing for what another version tells."""
+    """Parse the reported VMIDs; a value in another version's format yields none."""
     try:
         found = json.loads(value.rstrip(b"\0"))
     except ValueError:

@@ -11,9 +11,9 @@ from quorate.base.errors import QuorateError
 from quorate.schema.properties import property_parts
 
 UNORDERED: Final = (1 << 63) - 1
-"""Place of guests without an order: behind all others."""
+"""Guests without an order sort after all others."""
 MACHINE_UP: Final = 3
-"""Seconds between the start of a virtual machine and the next guest, where nothing else is said."""
+"""Default seconds between the start of a VM and that of the next guest."""
 MAX_DEFAULT_WORKERS: Final = 8
 MAX_SECONDS: Final = 24 * 3600
 """Longest delay that is taken from a guest's configuration."""
@@ -22,11 +22,11 @@ _KINDS: Final = {"qemu": "VM", "lxc": "CT"}
 
 
 class StartupError(ValueError, QuorateError):
-    """A guest's ``startup`` is not what it must be."""
+    """A guest's ``startup`` option is invalid."""
 
 
 class Startup(NamedTuple):
-    """What a guest says: its place in the order, seconds to wait after its start, seconds for its end."""
+    """A guest's ``startup`` option: order, delay after its start and shutdown timeout, in seconds."""
 
     order: int | None = None
     up: int | None = None
@@ -35,7 +35,7 @@ class Startup(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LocalGuest:
-    """A guest of this node, as far as its start and end are concerned."""
+    """The settings of a local guest that matter for its start and shutdown."""
 
     vmid: int
     kind: str
@@ -45,7 +45,7 @@ class LocalGuest:
 
     @property
     def label(self) -> str:
-        """As in messages, e.g. ``VM 100``."""
+        """The name in messages, e.g. ``VM 100``."""
         return f"{_KINDS[self.kind]} {self.vmid}"
 
     @property
@@ -54,11 +54,11 @@ class LocalGuest:
 
 
 Group = tuple[LocalGuest, ...]
-"""Guests of one order: all of them are dealt with before the next group begins."""
+"""Guests with the same order; all are handled before the next group."""
 
 
 def parse_startup(text: str) -> Startup:
-    """``order=N``, a bare ``N``, ``up=N``, ``down=N``, separated by commas in any sequence."""
+    """Parse ``order=N``, a bare ``N``, ``up=N``, ``down=N``, separated by commas in any sequence."""
     found: dict[str, int] = {}
     for key, value in property_parts(text):
         if key not in (None, "order", "up", "down") or re.fullmatch(r"[0-9]{1,18}", value) is None:
@@ -68,7 +68,7 @@ def parse_startup(text: str) -> Startup:
 
 
 def parse_managed(text: str, *, started: bool = False) -> set[int]:
-    """Guests that the HA stack manages, from its ``resources.cfg``; ``started``: that it would start."""
+    """Parse ``resources.cfg`` into the guests that HA manages; ``started``: those that it would start."""
     from quorate.config.availability.ha import (
         managed_resources,  # every command for guests imports this module
     )
@@ -83,8 +83,11 @@ def parse_managed(text: str, *, started: bool = False) -> set[int]:
 def to_start(
     guests: Iterable[LocalGuest], managed: Collection[int], *, force: bool, only: Collection[int] | None
 ) -> list[Group]:
-    """What ``startall`` starts: guests with ``onboot`` (``force``: all), no templates; those that the HA
-    stack manages only when they are named. ``only``: None for all."""
+    """Return what ``startall`` starts: guests with ``onboot`` (``force``: all), no templates; those that the
+    HA stack manages only when they are named.
+
+    ``only``: None for all.
+    """
     chosen = [
         guest
         for guest in guests
@@ -96,24 +99,24 @@ def to_start(
 
 
 def to_stop(guests: Iterable[LocalGuest], *, only: Collection[int] | None) -> list[Group]:
-    """What ``stopall`` stops, if it runs, in the opposite order."""
+    """Return the guests that ``stopall`` stops if they run, in reverse start order."""
     chosen = [guest for guest in guests if not guest.template and (only is None or guest.vmid in only)]
     return _grouped(sorted(chosen, key=lambda guest: (guest.place, guest.vmid), reverse=True))
 
 
 def pause(guest: LocalGuest) -> int:
-    """Seconds to wait after a guest's start."""
+    """Return the seconds to wait after a guest's start."""
     default = MACHINE_UP if guest.kind == "qemu" else 0
     return min(default if guest.startup.up is None else guest.startup.up, MAX_SECONDS)
 
 
 def stop_limit(guest: LocalGuest, timeout: int) -> int:
-    """Seconds that a guest has for its end; its own limit goes before that of the call."""
+    """Return a guest's shutdown timeout in seconds; its own setting overrides the caller's."""
     return timeout if guest.startup.down is None else min(guest.startup.down, MAX_SECONDS)
 
 
 def worker_count(asked: int | None, configured: int | None, processors: int) -> int:
-    """How many guests are dealt with at once."""
+    """Return how many guests are handled in parallel."""
     return asked or configured or min(max(processors - 1, 1), MAX_DEFAULT_WORKERS)
 
 

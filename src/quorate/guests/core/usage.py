@@ -1,4 +1,4 @@
-"""A guest's usage out of the kernel's texts, and the value that the cluster is told. Pure (status 3.3)."""
+"""Parses a guest's usage from kernel files, and formats its status value. Pure (status 3.3)."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _EMULATOR: Final = re.compile(r"(?:.*/)?(?:kvm|qemu-system-[a-z0-9_]+|qemu-kvm)"
 
 
 class Process(NamedTuple):
-    """Of ``/proc/PID/stat``: clock ticks."""
+    """Times from ``/proc/PID/stat``, in clock ticks."""
 
     used: int
     started: int
@@ -34,17 +34,17 @@ class DiskTraffic(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GuestUse:
-    """What a running guest takes; None is not known."""
+    """A running guest's resource usage; None means unknown."""
 
     status: str | None = None
-    """A VM's state in the monitor's words: running, paused, prelaunch ... (guests 1.9)."""
+    """A VM's QMP run state: running, paused, prelaunch ... (guests 1.9)."""
     uptime: int | None = None
     busy: float | None = None
-    """Seconds of processor time since its start."""
+    """Seconds of CPU time since its start."""
     memory: int | None = None
-    """Bytes as the guest uses them."""
+    """Bytes used, as the guest sees it."""
     host_memory: int | None = None
-    """Bytes that it takes of the node."""
+    """Bytes used on the node."""
     disk: Space | None = None
     """A container's root file system."""
     network: Traffic | None = None
@@ -54,7 +54,7 @@ class GuestUse:
 
 
 def parse_process(text: str) -> Process:
-    """``/proc/PID/stat``; the name may contain anything."""
+    """Parse ``/proc/PID/stat``; the name may contain anything."""
     match = _STAT.fullmatch(text.strip())
     if match is None:
         raise ValueError("no process")
@@ -63,7 +63,7 @@ def parse_process(text: str) -> Process:
 
 
 def is_machine(cmdline: bytes, vmid: int) -> bool:
-    """Whether ``/proc/PID/cmdline`` is the QEMU of this VM (guests 1.9). A zombie's is empty."""
+    """Return whether ``/proc/PID/cmdline`` is the QEMU of this VM (guests 1.9). A zombie's is empty."""
     words = cmdline.decode("utf-8", "replace").split("\0")
     if _EMULATOR.fullmatch(words[0]) is None:
         return False
@@ -73,7 +73,7 @@ def is_machine(cmdline: bytes, vmid: int) -> bool:
 
 
 def parse_group_traffic(text: str) -> DiskTraffic:
-    """A control group's ``io.stat``: all devices together."""
+    """Parse a cgroup's ``io.stat``, summing all devices."""
     read = written = 0
     for word in text.split():
         name, equals, value = word.partition("=")
@@ -85,7 +85,7 @@ def parse_group_traffic(text: str) -> DiskTraffic:
 
 
 def parse_group_value(text: str, name: str) -> int:
-    """A line ``NAME VALUE`` of a control group's ``cpu.stat`` or ``memory.stat``; raises ValueError."""
+    """Parse a line ``NAME VALUE`` of a cgroup's ``cpu.stat`` or ``memory.stat``; raises ValueError."""
     for line in text.splitlines():
         found, _, value = line.partition(" ")
         if found == name:
@@ -94,7 +94,7 @@ def parse_group_value(text: str, name: str) -> int:
 
 
 def guest_network(net_dev: str) -> dict[int, Traffic]:
-    """``/proc/net/dev``: by guest. What a guest's device on the node sends, the guest receives."""
+    """Parse ``/proc/net/dev`` by guest. What a guest's host-side device sends, the guest receives."""
     found: dict[int, Traffic] = {}
     for (vmid, _), nic in nic_traffic(net_dev).items():
         before = found.get(vmid, Traffic(0, 0))
@@ -112,7 +112,7 @@ def nic_traffic(net_dev: str) -> dict[tuple[int, int], Traffic]:
 
 
 def running_containers(net_unix: str) -> set[int]:
-    """``/proc/net/unix``: containers whose command socket is there (guests 1.10)."""
+    """Parse ``/proc/net/unix`` into the containers that have a command socket (guests 1.10)."""
     return {
         int(vmid) for vmid in re.findall(r"@/var/lib/lxc/([1-9]\d{0,8})/command$", net_unix, re.MULTILINE)
     }
@@ -121,14 +121,14 @@ def running_containers(net_unix: str) -> set[int]:
 def cpu_share(
     busy: float | None, before: float | None, seconds: float, processors: float | None
 ) -> float | None:
-    """Of the guest's processors, 0 to 1, in the ``seconds`` between two readings of its processor time."""
+    """Return the utilization of the guest's CPUs, 0 to 1, between two readings ``seconds`` apart."""
     if busy is None or before is None or seconds <= 0 or not processors:
         return None
     return min(1.0, max(0.0, (busy - before) / seconds / processors))
 
 
 def guest_processors(conf: GuestConf, processors: int | None) -> float | None:
-    """How many it can use of the node's ``processors``."""
+    """Return how many of the node's ``processors`` the guest can use."""
     if conf.maxcpu is None or processors is None:
         return conf.maxcpu or processors
     return min(conf.maxcpu, processors)
@@ -144,10 +144,10 @@ def guest_value(
     machine: bool = True,
     old: bool = False,
 ) -> bytes:
-    """What the cluster is told of a guest. ``use`` None: stopped; ``old``: in the format before 9.0.
+    """Format a guest's status value. ``use`` None: stopped; ``old``: in the format before 9.0.
 
     ``processors``: the node's, which bound the guest's. ``machine``: a VM, whose used disk space is not known
-    and told as 0 (guests 7.4).
+    and reported as 0 (guests 7.4).
     """
     found = use or GuestUse(uptime=0)
     disk = found.disk or Space(conf.maxdisk or 0, 0)

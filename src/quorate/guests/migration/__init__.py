@@ -1,1 +1,1 @@
-"""Moves a guest to another node while it runs, or stopped."""
+"""Migrates a guest to another node, online or offline."""

@@ -1,4 +1,4 @@
-"""By which way and address a migration reaches its target (guests 10.2)."""
+"""Chooses the transport and the target address of a migration (guests 10.2)."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ CONNECT_SECONDS: Final = 30.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Usual:
-    """What datacenter.cfg says of migrations."""
+    """The migration defaults in datacenter.cfg."""
 
     type: str = "secure"
     network: str | None = None
@@ -45,9 +45,9 @@ class Usual:
 
 
 def target_address(host: Host, node: str, network: str | None) -> str:
-    """The target's address for everything that follows. Raises MigrationError.
+    """Return the target's address for all migration traffic. Raises MigrationError.
 
-    With a network both nodes must have exactly one address in it: or the traffic would leave by another way.
+    With a migration network, both nodes need exactly one address in it, or traffic would take another route.
     """
     try:
         address = host.node_ip(node)
@@ -64,7 +64,7 @@ def target_address(host: Host, node: str, network: str | None) -> str:
 
 
 def check_connection(host: Host, node: str, address: str) -> None:
-    """Whether root gets there without a password. Raises MigrationError."""
+    """Check that root can log in to the target without a password. Raises MigrationError."""
     try:
         _run(host, node, address, ["/bin/true"])
     except MigrationError as err:

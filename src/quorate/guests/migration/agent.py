@@ -26,7 +26,7 @@ ATTEMPT: Final = "/run/pve-migrate/{}.attempt"
 """A random ID of the guest's latest migration to this node; written under `LOCK`."""
 LOCK_SECONDS: Final = 5.0
 SEEN_SECONDS: Final = 5.0
-"""Until this node knows of the move that the source has just made."""
+"""How long to wait until this node sees the source's move of the config."""
 
 
 class Agent:
@@ -116,7 +116,10 @@ class Agent:
         return None
 
     def resume(self) -> dict[str, object]:
-        """The move of the file may take a moment to arrive. ``ago``: for how long the guest has run here."""
+        """Resume the guest once the config's move is visible.
+
+        ``ago``: for how long the guest has run here.
+        """
         end = self._host.clock.monotonic() + SEEN_SECONDS
         while True:
             answer = self._incoming.resume()

@@ -114,11 +114,11 @@ class TargetNode(Node, ABC):
             for volume in self._disks():
                 storage, _, name = volume.partition(":")
                 if volume in before or f"{storage}:" in before:
-                    continue  # of a storage that was not there, nobody knows what it had
+                    continue  # the earlier content of an unavailable storage is unknown
                 if LOST_COPY.search(volume):
                     continue  # the migration's replication run has overwritten the original
                 if not name:
-                    storages.activate(storage)  # says why it cannot be used any more
+                    storages.activate(storage)  # raises with the reason why it is unusable
                 elif key_of(volume) in created:
                     self._free(volume)
                 else:
@@ -137,7 +137,7 @@ class TargetNode(Node, ABC):
         return self._record
 
     def _disks(self) -> list[str]:
-        """The guest's on storages that are this node's alone; ``NAME:`` for one that cannot be used now."""
+        """List the guest's volumes on local storages; ``NAME:`` stands for an unavailable storage."""
         storages, found = Storages(self._host), []
         with failing():
             names = local_storages(self._host)

@@ -1,4 +1,4 @@
-"""Copies a disk that nobody writes to: one program sends, SSH carries, another receives (guests 10.1)."""
+"""Copies a disk that is not being written, by piping an export to an import over SSH (guests 10.1)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which disks a guest takes along, how each travels, and what cannot go (guests 10.1)."""
+"""Plans which disks a migration transfers and how, and finds those that block it (guests 10.1)."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from quorate.storage.driver import Transfer
 from quorate.storage.names import StorageError, parse_any_name, parse_volume_id
 
 DEFAULT: Final = ""
-"""In a storage map: where all goes that is not named."""
+"""The storage map's key for the default target."""
 
 
 @dataclass(kw_only=True)
@@ -41,7 +41,7 @@ class Disk:
     shared: bool = False
     """Declared so, or on a shared storage."""
     temporary: bool = False
-    """What the guest writes is in a file of this node, until the VM ends."""
+    """The guest's writes go to a local temporary file, until the VM stops."""
     read_only: bool = False
     """Attached with ``ro=1``."""
     saved_memory: bool = False
@@ -68,7 +68,7 @@ class Disk:
 
     @property
     def why(self) -> str:
-        """As the log says it."""
+        """How the disk is referenced, as worded in the log."""
         if self.is_attached:
             return "attached"
         if self.snapshots:
@@ -90,7 +90,7 @@ class Plan:
 
 
 def storages_of(host: Host) -> dict[str, Storage]:
-    """All that the cluster knows."""
+    """Return all storages of the cluster."""
     try:
         return parse_storages(decode(host.cfs.read(FILE)))
     except FileNotFoundError:
@@ -98,7 +98,7 @@ def storages_of(host: Host) -> dict[str, Storage]:
 
 
 def local_storages(host: Host) -> list[str]:
-    """Those whose disks this node alone has."""
+    """List this node's non-shared storages for guest disks."""
     return [
         name
         for name, storage in storages_of(host).items()
@@ -110,8 +110,10 @@ def local_storages(host: Host) -> list[str]:
 
 
 def disks_of(file: GuestFile, storages: Mapping[str, Storage]) -> list[Disk]:
-    """All that the file names, also in pending changes and snapshots; empty drives are left out. Raises
-    MigrationError for a line that is wrong."""
+    """List the config's disks, also in pending changes and snapshots; empty drives are left out.
+
+    Raises MigrationError for an invalid line.
+    """
     with raising(MigrationError, ValueError):
         return _disks_of(file, storages)
 
@@ -157,7 +159,7 @@ def _exports_snapshots(disk: Disk, storages: Mapping[str, Storage]) -> bool:
 
 
 def plan(disks: Iterable[Disk], vmid: int, *, running: bool, with_local_disks: bool) -> Plan:
-    """How each travels. What is refused is told all at once."""
+    """Decide how each disk is transferred. All blockers are reported at once."""
     mirrored: list[Disk] = []
     copied: list[Disk] = []
     refused: list[str] = []
@@ -204,7 +206,7 @@ def _refusal(disk: Disk, vmid: int, *, running: bool, with_local_disks: bool) ->
 
 
 def unavailable(disks: Iterable[Disk], storages: Mapping[str, Storage], node: str) -> list[str]:
-    """Storages of these disks that a node does not have."""
+    """List the storages of these disks that a node does not have."""
     named = {disk.storage for disk in disks if ":" in disk.file and not disk.file.startswith("/")}
     return sorted(name for name in named if name not in storages or not storages[name].is_for(node))
 
@@ -216,7 +218,7 @@ def missing(
     target: str,
     mapping: Mapping[str, str],
 ) -> Iterator[str]:
-    """Storages that one of the nodes does not have, or that hold no disks."""
+    """Report storages that one of the nodes lacks, or that cannot hold disks."""
     for disk in disks:
         if ":" not in disk.file or disk.file.startswith("/"):
             continue
@@ -246,7 +248,7 @@ def local_resources(conf: Mapping[str, str]) -> list[str]:
 
 
 def parse_map(text: str) -> dict[str, str]:
-    """``1`` (each storage to itself), ``TARGET`` or ``SOURCE:TARGET,...``. Raises ValueError."""
+    """Parse ``1`` (each storage to itself), ``TARGET`` or ``SOURCE:TARGET,...``. Raises ValueError."""
     found: dict[str, str] = {}
     entries = split_list(text)
     if "1" in entries:
@@ -268,14 +270,14 @@ def parse_map(text: str) -> dict[str, str]:
 
 
 def target_of(storage: str, mapping: Mapping[str, str]) -> str:
-    """Where a local disk of ``storage`` goes."""
+    """Return the target storage for a local disk on ``storage``."""
     return mapping.get(storage) or mapping.get(DEFAULT) or storage
 
 
 def rename_volumes(
     file: GuestFile, renamed: Mapping[str, str], sizes: Mapping[str, int] | None = None
 ) -> None:
-    """Put the new names in the place of the old ones, wherever the guest's file has them.
+    """Replace the old volume names with the new ones throughout the guest's config.
 
     Apply it once, to the original text: a disk's new name may be another disk's old one. ``sizes``: of the
     new volumes, by their old names.

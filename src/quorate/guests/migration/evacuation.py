@@ -1,6 +1,6 @@
-"""Moves many guests to another node, a few at a time (guests 10.5). No I/O: who migrates is handed in.
+"""Moves many guests to another node, a few at a time (guests 10.5). No I/O: the mover is injected.
 
-It always ends: each guest is tried once, and is either moved or stays with its reason.
+It always terminates: each guest is tried once, and is either moved or stays with its reason.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ POLL_SECONDS: Final = 0.5
 
 class Mover(Protocol):
     def obstacles(self, guest: LocalGuest) -> list[str]:
-        """What keeps it from moving, known before anything is begun."""
+        """Return the guest's migration blockers that are known in advance."""
 
     def move(self, guest: LocalGuest) -> Job:
         """Begin a migration, in a task of its own. Raises GuestError."""
@@ -36,12 +36,12 @@ class Stayed:
 def evacuate(
     guests: Sequence[LocalGuest], mover: Mover, *, workers: int, say: Callable[[str], None], clock: Clock
 ) -> list[Stayed]:
-    """Move them in the order of their numbers; what stayed."""
+    """Migrate the guests in VMID order; return those that stayed."""
     stayed: list[Stayed] = []
     running: list[tuple[LocalGuest, Job]] = []
 
     def look(most: int) -> None:
-        """Wait until no more than ``most`` are under way."""
+        """Poll until at most ``most`` migrations are running."""
         while True:
             for entry in list(running):
                 guest, job = entry

@@ -1,7 +1,7 @@
-"""The target's half of a migration. No I/O: the node is handed in.
+"""The target's half of a migration. No I/O: the node is injected.
 
-It answers the source as long as that talks. When the connection ends without a farewell, it looks at the
-guest's file and does what follows from its place; see `protocol` for the rules.
+It serves the source's commands. If the connection drops, it recovers according to which node owns the guest's
+config; see `protocol` for the rules.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ from quorate.guests.migration.protocol import Answer, CleanupError, MigrationErr
 
 
 class Stage(IntEnum):
-    """How far it is, as recorded on the target's disk before the step is taken."""
+    """The migration's progress, recorded on the target's disk before each step."""
 
     NONE = 0
     """No record: nothing of a migration is here."""
     RECEIVING = 1
     """Incomplete: worthless without the source."""
     HELD = 2
-    """Complete and paused: the place of the file decides."""
+    """Complete and paused: the config's location decides."""
     OWNED = 3
     """The guest may have run here."""
 
@@ -30,12 +30,13 @@ class Node(Protocol):
     """The target's own node. Everything raises MigrationError."""
 
     def stage(self) -> Stage:
-        """What the record says."""
+        """Return the recorded stage."""
 
     def record(self, stage: Stage, *, durable: bool = True) -> None:
-        """Write it to disk. The first one also notes which disks of the guest were here before.
+        """Persist the stage. The first record also lists the guest's disks that already existed here.
 
-        Not ``durable``: after a power failure, the stage before it may be found."""
+        Not ``durable``: after a power failure, the stage before it may be found.
+        """
 
     def forget(self) -> None:
         """Remove the record."""
@@ -44,20 +45,22 @@ class Node(Protocol):
         """Allocate disks, start the process paused."""
 
     def is_complete(self) -> bool:
-        """Whether the process is there and has received everything."""
+        """Return whether the process exists and has received everything."""
 
     def place(self) -> Place | None:
-        """Where the guest's file is; None without quorum."""
+        """Return the config's location; None without quorum."""
 
     def is_locked(self) -> bool:
-        """Whether the file says ``lock: migrate``."""
+        """Return whether the config has ``lock: migrate``."""
 
     def is_taken_over(self) -> bool:
-        """Whether the file is here without this lock: HA recovered the guest, or it was moved and unlocked
-        by hand."""
+        """Return whether the config is here without this lock.
+
+        Then HA recovered the guest, or it was moved and unlocked by hand.
+        """
 
     def give_back(self) -> None:
-        """Move the file back to the source."""
+        """Move the config back to the source."""
 
     def cont(self) -> bool:
         """Let the guest run. False: there is no process, so it certainly did not run."""
@@ -69,7 +72,7 @@ class Node(Protocol):
         """Kill the process that the migration started, unless it was resumed; return when it is gone."""
 
     def check_disks(self) -> None:
-        """Raises MigrationError if the guest's file is here without its disks: somebody moved it by hand."""
+        """Raise MigrationError if the config is here without its disks, as after a manual move."""
 
     def free_disks(self) -> None:
         """Free the guest's disks that were not here before the record."""
@@ -83,7 +86,7 @@ class Incoming:
         self._running = running
 
     def receive(self) -> None:
-        """Before the first disk comes. Raises MigrationError if there is a guest of that number."""
+        """Prepare for the first disk. Raises MigrationError if an earlier migration is unresolved."""
         stage = self._node.stage()
         if stage is not Stage.NONE:
             raise MigrationError(f"an earlier migration to this node is not settled (stage {stage.name})")
@@ -99,20 +102,20 @@ class Incoming:
             raise MigrationError("the target has given the migration up")
         if self._running and not self._node.is_complete():
             raise MigrationError("the process on the target has ended, or has not received everything")
-        # The guest waits for this. A power failure ends its process: then it must be given back anyway.
+        # The guest waits for this. A power failure kills its process: then it must be given back anyway.
         self._node.record(Stage.HELD, durable=not self._running)
 
     def resume(self) -> Answer:
-        """May be asked again by a source that did not hear the answer."""
+        """Resume the guest. A source that missed the response may repeat the request."""
         stage = self._node.stage()
         if self._node.place() is not Place.TARGET:
             return Answer.NOT_MINE
-        if stage is Stage.NONE:  # done before, or given up. At our answer the source frees its disks
+        if stage is Stage.NONE:  # already done or aborted. On our response the source frees its disks
             self._node.check_disks()
         return self._take(stage)
 
     def drop(self) -> None:
-        """At the word of the source, which knows that the file is its own."""
+        """Discard the copy at the request of the source, which knows that it owns the config."""
         stage = self._node.stage()
         if stage is Stage.OWNED:
             raise MigrationError("the guest belongs to the target")
@@ -121,7 +124,7 @@ class Incoming:
                 self._clear()
 
     def decide(self) -> bool:
-        """Without the source: do what follows from the place of the file. False: ask again later."""
+        """Recover without the source, according to the config's location. False: retry later."""
         stage = self._node.stage()
         if stage is Stage.NONE:
             return True
@@ -133,7 +136,7 @@ class Incoming:
             self._node.kill()
         place = self._node.place()
         if place is None or (place is Place.SOURCE and stage is Stage.HELD and self._node.is_locked()):
-            return False  # the source may still move it, or is about to take the lock away
+            return False  # the source may still move it, or is about to remove the lock
         if place is Place.TARGET:
             self._take(stage)
         elif stage is Stage.OWNED:
@@ -143,7 +146,7 @@ class Incoming:
         return True
 
     def _take(self, stage: Stage) -> Answer:
-        """The file is here: so is the guest, unless its process died before it ever ran."""
+        """Take over the guest whose config is here, unless its process died before it ever ran."""
         is_unused = stage in (Stage.RECEIVING, Stage.HELD)
         if is_unused and self._node.is_taken_over():  # the source may have run on after it sent the memory
             self._node.kill()
@@ -156,13 +159,13 @@ class Incoming:
             self._clear()
             return Answer.NOT_MINE
         if stage is Stage.OWNED and self._running and self._node.is_complete():
-            self._node.cont()  # we ended between the record and this
+            self._node.cont()  # we were interrupted after writing the record
         self._node.unlock()
         self._node.forget()
         return Answer.RUNNING
 
     def _run_first_time(self, stage: Stage) -> bool:
-        """False: it has certainly never run here."""
+        """Run the guest for the first time; return False if it has certainly never run here."""
         if not (self._node.is_complete() if self._running else stage is Stage.HELD):
             return False
         self._node.record(Stage.OWNED)

@@ -25,12 +25,12 @@ from quorate.guests.migration.tunnel import ANSWER_SECONDS, Tunnel
 from quorate.node.host import Host
 
 DECISION_SECONDS: Final = 600.0
-"""How long it may take to find out whose the guest is: both copies stand still meanwhile."""
+"""Timeout for determining the guest's owner; both copies are paused meanwhile."""
 POLL_SECONDS: Final = 0.5
 STORAGE_SECONDS: Final = 360.0
 """How long the target may be silent while it allocates or flushes disks; its own limit is shorter."""
 UNTOUCHED: Final = (errno.EACCES, errno.EROFS, errno.ENOENT)
-"""Of a move: the file system refused it before it asked the cluster."""
+"""Errors with which the file system refuses a move before sending it to the cluster."""
 
 Say = Callable[[str], None]
 
@@ -39,11 +39,11 @@ class OutgoingMigration:
     """The state that `SourceNode` and `RemoteTarget` share during one migration."""
 
     def __init__(self, host: Host, record: Outgoing, say: Say, patience: float = DECISION_SECONDS) -> None:
-        """``patience``: seconds that the decision about the guest's place may take."""
+        """``patience``: timeout in seconds for determining the guest's owner."""
         self.host, self.record, self.say, self.patience = host, record, say, patience
         self.config = ConfigStore(host, record.vmid, record.kind)
         self.may_have_moved = record.may_have_moved
-        """The guest's file, by this process or by the one that left the record."""
+        """Whether this process, or the one that left the record, may have moved the config."""
         self.shielded = False
         self.tunnel: Tunnel | None = None
         self.is_dropped = False
@@ -63,7 +63,7 @@ class OutgoingMigration:
             self.tunnel.check()
 
     def wait(self, for_what: str) -> None:
-        """A moment, as long as the decision may take. Raises UndecidedError."""
+        """Sleep briefly. Raises UndecidedError once the decision has timed out."""
         now = self.host.clock.monotonic()
         self.deadline = self.deadline or now + self.patience
         if now >= self.deadline:
@@ -130,7 +130,7 @@ class SourceNode:
             self._journey.wait("this node has had no quorum")
 
     def _expect_move(self) -> None:
-        """Whoever finds the record from now on has to look where the guest's file is."""
+        """Record that the config may have moved, so that a recovery has to check its location."""
         record = self._journey.record
         if not record.may_have_moved:
             record.may_have_moved = True

@@ -1,18 +1,18 @@
-"""A migration's steps, and the way back from each of them. No I/O: both nodes are handed in.
+"""A migration's steps, and the rollback from each. No I/O: both nodes are injected.
 
-Which node a guest belongs to is said by the directory of its configuration file alone. So there is one moment
-of decision, the move of that file, and after it or after any failure one function puts both nodes in order:
-`settle`. It looks where the file lies, and can be run again by whoever finds an interrupted migration.
+The directory of a guest's config alone determines its owner. So there is one commit point, the move of that
+file. After it, or after any failure, one function recovers both nodes: `settle`. It checks the config's
+location, and can be repeated by any process that finds an interrupted migration.
 
     lock - copy disks - start the target, paused - mirror disks - memory - hold - MOVE THE FILE - resume
-    `------------------- failed: the guest goes on here --------------------'    `- the target has it -'
+    `------------------- failed: the guest resumes here --------------------'    `- the target has it -'
 
 Three rules keep the guest from running twice or with old memory:
 
-- The source continues its guest only when the file has certainly not been moved.
-- The target resumes only when it sees the file in its own directory, with quorum.
-- Each side writes down what it is about to do before it does it (`Stage`), so that a killed process or a
-  power failure leaves a record to settle from.
+- The source resumes its guest only when the config has certainly not been moved.
+- The target resumes only when it sees the config in its own directory, with quorum.
+- Each side records a step before taking it (`Stage`), so that a killed process or a power failure leaves a
+  record to recover from.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ class MigrationError(QuorateError):
 
 
 class UnreachableError(MigrationError):
-    """The target does not answer: what it does now is not known."""
+    """The target does not respond, so its state is unknown."""
 
 
 class QuorumLostError(MigrationError):
@@ -42,11 +42,11 @@ class CleanupError(MigrationError):
 
 
 class UndecidedError(MigrationError):
-    """Where the guest's file lies could not be found out in time: nothing more may be done."""
+    """The config's location could not be determined in time; no further action is safe."""
 
 
 class Phase(StrEnum):
-    """As people read them."""
+    """The phases of a migration, as shown to users."""
 
     LOCK = "Lock the guest"
     COPY = "Copy disks"
@@ -58,86 +58,99 @@ class Phase(StrEnum):
 
 
 class Place(Enum):
-    """Whose directory the guest's file is in."""
+    """The node whose directory holds the guest's config."""
 
     SOURCE = "source"
     TARGET = "target"
     OTHER = "another node"
-    """HA recovered the guest, or its file was moved or removed by hand."""
+    """HA recovered the guest, or its config was moved or removed by hand."""
 
 
 class Answer(Enum):
-    """The target's, when it is told to resume."""
+    """The target's response to the resume command."""
 
     RUNNING = "running"
-    """The guest is the target's now, whatever becomes of it."""
+    """The target owns the guest now, whatever happens next."""
     NOT_MINE = "not mine"
-    """The file does not lie in its directory, or no longer: look again. Its process may have died before the
-    guest ever ran in it; then it has moved the file back."""
+    """The config is not, or no longer, in the target's directory: check again.
+
+    If its process died before the guest ever ran, the target has moved the config back.
+    """
 
 
 class Source(Protocol):
-    """What happens on the guest's node. Everything raises MigrationError."""
+    """The operations on the source node. Everything raises MigrationError."""
 
     def lock(self) -> None:
         """Record the migration on this node's disk, then set ``lock: migrate``."""
 
     def copy_disks(self) -> None:
-        """Copy the disks that nobody writes to."""
+        """Copy the disks that are not being written."""
 
     def mirror_disks(self) -> None:
-        """Begin to mirror the others; returns when they are equal and stay so."""
+        """Start to mirror the other disks; return once they are in sync, which they then remain."""
 
     def transfer_memory(self) -> None:
-        """Returns when the target has all of memory and disks, and the guest here is paused. Records first
-        what `move_file` would, since the guest has time then."""
+        """Return when the target has all of memory and disks, and the guest here is paused.
+
+        Records first what `move_file` would, to keep that out of the downtime.
+        """
 
     def shield(self) -> None:
-        """From now on a request to stop is not heard: it would come too late, or disturb the way back."""
+        """Ignore stop requests from now on: they would come too late, or disturb the rollback."""
 
     def move_file(self) -> None:
-        """Record that the file is about to be moved, unless that was done before, then move it. It may have
-        been moved though this raises; see `has_not_moved`."""
+        """Record that the config is about to be moved, unless that was done before, then move it.
+
+        It may have been moved even if this raises; see `has_not_moved`.
+        """
 
     def has_not_moved(self) -> bool:
-        """Whether it is certain, without asking anybody, that the file was not moved."""
+        """Return whether local knowledge alone proves that the config was not moved."""
 
     def place(self) -> Place:
-        """Where the file lies, as a quorate node sees it; waits for quorum. Raises UndecidedError when the
-        time that the whole decision may take is over."""
+        """Wait for quorum, and return the config's location.
+
+        Raises UndecidedError once the timeout for the whole decision has expired.
+        """
 
     def cancel(self) -> None:
-        """Ask for the end of what is being transferred; harmless if nothing is."""
+        """Request that running transfers be cancelled; harmless if there are none."""
 
     def proceed(self) -> None:
-        """Let the guest run on here if it ran before, as soon as nothing is being transferred."""
+        """Resume the guest here if it ran before, as soon as nothing is being transferred."""
 
     def unlock(self) -> None:
-        """Give the guest's file its old text, without the lock."""
+        """Restore the original config, without the lock."""
 
     def leave(self, place: Place) -> None:
-        """End the process here. Free the disks that were moved if the guest is on the target; if it is
-        elsewhere, they may be all that it has."""
+        """Stop the local process.
+
+        Free the disks that were moved if the guest is on the target; if it is elsewhere, they may be all that
+        it has.
+        """
 
     def forget(self) -> None:
-        """Remove the record: this node is in order."""
+        """Remove the record: this node needs no more recovery."""
 
 
 class Target(Protocol):
-    """The other node, which answers from far away. Everything raises MigrationError, or UnreachableError."""
+    """The remote operations on the target node. Everything raises MigrationError, or UnreachableError."""
 
     def receive(self) -> None:
-        """Get ready: record the migration there."""
+        """Record the migration on the target."""
 
     def start(self) -> None:
-        """Make room for the mirrored disks, and start the guest's process paused, waiting for memory."""
+        """Allocate the mirrored disks, and start the guest's process paused, waiting for memory."""
 
     def hold(self) -> None:
-        """Keep everything from now on until the place of the file is decided. Fails without quorum there."""
+        """Keep everything until the config's location is decided. Fails if the target has no quorum."""
 
     def resume(self) -> Answer:
-        """The file is yours: run the guest. May be called again. Raises UndecidedError when the target does
-        not answer for as long as the decision may take."""
+        """Run the guest, whose config the target now owns. Repeatable.
+
+        Raises UndecidedError if the target does not respond before the decision times out.
+        """
 
     def drop(self) -> None:
         """Kill the process and free the disks. Refused once the guest belongs to the target; raises
@@ -166,7 +179,7 @@ def migrate(source: Source, target: Target, *, running: bool, begin: Callable[[P
     except MigrationError:
         if settle(source, target) is not Place.TARGET:
             raise
-        return  # the file was moved though its move failed
+        return  # the config was moved despite the error
     begin(Phase.FINISH)
     place = settle(source, target)
     if place is Place.OTHER:
@@ -176,10 +189,10 @@ def migrate(source: Source, target: Target, *, running: bool, begin: Callable[[P
 
 
 def settle(source: Source, target: Target) -> Place:
-    """Put both nodes in order after whatever has happened; where the guest is. May be run again at any time.
+    """Recover both nodes from any state, and return the guest's location. Repeatable at any time.
 
-    Raises UndecidedError when nobody can say yet whose the guest is: then it is paused on both nodes, and
-    the records stay for the next run.
+    Raises UndecidedError if the owner cannot be determined yet. The guest then stays paused on both nodes,
+    and the records are kept for the next run.
     """
     source.shield()
     place = Place.SOURCE
@@ -187,7 +200,7 @@ def settle(source: Source, target: Target) -> Place:
         while (place := source.place()) is Place.TARGET and target.resume() is Answer.NOT_MINE:
             pass  # bounded: place() raises when the time is over
     if place is Place.SOURCE:
-        with suppress(MigrationError):  # QEMU may hear nothing before the target is gone
+        with suppress(MigrationError):  # QEMU may not respond until the target is gone
             source.cancel()
         # The target cleans up by itself, and runs nothing that is not its own: the guest need not wait.
         with suppress(UnreachableError, CleanupError):

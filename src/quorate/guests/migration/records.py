@@ -1,4 +1,4 @@
-"""What each node writes down of a migration before it acts, to put itself in order after a crash."""
+"""The write-ahead records from which each node recovers a migration after a crash."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ DIRECTORY: Final = "/var/lib/pve-manager/migrations"
 
 @dataclass(kw_only=True)
 class Record:
-    """Kept on the node's own disk, in one file a guest."""
+    """Stored on the node's local disk, in one file per guest."""
 
     vmid: int
     kind: str = "qemu"
-    """Of the guest. Records without it are from versions that migrated only VMs."""
+    """The guest's type. Records without it are from versions that migrated only VMs."""
 
     @classmethod
     def path(cls, settings: Settings, vmid: int) -> Path:
@@ -30,7 +30,7 @@ class Record:
 
     @classmethod
     def load(cls, settings: Settings, vmid: int) -> Self | None:
-        """None: there is none. One that cannot be read raises MigrationError: nobody may act then."""
+        """Return the record, or None. Raises MigrationError if it is unreadable: no action is safe then."""
         path = cls.path(settings, vmid)
         try:
             values: dict[str, Any] = json.loads(path.read_bytes())
@@ -41,11 +41,11 @@ class Record:
             raise MigrationError(f"unable to read the record of a migration, '{path}': {err}") from err
 
     def save(self, settings: Settings) -> None:
-        """On disk when it returns."""
+        """Write the record durably."""
         RecordFile(self.path(settings, self.vmid), MigrationError).write(asdict(self))
 
     def update(self, settings: Settings, *, durable: bool) -> None:
-        """`save` where a guest waits for it: what has the same length is written in the old one's place.
+        """Like `save`, for use during downtime: a record of the same length is overwritten in place.
 
         That takes a third of the time. A power failure leaves the old record or the new one, and without
         ``durable`` either of them.
@@ -70,7 +70,7 @@ class Record:
 
 @dataclass(kw_only=True)
 class Outgoing(Record):
-    """On the node that the guest leaves."""
+    """The source node's record."""
 
     target: str
     address: str
@@ -78,7 +78,7 @@ class Outgoing(Record):
     running: bool
     was_paused: bool = False
     renamed: dict[str, str] = field(default_factory=dict)
-    """Volumes whose names on the target are in the guest's file already."""
+    """Volumes whose names on the target are in the guest's config already."""
     original: dict[str, dict[str, str]] = field(default_factory=dict)
     """By section and key: the values that those names replaced. Version 0.2 recorded none."""
     local: list[str] = field(default_factory=list)
@@ -96,20 +96,20 @@ class Outgoing(Record):
 
 @dataclass(kw_only=True)
 class Arriving(Record):
-    """On the node that the guest comes to."""
+    """The target node's record."""
 
     source: str
     running: bool
     was_paused: bool = False
     stage: int = Stage.NONE
     before: list[str] = field(default_factory=list)
-    """Volumes with the guest's number that were here already."""
+    """Volumes with the guest's VMID that were here already."""
     is_sealed: bool = False
     """Of a container: its volumes are complete, flushed and unmounted."""
 
 
 def recorded(kind: type[Record], settings: Settings) -> list[int]:
-    """Guests of which there is such a record."""
+    """List the guests that have a record of this type."""
     suffix = f".{kind.__name__.lower()}"
     try:
         found = [

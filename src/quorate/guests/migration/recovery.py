@@ -23,14 +23,17 @@ from quorate.guests.qemu.run.runtime import RuntimeFiles
 from quorate.node.host import Host
 
 PATIENCE: Final = 20.0
-"""Seconds for each; the node's other guests wait meanwhile."""
+"""Seconds per migration; the node's other guests wait meanwhile."""
 AGENT_SECONDS: Final = SILENCE_SECONDS + 15.0
 """For the process that served a dead source to notice and finish; it may hold the VM's monitor."""
 POLL_SECONDS: Final = 0.2
 
 
 def settle_interrupted(host: Host, warn: Callable[[str], None]) -> None:
-    """Resolve all of this node's. Needs quorum. Warns about what cannot be resolved; that VM stays locked."""
+    """Resolve this node's interrupted migrations.
+
+    Needs quorum. Warns about what cannot be resolved; that VM stays locked.
+    """
     try:
         noted = recovery_notes.noted_guests(host.cfs, host.node)
     except CfsError as err:

@@ -1,7 +1,7 @@
 """``qm mtunnel``: the target's end of a migration, started there by the source through SSH (guests 10.3).
 
-With a guest's number it takes orders for `Incoming`, one JSON object a line, and puts the node in order by
-itself when the source is gone. Without one it speaks the lines of other versions: ``resume ID`` and ``quit``.
+With a VMID it reads commands for `Incoming`, one JSON object per line, and recovers the node by itself when
+the source is gone. Without one it speaks the line protocol of other versions: ``resume ID`` and ``quit``.
 """
 
 from __future__ import annotations
@@ -33,14 +33,14 @@ from quorate.guests.qemu.run.control import resume
 from quorate.node.host import Host
 
 UNDECIDED_SECONDS: Final = 3600.0
-"""For a complete guest whose source is silent; later it is settled at this node's next start."""
+"""For a complete guest whose source is silent; later it is resolved at this node's next start."""
 POLL_SECONDS: Final = 0.2
 OFFLINE_SECONDS: Final = 15
 """A silent source that has also left the membership is given up after this time, so that HA need not wait."""
 
 
 def serve(host: Host, vmid: int | None) -> int:
-    """Until the source says farewell or is gone; the exit status."""
+    """Serve until the source quits or disconnects; return the exit status."""
     if vmid is None:
         return _serve_lines(host)
     return serve_guest(host, vmid, lambda: _VmAgent(host, vmid, Destination(host, vmid)))
@@ -75,7 +75,7 @@ def _obey(agent: Agent) -> None:
 
 
 def _orders(is_source_offline: Callable[[], bool] = lambda: False) -> Iterator[str]:
-    """What the source says, until it is gone, or silent for too long."""
+    """Yield the source's commands until it disconnects or times out."""
     silence = 0
 
     def silent(number: int, frame: FrameType | None) -> None:
@@ -107,10 +107,10 @@ def decide(
     *,
     is_superseded: Callable[[], bool] = lambda: False,
 ) -> int:
-    """Put this node in order without the source. 1: nobody could say yet whose the guest is."""
+    """Recover this node without the source. Return 1 if the guest's owner cannot be determined yet."""
     null = os.open(os.devnull, os.O_WRONLY)
     for fd in (1, 2):
-        os.dup2(null, fd)  # nobody reads it any more
+        os.dup2(null, fd)  # it has no reader any more
     end = host.clock.monotonic() + seconds
     problem = "the place of its file is not known"
     while True:
@@ -153,7 +153,7 @@ class _VmAgent(Agent):
         self._incoming.hold()
 
     def processor(self, model: str, flags: list[str]) -> dict[str, list[str]]:
-        """What this node's lacks for a guest that runs elsewhere, and what it can do."""
+        """Return the CPU features that this node lacks for the guest, and those that it has."""
         return {"missing": missing(self._host, model, flags), "flags": sorted(own_flags(self._host))}
 
     def start(self, wanted: dict[str, Any]) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""What both nodes share: the sockets between them, and how errors of other rooms become a migration's."""
+"""Helpers for both nodes: the sockets between them, and conversion of errors to MigrationError."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ from quorate.storage.names import StorageError
 
 
 def nbd_socket(host: Host, vmid: int) -> Path:
-    """Where disks are mirrored to: the target listens there, and SSH leads to it from the same path here."""
+    """Return the mirrors' socket path. The target listens on it; SSH forwards the source's same path."""
     return host.settings.at(f"/run/qemu-server/{vmid}_nbd.migrate")
 
 
 def remove_sockets(host: Host, vmid: int) -> None:
-    """SSH and QEMU leave them behind."""
+    """Remove the sockets that SSH and QEMU leave behind."""
     for path in (RuntimeFiles(host.settings, vmid).migration, nbd_socket(host, vmid)):
         path.unlink(missing_ok=True)
 
@@ -40,5 +40,5 @@ def release_volumes(host: Host, vmid: int) -> None:
 
 
 def failing() -> AbstractContextManager[None]:
-    """Errors of the rooms below, as a migration's."""
+    """Convert the errors of lower packages to MigrationError."""
     return raising(MigrationError, GuestError, MonitorError, StorageError, CfsError)

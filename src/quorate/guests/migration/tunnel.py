@@ -1,7 +1,7 @@
-"""The source's connection to the target: one SSH that carries orders, and data where asked (guests 10.3).
+"""The source's SSH connection to the target, for commands and optionally data (guests 10.3).
 
-Orders and answers are JSON, one a line, after the greeting of ``qm mtunnel``. Files that a shell reads at its
-start may print before that: such lines are skipped and told.
+Commands and responses are JSON, one per line, after the greeting of ``qm mtunnel``. Shell startup files may
+print before that: such lines are skipped and reported.
 """
 
 from __future__ import annotations
@@ -30,12 +30,12 @@ END_SECONDS: Final = 10.0
 SLICE_SECONDS: Final = 0.5
 """A request to stop is noticed after this at the latest."""
 ALIVE: Final = keep_alive(3, 3)
-"""A target that does not answer for 10 s is taken for gone."""
+"""A target that does not respond for 10 s is considered unreachable."""
 WITH_US: Final = ("setpriv", "--pdeathsig", "TERM", "--")
-"""Before a command: it ends when we are killed, so that what goes through it breaks off."""
+"""Command prefix: it exits when this process is killed, which aborts the transfers through it."""
 BEAT_SECONDS: Final = 5.0
 SILENCE_SECONDS: Final = 60
-"""After which the target takes the source for gone: SSH's server would wait for hours on a dead network."""
+"""The target's timeout for a silent source: sshd would wait for hours on a dead network."""
 MAX_NOISE: Final = 20
 MAX_LINE: Final = 1 << 20
 
@@ -53,7 +53,7 @@ class Tunnel:
         *,
         tool: str = "qm",
     ) -> None:
-        """``forwards``: sockets here that lead to sockets there. ``tool``: serves the other end."""
+        """``forwards``: local sockets to forward to the target. ``tool``: serves the other end."""
         self._host, self._node = host, node
         options = [*ALIVE, "-o", "ExitOnForwardFailure=yes", "-o", "StreamLocalBindUnlink=yes"]
         for local, remote in forwards:
@@ -66,7 +66,7 @@ class Tunnel:
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.STDOUT,
-                own_session=True,  # the way back needs it after Ctrl-C as well
+                own_session=True,  # the rollback needs it after Ctrl-C as well
             )
         except CommandError as err:
             raise UnreachableError(f"can't open tunnel - {err.reason}") from err
@@ -81,7 +81,7 @@ class Tunnel:
         threading.Thread(target=self._beat, daemon=True).start()
 
     def ask(self, order: str, values: Mapping[str, object], seconds: float = ANSWER_SECONDS) -> Any:
-        """The answer's value. Raises MigrationError with the target's own words when it refuses.
+        """Send a command and return its result. Raises MigrationError with the target's error message.
 
         ``seconds``: how long the target may be silent; every line of progress restarts the wait.
         """
@@ -90,7 +90,7 @@ class Tunnel:
             try:
                 line = self._line(seconds, f"no reply to command '{order}'")
             except MigrationError:
-                self._process.terminate()  # a late answer must not be taken for that of the next order
+                self._process.terminate()  # a late response must not be matched to the next command
                 self.close()
                 raise
             try:
@@ -98,7 +98,7 @@ class Tunnel:
             except ValueError:
                 answer = None
             if not isinstance(answer, Mapping):
-                self._host.out.line(f"[{self._node}] {line}")  # what programs say there
+                self._host.out.line(f"[{self._node}] {line}")  # remote program output
                 continue
             if answer.get("success"):
                 return answer.get("value")
@@ -110,7 +110,7 @@ class Tunnel:
             raise UnreachableError("the connection to the target was lost")
 
     def close(self) -> None:
-        """End the connection, in good order if the target still listens."""
+        """Close the connection, gracefully if the target still listens."""
         self._closed.set()
         with self._writing:
             for stream in (self._process.stdin, self._process.stdout):
@@ -123,7 +123,7 @@ class Tunnel:
                 return
 
     def _beat(self) -> None:
-        """Empty lines tell the target that we are there."""
+        """Send empty lines to the target as a heartbeat."""
         with suppress(UnreachableError):
             while not self._closed.wait(BEAT_SECONDS):
                 self._write(b"\n")

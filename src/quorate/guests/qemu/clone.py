@@ -40,7 +40,7 @@ _NOT_COPIED: Final = (*UNUSED, "lock", "parent", "snapstate", "snaptime", "templ
 
 
 def make_template(host: Host, vmid: int, disk: str | None = None) -> None:
-    """A VM that never runs again, for copies. ``disk``: only prepare this one."""
+    """Convert a VM to a template, which is cloned and never runs. ``disk``: convert only this one."""
     with opened(host, vmid, None, skiplock=False) as file, without_views(host, vmid):
         check_convertible(host, vmid, file)
         with_pending(host, vmid, file)  # they name the disks as they are called now
@@ -55,13 +55,13 @@ def make_template(host: Host, vmid: int, disk: str | None = None) -> None:
                 continue
             with failing():
                 if disk is None and parse_any_name(parse_volume_id(volume).name).is_base:
-                    continue  # an earlier call broke off behind it, or was for this one
+                    continue  # converted by an interrupted or single-disk call
                 if disk is None and Feature.TEMPLATE not in Storages(host).features(volume):
                     host.out.line(f"{key}: '{volume}' cannot have linked clones, so clones get a full copy")
                     continue
                 base = Storages(host).make_base(volume)
             file.current.values[key] = Drive.parse(file.current.values[key]).with_options(base).to_text()
-            write_config(host, vmid, file)  # each by itself: an error at the next one loses none
+            write_config(host, vmid, file)  # save after each disk, so that an error loses none
         if disk is None:
             file.current.values["template"] = "1"
             write_config(host, vmid, file)
@@ -169,7 +169,7 @@ def _linked(
 def _cloud_drives(
     host: Host, new: int, conf: Mapping[str, str], wanted: CloneRequest, made: list[str]
 ) -> dict[str, str]:
-    """Drives of its own for the new VM's cloud-init data: it is another machine."""
+    """Create separate cloud-init drives for the clone, since it is a different machine."""
     found = {}
     for key, drive in drives(conf):
         if drive.is_cloud_init:

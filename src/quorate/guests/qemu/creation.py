@@ -54,7 +54,7 @@ def create(
     storage: str | None = None,
     imports: Imports = nullcontext,
 ) -> None:
-    """Make a VM with these options. ``storage``: for new disks that name none."""
+    """Create a VM with these options. ``storage``: for new disks that name none."""
     config = ConfigStore(host, vmid, "qemu")
     with (
         config.lock(lifecycle.VMID_TIMEOUT),
@@ -82,8 +82,11 @@ def with_volumes(
     storage: str | None = None,
     known: Collection[str] = (),
 ) -> dict[str, str]:
-    """The options with volumes for disks that are to be made (``local:4``), MAC addresses and a new
-    ``vmgenid`` for ``1``. What is made is added to ``made``. ``known``: the volume IDs that the VM has."""
+    """Return the options with new disks (``local:4``) allocated, and generated values filled in.
+
+    Those are MAC addresses, and a ``vmgenid`` for ``1``. New volumes are appended to ``made``. ``known``: the
+    volume IDs that the VM has.
+    """
     storages, found = Storages(host), dict(values)
     with raising(GuestError, StorageError, ValueError):
         for key in DISKS:
@@ -147,7 +150,7 @@ def copy_format(host: Host, storage: str, requested: str | None, source: str | N
 
 
 def _with_uefi_settings(host: Host, vmid: int, drive: Drive, made: list[str], storage: str | None) -> Drive:
-    """A new disk with what OVMF's variables are at first."""
+    """Allocate an EFI disk with OVMF's initial variables."""
     drive = drive.with_options(efitype=drive.options.get("efitype", "4m"))
     firmware = firmware_of({"bios": "ovmf", "machine": "q35", EFI_DISK: drive.to_text()})
     assert firmware is not None
@@ -166,7 +169,7 @@ def _with_uefi_settings(host: Host, vmid: int, drive: Drive, made: list[str], st
 
 
 def _with_tpm_state(host: Host, vmid: int, drive: Drive, made: list[str], storage: str | None) -> Drive:
-    """A new disk for a TPM; it is written at the first start."""
+    """Allocate a new disk for a TPM; it is written at the first start."""
     place = (drive.new or (None, 0))[0] or storage
     if place is None:
         raise GuestError(f"'{tpm.KEY}': name the storage of the new disk, for example local:1")
@@ -177,8 +180,7 @@ def _with_tpm_state(host: Host, vmid: int, drive: Drive, made: list[str], storag
 
 
 def check_removable(host: Host, vmid: int, file: GuestFile, *, is_strict: bool = False) -> None:
-    """Raises GuestError for a VM that runs or is protected, and for one whose disks others need: a template,
-    or a VM of which another one has a disk at the moment."""
+    """Raise GuestError if the VM runs, is protected, or has disks that clones or other VMs are using."""
     check_stopped(host, vmid)
     lifecycle.check_unneeded(
         ConfigStore(host, vmid, "qemu"), file, owned_volumes(vmid, file), is_strict=is_strict
@@ -191,7 +193,7 @@ def check_stopped(host: Host, vmid: int) -> None:
 
 
 def take_number(host: Host, vmid: int, lock: str = "create") -> None:
-    """Make the file of a new VM, which says only its ``lock``; hold the VM's lock. Raises GuestError."""
+    """Reserve the VMID with a config that has only ``lock``; hold the VM's lock. Raises GuestError."""
     lifecycle.reserve_vmid(ConfigStore(host, vmid, "qemu"), lock)
 
 
@@ -214,7 +216,7 @@ def identity(host: Host, source: Mapping[str, str] | None = None) -> dict[str, s
 
 
 def owned_volumes(vmid: int, file: GuestFile) -> list[str]:
-    """Volumes whose name says that they are the VM's, snapshots' included."""
+    """List the volumes whose names carry the VM's VMID, including those of snapshots."""
     sections = (file.current, *(file[name] for name in file))
     named = {volume for section in sections for _, volume in volumes(section.values)}
     return [volume for volume in sorted(named) if is_own_disk(vmid, volume)]

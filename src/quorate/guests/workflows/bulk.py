@@ -1,6 +1,6 @@
 """Starts or stops many guests: one group after the other, several at once (guests 8).
 
-No I/O: who starts guests, the clock, quorum and output are handed in.
+No I/O: guest control, the clock, quorum and output are injected.
 """
 
 from __future__ import annotations
@@ -17,30 +17,30 @@ from quorate.guests.core.power import GuestPower, Job
 from quorate.guests.core.startup import Group, LocalGuest, pause, stop_limit
 
 POLL_SECONDS: Final = 1.0
-"""How often quorum, a free worker and the end of jobs are looked for."""
+"""Polling interval for quorum, free workers and finished jobs."""
 START_SECONDS: Final = 600.0
-"""A start that takes longer is not waited for: whoever it hangs on would hold up all others."""
+"""A start that takes longer is not waited for: one that hangs would hold up all others."""
 STORAGE_SECONDS: Final = 900.0
 """How long after a start storages that are missing are waited for."""
 BOOT_STORAGE_SECONDS: Final = 86400.0
 """The same for the guests with ``onboot``: a file server may check its disks for hours."""
 STORAGE_POLL_SECONDS: Final = 10.0
 STOP_SECONDS: Final = 60.0
-"""Beyond the limit of a guest, for ending it by force."""
+"""Extra time after a guest's timeout, for the forced stop."""
 
 
 class BulkError(QuorateError):
-    """The whole was given up; what was not dealt with yet stays as it is."""
+    """The bulk action was aborted; the remaining guests are unchanged."""
 
 
 Say = Callable[[str], None]
 Quorate = Callable[[], bool]
 Plan = Callable[[], Sequence[Group] | None]
-"""What is to be started as things stand; None: it is not known, since /etc/pve went away."""
+"""Returns the guests to start now; None if that is unknown because /etc/pve is unavailable."""
 
 
 def wait_for_quorum(quorate: Quorate, say: Say, clock: Clock) -> None:
-    """However long it takes: guests of a node without quorum may run elsewhere."""
+    """Wait without a timeout: guests of a node without quorum may run elsewhere."""
     if quorate():
         return
     say("waiting for quorum ...")
@@ -52,7 +52,7 @@ def wait_for_quorum(quorate: Quorate, say: Say, clock: Clock) -> None:
 def start_all(
     groups: Sequence[Group], power: GuestPower, *, workers: int, quorate: Quorate, say: Say, clock: Clock
 ) -> list[LocalGuest]:
-    """Start what does not run yet, and return what did not start. A guest that fails holds up nobody.
+    """Start the stopped guests, and return those that failed. A failure does not block the others.
 
     Raises BulkError when the quorum is lost: the guests that are left may be started elsewhere.
     """
@@ -66,7 +66,7 @@ def cold_start(
 ) -> list[LocalGuest]:
     """As `start_all`, but wait for quorum, also when it is lost on the way.
 
-    The plan is then asked for anew: guests that were left may have been taken over by other nodes.
+    The plan is then recomputed: guests that were left may have been taken over by other nodes.
     """
     jobs = _Jobs("Starting", workers, say, clock)
     tried: set[int] = set()
@@ -93,11 +93,12 @@ def start_when_storages_come(
     seconds: float = STORAGE_SECONDS,
     needs: Callable[[LocalGuest, Collection[str]], bool] = lambda *_: True,
 ) -> Sequence[LocalGuest]:
-    """Start guests that failed again each time that a storage of theirs has come; return what is left.
+    """Retry failed guests whenever one of their storages comes online; return those that remain.
 
     After a power failure, storages often take longer than nodes. ``missing``: names of storages that these
-    guests lack. ``suspects``: those that they lacked before their first start, and that may have come since.
-    ``needs``: whether a guest has one of some storages. An admin may have stopped any other one by now.
+    guests lack. ``suspects``: those that they lacked before their first start, and that may have come online
+    since. ``needs``: whether a guest has one of some storages. An admin may have stopped any other one by
+    now.
     """
     end = clock.monotonic() + seconds
     absent = {*missing(failed), *suspects}
@@ -110,7 +111,7 @@ def start_when_storages_come(
             due = [guest for guest in failed if needs(guest, come)]
             started = {guest.vmid for guest in due} - {guest.vmid for guest in start(due)}
             failed = [guest for guest in failed if guest.vmid not in started]
-            # One that has come during these starts counts as absent for one more round
+            # A storage that came online during these starts counts as absent for one more round
             absent = {*missing(failed), *(absent - come if failed else ())}
     return failed
 
@@ -147,8 +148,10 @@ def stop_all(
     say: Say,
     clock: Clock,
 ) -> list[LocalGuest]:
-    """End what runs, and return what did not end. ``timeout``: seconds for each guest that says nothing
-    itself; ``force``: end it then."""
+    """Shut down the running guests, and return those that did not stop.
+
+    ``timeout``: seconds for each guest without a timeout of its own; ``force``: then stop it.
+    """
     jobs = _Jobs("Stopping", workers, say, clock)
     for group in groups:
         power.begin()
@@ -191,18 +194,18 @@ def run_groups(
 
 @dataclass(slots=True)
 class _Jobs:
-    """What is under way of one group."""
+    """The running jobs of one group."""
 
     verb: str
     workers: int
     say: Say
     clock: Clock
     running: list[tuple[LocalGuest, Job, float]] = field(default_factory=list)
-    """With the time until which each is waited for."""
+    """Each with its deadline."""
     failed: list[LocalGuest] = field(default_factory=list)
 
     def add(self, guest: LocalGuest, begin: Callable[[], Job], seconds: float) -> bool:
-        """Begin it; whether it could be begun. ``seconds``: how long it is waited for."""
+        """Start a job; return whether that succeeded. ``seconds``: its timeout."""
         try:
             job = begin()
         except GuestError as err:
@@ -224,7 +227,7 @@ class _Jobs:
             self._look()
 
     def pass_time(self, seconds: float) -> None:
-        """Wait, and tell meanwhile what failed."""
+        """Wait, reporting failed jobs meanwhile."""
         while seconds > 0:
             step = min(seconds, POLL_SECONDS)
             self.clock.sleep(step)

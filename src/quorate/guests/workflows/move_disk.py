@@ -100,8 +100,11 @@ def move_disk(
     skiplock: bool = False,
     limit: Limit | None = None,
 ) -> None:
-    """``form``: of the new disk, else as before. ``delete``: the old one goes, else it stays as an unused
-    one. Raises GuestError; then the VM has its old disk, unless the message says otherwise."""
+    """Move a VM's disk to another storage.
+
+    ``form``: the new format, by default the old one. ``delete``: delete the old volume instead of keeping it
+    as an unused disk. Raises GuestError; then the VM has its old disk, unless the message says otherwise.
+    """
     with opened(host, vmid, digest, skiplock=skiplock) as file, without_views(host, vmid):
         with raising(GuestError, StorageError, MonitorError, ValueError):
             drive = _movable_drive(host, vmid, file, disk, form)
@@ -311,7 +314,7 @@ class _Move:
         write_config(self.host, self.vmid, file)
 
     def _switch(self, monitor: KeptMonitor) -> None:
-        """Let QEMU continue on the copy. Only QEMU's word that it uses the old volume undoes the move."""
+        """Let QEMU continue on the copy. Only QEMU's report that it uses the old volume undoes the move."""
         try:
             image = self._release(monitor)
         except (MonitorError, BlockJobError) as err:

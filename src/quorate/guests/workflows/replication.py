@@ -139,7 +139,7 @@ def _attempt(host: Host, runner: Runner, job: Job, echo: Echo, notify: bool, ite
 
 
 def _note_blocked(host: Host, job: Job, reason: str, notify: bool) -> None:
-    """The lock of a killed task would otherwise end the replication without a word."""
+    """The lock of a killed task would otherwise stop the replication silently."""
     if job not in local_jobs(host):
         return
     now = int(host.clock.now())

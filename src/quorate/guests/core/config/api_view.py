@@ -1,4 +1,4 @@
-"""A guest's file as the API shows it: values by type, and snapshots (guests 1.2). Pure."""
+"""A guest's config as the API shows it: values by type, and snapshots (guests 1.2). Pure."""
 
 from __future__ import annotations
 
@@ -36,14 +36,14 @@ _RAW: Final = re.compile(r"(lxc\.[\w.-]+)\s*[:=]\s*(.*?)\s*")
 _ENVIRONMENT: Final = "lxc.environment.runtime"
 _HISTORY: Final = ("parent", "snapstate")
 CURRENT: Final = "current"
-"""Stands in the list of snapshots for the guest as it is now."""
+"""The entry for the guest's current state in the snapshot list."""
 HIDDEN: Final = "**********"
-"""In the place of a password's hash."""
+"""Replaces a password hash."""
 _SPECIAL: Final = re.compile(r"pending|pve:pending|special:.*")
 
 
 def shown_config(file: GuestFile, kind: str, *, pending: bool = False) -> dict[str, object]:
-    """The current configuration; ``pending``: as it will be after the next start."""
+    """Return the current configuration; ``pending``: as it will be after the next start."""
     found = shown_section(file.current, kind)
     if pending and PENDING[kind] in file:
         changes = shown_section(file[PENDING[kind]], kind)
@@ -55,19 +55,19 @@ def shown_config(file: GuestFile, kind: str, *, pending: bool = False) -> dict[s
 
 
 def shown_snapshot(file: GuestFile, kind: str, name: str) -> dict[str, object]:
-    """The configuration at a snapshot. Raises KeyError."""
+    """Return the configuration at a snapshot. Raises KeyError."""
     if name not in snapshots(file):
         raise KeyError(name)
     return shown_section(file[name], kind)
 
 
 def snapshots(file: GuestFile) -> list[str]:
-    """Their names."""
+    """List the snapshot names."""
     return [name for name in file if not _SPECIAL.fullmatch(name)]
 
 
 def snapshot_entries(file: GuestFile, kind: str, *, running: bool) -> Iterator[dict[str, object]]:
-    """The list of snapshots: what each was made from, and last where the guest is now."""
+    """List the snapshots with their parents, followed by the guest's current state."""
     for name in snapshots(file):
         values = shown_section(file[name], kind)
         entry: dict[str, object] = {key: values[key] for key in _HISTORY if key in values}
@@ -97,7 +97,7 @@ def shown_section(section: KeyValues, kind: str) -> dict[str, object]:
 
 
 def _value(kind: str, key: str, text: str) -> object:
-    """None for what makes no sense: it counts as missing."""
+    """Convert a value to its type; return None for an invalid one, which counts as missing."""
     if key == "cipassword":
         return HIDDEN
     if key in _SWITCHES[kind]:

@@ -10,7 +10,7 @@ _SIZE: Final = re.compile(r"(\d+(?:\.\d+)?)([KMGT]?)")
 
 
 def parse_size(text: str) -> int:
-    """Bytes. Raises ValueError."""
+    """Parse a size into bytes. Raises ValueError."""
     match = _SIZE.fullmatch(text)
     if match is None:
         raise ValueError(f"'{text}' is no size")
@@ -18,7 +18,7 @@ def parse_size(text: str) -> int:
 
 
 def size_text(size: int) -> str:
-    """In the largest unit that divides it: ``4G``, ``4097M``."""
+    """Format a size in the largest unit that divides it: ``4G``, ``4097M``."""
     for unit in "TGMK":
         if size and size % UNITS[unit] == 0:
             return f"{size // UNITS[unit]}{unit}"
@@ -26,7 +26,7 @@ def size_text(size: int) -> str:
 
 
 def render_bytes(number: float, decimals: int = 1) -> str:
-    """In powers of 1024, never rounded up to the next unit."""
+    """Format a size in powers of 1024, never rounded up to the next unit."""
     units = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
     place = 0
     while number >= 1024 and place < len(units) - 1:

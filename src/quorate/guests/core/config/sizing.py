@@ -1,4 +1,4 @@
-"""What a guest's configuration says about its size (guests 1.2, 1.5, 1.10). Pure."""
+"""Reads a guest's resource sizes from its config (guests 1.2, 1.5, 1.10). Pure."""
 
 from __future__ import annotations
 
@@ -17,20 +17,20 @@ MIB: Final = 1 << 20
 GIB: Final = 1 << 30
 DEFAULT_MEMORY: Final = 512 * MIB
 DEFAULT_ROOTFS: Final = 4 * GIB
-"""Of a container whose root file system's size is not known (guests 7.4)."""
+"""The default for a container whose root file system has no known size (guests 7.4)."""
 LARGEST_NUMBER: Final = 1 << 26
-"""MiB of memory, 64 TiB: more is a slip of the pen."""
+"""MiB of memory, 64 TiB: more is a typo."""
 
 _NUMBERS: Final = ("memory", "sockets", "cores")
 _RAW: Final = re.compile(r"lxc\.[\w.-]+\s*[:=].*", re.DOTALL)
-"""What a container's file says to LXC itself."""
+"""Raw LXC settings in a container's config."""
 _RAW_CPUSET: Final = re.compile(r"^\s*lxc\.cgroup2?\.cpuset\.cpus\s*[:=]", re.MULTILINE)
 _NIC: Final = re.compile(r"net\d{1,2}")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GuestConf:
-    """A guest as it is configured. ``maxcpu`` None: as many processors as the node has."""
+    """A guest as it is configured. ``maxcpu`` None: as many CPUs as the node has."""
 
     name: str
     template: bool
@@ -43,18 +43,20 @@ class GuestConf:
 
 
 def current_section(text: str) -> dict[str, str]:
-    """Keys of the current section, the last one of each; pending changes and snapshots come after it."""
+    """Parse the current section, which precedes pending changes and snapshots. A key's last value wins."""
     return dict(GuestFile(text).current.values)
 
 
 def default_value(text: str, key: str) -> str:
-    """What a property string says of its default key, which may be left out; empty if it says nothing."""
+    """Return the value of a property string's default key, whose name may be omitted; empty if unset."""
     return properties(text, key).get(key, "")
 
 
 def mistakes(text: str, file: str) -> list[str]:
-    """Lines of the current section that have no effect: the guest has another size than somebody wrote.
-    And sections that are there twice."""
+    """Report duplicate sections, and lines of the current section that are ignored.
+
+    Because of these, the guest may have a different size than intended.
+    """
     whole = GuestFile(text)
     current = whole.current
     wrong = {
@@ -70,7 +72,7 @@ def mistakes(text: str, file: str) -> list[str]:
 
 
 def virtual_machine(vmid: int, text: str) -> GuestConf:
-    """A VM's file. Values that make no sense count as missing."""
+    """Parse a VM's config. Invalid values count as missing."""
     conf = current_section(text)
     sockets, cores = _number(conf.get("sockets")) or 1, _number(conf.get("cores")) or 1
     memory = _number(default_value(conf.get("memory", ""), "current"))
@@ -84,7 +86,7 @@ def virtual_machine(vmid: int, text: str) -> GuestConf:
 
 
 def container(vmid: int, text: str) -> GuestConf:
-    """A container's file."""
+    """Parse a container's config."""
     conf = current_section(text)
     memory = _number(conf.get("memory"))
     limit = re.fullmatch(r"\d{1,5}(\.\d+)?", conf.get("cpulimit", ""))
@@ -102,8 +104,11 @@ def container(vmid: int, text: str) -> GuestConf:
 
 
 def boot_devices(conf: Mapping[str, str]) -> list[str]:
-    """What a VM boots from, first things first: ``boot: order=``, or what the letters of old versions mean,
-    c for the boot disk, d for the CD drive and n for the network card. Without either it is ``cdn``."""
+    """List a VM's boot devices in order.
+
+    They come from ``boot: order=`` or the legacy letters: c for the boot disk, d for the CD drive and n for
+    the NIC. The default is ``cdn``.
+    """
     text = conf.get("boot", "")
     boot = properties(text, "legacy")
     if "order" in boot:
@@ -120,7 +125,7 @@ def boot_devices(conf: Mapping[str, str]) -> list[str]:
 
 
 def _boot_disk(conf: Mapping[str, str]) -> str | None:
-    """The first disk that the VM boots from, else the first that it has."""
+    """Return the first disk that the VM boots from, else the first that it has."""
     return next((key for key in (*boot_devices(conf), *DRIVES) if _is_disk(conf, key)), None)
 
 
@@ -135,7 +140,7 @@ def _drive_size(conf: Mapping[str, str], key: str | None) -> int | None:
 
 
 def _number(text: str | None) -> int | None:
-    """A whole number from 1 up; None for anything else."""
+    """Parse a positive integer; return None for anything else."""
     if text is None or re.fullmatch(r"\d{1,9}", text) is None:
         return None
     return number if 0 < (number := int(text)) <= LARGEST_NUMBER else None

@@ -20,7 +20,7 @@ from quorate.storage.stall import POLL_INTERVAL, Watchdog, kill_process
 WITH_US: Final = ("setpriv", "--pdeathsig", "TERM", "--")
 """Before a command: it exits when this process is killed."""
 SLICES: Final = 20
-"""A second is parted into, so that a limited stream flows evenly."""
+"""Time slices per second, so that a rate-limited stream flows evenly."""
 MAX_MESSAGE: Final = 4096
 """Bytes of a program's output to keep; the reason for a failure is at the end."""
 END_SECONDS: Final = 10.0
@@ -100,7 +100,10 @@ def _start(
 
 
 def _end_of(file: IO[bytes]) -> str:
-    """Its last lines. Programs write to files, since a pipe that nobody reads would stop them."""
+    """Return the last lines of a program's output.
+
+    Programs write to files, since a pipe that is not read would block them.
+    """
     size = file.seek(0, os.SEEK_END)
     file.seek(max(0, size - MAX_MESSAGE))
     return file.read().decode("utf-8", "replace")

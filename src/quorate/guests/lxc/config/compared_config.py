@@ -1,4 +1,4 @@
-"""A container's config as one mapping with its raw ``lxc.*`` lines, for `config_comparison`. Pure."""
+"""A container's config as one mapping with its raw ``lxc.*`` lines, for `core.config.comparison`. Pure."""
 
 from __future__ import annotations
 

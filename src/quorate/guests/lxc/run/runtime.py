@@ -18,7 +18,7 @@ from quorate.node.host import Host
 from quorate.node.net.addresses import parse_links
 
 GROUPS: Final = ("lxc/{}", "lxc.payload.{}")
-"""Where a container's control group is: as the product asks for it, and LXC's own choice."""
+"""The locations of a container's cgroup: the one that quorate configures, and LXC's default."""
 _INIT_GROUPS: Final = ("", "ns", "ns/init.scope", "init.scope")
 """Below it, the group of the container's first process: systemd moves itself into a scope."""
 

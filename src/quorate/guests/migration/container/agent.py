@@ -12,7 +12,7 @@ from quorate.node.host import Host
 
 
 def serve(host: Host, vmid: int) -> int:
-    """Serve the source until it disconnects, then put this node in order; return the exit status."""
+    """Serve the source until it disconnects, then recover this node; return the exit status."""
     return serve_guest(host, vmid, lambda: ContainerAgent(host, vmid, ContainerDestination(host, vmid)))
 
 

@@ -1,6 +1,6 @@
 """Which volumes a container takes along, how each travels, and what prevents that (guests 6).
 
-Judged from its config and storage.cfg, without I/O on the storages.
+Determined from its config and storage.cfg, without I/O on the storages.
 """
 
 from __future__ import annotations

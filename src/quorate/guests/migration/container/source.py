@@ -1,4 +1,4 @@
-"""What a container's migration does on the node that it leaves, and what it tells the target.
+"""The source side of a container's migration, and its commands to the target.
 
 A restart migration uses the protocol's steps for a running guest: `mirror_disks` copies while the container
 runs, `transfer_memory` shuts it down and copies the rest, and whichever node keeps the config starts it.

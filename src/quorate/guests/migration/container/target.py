@@ -1,4 +1,4 @@
-"""What a container's migration does on the node that it comes to. Everything raises MigrationError."""
+"""The target side of a container's migration. Everything raises MigrationError."""
 
 from __future__ import annotations
 

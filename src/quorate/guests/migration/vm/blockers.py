@@ -1,4 +1,4 @@
-"""Why a VM cannot run on another node, judged from its config, storage.cfg and the mappings. No I/O."""
+"""Why a VM cannot run on another node, determined from its config, storage.cfg and the mappings. No I/O."""
 
 from __future__ import annotations
 

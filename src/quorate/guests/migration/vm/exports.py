@@ -95,7 +95,7 @@ class Exports:
 
 
 def block_nodes(monitor: Monitor) -> dict[str, str]:
-    """QEMU's names of the disks' contents, by the guest's keys."""
+    """Return QEMU's block node names for the disks, by config key."""
     return {
         block["device"].removeprefix("drive-"): block["inserted"]["node-name"]
         for block in monitor.execute("query-block")

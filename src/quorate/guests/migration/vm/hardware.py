@@ -65,7 +65,7 @@ def check_layout(vmid: int, hardware: Hardware, node: str, offer: Mapping[str, A
 
 
 def check_hardware(vmid: int, hardware: Hardware, node: str, offer: Mapping[str, Any]) -> None:
-    """Raise MigrationError, with the ways out, if ``node`` cannot continue this guest."""
+    """Raise MigrationError, with the remedies, if ``node`` cannot continue this guest."""
     if hardware.kvm and not offer["kvm"]:
         raise MigrationError(
             f"VM {vmid} runs under KVM, which is not available on node '{node}': enable virtualization in"

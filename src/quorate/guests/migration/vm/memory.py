@@ -1,7 +1,7 @@
-"""The transfer of a running guest's memory: what QEMU is told, what its answers mean. Pure (guests 10.4).
+"""QEMU's parameters and progress reports for the transfer of a running guest's memory. Pure (guests 10.4).
 
-A guest may write faster than the network carries. QEMU then slows its processors step by step. When that
-does not help either, the migration stops and says so, and the guest runs on at full speed.
+A guest may dirty memory faster than the network carries it. QEMU then throttles its CPUs step by step. If
+that does not help, the migration fails with that reason, and the guest continues at full speed.
 """
 
 from __future__ import annotations
@@ -15,18 +15,18 @@ from quorate.guests.core.config.sizes import render_bytes as render_bytes
 
 MIB: Final = 1 << 20
 UNLIMITED: Final = 16 << 30
-"""Bytes a second."""
+"""Bytes per second."""
 DEFAULT_DOWNTIME: Final = 0.1
 MAX_DOWNTIME: Final = 2_000_000
 """Milliseconds; QEMU refuses more."""
 CHANNELS: Final = 2
-"""Connections at once. More gain nothing on two processors, and take theirs from the guests."""
+"""Parallel connections. More gain nothing on two CPUs, and take CPU time from the guests."""
 MIN_PARALLEL_SPEED: Final = 128 * MIB
 """Bytes a second. Lower limits use one connection: over several, QEMU 10 sends up to 15 MiB/s too much."""
 MIN_PARALLEL_SPEED_QEMU_7: Final = 5 * MIB
 """QEMU 7.2 only rounds the limit up to whole packets: 512 KiB in 100 ms."""
 FULL_THROTTLE: Final = 95
-"""Percent of a guest's processor time that are taken away; QEMU goes up to 99."""
+"""Throttle, in percent of the guest's CPU time; QEMU goes up to 99."""
 PATIENCE: Final = 8
 """Passes over the memory at full throttle without progress before it is given up."""
 REPORT_SECONDS: Final = 1.0
@@ -34,16 +34,16 @@ STALL_SECONDS: Final = 60.0
 """A transfer that sends nothing for this long fails."""
 NEAR_SECONDS: Final = 3.0
 TLS_OBJECT: Final = "migration-tls"
-"""The certificates, as QEMU knows them."""
+"""QEMU's ID for the TLS credentials."""
 TLS_PRIORITY: Final = "NORMAL:-VERS-ALL:+VERS-TLS1.2:-CIPHER-ALL:+AES-128-GCM:+AES-256-GCM"
-"""Not TLS 1.3: QEMU breaks off long streams when that changes its keys."""
+"""Not TLS 1.3: QEMU aborts long streams on a key update."""
 
 WANTED: Final = ("auto-converge", "events", "multifd", "pause-before-switchover")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Limits:
-    """``speed``: bytes a second, 0 for none. ``downtime``: seconds that the guest may stand still."""
+    """``speed``: bytes per second, 0 for none. ``downtime``: seconds that the guest may be paused."""
 
     speed: int = 0
     downtime: float = DEFAULT_DOWNTIME
@@ -61,7 +61,7 @@ def limits(conf: Mapping[str, str], bwlimit: float | None) -> Limits:
 def capabilities(
     source: Collection[str], target: Collection[str], *, with_mirrors: bool = True, parallel: bool = True
 ) -> list[dict[str, object]]:
-    """For ``migrate-set-capabilities``: all that both know, and on what is wanted.
+    """Build ``migrate-set-capabilities``: all that both sides know, with the wanted ones enabled.
 
     Only mirrors need the source to wait before the switch-over, which adds to the downtime.
     """
@@ -83,13 +83,13 @@ def parameters(limit: Limits, *, tls: str | None = None) -> dict[str, object]:
 
 
 def parameters_of_target(*, tls: bool) -> dict[str, object]:
-    """The part that both must agree on."""
+    """Return the parameters that both sides must agree on."""
     return {"multifd-channels": CHANNELS, "tls-creds": TLS_OBJECT if tls else ""}
 
 
 @dataclass(slots=True)
 class Progress:
-    """Fed with the answers of ``query-migrate``; says what to report, and when there is no hope."""
+    """Tracks ``query-migrate`` responses, to report progress and detect a failure to converge."""
 
     started: float
     _last: float = field(default=0.0)
@@ -100,7 +100,7 @@ class Progress:
     _moved: float = 0.0
 
     def look(self, answer: Mapping[str, Any], now: float) -> str | None:
-        """A line for the log, at most one a second."""
+        """Return a progress line for the log, at most one per second."""
         ram = answer.get("ram")
         if (
             answer.get("status") != "active"
@@ -130,7 +130,7 @@ class Progress:
         return now - self._moved >= STALL_SECONDS
 
     def is_hopeless(self, answer: Mapping[str, Any]) -> bool:
-        """Whether many passes at full throttle have brought the end no nearer."""
+        """Return whether many passes at full throttle have made no progress."""
         ram = answer.get("ram")
         if not isinstance(ram, Mapping) or answer.get("status") != "active":
             return False
@@ -155,7 +155,7 @@ def has_time(answer: Mapping[str, Any]) -> bool:
 
 
 def summary(answer: Mapping[str, Any], seconds: float) -> list[str]:
-    """The lines at the end of the transfer."""
+    """Return the log lines for the end of the transfer."""
     ram = answer["ram"]
     speed = render_bytes(ram["total"] / max(seconds, 0.001))
     downtime = f" - downtime {answer.get('downtime', 0)} ms" if answer.get("total-time") != 0 else ""

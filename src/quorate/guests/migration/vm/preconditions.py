@@ -1,4 +1,4 @@
-"""What is known of a VM before it is moved, and what stands against it (guests 10.1)."""
+"""A VM's state before a migration, and its blockers (guests 10.1)."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from quorate.node.mappings import read_mappings
 
 @dataclass(frozen=True, kw_only=True)
 class Situation:
-    """A VM of this node that nothing else is done with."""
+    """A VM of this node with no other operation in progress."""
 
     vmid: int
     file: GuestFile
@@ -44,7 +44,7 @@ class Situation:
 
     @classmethod
     def of(cls, host: Host, vmid: int) -> Situation:
-        """Raises MigrationError: no quorum, no such VM here, locked."""
+        """Load the VM's state. Raises MigrationError without quorum, or if it is not here or is locked."""
         with failing():
             host.cfs.require_quorate()
             file = read_config(host, vmid)
@@ -70,7 +70,7 @@ class Situation:
 
     @property
     def resources(self) -> list[str]:
-        """Options that bind it to this node."""
+        """List the options that bind the VM to this node."""
         return local_resources(self.file.current.values)
 
     def mapping_blockers(self, target: str) -> list[str]:
@@ -78,13 +78,13 @@ class Situation:
         return mapping_blockers(self.file.current.values, self.mappings, target, live=self.running)
 
     def lacking(self, node: str, *, shared_only: bool = False) -> list[str]:
-        """Storages of it that a node does not have."""
+        """List the VM's storages that a node does not have."""
         return unavailable(
             (disk for disk in self.disks if disk.shared or not shared_only), self.storages, node
         )
 
     def obstacles(self, target: str, *, with_local_disks: bool) -> Iterator[str]:
-        """As `migrateall` tells them."""
+        """List the blockers as ``migrateall`` reports them."""
         replica = self.replicas.get(target)
         try:
             if replica is not None and replica.reason_against(self.disks, {}, running=self.running):
@@ -103,7 +103,7 @@ class Situation:
 
 
 def check_target(host: Host, target: str) -> None:
-    """Raises MigrationError unless it is a member that can be reached."""
+    """Raise MigrationError unless the target is a reachable cluster member."""
     with failing():
         host.cfs.require_quorate()
         member = host.cfs.members().nodes.get(target)

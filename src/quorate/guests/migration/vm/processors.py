@@ -1,7 +1,7 @@
-"""Whether the target's processors can do all that the guest has come to rely on.
+"""Checks that the target's CPU has every feature that the guest relies on.
 
-A guest sees the processor that it was started with. On one that lacks something, it would crash in the moment
-in which it goes on: so what is missing is named before anything is copied.
+A guest sees the CPU that it was started with, and would crash when resumed on one that lacks a feature. So
+missing features are reported before anything is copied.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ LEVELS: Final[Mapping[str, frozenset[str]]] = {
     "x86-64-v2-AES": frozenset(["aes"]),
     "x86-64-v2": frozenset(["cx16", "lahf_lm", "popcnt", "pni", "sse4_1", "sse4_2", "ssse3"]),
 }
-"""Models that do not depend on a manufacturer, the best first; each needs what follows as well."""
+"""Vendor-neutral models, best first; each also needs the flags of those after it."""
 OTHERWISE: Final = "kvm64"
 QEMU: Final = "/usr/bin/qemu-system-x86_64"
 
 
 def model_of(conf: Mapping[str, str]) -> str:
-    """The guest's processor, as its configuration says."""
+    """Return the guest's configured CPU model."""
     return default_value(conf.get("cpu", ""), "cputype") or OTHERWISE
 
 
@@ -57,12 +57,12 @@ def with_flags(
 
 
 def own_flags(host: Host) -> frozenset[str]:
-    """What this node's processor can do."""
+    """Return this node's CPU flags."""
     return frozenset(parse_cpuinfo(host.settings.at("/proc/cpuinfo").read_text()).flags.split())
 
 
 def common_model(*nodes: Collection[str]) -> str:
-    """The best model that the processors with these flags all have."""
+    """Return the best model that all CPUs with these flags support."""
     needed: set[str] = set()
     best = OTHERWISE
     for model, flags in reversed(list(LEVELS.items())):
@@ -74,7 +74,7 @@ def common_model(*nodes: Collection[str]) -> str:
 
 
 def missing(host: Host, model: str, source: Collection[str]) -> list[str]:
-    """What this node lacks for a guest with KVM. ``source``: what the processor can do on which it runs."""
+    """List the CPU features that this node lacks for a KVM guest. ``source``: the source's CPU flags."""
     if model == "host":
         return sorted({*source} - own_flags(host))
     if model in LEVELS:
@@ -85,7 +85,7 @@ def missing(host: Host, model: str, source: Collection[str]) -> list[str]:
 
 
 def refusal(model: str, node: str, lacking: Collection[str], nodes: Mapping[str, Collection[str]]) -> str:
-    """Why the guest cannot go there, and with what it could. ``nodes``: the flags of all that answered."""
+    """Explain the refusal, and suggest a model that works. ``nodes``: the flags of all that responded."""
     return (
         f"the processors of node '{node}' lack {', '.join(lacking)}, which the guest uses as '{model}':"
         f" give it 'cpu: {common_model(*nodes.values())}', which the processors of {', '.join(sorted(nodes))}"
@@ -94,7 +94,7 @@ def refusal(model: str, node: str, lacking: Collection[str], nodes: Mapping[str,
 
 
 def _unavailable(host: Host, model: str) -> list[str]:
-    """As this node's QEMU says for its own models."""
+    """Query this node's QEMU for the unavailable features of one of its models."""
     try:
         definitions = capabilities.query(host, "query-cpu-definitions", accel="kvm")
     except GuestError as err:

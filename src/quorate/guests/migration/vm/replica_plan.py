@@ -44,7 +44,7 @@ class ReplicaPlan:
 
 
 def replica_plans(host: Host, vmid: int, file: GuestFile) -> dict[str, ReplicaPlan]:
-    """Return them by target node; none if the VM's jobs cannot run. Raises CfsError."""
+    """Return the plans by target node; none if the VM's jobs cannot run. Raises CfsError."""
     if not (jobs := jobs_of(host.cfs, vmid)):
         return {}
     try:

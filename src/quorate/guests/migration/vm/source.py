@@ -1,4 +1,4 @@
-"""What a migration does on the node that the guest leaves, and what it tells the target."""
+"""The source side of a VM's migration, and its commands to the target."""
 
 from __future__ import annotations
 
@@ -58,19 +58,19 @@ from quorate.storage.storages import Storages
 
 @dataclass(kw_only=True)
 class Way:
-    """How the guest travels."""
+    """The transfer settings of a migration."""
 
     type: str = "secure"
     plan: Plan = field(default_factory=Plan)
     volumes: VolumePlan = field(default_factory=VolumePlan)
     mapping: dict[str, str] = field(default_factory=dict)
-    """Of storages."""
+    """Maps source storages to target storages."""
     limits: Limits = field(default_factory=Limits)
     copy_speed: int = 0
-    """Bytes a second for disks; 0: no limit."""
+    """Bytes per second for disks; 0: no limit."""
     machine: str | None = None
     processor: str | None = None
-    """The guest's model, where the real processor matters: with KVM."""
+    """The guest's CPU model if the host CPU matters, that is, with KVM."""
     hardware: Hardware | None = None
     """Of a running guest."""
     with_connections: bool = True
@@ -110,7 +110,7 @@ class Here(SourceNode):
         if journey.way.plan.copied:
             journey.say("copying local disk images")
         with failing():
-            for disk in journey.way.plan.copied:  # one that is lost is not found after hours
+            for disk in journey.way.plan.copied:  # detect a missing one now, not after hours
                 Storages(self._host).info(disk.file)
         for disk in journey.way.plan.copied:
             storage = target_of(disk.storage, journey.way.mapping)
@@ -161,7 +161,7 @@ class Here(SourceNode):
     def transfer_memory(self) -> None:
         journey, uri = self._journey, journey_uri(self._journey)
         journey.say(f"starting online/live migration on {uri}")
-        self._expect_move()  # now: the guest would wait for it later
+        self._expect_move()  # now, to keep it out of the downtime
         has_connections = journey.way.with_connections and is_filtered(self._host, self._vmid)
         with failing():
             send_memory(
@@ -186,7 +186,7 @@ class Here(SourceNode):
                 with failing():
                     cancel(self._qmp)
             except MigrationError:
-                self._qmp.close()  # the next order goes over a new connection
+                self._qmp.close()  # the next command uses a new connection
                 raise
 
     def proceed(self) -> None:
@@ -247,7 +247,7 @@ class Here(SourceNode):
         self._journey.record.remove(self._host.settings)
 
     def close(self) -> None:
-        """Leave the monitor to others."""
+        """Release the monitor for other clients."""
         self._qmp.close()
 
     def _before_move(self) -> None:
@@ -261,7 +261,7 @@ class Here(SourceNode):
         return {*journey.record.renamed.values(), *journey.renamed.values(), *allocated}
 
     def _rename(self) -> None:
-        """The file gets the names that its disks have on the target, before the guest has to stand still."""
+        """Write the target's volume names to the config, before the guest is paused."""
         journey = self._journey
         unknown = {new: old for old, new in journey.renamed.items() if old not in journey.sizes}
         if unknown and "size_limits" in journey.features and journey.tunnel is not None:
@@ -283,7 +283,7 @@ class Here(SourceNode):
 
 
 class There(RemoteTarget):
-    """The target, through a tunnel that is opened again for what must be said."""
+    """The target, reached through a tunnel that is reopened for essential commands."""
 
     _journey: Journey
 
@@ -332,7 +332,7 @@ class There(RemoteTarget):
             raise MigrationError(refusal(model, target, lacking, nodes))
 
     def _other_processors(self, model: str) -> dict[str, list[str]]:
-        """What those of the other nodes can do, as far as they answer: the guest may go there next."""
+        """Return the CPU flags of the other nodes that respond: the guest may migrate there next."""
         host, record = self._journey.host, self._journey.record
         found = {}
         with failing():
@@ -402,5 +402,5 @@ def vars_of(wanted: Start) -> dict[str, object]:
 
 
 def journey_uri(journey: Journey) -> str:
-    """Where the target awaits the memory."""
+    """Return the URI at which the target listens for the memory."""
     return str(journey.started["uri"])

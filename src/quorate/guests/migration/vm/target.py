@@ -1,4 +1,4 @@
-"""What a migration does on the node that the guest comes to: process, disks, the guest's file."""
+"""The target side of a VM's migration: process, disks and config."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ from quorate.storage.names import guest_of
 from quorate.storage.storages import Storages
 
 LOADED_SECONDS: Final = 60.0
-"""From the last byte until the process has digested everything."""
+"""Timeout from the last byte until QEMU has loaded the whole state."""
 KILL_SECONDS: Final = 10.0
 POLL_SECONDS: Final = 0.005
 EXTENSIONS: Final = ("config", "nbd_tls", "unlocked", "size_limits")
@@ -47,7 +47,7 @@ ARRIVED: Final = ("paused", "prelaunch", "postmigrate", "running", "shutdown", "
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Start:
-    """How the process is to be started, as the source asks."""
+    """The source's parameters for starting the target's QEMU."""
 
     type: str
     address: str
@@ -156,7 +156,7 @@ class Destination(TargetNode):
                 reactivate_disks(monitor, self._host.settings, self._vmid)
             else:
                 if monitor.execute("query-status")["status"] == "shutdown":
-                    monitor.execute("quit")  # the guest switched itself off on the way
+                    monitor.execute("quit")  # the guest powered off during the migration
                     return True
                 monitor.execute("cont")
                 self.resumed = self._host.clock.monotonic()
@@ -179,14 +179,14 @@ class Destination(TargetNode):
             if file.current.values.get("lock") == "migrate":
                 del file.current.values["lock"]
                 write_config(self._host, self._vmid, file)
-        # Without a record all was done before, and the source has not heard of it
+        # Without a record everything is already done, and the source missed the response
         if self._record is not None and self._record.running:
             state = "paused" if self._record.was_paused else "running"
             announce(self._host, self._vmid, file.current.values, state)
 
     def kill(self) -> None:
         self.close()
-        # At once: while it waits for memory it hears nothing, and nothing of it is worth keeping.
+        # Kill it at once: it does not respond while it waits for memory, and has no state worth keeping.
         if (pid := running_pid(self._host.settings, self._vmid)) is not None:
             if not RuntimeFiles(self._host.settings, self._vmid).standby.exists():
                 return  # the guest was started or resumed here since
@@ -266,5 +266,5 @@ class Destination(TargetNode):
         raise MigrationError(NO_PORT)
 
     def close(self) -> None:
-        """Leave the monitor to others."""
+        """Release the monitor for other clients."""
         self._qmp.close()

@@ -1,7 +1,7 @@
 """One migration from its checks to its last line in the log (guests 10.3).
 
-A second process watches the one that migrates. If that is killed, the watcher puts both nodes in order from
-the record on disk.
+A second process watches the one that migrates. If that is killed, the watcher recovers both nodes from the
+record on disk.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ LOCK: Final = "/var/lock/pve-manager/pve-migrate-{}"
 """Held by a migration, and by a replication of the same guest."""
 LOCK_SECONDS: Final = 10.0
 SLICE: Final = 0.5
-"""A request to stop is heard after this at the latest."""
+"""A request to stop is noticed after this at the latest."""
 
 Begin = Callable[[Phase], None]
 Supervise = Callable[[OutgoingMigration], AbstractContextManager[None]]
@@ -115,7 +115,7 @@ def supervised(host: Host, vmid: int, say: Say) -> Iterator[tuple[Host, Supervis
 def settle_record(
     host: Host, vmid: int, say: Callable[[str], None], patience: float = DECISION_SECONDS
 ) -> Place | None:
-    """Put both nodes in order after a migration of this guest that was interrupted; None: there was none."""
+    """Recover both nodes after an interrupted migration of this guest; return None if there was none."""
     discard_outdated(host, vmid)
     record = Outgoing.load(host.settings, vmid)
     if record is None:
@@ -139,7 +139,7 @@ def settle_record(
 def _prepare(
     host: Host, vmid: int, wishes: Wishes, say: Callable[[str], None], guest: Guest | None
 ) -> Journey:
-    """All that can be known before anything is changed."""
+    """Check all that can be known before anything is changed."""
     usual = Usual.of(host)
     kind, network = wishes.type or usual.type, wishes.network or usual.network
     if wishes.online:
@@ -212,7 +212,7 @@ def _prepare(
 
 
 def _speeds(plan: disks.Plan, situation: Situation, wishes: Wishes) -> list[dict[str, float]]:
-    """Limits of the storages between which disks travel."""
+    """Return the bandwidth limits of the source and target storages."""
     sources = {disk.storage for disk in plan.local}
     names = sources | {disks.target_of(name, wishes.mapping) for name in sources}
     found = [situation.storages[name].options.get("bwlimit") for name in sorted(names)]
@@ -240,7 +240,7 @@ def _go(journey: Journey, begin: Begin) -> None:
     try:
         migrate(here, there, running=journey.record.running, begin=begin)
     finally:
-        here.close()  # whoever settles what is left has to talk to QEMU
+        here.close()  # the recovery needs the monitor
         there.close()
         if journey.replica is not None:
             journey.replica.close()
@@ -261,12 +261,12 @@ def migration_lock(host: Host, vmid: int) -> Iterator[None]:
 
 
 def _watched(host: Host, vmid: int, say: Callable[[str], None]) -> AbstractContextManager[None]:
-    """Have a second process settle the migration if this one is killed or fails unexpectedly."""
+    """Have a second process recover the migration if this one is killed or fails unexpectedly."""
     return watched(lambda: settle_record(host, vmid, say), handled=MigrationError, log=say)
 
 
 class _Interrupts:
-    """Requests to stop, which are heard where we wait, until it is too late for them."""
+    """Stop requests, which take effect during waits until it is too late to cancel."""
 
     def __init__(self) -> None:
         self.journey: OutgoingMigration | None = None
@@ -301,7 +301,7 @@ class _Interrupts:
 
 
 class _Log:
-    """Lines with the time in front, as those of the original."""
+    """Logs lines with a timestamp prefix, as the original does."""
 
     def __init__(self, host: Host) -> None:
         self._host = host

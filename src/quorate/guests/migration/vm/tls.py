@@ -1,4 +1,4 @@
-"""Migration through QEMU's own TLS: each node shows the certificate that the cluster's authority gave it."""
+"""Migration through QEMU's own TLS: each node presents its certificate from the cluster CA."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ DIRECTORY: Final = "/run/qemu-server/tls"
 
 
 def add_credentials(host: Host, monitor: KeptMonitor, endpoint: Literal["server", "client"]) -> None:
-    """Tell QEMU with what to identify itself, and that the other side must show a certificate as well."""
+    """Add the node's TLS credentials to QEMU, and require a certificate from the peer."""
     directory = _directory(host, endpoint)
     values = {
         "qom-type": "tls-creds-x509",
@@ -41,7 +41,7 @@ def client_options(node: str) -> dict[str, str]:
 
 
 def remove_credentials(monitor: KeptMonitor) -> None:
-    """Harmless if there are none."""
+    """Remove the TLS credentials, if there are any."""
     try:
         monitor.execute("object-del", {"id": TLS_OBJECT})
     except RefusedError:
@@ -49,7 +49,7 @@ def remove_credentials(monitor: KeptMonitor) -> None:
 
 
 def _directory(host: Host, endpoint: str) -> Path:
-    """The node's certificate and the authority's under the names that QEMU looks for."""
+    """Return a directory with the node and CA certificates under the names that QEMU expects."""
     directory = host.settings.at(DIRECTORY)
     own = host.settings.mountpoint / "nodes" / host.node
     links = {

@@ -1,4 +1,4 @@
-"""Sends a running guest's disks and memory to the target: orders to QEMU, which moves the bytes itself."""
+"""Sends a running guest's disks and memory to the target: commands to QEMU, which moves the bytes itself."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ POLL_SECONDS: Final = 0.02
 EVENT_SECONDS: Final = 0.1
 """Between polls near the end of the transfer. QEMU's events end the wait, so this adds no downtime."""
 REST_SECONDS: Final = 0.5
-"""While its end is far away."""
+"""Between polls earlier in the transfer."""
 DISK_SECONDS: Final = block_jobs.POLL_SECONDS
 REPORT_SECONDS: Final = block_jobs.REPORT_SECONDS
 CANCEL_SECONDS: Final = 60.0
@@ -67,7 +67,7 @@ def mirror(
     check: Callable[[], None] = lambda: None,
     sizes: Mapping[str, int] | None = None,
 ) -> None:
-    """Copy disks to the target's new volumes, one after the other; all stay equal from then on.
+    """Copy disks to the target's new volumes, one after the other; all stay in sync from then on.
 
     ``socket``: of the target's NBD server, a path or an address and port. ``tls``: the client's options.
     ``check`` raises when the target is gone. ``sizes``: by key, of exports that are larger than the disk.
@@ -119,9 +119,10 @@ def send_memory(
     clock: Clock,
     replica: Replica | None = None,
 ) -> None:
-    """Returns when all has arrived and the guest stands still here. ``target``: what its QEMU can do.
+    """Send the memory; return once all has arrived and the guest is paused here.
 
-    ``check`` raises when the target is gone: QEMU's own connection would wait for minutes.
+    ``target``: its QEMU's capabilities. ``check`` raises when the target is gone: QEMU's own connection would
+    wait for minutes.
     """
     known = [each["capability"] for each in monitor.execute("query-migrate-capabilities")]
     say("set migration capabilities")
@@ -175,7 +176,7 @@ def _follow(
         if status in ("failed", "cancelled", None):
             reason = f" - {answer['error-desc']}" if "error-desc" in answer else ""
             raise MigrationError(f"migration status error: {status}{reason}")
-        if status == "pre-switchover" and not continued:  # it says so for a moment after the order
+        if status == "pre-switchover" and not continued:  # the status lags behind the command
             continued = True
             jobs.finish()
             jobs.release()
@@ -230,7 +231,7 @@ def wait_until_cancelled(monitor: KeptMonitor, clock: Clock) -> None:
 
 
 def proceed(monitor: KeptMonitor, clock: Clock) -> None:
-    """Let the guest go on. A target that is ending may hold the lock of a shared disk for a moment."""
+    """Resume the guest. A target that is exiting may hold the lock of a shared disk for a moment."""
     end = clock.monotonic() + CANCEL_SECONDS
     while True:
         try:

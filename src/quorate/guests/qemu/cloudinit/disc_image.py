@@ -8,7 +8,7 @@ from io import BytesIO
 from typing import Final
 
 LEVEL: Final = 3
-"""Of ISO 9660: the highest that all readers know."""
+"""The highest ISO 9660 level that all readers support."""
 
 
 def disc_image(label: str, files: Mapping[str, bytes]) -> bytes:
@@ -28,13 +28,13 @@ def disc_image(label: str, files: Mapping[str, bytes]) -> bytes:
 
 
 def _above(path: str) -> list[str]:
-    """The directories that lead to a file."""
+    """List a file's parent directories."""
     parts = path.split("/")[:-1]
     return ["/".join(parts[:length]) for length in range(1, len(parts) + 1)]
 
 
 def _plain(path: str, *, is_file: bool = False) -> str:
-    """The name for readers that know nothing but capitals."""
+    """Return the name for readers that support only upper case."""
     from pycdlib.utils import mangle_dir_for_iso9660, mangle_file_for_iso9660
 
     *parts, last = path.split("/")

@@ -1,7 +1,7 @@
 """Changes of a VM's configuration: what applies at once, and what waits for the next start (guests 1.4).
 
 Each change goes to the pending section first. Volumes that no drive uses any more become ``unusedN``; those
-that are to be removed for good are returned, for who holds the storages.
+that are to be destroyed are returned, for the caller to delete.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ def stored_keys(file: GuestFile) -> set[str]:
 def put_pending(
     file: GuestFile, values: Mapping[str, str], delete: Iterable[str] = (), revert: Iterable[str] = ()
 ) -> None:
-    """Note changes as pending. ``delete``: with `FORCED` before a key its volume goes for good."""
+    """Record changes as pending. ``delete``: with `FORCED` before a key its volume is destroyed."""
     pending = file.section(SECTION)
     removed = deleted_keys(pending)
     for key in revert:
@@ -61,7 +61,7 @@ def put_pending(
         pending.values.pop(name, None)
     for key, value in values.items():
         removed.pop(key, None)
-        if key == "description":  # waits for nothing, and may have any text
+        if key == "description":  # applies at once, and may have any text
             file.current.notes = value
             pending.values.pop(key, None)
         else:
@@ -71,8 +71,11 @@ def put_pending(
 
 
 def apply_pending(file: GuestFile, vmid: int, *, running: bool, done: Collection[str] = ()) -> list[str]:
-    """Make pending changes the current configuration: all, or those that a ``running`` VM can take, and
-    those that it was told already (``done``). Returns volumes to remove, which belong to VM ``vmid``."""
+    """Make pending changes the current configuration: all, or those that a ``running`` VM can take, and those
+    already applied to it (``done``).
+
+    Returns volumes to remove, which belong to VM ``vmid``.
+    """
     if SECTION not in file:
         return []
     pending, current = file[SECTION], file.current
@@ -113,7 +116,7 @@ def apply_partly(file: GuestFile, vmid: int, key: str, value: str | None) -> lis
 
 
 def waiting(file: GuestFile) -> dict[str, str]:
-    """The changes that wait for the next start, by option; without those to delete."""
+    """Return the pending values by option, without pending deletions."""
     pending = file[SECTION].values if SECTION in file else {}
     return {key: value for key, value in pending.items() if key != "delete"}
 
@@ -121,8 +124,10 @@ def waiting(file: GuestFile) -> dict[str, str]:
 def release_waiting(
     file: GuestFile, vmid: int, before: Mapping[str, str], delete: Iterable[str] = ()
 ) -> list[str]:
-    """What becomes of volumes that were only named by changes that waited, and no longer do. ``before``: what
-    `waiting` said; ``delete``: as for `put_pending`. Returns volumes to remove."""
+    """Release the volumes that only pending changes referred to, and no longer do.
+
+    ``before``: the earlier result of `waiting`; ``delete``: as for `put_pending`. Returns volumes to remove.
+    """
     forced = {key.removeprefix(FORCED) for key in delete if key.startswith(FORCED)}
     doomed = []
     for key, value in before.items():
@@ -131,7 +136,7 @@ def release_waiting(
 
 
 def new_media(file: GuestFile) -> dict[str, Drive]:
-    """The CD drives of which nothing but the medium changes, and what comes into them: no start is needed."""
+    """Return the new media of CD drives in which nothing else changes; these need no restart."""
     pending = file[SECTION].values if SECTION in file else {}
     found = {}
     for key in DRIVES:
@@ -143,14 +148,14 @@ def new_media(file: GuestFile) -> dict[str, Drive]:
 
 
 def coming(file: GuestFile) -> dict[str, str]:
-    """The configuration as it will be from the next start."""
+    """Return the configuration as it will be from the next start."""
     pending = file[SECTION] if SECTION in file else KeyValues([])
     merged = {**file.current.values, **pending.values}
     return {key: value for key, value in merged.items() if key not in ("delete", *deleted_keys(pending))}
 
 
 def _released(file: GuestFile, vmid: int, key: str, old: str | None, *, forced: bool) -> list[str]:
-    """What becomes of the volume of a drive that was deleted or replaced. Another guest's stays with it."""
+    """Release the volume of a deleted or replaced drive. Another guest's volume is left alone."""
     if old is None or key not in VOLUMES:
         return []
     drive = Drive.parse(old)
@@ -178,7 +183,7 @@ def _drop_attached_from_unused(current: KeyValues) -> None:
 
 
 def _all(file: GuestFile) -> Iterable[tuple[str, str]]:
-    """Every reference to a volume, snapshots included."""
+    """List every reference to a volume, snapshots included."""
     for section in (file.current, *(file[name] for name in file)):
         yield from volumes(section.values)
 

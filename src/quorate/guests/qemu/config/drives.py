@@ -1,6 +1,6 @@
-"""Drives and network cards as a VM's configuration writes them: ``VOLUME,key=value,...`` (guests 1.6). Pure.
+"""Drives and NICs as a VM's configuration writes them: ``VOLUME,key=value,...`` (guests 1.6). Pure.
 
-Keys that mean nothing here stay: other programs wrote them.
+Unknown keys are preserved: other programs wrote them.
 """
 
 from __future__ import annotations
@@ -43,12 +43,12 @@ MODELS: Final = {
     "rtl8139": "rtl8139",
     "vmxnet3": "vmxnet3",
 }
-"""Network cards, and what QEMU calls them."""
+"""NIC models and their QEMU device names."""
 TPM_FORMATS: Final = ("raw", "qcow2")
 DEFAULT_MAC_PREFIX: Final = "BC:24:11"
 
 CLOUD_INIT: Final = re.compile(r".*[:/]vm-\d+-cloudinit(?:\.\w+)?")
-"""Volumes with cloud-init data, which are made anew at each start."""
+"""Volumes with cloud-init data, which are regenerated at each start."""
 _NEW: Final = re.compile(r"(?:([^/:\s]+):)?(\d+(?:\.\d+)?)")
 _WITH_UNIT: Final = re.compile(r"(?:[^/:\s]+:)?(?i:\d+(\.\d+)?[kmgt](i?b)?)")
 _IMAGE_FORMATS: Final = ("raw", "qcow2", "vmdk")
@@ -101,7 +101,7 @@ class Drive:
 
     @property
     def volume_name(self) -> VolumeName | None:
-        """What its volume's name says, on a storage of any type; None for paths and invalid names."""
+        """Its parsed volume name, on a storage of any type; None for paths and invalid names."""
         try:
             return None if self.volume is None else parse_any_name(self.file.partition(":")[2])
         except StorageError:
@@ -114,7 +114,7 @@ class Drive:
 
     @property
     def new(self) -> tuple[str | None, int] | None:
-        """``STORAGE:GIB``, a volume that is to be made: storage and bytes. None: it is there."""
+        """Storage and bytes of a ``STORAGE:GIB`` allocation request; None for any other drive."""
         match = _NEW.fullmatch(self.file)
         return (match[1], round(float(match[2]) * UNITS["G"])) if match else None
 
@@ -131,12 +131,12 @@ class Drive:
         return self.options.get("format") or (extension if extension in ("qcow2", "vmdk") else "raw")
 
     def require_lasting(self, key: str) -> None:
-        """Raises ValueError for a drive of a running VM whose changes go when that ends."""
+        """Raise ValueError for a running VM's drive whose writes are discarded when the VM stops."""
         if is_true(self.options.get("snapshot")):
             raise ValueError(f"disk '{key}' discards changes ('snapshot=1'): shut the VM down first")
 
     def with_options(self, file: str | None = None, **options: str | None) -> Drive:
-        """Another file or other options; None removes one."""
+        """Return a copy with another file or other options; None removes an option."""
         merged = {**self.options, **{key: value for key, value in options.items() if value is not None}}
         kept = {key: value for key, value in merged.items() if key not in options or options[key] is not None}
         return Drive(self.file if file is None else file, kept)
@@ -144,7 +144,7 @@ class Drive:
 
 @dataclass(frozen=True, slots=True)
 class Nic:
-    """A network card. ``mac`` None: one is to be made."""
+    """A NIC. ``mac`` None: an address has to be generated."""
 
     model: str
     mac: str | None = None
@@ -172,7 +172,7 @@ class Nic:
 
 
 def drives(conf: Mapping[str, str]) -> Iterator[tuple[str, Drive]]:
-    """The drives of a configuration, in their order. Raises ValueError for a wrong one."""
+    """List a config's drives in order. Raises ValueError for an invalid one."""
     for key in DRIVES:
         if key in conf:
             yield key, drive_of(key, conf[key])
@@ -184,16 +184,16 @@ def drive_of(key: str, text: str) -> Drive:
 
 
 def nics(conf: Mapping[str, str]) -> Iterator[tuple[int, Nic]]:
-    """The network cards by number. Raises ValueError for a wrong one."""
+    """Return the NICs by index. Raises ValueError for an invalid one."""
     for number, key in enumerate(NICS):
         if key in conf:
             yield number, _parsed(key, Nic.parse, conf[key])
 
 
 def volumes(conf: Mapping[str, str]) -> Iterator[tuple[str, str]]:
-    """Keys and volume IDs of everything that a configuration refers to, unused disks included."""
+    """List the keys and volume IDs of everything that a configuration refers to, unused disks included."""
     for key in VOLUMES:
-        # Also of a line that is wrong otherwise: it may be needed
+        # Even from an otherwise invalid line: the volume may be needed
         if key in conf and (volume := Drive(properties(conf[key], "file").get("file", "")).volume):
             yield key, volume
 
@@ -238,7 +238,7 @@ def format_problem(key: str, drive: Drive) -> str | None:
 
 
 def free_unused(conf: Mapping[str, str]) -> str:
-    """The next key for a volume that is no longer a drive. Raises ValueError."""
+    """Return the first free ``unusedN`` key. Raises ValueError."""
     for key in UNUSED:
         if key not in conf:
             return key

@@ -1,4 +1,4 @@
-"""Which operations a VM's disks allow, judged from its config and storage.cfg. No I/O on the storages."""
+"""Which operations a VM's disks allow, determined from its config and storage.cfg. No I/O on the storages."""
 
 from __future__ import annotations
 

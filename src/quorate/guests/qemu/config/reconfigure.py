@@ -1,4 +1,4 @@
-"""Changes the configuration of a VM of this node, with the volumes that they make or remove (guests 1.4).
+"""Changes the configuration of a VM of this node, creating and deleting volumes as needed (guests 1.4).
 
 Everything raises GuestError; then nothing was changed, except that a failed hot-plug stays pending.
 """
@@ -59,8 +59,11 @@ BLOCK: Final = 4096
 
 @dataclass(frozen=True, kw_only=True)
 class Change:
-    """``delete``: keys, with `FORCED` before those whose volumes go for good. ``digest``: the file's, if it
-    must not have changed."""
+    """A config change.
+
+    ``delete``: keys, with `FORCED` before those whose volumes are destroyed. ``digest``: the file's, if it
+    must not have changed.
+    """
 
     values: Mapping[str, str] = field(default_factory=dict)
     delete: Sequence[str] = ()
@@ -105,7 +108,7 @@ def change(
             if not FAST.issuperset((*values, *wanted.delete, *wanted.revert)):
                 warn_about_start(host, vmid, coming(file))
             running = running_pid(host.settings, vmid) is not None
-            # The memory on its disk fits the VM as it was
+            # The saved RAM matches the VM's old config
             suspended = file.current.values.get("lock") == SUSPENDED
             doomed = apply_pending(
                 file, vmid, running=running or suspended, done=CLOUD_INIT if running else ()
@@ -151,7 +154,7 @@ def _follow_cloud_init(host: Host, vmid: int, file: GuestFile, keys: Collection[
 
 
 def update_cloud_init(host: Host, vmid: int) -> None:
-    """Write a VM's cloud-init data anew, with the changes of them that wait for its next start."""
+    """Regenerate a VM's cloud-init data, including pending cloud-init changes."""
     with opened(host, vmid, None, skiplock=False) as file:
         running = running_pid(host.settings, vmid) is not None
         doomed = apply_pending(file, vmid, running=running, done=CLOUD_INIT)
@@ -165,7 +168,7 @@ def update_cloud_init(host: Host, vmid: int) -> None:
 
 
 def unlock(host: Host, vmid: int) -> None:
-    """Take away the lock of an operation that was interrupted."""
+    """Remove the lock of an operation that was interrupted."""
     with opened(host, vmid, None, skiplock=True) as file:
         if file.current.values.pop("lock", None) is not None:
             write_config(host, vmid, file)

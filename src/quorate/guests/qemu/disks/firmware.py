@@ -1,4 +1,4 @@
-"""UEFI for VMs: OVMF's program, and its variables on a disk of the VM, ``efidisk0`` (guests 1.5). Pure."""
+"""UEFI for VMs: OVMF's code, and its variables on a disk of the VM, ``efidisk0`` (guests 1.5). Pure."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ class Firmware(NamedTuple):
 
     code: str
     variables: str
-    """As a new VM gets them."""
+    """The initial variables of a new VM."""
     secure: bool = False
-    """It starts signed systems alone, and nothing but itself may write the variables."""
+    """It boots only signed systems, and only the firmware may write the variables."""
     size: int = 528 << 10
     """Bytes of the variable store."""
 

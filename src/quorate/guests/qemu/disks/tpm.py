@@ -1,5 +1,8 @@
 """A TPM for VMs, by Debian's package swtpm: a process beside QEMU that keeps its state on a disk of the VM,
-``tpmstate0``. Windows 11 asks for one."""
+``tpmstate0``.
+
+Windows 11 requires one.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ SETUP: Final = "/usr/bin/swtpm_setup"
 PROGRAM: Final = "/usr/bin/swtpm"
 NEWER: Final = "v2.0"
 SHUTDOWN: Final = (3).to_bytes(4)
-"""An order on its control channel, which is answered with four bytes."""
+"""A command on swtpm's control channel; the response has four bytes."""
 VERSIONS: Final = ("v1.2", NEWER)
 
 
@@ -37,14 +40,14 @@ def tpm_options(vmid: int, conf: Mapping[str, str]) -> Iterator[str]:
 
 
 def setup_command(conf: Mapping[str, str], state: Path) -> list[str]:
-    """Makes its keys, unless it has some."""
+    """Return the command that creates the TPM's keys, unless they exist."""
     words = [SETUP, "--tpmstate", f"file://{state}", "--createek", "--create-ek-cert"]
     words += ["--create-platform-cert", "--lock-nvram", "--not-overwrite", "--runas", "0"]
     return [*words, "--config", "/etc/swtpm_setup.conf", *_version(conf)]
 
 
 def command(vmid: int, conf: Mapping[str, str], state: Path) -> list[str]:
-    """It ends with QEMU."""
+    """Return the command for swtpm, which exits with QEMU."""
     words = [PROGRAM, "socket", "--tpmstate", f"backend-uri=file://{state},mode=0600"]
     words += ["--ctrl", f"type=unixio,path={DIRECTORY}/{vmid}.swtpm,mode=0600"]
     return [*words, "--terminate", "--daemon", *_version(conf)]

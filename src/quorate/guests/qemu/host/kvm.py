@@ -1,7 +1,7 @@
 """Whether KVM works on this node.
 
 A hypervisor may offer ``/dev/kvm`` to its guests and yet run nothing but firmware in it: all kernels hang.
-Such a KVM does not even support what every processor has had since 2004, so that is asked for.
+Such a KVM does not even support what every CPU has had since 2004, so that is what is checked.
 """
 
 from __future__ import annotations

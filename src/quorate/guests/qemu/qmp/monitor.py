@@ -50,7 +50,7 @@ T = TypeVar("T")
 
 
 class MonitorError(QuorateError):
-    """A VM's monitor could not be reached, or did not answer; the text says what was tried."""
+    """A VM's monitor could not be reached, or did not respond; the message names what was tried."""
 
 
 class MonitorTimeoutError(MonitorError):
@@ -106,7 +106,7 @@ class Monitor:
         self._runner = asyncio.Runner()
         self._client = QmpClient(f"VM {vmid}")
         self._client.negotiate = False  # the library would take a late response for that of its handshake
-        # It logs what it raises as well.
+        # The library also logs the errors that it raises.
         logging.getLogger("qemu.qmp").setLevel(logging.CRITICAL)
 
     def __enter__(self) -> Self:
@@ -127,7 +127,7 @@ class Monitor:
         if self._agent is not None:
             self._agent.__exit__()
             return
-        # After 'quit' the other side is gone: its end of the conversation is no error.
+        # After 'quit' QEMU is gone, so a closed connection is not an error.
         with contextlib.suppress(QMPError, OSError, EOFError, TimeoutError):
             self._runner.run(asyncio.wait_for(self._client.disconnect(), ANSWER_SECONDS))
         self._runner.close()
@@ -218,18 +218,18 @@ async def _within(work: Coroutine[Any, Any, T], seconds: float) -> T:
 
 
 def ask(settings: Settings, vmid: int, command: str, arguments: Mapping[str, object] | None = None) -> Any:
-    """One command over a connection of its own. Raises MonitorError."""
+    """Run one command over a new connection. Raises MonitorError."""
     with Monitor(settings, vmid) as monitor:
         return monitor.execute(command, arguments)
 
 
 def human_command(settings: Settings, vmid: int, line: str) -> str:
-    """What QEMU answers to a command as people type it. Raises MonitorError."""
+    """Run a human monitor (HMP) command and return its output. Raises MonitorError."""
     with Monitor(settings, vmid) as monitor:
         answer = monitor.execute("human-monitor-command", {"command-line": line}, seconds=HUMAN_SECONDS)
     return str(answer).replace("\r\n", "\n")
 
 
 def state_of(settings: Settings, vmid: int) -> str:
-    """QEMU's word for the VM's state: running, paused, prelaunch, inmigrate, postmigrate, shutdown ..."""
+    """Return the VM's QMP run state: running, paused, prelaunch, inmigrate, postmigrate, shutdown ..."""
     return str(ask(settings, vmid, "query-status")["status"])

@@ -1,7 +1,7 @@
 """One conversation with a VM's monitor: bytes in, bytes out, usage at the end. Pure (guests 1.8, 7.4).
 
-The other side may be stuck or hostile: everything that it says is bounded and checked. Commands go through
-`monitor` and the library qemu.qmp, which bounds no conversation, and takes several times the processor time.
+The peer may be stuck or hostile: everything that it sends is bounded and checked. Commands go through
+`monitor` and the library qemu.qmp, which bounds no conversation, and takes several times the CPU time.
 """
 
 from __future__ import annotations
@@ -15,15 +15,15 @@ from quorate.base.errors import QuorateError
 from quorate.guests.core.usage import DiskTraffic
 
 MAX_BYTES: Final = 1 << 20
-"""All that a monitor may say in one conversation; 70 disks with their images are some 300 kB."""
+"""Maximum bytes received in one conversation; 70 disks with their images are some 300 kB."""
 MAX_LINES: Final = 1000
-"""Answers and events: of those a busy VM sends a few a second."""
+"""Limit on responses and events; a busy VM sends a few events per second."""
 MAX_NUMBER: Final = (1 << 63) - 1
-"""Counters are below it; QEMU says 2^64 - 1 for what it does not know."""
+"""Upper bound for counters; QEMU reports 2^64 - 1 for an unknown value."""
 POLLING_SECONDS: Final = 10
-"""How often the guest's driver is asked for its memory: once a round of the status daemon."""
+"""Polling interval for the guest's memory statistics: once per round of the status daemon."""
 STALE_SECONDS: Final = 60
-"""What it said of a running guest's memory longer ago is no longer true: its driver has gone."""
+"""Older memory statistics of a running guest are stale: its driver is gone."""
 
 _BALLOON: Final = {"path": "/machine/peripheral/balloon0"}
 _POLLING: Final = "guest-stats-polling-interval"
@@ -31,7 +31,7 @@ _STATUS: Final = re.compile(r"[a-z][a-z-]{0,31}")
 
 
 class QmpError(QuorateError):
-    """The monitor does not keep to the protocol; the text says what it did."""
+    """The monitor violated the protocol; the message describes how."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,17 +45,17 @@ class GuestMemory:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MonitorUsage:
-    """What a monitor said; None is not known."""
+    """The usage that a monitor reported; None means unknown."""
 
     status: str | None = None
-    """QMP's word: running, paused, prelaunch ..."""
+    """The QMP run state: running, paused, prelaunch ..."""
     disks: DiskTraffic | None = None
     memory: GuestMemory | None = None
     balloon: int | None = None
     """Bytes that the balloon leaves to the guest; only from a `BalloonConversation`."""
 
     def memory_used(self, now: float) -> int | None:
-        """Bytes that the guest does not call free; ``now``: epoch seconds."""
+        """Return the bytes that the guest does not report as free; ``now``: epoch seconds."""
         if self.memory is None:
             return None
         if self.status == "running" and abs(now - self.memory.updated) > STALE_SECONDS:
@@ -64,7 +64,7 @@ class MonitorUsage:
 
 
 class Conversation:
-    """Greeting, capabilities, all questions at once, and where it is needed the wish for its memory."""
+    """Greeting, capabilities, all queries at once and, if needed, enabling of memory statistics."""
 
     def __init__(self) -> None:
         self._buffer = bytearray()
@@ -78,11 +78,11 @@ class Conversation:
 
     @property
     def done(self) -> bool:
-        """Everything was answered."""
+        """Whether all responses have arrived."""
         return self._done
 
     def received(self, data: bytes) -> bytes:
-        """What is to be sent now; nothing means that more has to come, or that it is ``done``.
+        """Process input and return the bytes to send; empty if more input is needed, or when ``done``.
 
         Raises QmpError.
         """
@@ -103,7 +103,7 @@ class Conversation:
         return send
 
     def usage(self) -> MonitorUsage:
-        """What was learnt so far."""
+        """Return the usage collected so far."""
         return MonitorUsage(
             status=_status(self._answers.get("query-status")),
             disks=_disks(self._answers.get("query-blockstats")),
@@ -119,14 +119,14 @@ class Conversation:
             return self._ask("qmp_capabilities")
         name = said.get("id")
         if not isinstance(name, str) or name not in self._open or not ("return" in said or "error" in said):
-            return b""  # an event, or nothing that we asked
+            return b""  # an event, or an unrelated response
         self._open.remove(name)
         self._answers[name] = said.get("return")
         if name == "qmp_capabilities":
             if "error" in said:
                 raise QmpError("it rejected the handshake")
             return self._commands()
-        # A guest reports its memory only if QEMU is told to ask it; 0 is QEMU's default.
+        # A guest reports its memory only if QEMU has a polling interval; 0 is QEMU's default.
         if name == _POLLING and type(said.get("return")) is int and said["return"] == 0:
             return self._ask("qom-set", **_BALLOON, property=_POLLING, value=POLLING_SECONDS)
         self._done = not self._open
@@ -177,7 +177,7 @@ def _status(answer: object) -> str | None:
 
 
 def _disks(answer: object) -> DiskTraffic | None:
-    """All devices together; the images below them are counted with them."""
+    """Sum the traffic of all devices, which includes that of their underlying images."""
     if not isinstance(answer, list):
         return None
     read = written = 0

@@ -1,7 +1,7 @@
 """Queries the monitors of all running VMs in parallel, with one timeout for all (guests 7.4).
 
-A monitor serves one client at a time: who comes while a migration talks to it waits in vain, as at one that
-is stuck. Such a one is left alone for a while, so that it costs no further round its time.
+A monitor serves one client at a time, so one that a migration holds times out like one that is stuck. It is
+then skipped for a while, so that it does not delay later rounds.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class _Talk:
 
 
 class Monitors:
-    """Remembers which monitors did not answer, and as which process."""
+    """Remembers which monitors did not respond, and their PIDs."""
 
     def __init__(
         self,
@@ -50,7 +50,7 @@ class Monitors:
         self._failures = Failures()
 
     def ask(self, machines: Mapping[int, int]) -> dict[int, MonitorUsage]:
-        """``machines``: process by VM. Who did not answer is missing in the result."""
+        """Query the monitors. ``machines``: PID by VMID. VMs that do not respond are omitted."""
         now = self._monotonic()
         self._silent = {
             vmid: (pid, until)
@@ -66,7 +66,7 @@ class Monitors:
                 self._failures.ended(self._what(vmid))
             else:
                 self._silent[vmid] = (machines[vmid], self._monotonic() + LEFT_ALONE_SECONDS)
-                # No warning: during a migration it is as it should be.
+                # No warning: this is expected during a migration.
                 self._failures.began(self._what(vmid), answer, warn=False)
         return found
 
@@ -92,7 +92,7 @@ class Monitors:
         return f"ask the monitor of VM {vmid}"
 
     def _talk(self, conversations: Mapping[int, Conversation]) -> dict[int, MonitorUsage | str]:
-        """What each said, or what went wrong; those whose turn did not come are missing."""
+        """Return each monitor's result or error; those not reached in time are omitted."""
         ended: dict[int, MonitorUsage | str] = {}
         waiting = deque(conversations.items())
         talks: dict[int, _Talk] = {}
@@ -142,12 +142,12 @@ class Monitors:
 
 
 def _continue(talk: _Talk) -> MonitorUsage | str | None:
-    """Hear what came and say what is to be said; the result at the end."""
+    """Read the available input and send the next commands; return the result when done."""
     try:
         data = talk.socket.recv(READ_BYTES)
         if not data:
             return "it hung up"
-        # What we say is less than 2 kB in all: it fits into the socket's buffer, whether it is read or not.
+        # We send less than 2 kB in all: it fits into the socket's buffer, whether it is read or not.
         talk.socket.sendall(talk.conversation.received(data))
     except BlockingIOError:
         return None

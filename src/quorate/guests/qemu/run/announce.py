@@ -1,4 +1,4 @@
-"""Tells the cluster a VM's new state at once; the status daemon's next round would be up to 10 s away."""
+"""Publishes a VM's new state at once; the status daemon's next round would be up to 10 s away."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from quorate.node.host import Host
 
 
 def announce(host: Host, vmid: int, conf: Mapping[str, str], state: str | None) -> None:
-    """``state``: QEMU's word, None: it has ended. What does not get through, the next round tells."""
+    """Publish the QMP run ``state``; None means stopped. After a failure, the next round publishes it."""
     old = not (host.settings.rrd_dir / "pve-vm-9.0").is_dir()
     found = virtual_machine(vmid, "".join(f"{key}: {value}\n" for key, value in conf.items()))
     use = GuestUse(status=state, uptime=0) if state is not None else None

@@ -156,13 +156,15 @@ def without_locking(argv: list[str], keys: Collection[str]) -> list[str]:
 
 
 def pretty(words: list[str]) -> str:
-    """One option a line, to be read and to be pasted into a shell."""
+    """Format the command with one option per line, for reading and for pasting into a shell."""
     return re.sub(r" (?=-[a-z])", " \\\\\n  ", shlex.join(words))
 
 
 def uses_kvm(conf: Mapping[str, str], *, available: bool) -> bool:
-    """Whether the VM runs on KVM: where it is there, unless the configuration says ``kvm: 0``. One that asks
-    for KVM with ``kvm: 1`` gets nothing else. Raises CommandLineError."""
+    """Return whether the VM uses KVM: if available, unless the config has ``kvm: 0``.
+
+    With ``kvm: 1`` there is no fallback. Raises CommandLineError.
+    """
     wanted = conf.get("kvm")
     if wanted is not None and is_true(wanted) and not available:
         raise CommandLineError(

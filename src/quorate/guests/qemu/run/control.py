@@ -87,12 +87,12 @@ def start(
     unattended: bool = False,
     paused: bool = False,
 ) -> None:
-    """Start a VM with the changes that wait for it, or let it go on where it was suspended to disk.
+    """Start a VM with its pending changes, or resume it from hibernation.
 
-    ``seconds``: how long QEMU may take; ``machine``, ``cpu``: others than its configuration says, this time;
-    ``state``: with this memory, which a snapshot has; ``unattended``: for HA, which accepts a VM that is
-    running already, and prefers a start without ISO images or pending changes to none;
-    ``paused``: the guest boots only after `resume`.
+    ``seconds``: how long QEMU may take; ``machine``, ``cpu``: override the config for this start; ``state``:
+    a snapshot's saved RAM to load; ``unattended``: for HA, which accepts a VM that is running already, and
+    prefers a start without ISO images or pending changes to none; ``paused``: the guest boots only after
+    `resume`.
     """
     with config_lock(host, vmid):
         if unattended and vmid in active_vms(host.settings):
@@ -133,7 +133,7 @@ def start(
 
 
 def suspend_to_disk(host: Host, vmid: int, *, storage: str | None = None, skiplock: bool = False) -> None:
-    """Save the guest's memory and end the VM. Its next start goes on from there."""
+    """Save the guest's memory and stop the VM. Its next start resumes from there."""
     from quorate.guests.qemu.disk_view.leftovers import without_views  # keeps them out of a start's imports
     from quorate.guests.qemu.hotplug.live import require_agreement
 
@@ -195,8 +195,10 @@ def _load(host: Host, vmid: int, file: GuestFile, state: SavedState) -> int:
 
 
 def _forget_state(host: Host, vmid: int, file: GuestFile) -> list[str]:
-    """The memory that it was suspended with is past: loaded a second time, it would destroy what the guest
-    has written since. Returns the volume that had it, unless it is a snapshot's."""
+    """Drop the hibernation state: loading it again would corrupt what the guest has written since.
+
+    Returns its volume, unless that belongs to a snapshot.
+    """
     conf = file.current.values
     if "vmstate" not in conf:
         return []
@@ -228,8 +230,10 @@ def stop(
     seconds: float = SHUTDOWN_SECONDS,
     owner: str | None = None,
 ) -> None:
-    """End a VM at once, as if its power failed. One that does not run is stopped already. ``owner``: the node
-    that has its configuration, if that is not this one."""
+    """Stop a VM at once, as if its power failed.
+
+    A stopped VM is not an error. ``owner``: the node that has its configuration, if that is not this one.
+    """
     with config_lock(host, vmid):
         if running_pid(host.settings, vmid) is None:
             release_node(host, vmid)  # of one that has just crashed
@@ -246,8 +250,7 @@ def stop(
 def shut_down(
     host: Host, vmid: int, *, seconds: int | None = None, force: bool = False, skiplock: bool = False
 ) -> None:
-    """Ask the guest to end. ``seconds``: how long it may take, else what its ``startup`` says. ``force``: end
-    it then."""
+    """Shut the guest down. ``seconds``: the timeout, by default from ``startup``; ``force``: then stop it."""
     with config_lock(host, vmid):
         pid = running_pid(host.settings, vmid)
         if pid is None:
@@ -285,7 +288,7 @@ def shut_down_with_node(host: Host, vmid: int, *, seconds: int | None) -> None:
 
 
 def reboot(host: Host, vmid: int, *, seconds: int | None = None) -> None:
-    """Shut the guest down and start it again, with the changes that wait for its next start."""
+    """Shut the guest down and start it again, with its pending changes."""
     _require_running(host, vmid)
     try:
         shut_down(host, vmid, seconds=seconds)
@@ -298,7 +301,7 @@ def reboot(host: Host, vmid: int, *, seconds: int | None = None) -> None:
 
 
 def resume(host: Host, vmid: int, *, skiplock: bool = False, nocheck: bool = False) -> None:
-    """Let the guest go on. ``nocheck``: also while its configuration is on its way to this node."""
+    """Resume the guest. ``nocheck``: also while its configuration is on its way to this node."""
     if not nocheck and read_config(host, vmid).current.values.get("lock") == SUSPENDED:
         start(host, vmid)
         return
@@ -389,7 +392,7 @@ def _known_state(host: Host, vmid: int) -> str:
 
 
 def _state(host: Host, vmid: int) -> str | None:
-    """None: it cannot be asked, for example because it has just ended."""
+    """Return the run state; None if the query fails, for example because QEMU has just exited."""
     try:
         return state_of(host.settings, vmid)
     except MonitorError:

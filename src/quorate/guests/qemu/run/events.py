@@ -1,8 +1,8 @@
-"""Ends a VM's QEMU when its guest has powered off (guests 1.9).
+"""Terminates a VM's QEMU when its guest has powered off (guests 1.9).
 
-Every QEMU connects to one socket and tells its events there. It does not exit by itself, so that a migration
-can still move a guest that powers off meanwhile: such a VM is left to the migration. A backup that
-reads the disks through QEMU finishes first.
+Every QEMU connects to one socket and sends its events there. It does not exit by itself, so that a migration
+can still move a guest that powers off meanwhile: such a VM is left to the migration. A backup that reads the
+disks through QEMU finishes first.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ class EventServer:
         logging.getLogger("qemu.qmp").setLevel(logging.CRITICAL)  # it logs what it raises as well
 
     async def serve(self) -> None:
-        """Raises OSError if there is no place for the socket."""
+        """Serve events. Raises OSError if the socket cannot be created."""
         path = self._settings.at(EVENT_SOCKET)
         with contextlib.suppress(FileNotFoundError):
             path.unlink()
@@ -68,7 +68,7 @@ class EventServer:
             path.chmod(0o600)
             listening.listen(BACKLOG)
             listening.setblocking(False)
-            tell_ready()  # a VM that starts before has nobody to tell its events to
+            tell_ready()  # a VM started earlier would have no event listener
             exits = ExitWatch(Host(settings=self._settings, node=self._node))
             await asyncio.gather(self._accept(listening), exits.run(), self._hotplug.run())
 
@@ -96,7 +96,7 @@ class EventServer:
         try:
             async with asyncio.timeout(GREETING_SECONDS):
                 await client.connect(connection)
-                is_off = await _has_powered_off(client)  # while nobody listened
+                is_off = await _has_powered_off(client)  # before we were connected
             while client.runstate is Runstate.RUNNING:
                 if not is_off:
                     await _first(shutdown.get(), _lost(client), self._report_removals(vmid, removals))
@@ -132,7 +132,7 @@ class EventServer:
         if is_tracked(self._settings, vmid):  # its dirty bitmaps would be lost
             with contextlib.suppress(CommandError):
                 await run_qm(Host(settings=self._settings, node=self._node), "cleanup", vmid, "1", "1")
-        with contextlib.suppress(QMPError, EOFError):  # it may end by itself
+        with contextlib.suppress(QMPError, EOFError):  # it may exit by itself
             await client.execute("quit")
         try:
             async with asyncio.timeout(QUIT_SECONDS):
@@ -160,7 +160,7 @@ class EventServer:
         try:
             text = decode(Cfs(self._settings).read(path_of(self._node, "qemu", vmid)))
         except (FileNotFoundError, CfsError):
-            return True  # it has just moved, or nobody knows: the next start or stop will see
+            return True  # just moved, or unknown: left to the next start or stop
         return GuestFile(text).current.values.get("lock") == "migrate"
 
 
@@ -170,13 +170,13 @@ async def _has_powered_off(client: QMPClient) -> bool:
 
 
 async def _lost(client: QMPClient) -> None:
-    """Returns when the connection has ended."""
+    """Wait until the connection is closed."""
     while client.runstate is Runstate.RUNNING:
         await client.runstate_changed()
 
 
 async def _first(*work: object) -> None:
-    """Wait until one of them is done, and drop the others."""
+    """Wait for the first to complete, and cancel the others."""
     tasks = [asyncio.ensure_future(each) for each in work]  # type: ignore[call-overload]
     try:
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)

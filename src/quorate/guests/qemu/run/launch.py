@@ -1,7 +1,7 @@
-"""Runs QEMU for a VM of this node, and ends it.
+"""Launches QEMU for a VM of this node.
 
-Each VM has a control group of its own below ``qemu.slice``, so that it outlives the service or the session
-that started it.
+Each VM has a cgroup of its own below ``qemu.slice``, so that it outlives the service or the session that
+started it.
 """
 
 from __future__ import annotations
@@ -54,11 +54,11 @@ from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 
 START_SECONDS: Final = 30.0
-"""More for much memory, and for each network card."""
+"""Extended for large memory and for each NIC."""
 PINNING_FACTOR: Final = 4
 """With a PCI device of the node, all memory is allocated and pinned before QEMU reports its start."""
 SCOPE_SECONDS: Final = 10.0
-"""How long systemd may take to notice that the VM's last process has ended."""
+"""How long systemd may take to notice that the VM's last process has exited."""
 STOP_UNIT: Final = "pve-guests-stop.service"
 """Shuts the guests down before the node, if it is active."""
 CLEANUP_UNIT: Final = "pve-guests-cleanup.service"
@@ -71,7 +71,7 @@ MAX_WEIGHT: Final = 10_000
 
 
 def machine_of(host: Host, *, machine: str | None = None, cpu: str | None = None) -> Machine:
-    """What this node offers. ``machine``, ``cpu``: as the source of a migration runs it."""
+    """Describe what this node offers. ``machine``, ``cpu``: as the source of a migration runs it."""
     storages = Storages(host)
     facts = Machine(
         kvm=kvm_works(host.settings.at("/dev/kvm")),
@@ -102,10 +102,10 @@ def launch(
     standby: bool = False,
     unlocked: Collection[str] = (),
 ) -> int:
-    """Start QEMU with this configuration; its process. Raises GuestError, and then nothing runs.
+    """Start QEMU with this config; return its PID. Raises GuestError, and then nothing runs.
 
     Hold the VM's lock. ``incoming``: ``unix:PATH``, ``defer``: it waits for the state of a VM that runs on
-    another node. ``seconds``: how long it may take, else by its size. Activates the VM's volumes.
+    another node. ``seconds``: the timeout, by default based on the VM's size. Activates the VM's volumes.
     ``standby``: it is the target of a migration, and opens the disks in ``unlocked`` without locking.
     """
     if running_pid(host.settings, vmid) is not None:
@@ -236,7 +236,7 @@ def is_safe_for_io_uring(host: Host, volume: str) -> bool:
 
 
 def processor_share(conf: Mapping[str, str]) -> list[str]:
-    """What systemd is told of ``cpulimit`` (processors) and ``cpuunits`` (weight, usually 100)."""
+    """Return the systemd properties for ``cpulimit`` (CPUs) and ``cpuunits`` (weight, usually 100)."""
     found = []
     if (limit := float(conf.get("cpulimit", "0"))) > 0:
         found.append(f"--property=CPUQuota={round(limit * 100)}%")
@@ -282,7 +282,7 @@ def _run(host: Host, unit: str, words: list[str], seconds: float, properties: Se
 
 @contextmanager
 def _private_files() -> Iterator[None]:
-    """QEMU's sockets are for root alone: who may open one has the VM."""
+    """Restrict QEMU's sockets to root: access to one gives full control of the VM."""
     before = os.umask(0o077)
     try:
         yield

@@ -31,7 +31,7 @@ def reset(host: Host, vmid: int, *, skiplock: bool = False) -> None:
 
 
 def suspend(host: Host, vmid: int, *, skiplock: bool = False) -> None:
-    """Stop the guest's processors; its memory stays."""
+    """Pause the guest's CPUs, keeping its memory."""
     _command(host, vmid, "stop", skiplock=skiplock)
 
 

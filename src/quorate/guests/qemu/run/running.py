@@ -1,4 +1,4 @@
-"""The hardware that a VM's QEMU was started with, which its config and this node may no longer tell."""
+"""The hardware that a VM's QEMU was started with, which its config and this node may no longer reflect."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Which VMs have a process on which node, whoever owns their configuration.
 
-Each node tells the others. So a VM whose configuration was moved by hand while it ran is not started a second
-time: only a lock on a shared disk would stand against it.
+Each node publishes its list. So a VM whose configuration was moved by hand while it ran is not started a
+second time: only a lock on a shared disk would otherwise prevent that.
 """
 
 from __future__ import annotations
@@ -33,13 +33,13 @@ def active_vms(settings: Settings) -> list[int]:
 
 
 def tell(host: Host) -> None:
-    """Tell it now. What does not get through, the status daemon tells in its next round."""
+    """Publish the running VMs now. After a failure, the status daemon's next round does it."""
     with contextlib.suppress(CfsError):
         host.cfs.status_set(KEY, to_value(active_vms(host.settings)))
 
 
 def node_running(host: Host, vmid: int) -> str | None:
-    """Another node that can be reached and runs the VM. Raises CfsError."""
+    """Return another node that can be reached and runs the VM. Raises CfsError."""
     return next(iter(reporting_nodes(host, vmid, KEY)), None)
 
 

@@ -1,4 +1,4 @@
-"""A running VM on this node: where its files lie, which process it is, and its end (guests 1.9)."""
+"""Finds a running VM's runtime files and process, and sends it signals (guests 1.9)."""
 
 from __future__ import annotations
 
@@ -92,10 +92,10 @@ class RuntimeFiles:
 
 
 def running_pid(settings: Settings, vmid: int) -> int | None:
-    """The process of this VM on this node, whatever its state; None: it does not run.
+    """Return the VM's PID on this node, whatever its state; None: it does not run.
 
-    A PID file stays behind after a kill, and its number may be another process's. QEMU was told the file's
-    path as it is on this host, below whatever root this node has.
+    A PID file survives a kill, and the PID may have been reused. QEMU was given the file's path as it is on
+    this host, below whatever root this node has.
     """
     with contextlib.suppress(OSError, ValueError):
         pid = int(RuntimeFiles(settings, vmid).pid.read_text())
@@ -106,7 +106,7 @@ def running_pid(settings: Settings, vmid: int) -> int | None:
 
 
 def running_machines(settings: Settings) -> Iterator[tuple[int, int]]:
-    """Number and process of each VM that runs on this node, whoever owns its configuration."""
+    """Return the VMID and PID of each VM that runs on this node, whoever owns its configuration."""
     with contextlib.suppress(FileNotFoundError):
         for path in sorted(settings.at(DIRECTORY).glob("*.pid")):
             if path.stem.isdecimal() and (pid := running_pid(settings, int(path.stem))) is not None:
@@ -114,7 +114,7 @@ def running_machines(settings: Settings) -> Iterator[tuple[int, int]]:
 
 
 def send_signal(settings: Settings, vmid: int, number: signal.Signals) -> None:
-    """Send a signal to the VM's process; nothing happens if it has ended."""
+    """Send a signal to the VM's process; nothing happens if it has exited."""
     pid = running_pid(settings, vmid)
     if pid is not None:
         with contextlib.suppress(ProcessLookupError):

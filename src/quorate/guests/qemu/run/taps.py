@@ -1,4 +1,4 @@
-"""Connects the taps of a VM's network cards to their bridges. Everything raises GuestError."""
+"""Connects the taps of a VM's NICs to their bridges. Everything raises GuestError."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from quorate.node.net.bridge_ports import BridgeError, Port, attach, check_port,
 
 
 def check_taps(host: Host, vmid: int, conf: Mapping[str, str]) -> None:
-    """Refuse cards that could not be connected, before QEMU creates their taps."""
+    """Refuse NICs that could not be connected, before QEMU creates their taps."""
     for number, nic in nics(conf):
         try:
             if nic.bridge is not None:
@@ -23,7 +23,7 @@ def check_taps(host: Host, vmid: int, conf: Mapping[str, str]) -> None:
 
 
 def connect_taps(host: Host, vmid: int, conf: Mapping[str, str]) -> None:
-    """Connect all cards of a VM whose QEMU has just started."""
+    """Connect all NICs of a VM whose QEMU has just started."""
     for number, nic in nics(conf):
         connect_tap(host, vmid, number, nic)
 

@@ -32,7 +32,7 @@ SUSPENDED: Final = "suspended"
 
 
 def end_process(host: Host, vmid: int, seconds: float = SHUTDOWN_SECONDS) -> None:
-    """End the VM's QEMU, whoever owns its configuration: by its monitor, then by signals."""
+    """Terminate the VM's QEMU, whoever owns its configuration: by its monitor, then by signals."""
     pid = running_pid(host.settings, vmid)
     if pid is None:
         RuntimeFiles(host.settings, vmid).remove()  # of one that was killed
@@ -103,7 +103,7 @@ def after_exit(host: Host, vmid: int) -> None:
 
 
 def with_pending(host: Host, vmid: int, file: GuestFile) -> GuestFile:
-    """The configuration with all pending changes, which are written down."""
+    """Apply and save all pending changes; return the resulting config."""
     before = file.to_text()
     doomed = apply_pending(file, vmid, running=False)
     if file.to_text() != before:

@@ -1,7 +1,7 @@
 """The memory of a running VM, written to a volume and read back: for snapshots, and to suspend to disk.
 
-QEMU writes it as it would send it to another node, while the guest runs on; at the end it stands still for a
-moment. Everything raises GuestError.
+QEMU writes it as it would send it to another node, while the guest keeps running; at the end it is paused for
+a moment. Everything raises GuestError.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ POLL_SECONDS: Final = 0.1
 FINISH_POLL_SECONDS: Final = 0.005
 """The guest is paused meanwhile."""
 CANCEL_SECONDS: Final = 10.0
-"""For QEMU to give up writing; a disk that hangs must not keep the guest standing."""
+"""For QEMU to give up writing; a disk that hangs must not keep the guest paused."""
 STALLED_SECONDS: Final = 300.0
 """Without a byte written: longer than a file server takes to restart."""
 MIN_LOAD_RATE: Final = MIB
@@ -58,16 +58,16 @@ LONGEST_PAUSE: Final = 2_000_000
 _ENDED: Final = ("completed", "failed", "cancelled")
 _LOADING: Final = "inmigrate"
 MAX_NAMES: Final = 20
-"""Tried for a new volume."""
+"""How many names are tried for a new volume."""
 _FINISHING: Final = "finish-migrate"
 
 KEYS: Final = ("vmstate", "runningmachine", "runningcpu", RUNNING_MTUS)
-"""What a configuration says of a state that belongs to it."""
+"""The config keys that describe a saved state."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class SavedState:
-    """``machine``, ``cpu``, ``mtus``: with which the VM ran; another one could not read it."""
+    """Saved RAM. It can only be loaded with the ``machine``, ``cpu`` and ``mtus`` that the VM ran with."""
 
     volume: str
     machine: str
@@ -76,14 +76,14 @@ class SavedState:
 
     @classmethod
     def of(cls, conf: Mapping[str, str]) -> SavedState | None:
-        """The one that a configuration names."""
+        """Return the saved state that a config refers to."""
         if "vmstate" not in conf:
             return None
         volume, machine, cpu, mtus = (conf.get(key, "") for key in KEYS)
         return cls(volume=volume, machine=machine, cpu=cpu, mtus=mtus)
 
     def values(self) -> dict[str, str]:
-        """For the configuration."""
+        """Return the config entries for this state."""
         values = zip(KEYS, (self.volume, self.machine, self.cpu, self.mtus), strict=True)
         return {key: value for key, value in values if value or key != RUNNING_MTUS}
 
@@ -156,9 +156,9 @@ def load(
     state: SavedState,
     loaded: Callable[[], object] = lambda: None,
 ) -> int:
-    """Start the VM with a saved memory, and let it go on; its process. After an error it has not run.
+    """Start the VM with saved RAM, resume it and return its PID. After an error it has not run.
 
-    ``loaded`` is called before the guest goes on: from then on the memory does not fit its disks any more.
+    ``loaded`` is called before the guest resumes: from then on the memory does not fit its disks any more.
     """
     with raising(GuestError, StorageError):
         location, size = Storages(host).location(state.volume), Storages(host).info(state.volume).size

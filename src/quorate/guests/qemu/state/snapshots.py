@@ -1,7 +1,6 @@
 """Snapshots of a VM: its configuration, its disks and optionally its memory at one time (guests 1.2).
 
-Each stands in a section of the VM's file. One that is not complete says so by ``snapstate``.
-Everything raises GuestError.
+Each is a section of the VM's config. An incomplete one has ``snapstate``. Everything raises GuestError.
 """
 
 from __future__ import annotations
@@ -55,7 +54,7 @@ _NOT_HARDWARE: Final = re.compile(
 def take(
     host: Host, vmid: int, name: str, *, description: str | None = None, with_memory: bool = False
 ) -> None:
-    """Make a snapshot, also while the VM runs. ``with_memory``: with that, if it runs."""
+    """Take a snapshot, also while the VM runs. ``with_memory``: include a running VM's RAM."""
     with opened(host, vmid, None, skiplock=False) as file, without_views(host, vmid):
         history, current = _history(host, vmid, file), file.current.values
         history.check_new(name)
@@ -82,7 +81,7 @@ def take(
 
 
 def roll_back(host: Host, vmid: int, name: str, *, review: Review | None = None) -> SavedState | None:
-    """Bring disks and configuration back. The VM is stopped; disks that it did not have then are unused.
+    """Roll back disks and config. The VM is stopped; disks that it did not have then become unused.
 
     Returns the memory that the snapshot has: start the VM with it. ``review``: the caller's permissions.
     """
@@ -133,13 +132,13 @@ def remove(host: Host, vmid: int, name: str, *, force: bool = False) -> None:
 
 
 def describe(host: Host, vmid: int, name: str, description: str) -> None:
-    """Change what a snapshot says of itself."""
+    """Set a snapshot's description."""
     with opened(host, vmid, None, skiplock=False) as file:
         _history(host, vmid, file).describe(name, description)
 
 
 def disks_of(conf: Mapping[str, str]) -> dict[str, str]:
-    """The volumes that the VM writes to, by key."""
+    """Return the volumes that the VM writes to, by key."""
     return {
         key: volume
         for key, volume in volumes(conf)
@@ -148,7 +147,7 @@ def disks_of(conf: Mapping[str, str]) -> dict[str, str]:
 
 
 def failing() -> AbstractContextManager[None]:
-    """Errors of storages and of QEMU, as the VM's."""
+    """Convert storage and QEMU errors to GuestError."""
     return raising(GuestError, StorageError, MonitorError, ValueError)
 
 

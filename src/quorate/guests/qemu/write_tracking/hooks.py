@@ -19,8 +19,8 @@ def tracked_start(
 ) -> Iterator[list[str]]:
     """Wrap the start of QEMU; yield further arguments for it. Hold the VM's lock. Raises GuestError.
 
-    ``is_held``: QEMU waits for saved or migrated RAM. ``standby``: for a migration, which goes on updating
-    the replica and claims it again before the switch-over.
+    ``is_held``: QEMU waits for saved or migrated RAM. ``standby``: for a migration, which keeps updating the
+    replica and claims it again before the switch-over.
     """
     if not has_record(host.settings, vmid):
         yield []

@@ -103,7 +103,7 @@ class RemoteTarget:
         self._receive()
 
     def ping(self) -> None:
-        """Tell the target that the run goes on, although there is nothing to send."""
+        """Send the target a keepalive while there is no data to send."""
         self._send("ping")
 
     def remove(self) -> None:
