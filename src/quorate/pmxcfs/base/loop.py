@@ -1,8 +1,7 @@
 """The event loop of the daemon: one selector, timers, and calls handed over from other threads.
 
-Work is done in rounds. A round asks the kernel once, serves what is ready in order of rank, runs what
-was handed over, and ends with the flush hooks (database, kernel notifications). Nothing in here knows
-what the descriptors are for.
+Each round polls once, serves ready descriptors by rank, runs queued callbacks, and finishes with the flush
+hooks (database, kernel notifications). The loop does not know what the descriptors are for.
 """
 
 from __future__ import annotations
@@ -42,7 +41,7 @@ MAX_LOOKS: Final = 1_000
 """Iterations per busy poll, a few microseconds each: a limit independent of the clock."""
 
 MAX_SOON: Final = 10_000
-"""Handed-over calls run in one round; the rest waits for the next, so that descriptors are served too."""
+"""Queued callbacks run per round; the rest wait for the next, so that descriptors are not starved."""
 
 
 class Timer:
@@ -65,7 +64,7 @@ class Loop:
     def __init__(
         self, clock: Callable[[], float] = time.monotonic, spare: Callable[[], bool] = lambda: False
     ) -> None:
-        """``spare``: whether no other process waits for a processor now, so that a busy poll costs nobody."""
+        """``spare``: returns whether no process is waiting for a CPU, so that busy polling is harmless."""
         self.clock = clock
         self._spare = spare
         self.beat: float = clock()

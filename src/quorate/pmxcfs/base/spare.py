@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 RUNNABLE: Final = Path("/proc/loadavg")
-"""Its fourth word: tasks that run or could run at this moment, and all tasks."""
+"""Its fourth field is the number of runnable tasks and the total number of tasks."""
 
 
 class SpareProcessors:

@@ -9,7 +9,7 @@ from quorate.corosync.conf import config_version
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """What is to be done. ``problem`` is a sentence for the log when the text was refused."""
+    """The action to take. ``problem`` is the log message if the text was rejected."""
 
     write: bool
     reload: bool = False

@@ -54,7 +54,7 @@ OLD_NODES_SECONDS: Final = 1.0
 SILENT_SECONDS: Final = 5.0
 """A member with no report after this long runs the original: ours report as soon as they connect."""
 SPREAD_SECONDS: Final = 30.0
-"""For all online nodes to write their copies, of which each takes milliseconds."""
+"""Timeout for all online nodes to write their copies, which takes milliseconds."""
 OTHERS_SECONDS: Final = 10.0
 """The node that made the change triggers the reload. If it is gone, any node does after this delay."""
 LOAD_SECONDS: Final = 5.0
@@ -67,7 +67,7 @@ CONFIRM_SECONDS: Final = 60.0
 RESTART_SECONDS: Final = 900.0
 """Time for an administrator to restart Corosync on all nodes if a change cannot be reloaded."""
 BACK_SECONDS: Final = 10.0
-"""For the old configuration to bring the members back before Corosync is restarted with it."""
+"""Time for the members to reconnect after a rollback before Corosync is restarted."""
 PUBLISH_SECONDS: Final = 10.0
 """Interval between attempts to publish the old configuration to the cluster."""
 
@@ -111,7 +111,7 @@ class Machine:
         self._leads = False
         self._only_members = False
         self._rewritten = False
-        """The host's text was replaced by one of the same version: only its reload tells that it is used."""
+        """The host's file changed but its version did not: only a reload proves that it is in use."""
         self._actions: list[Action] = []
 
     @property
@@ -120,7 +120,7 @@ class Machine:
         return self.phase not in (Phase.SETTLED, Phase.REFUSED)
 
     def report(self, seen: Seen, host: bytes | None) -> Report:
-        """``host``: the text there now, after the actions."""
+        """Build this node's report. ``host``: the host's file after the actions were executed."""
         has = mark_of(host) if host else ""
         runs = host and self._uses(seen, host)
         return Report(
@@ -200,7 +200,7 @@ class Machine:
         self._enter(Phase.SPREADING, seen)
 
     def _is_accepted_now(self, seen: Seen) -> bool:
-        """What Corosync refused may be right later: a name resolves, an interface is there."""
+        """Return whether a rejected file is now valid, e.g. because a name resolves or a NIC exists."""
         return self.phase is Phase.REFUSED and bool(self._refuses) and seen.refusal is None
 
     def _refuse(self, seen: Seen, reason: str) -> None:
@@ -423,7 +423,7 @@ class Machine:
             self._save(replace(self.saved, needed=needed))
 
     def _missing(self, seen: Seen, text: bytes) -> str:
-        """What the cluster lacks that it had before the change; empty if nothing."""
+        """Describe the members or quorum lost since the change; empty if none."""
         needed = set(self.saved.needed) & (node_names(text) | {self.node})
         if lost := sorted(needed - seen.online - {self.node}):
             return f"{', '.join(lost)} cannot be reached"

@@ -20,7 +20,7 @@ class Saved:
     needed: tuple[str, ...] = ()
     """The members that have to run `tried`: those that were online when it came."""
     lowered: bool = False
-    """Those that are there do not have the votes for quorum, so it may be missing after the reload."""
+    """The online nodes lack the votes for quorum, so it may be lost after the reload."""
 
     def to_text(self) -> bytes:
         """Serialize as a comment line with the state, then the verbatim confirmed file for manual use."""

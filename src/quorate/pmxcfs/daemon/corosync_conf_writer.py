@@ -1,7 +1,7 @@
-"""The thread that brings corosync.conf to the host and has Corosync load it; `corosync_conf_machine` decides.
+"""Thread that installs corosync.conf on the host and reloads Corosync, driven by `corosync_conf_machine`.
 
-A thread, since it syncs files and runs commands (W4). Only the newest text counts. What Corosync would refuse
-stays away from the host, or the node's next start would be one without Corosync.
+It is a thread because it syncs files and runs commands (W4). Only the newest text is used. A file that
+Corosync would reject is never installed, since Corosync would then fail at the next boot.
 """
 
 from __future__ import annotations

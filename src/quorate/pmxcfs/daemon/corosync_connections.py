@@ -1,4 +1,4 @@
-"""The connections to Corosync and their care: quorum, cluster info, and the groups (core 1.6, 8.1, 8.2).
+"""Maintain the connections to Corosync: quorum, cluster info and the groups (core 1.6, 8.1, 8.2).
 
 Each is tried when the daemon starts and again every second while it is missing. Nothing here knows what is
 replicated.
@@ -222,10 +222,10 @@ class Services:
         self._loop.call_every(TICK, self._tick)
 
     def stop(self, limit: float = STOP_SECONDS) -> bool:
-        """Leave everything; False when Corosync did not answer in time.
+        """Disconnect all services; return False if Corosync did not respond in time.
 
-        Its libraries wait for the answer to a leave for ever. So that is done in a thread, while nothing else
-        uses the connections; Corosync notices the end of the process by itself.
+        Its libraries block indefinitely on a leave, so this runs in a thread while nothing else uses the
+        connections. Corosync detects the process exit by itself.
         """
         self._stopped = True
         thread = threading.Thread(target=self._leave, name="leave", daemon=True)

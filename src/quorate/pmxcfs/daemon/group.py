@@ -1,7 +1,7 @@
 """One CPG group: its connection to Corosync, its state machine, and the queue of messages going out.
 
-The machine decides; here its effects are carried out, in order, and nothing waits (W3, W4). Which groups
-there are and when Corosync is asked again is decided in ``corosync_connections``.
+Executes the machine's effects in order, without blocking (W3, W4). ``corosync_connections`` holds the groups
+and schedules reconnection.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ the token needs less than 1 ms."""
 
 JOIN_RETRY: Final = 0.1
 JOIN_TRIES: Final = 100
-"""Then the connection is given up and made anew (core 5.6: 10 s)."""
+"""Join attempts before reconnecting (core 5.6: 10 s)."""
 
 EVENTS_PER_ROUND: Final = 64
 """Events of the group in one round, then the other descriptors have their turn."""
@@ -89,7 +89,7 @@ Connect = Callable[..., Connection]
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Group:
-    """A member of one group. ``special`` carries out the effects that are not of every group's kind."""
+    """A member of one group. ``special`` executes the application-specific effects."""
 
     def __init__(
         self,
@@ -197,7 +197,7 @@ class Group:
         return clock if time is None else Clock(time, clock.mono)
 
     def quorum(self, quorate: bool, nodes: frozenset[int] | None, expected: int | None) -> None:
-        """What the quorum service says: node ids of the partition and how many nodes are configured."""
+        """Forward a quorum notification, with the partition's node IDs and the configured node count."""
         self.run(self.machine.quorum(quorate, self._clock(), nodes=nodes, expected=expected))
 
     def tick(self) -> None:
@@ -236,7 +236,7 @@ class Group:
             effect.token(effect.result)
         elif isinstance(effect, Send):
             if self._cpg is None:
-                return  # lost with one of those before it: the machine knows that none of them went out
+                return  # an earlier send lost the connection; the machine has been notified
             self._queue.append(effect)
             if len(self._queue) > MAX_QUEUED:
                 self._send_failed(list(self._queue), "too many messages wait for corosync")

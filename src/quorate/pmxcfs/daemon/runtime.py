@@ -216,10 +216,10 @@ class Daemon:
         return entry.content() if entry is not None and entry.children is None else None
 
     def _import_configuration(self, now: float) -> None:
-        """A new database on a host that has a cluster's configuration: it is to join (core 1.3 step 5).
+        """Import the host's corosync.conf into a new database to join the cluster (core 1.3 step 5).
 
-        New is one in which nothing was ever stored. A local node has a root row from its first start on, also
-        when it has no file: a corosync.conf that somebody puts on its host means nothing, as on the original.
+        A database is new only if nothing was ever stored. A local node has a root row from its first start,
+        even without files, so a corosync.conf placed on its host later is ignored, as in the original.
         """
         try:
             text = read_host_copy(self.settings.corosync_conf)

@@ -23,7 +23,7 @@ LOCK_SECONDS: Final = 10.0
 
 
 NAME_SERVER_SECONDS: Final = 20.0
-"""After a boot the network may take so long. systemd gives a service up that fails five times in 10 s."""
+"""How long to wait for the network after boot. systemd gives up after five failures in 10 s."""
 _POLL_SECONDS: Final = 0.5
 
 

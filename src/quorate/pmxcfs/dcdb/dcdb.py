@@ -1,7 +1,7 @@
 """The configuration database as a replicated application: file-system messages over a ``Tree`` (core 7).
 
-The tree's rules are in ``tree``, taking over another tree in ``takeover``, what became of lost requests in
-``resolve``. Nothing here does I/O.
+Tree operations are in ``tree.tree``, adopting the leader's tree in ``tree.takeover``, and resolving lost
+requests in ``resolve``. No I/O.
 """
 
 from __future__ import annotations

@@ -16,34 +16,34 @@ from quorate.pmxcfs.dfsm.effects import Clock, Level, Mode
 from quorate.pmxcfs.dfsm.round import Round
 
 JOIN_SECONDS = 30.0
-"""For the first configuration after joining. Corosync's own membership protocol needs a few seconds."""
+"""Timeout for the first configuration after joining. Corosync's membership protocol takes seconds."""
 
 LEAVE_SECONDS = 10.0
-"""For the configuration without this node after leaving."""
+"""Timeout for the configuration change that confirms a leave."""
 
 START_SECONDS = 5.0
-"""For a SYNC_START, per rank: the second lowest member steps in after 5 s, the third after 10 s ..."""
+"""SYNC_START timeout per rank: the second lowest member steps in after 5 s, the third after 10 s."""
 
 STALE_SECONDS = 2.0
-"""For the state of a stale member, or of one that was left out before and has been silent since."""
+"""Timeout for the state of a stale member, or of one that was excluded and has been silent since."""
 
 ANSWER_SECONDS = 15.0
-"""For the state of any other member. An original may spend up to 10 s on flow control (core 5.6)."""
+"""Timeout for any other member's state. An original may spend 10 s in flow control (core 5.6)."""
 
 RANK_SECONDS = 3.0
 """Added per rank, so that one member at a time ends the wait."""
 
 PROGRESS_SECONDS = 30.0
-"""Between two UPDATE messages of the leader."""
+"""Timeout between the leader's UPDATE messages."""
 
 WARN_SECONDS = 60.0
-"""Between two lines about the same wait."""
+"""Interval between warnings about the same wait."""
 
 VERIFY_DELAY_SECONDS = 10.0
-"""From the end of a synchronisation to the verification after it."""
+"""Delay between a synchronisation and the following verification."""
 
 VERIFY_SECONDS = 600.0
-"""Between two verifications; each costs every node one SHA-256 over all data (W21)."""
+"""Verification interval; each costs every node one SHA-256 over all data (W21)."""
 
 
 class Waiting(Protocol):

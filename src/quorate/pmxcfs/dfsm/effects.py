@@ -195,13 +195,13 @@ class Message(NamedTuple):
 
 
 class Outcome(enum.Enum):
-    """What an application says about a delivered message."""
+    """The application's verdict on a delivered message."""
 
     APPLIED = "applied"
     REFUSE = "refuse"
-    """Malformed or unknown: leave the group and synchronise anew."""
+    """Malformed or unknown: leave the group and resynchronise."""
     BROKEN = "broken"
-    """The error flag is set: this node can't go on before a reload."""
+    """The error flag is set: this node needs a reload to continue."""
 
 
 @dataclass(slots=True)

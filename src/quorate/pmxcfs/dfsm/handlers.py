@@ -216,9 +216,9 @@ class Synchronisation:
                 self._complete(clock)
 
     def _complete_without(self, sender: Address, data: bytes, clock: Clock) -> None:
-        """An UPDATE_COMPLETE before all states are there: all who sent theirs go on (decision 6).
+        """Handle an early UPDATE_COMPLETE: the members that sent a state continue (decision 6).
 
-        Members of the original leave on it and come back, which is what 6.4 says and does no harm.
+        Members running the original leave and rejoin, as 6.4 specifies, which is harmless.
         """
         member = self.member
         if sender not in member.round.states:

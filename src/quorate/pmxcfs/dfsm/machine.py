@@ -134,9 +134,9 @@ class Machine:
     ) -> list[Effect]:
         """Send an application message; ``token`` None: asynchronous, no ``Reply``.
 
-        It goes out at once while synced, else it is held back until then (W7), at most as long as a request
-        may last. EACCES without quorum, EBUSY when it can't be sent, too many wait (core 7.6), or another has
-        just waited in vain.
+        It is sent immediately while synced, otherwise held (W7) until the request times out. Fails with
+        EACCES without quorum, and with EBUSY if it cannot be sent, too many are queued (core 7.6), or another
+        request has just timed out.
         """
         member = self.member
         usual = member.mode is Mode.SYNCED and member.settled and member.joined

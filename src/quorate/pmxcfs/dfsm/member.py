@@ -42,10 +42,10 @@ adopt the group's state does not keep disrupting it."""
 MAX_REJOIN_SECONDS = 30.0
 
 STABLE_SECONDS = 60.0
-"""Synced for so long: earlier failures are forgotten."""
+"""Time in sync after which the failure count is reset."""
 
 RELOAD_SECONDS = 5.0
-"""Before the first reload after the error flag; doubles likewise (W19)."""
+"""Delay before the first reload after the error flag is set; doubles on each failure (W19)."""
 
 MAX_RELOAD_SECONDS = 300.0
 
@@ -220,7 +220,7 @@ class Member:
     # Own messages
 
     def submit_async(self, subtype: int, payload: Sequence[bytes], clock: Clock) -> None:
-        """Send a message that nobody waits for."""
+        """Send a message without expecting a reply."""
         if (self.checks_quorum and not self.quorate) or self.awaited:
             return
         if self.requests.hold(subtype, payload, None, clock.mono) is None:

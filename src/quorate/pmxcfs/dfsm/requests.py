@@ -1,4 +1,4 @@
-"""The own messages of one machine, from submission to answer: held, sent, unresolved. No protocol here.
+"""Track a machine's local messages from submission to reply: held, sent, unresolved.
 
 Every queue is bounded and every request has a deadline (W2, W23).
 """
@@ -22,13 +22,13 @@ MAX_HELD = 4096
 """Messages kept back while not synced: far more than FUSE queues in the seconds of a synchronisation."""
 
 MAX_HELD_BYTES = 64 << 20
-"""And their bytes: half of what the whole file system may hold."""
+"""Size limit of held messages: half the file system's capacity."""
 
 MAX_IN_FLIGHT = 1024
 """Own messages sent and not delivered yet; beyond it senders wait here, not in Corosync."""
 
 MAX_IN_FLIGHT_BYTES = 16 << 20
-"""And their bytes: sixteen files of the greatest size. They are kept until they come back."""
+"""Size limit of in-flight messages, which are kept until delivery: sixteen maximum-size files."""
 
 
 class Request:
@@ -69,7 +69,7 @@ class Requests:
     def hold(
         self, subtype: int, payload: Sequence[bytes], token: object | None, now: float
     ) -> Request | None:
-        """Take a message in; None when the bounds are reached."""
+        """Queue a message; return None if a limit is reached."""
         size = sum(map(len, payload))
         if len(self.held) >= MAX_HELD or self._held_bytes + size > MAX_HELD_BYTES:
             return None

@@ -24,7 +24,7 @@ class Round:
         self.synced: set[Address] = set()
         """Members whose data is that of the leader."""
         self.left_out: frozenset[Address] = frozenset()
-        """Members without which this configuration went on."""
+        """Members excluded from this configuration's synchronisation."""
 
     def configured(self, own: Address, time: int) -> None:
         """Start a local epoch for a new configuration; it applies until a SYNC_START replaces it."""

@@ -27,9 +27,9 @@ from quorate.pmxcfs.ipc.sockets import (
 )
 
 HANDSHAKE_SECONDS: Final = 5.0
-"""For the first message of a new connection; clients send it at once."""
+"""Timeout for a new connection's first message; clients send it immediately."""
 RESPONSE_SECONDS: Final = 10.0
-"""For taking a response. A client that does not take it for so long is disconnected."""
+"""A client that does not read a response within this time is disconnected."""
 RETRY_FIRST: Final = 0.002
 RETRY_LONGEST: Final = 0.1
 """Seconds between two tries to hand over a response that the client's full queue refused."""
@@ -44,7 +44,7 @@ T = TypeVar("T")
 
 
 class Peer(NamedTuple):
-    """Who is at the other end, as the kernel says: real ids of the process that connected."""
+    """The real IDs of the connecting process, as reported by the kernel."""
 
     pid: int
     uid: int

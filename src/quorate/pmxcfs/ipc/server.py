@@ -36,8 +36,8 @@ BACKLOG: Final = 1024
 ACCEPTS_PER_ROUND: Final = 64
 
 ROUND_SECONDS: Final = 0.001
-"""For answering requests in one round of the loop; then the file system has its turn: a file operation waits
-for about five rounds. Clients that were not reached are the first in the next round."""
+"""Time budget for IPC requests per loop round; a file operation takes about five rounds. Clients that were
+not served go first in the next round."""
 
 MAX_STRANGERS: Final = 32
 """Connections in the handshake of processes that will be refused; more are closed without an answer. Anybody

@@ -18,14 +18,14 @@ PATIENCE: Final = 1.0
 EINTR for an operation that took effect."""
 
 HOLD: Final = 1.0
-"""Seconds for which an answer is held back until the kernel has taken earlier notices. They take well below a
-millisecond; only a kernel lock held by somebody else's unanswered request can delay them."""
+"""Maximum seconds that a reply waits for earlier invalidations. They take well below a millisecond unless
+another pending request holds a kernel lock."""
 
 Held = tuple[Request, Reply, tuple[int, ...]]
 
 
 class Answers:
-    """Used from the loop's thread only."""
+    """Sends deferred replies. Used from the loop's thread only."""
 
     def __init__(self, submitter: Submitter, notices: Notices, mono: Callable[[], float]) -> None:
         self._submitter = submitter
@@ -99,12 +99,11 @@ class Answers:
         return lambda: self.answer(request, handler(request, body))
 
     def _answer_delivered(self, request: Request, reply: Reply, locks: tuple[int, ...]) -> None:
-        """Answer once the kernel took all notices about earlier operations.
+        """Reply once the kernel has processed all invalidations for earlier operations.
 
-        So whoever changed something, or took a lock, sees what was acknowledged anywhere before, whatever
-        the kernel had in its caches. ``locks``: what the kernel holds locked for this request (Session tells
-        how they are named). A notice that needs one of these would wait for this very answer, which is then
-        given at once.
+        A caller that made a change or took a lock thus sees everything previously acknowledged on any node,
+        regardless of kernel caches. ``locks``: the kernel locks held for this request, named as in Session.
+        An invalidation that needs one would deadlock, so the reply is then sent immediately.
         """
         assert self._session is not None
         if self._call_soon is None or (not self._notices.waiting and self._session.notifications_taken):
@@ -158,9 +157,9 @@ class Answers:
         return None
 
     def answer_interrupted(self) -> None:
-        """To be called a few times a second: processes that got a signal do not wait for ever.
+        """Fail interrupted calls after their grace period; call a few times a second.
 
-        What they asked for still takes effect when it is delivered.
+        Their operations still take effect on delivery.
         """
         now = self._mono()
         while self._holding and self._holding[0][0] <= now:

@@ -1,7 +1,6 @@
-"""What the kernel knows of the tree: an inode for each file or directory that it was told about.
+"""The inodes known to the kernel, one for each file or directory that it has looked up.
 
-Kept here: node ids, lookup counts, packed attributes, names told to be absent, and content on its way to the
-tree. Nothing is sent from here.
+Tracks node ids, lookup counts, packed attributes, negative entries and buffered writes. Sends nothing.
 """
 
 from __future__ import annotations
@@ -258,9 +257,9 @@ class InodeTable:
         return file
 
     def created(self, file: File, entry: Entry | None) -> bool:
-        """The CREATE of a new file came back; ``entry``: the file that exists now, None: none.
+        """Record the result of a new file's CREATE; ``entry`` is the file that now exists, if any.
 
-        False when the kernel knows that file under another inode already: the two can't become one.
+        Return False if the kernel already knows that file as another inode: the two cannot be merged.
         """
         file.attr = None
         parent = file.parent

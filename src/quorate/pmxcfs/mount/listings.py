@@ -1,4 +1,4 @@
-"""Listings of directories. OPENDIR is refused with ENOSYS: the kernel keeps them until told otherwise."""
+"""Directory listings. OPENDIR fails with ENOSYS, so the kernel caches them until invalidated."""
 
 from __future__ import annotations
 

@@ -28,7 +28,7 @@ from quorate.pmxcfs.tree.tree import Tree
 
 
 class Mount(Operations):
-    """Used from the loop's thread only."""
+    """The FUSE operation handlers. Used from the loop's thread only."""
 
     def __init__(
         self,
@@ -75,7 +75,7 @@ class Mount(Operations):
 
     @property
     def busy(self) -> bool:
-        """Whether content is on its way to the tree."""
+        """Whether file changes are in flight."""
         return self._write_back.busy
 
     def interrupted(self, request: Request) -> Reply:

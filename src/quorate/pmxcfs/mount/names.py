@@ -27,7 +27,7 @@ from quorate.pmxcfs.tree import send_checks
 from quorate.pmxcfs.tree.entry import ChangeOp
 
 MAX_ABSENT: Final = 1024
-"""Absent names remembered per directory. More are answered without letting the kernel remember them."""
+"""Negative entries tracked per directory. Further misses return an uncached ENOENT."""
 
 
 class Names:

@@ -13,7 +13,7 @@ from quorate.pmxcfs.tree.entry import ChangeOp
 
 
 class Notices:
-    """The round's notices, and the changes that need none: the kernel learns of them by its answers."""
+    """Queued invalidations, and the local changes that need none because a reply updates the kernel."""
 
     def __init__(self) -> None:
         self.waiting: list[Callable[[Kernel], None]] = []

@@ -1,4 +1,4 @@
-"""How the mount gets an operation done: one interface, and its implementation for a node on its own.
+"""The mount's interface for submitting operations, and its single-node implementation.
 
 The implementation for a cluster is in ``cluster_submitter``. Both only apply the file messages of core 7, so
 the same rules apply when a node joins a cluster.
@@ -42,9 +42,9 @@ class Submitter(Protocol):
         """As ``submit`` one after the other, but what is to be sent is sent with nothing in between."""
 
     def unlock(self, path: bytes, done: Done) -> bool:
-        """Ask for the release of an expired lock directory. True: that was all, ``done`` is called.
+        """Request the release of an expired lock directory. True: fully handled, ``done`` is called.
 
-        False: the caller goes on with the MTIME message (core 1.14).
+        False: the caller continues with the MTIME message (core 1.14).
         """
 
     def remove_lock(self, message: Unlock) -> int:

@@ -26,7 +26,7 @@ from quorate.pmxcfs.tree.entry import ChangeOp
 log = logging.getLogger(__name__)
 
 MAX_AGE: Final = 1.0
-"""Seconds for which content of a file that stays open is kept back."""
+"""Seconds for which writes to a file that stays open are buffered."""
 
 MAX_UNSENT: Final = 64
 """Files with content that was not sent; beyond it the oldest is sent. Bounds the memory to 64 MiB."""
@@ -55,14 +55,14 @@ class WriteBack:
 
     @property
     def busy(self) -> bool:
-        """Whether content is on its way."""
+        """Whether file changes are in flight."""
         return any(
             isinstance(each, File) and (each.inflight or each.making or each.moving)
             for each in self._space.inodes
         )
 
     def time(self) -> int:
-        """The present as a file's modification time."""
+        """Return the current time as a 32-bit mtime."""
         return int(self._now()) & 0xFFFFFFFF
 
     # Changing
@@ -203,7 +203,7 @@ class WriteBack:
         self._submitter.submit(message, lambda result: self._created(file, path, result), file.made)
 
     def push_old(self) -> None:
-        """To be called a few times a second: files that stay open are sent as well."""
+        """Send changes buffered for longer than MAX_AGE; call a few times a second."""
         limit = self._mono() - MAX_AGE
         for file, since in list(self._unsent.items()):
             if since > limit:
@@ -284,7 +284,7 @@ class WriteBack:
         self._notices.pages(successor)
 
     def _written(self, file: File, sent: Pending, result: int) -> None:
-        """A WRITE came back: not always the oldest, for one may be refused while others wait (core 7.6)."""
+        """Handle a WRITE's result, possibly out of order: one may fail while others wait (core 7.6)."""
         file.inflight.remove(sent)
         file.attr = None
         if result >= 0 and file.entry is not None:

@@ -58,8 +58,8 @@ class GuestScan:
 
         A guest with an empty file has no properties; the original answers EIO.
 
-        In portions: it yields wherever the caller may go on with something else first. Guests that changed
-        meanwhile are told as they are when their turn comes.
+        Yields periodically so that the caller can do other work. Each guest is reported as it is when
+        scanned.
         """
         wanted = tuple(names)
         if vmid:

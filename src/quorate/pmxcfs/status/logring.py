@@ -55,7 +55,7 @@ class Ring:
 
     @classmethod
     def received(cls, state: bytes) -> Ring | None:
-        """Another node's ring; None if it is not even as long as it says."""
+        """Wrap a peer's ring; return None if it is too short or its size field is wrong."""
         if len(state) <= FIRST or _U32.unpack_from(state)[0] != len(state):
             return None
         ring = cls.__new__(cls)
@@ -118,9 +118,9 @@ class Ring:
 
 
 def merge(rings: Iterable[Ring], now: int) -> list[Packed]:
-    """The entries of all these rings, newest first; what has no room is the oldest (status 2.7).
+    """Merge the rings' entries, newest first, dropping the oldest that do not fit (status 2.7).
 
-    One dated ahead counts as the oldest: else those of a clock that was wrong would take all room for years.
+    Future-dated entries count as oldest; otherwise a wrong clock could fill the ring for years.
     """
     found: dict[Identity, Packed] = {}
     seen: list[bytearray] = []

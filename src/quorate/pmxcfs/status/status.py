@@ -38,7 +38,7 @@ class MessageType(enum.IntEnum):
 
 
 class TreeFacts(Protocol):
-    """What the texts need of the present tree (``tree.Tree``)."""
+    """The subset of ``tree.tree.Tree`` that the generated files need."""
 
     @property
     def guests(self) -> GuestRegistry: ...

@@ -1,6 +1,6 @@
-"""What is wrong with the rows of a database, and which changes make them a tree again (core 3.8).
+"""Find faults in a database's rows and compute the repair (core 3.8).
 
-Pure. A sound set of rows has no faults exactly if the daemon loads it. Files are the business of ``repair``.
+Pure. Rows are free of faults exactly if the daemon loads them. ``repair`` handles the files.
 """
 
 from __future__ import annotations

@@ -37,7 +37,7 @@ from quorate.configdb.rows import RowBatch
 log = logging.getLogger(__name__)
 
 MAX_BYTES = 64 << 20
-"""Of one file. Beyond that a change is answered when the database has it, which slows the writers down."""
+"""Size limit per file. Beyond it, replies wait for the database, which throttles writers."""
 
 
 def pack(before: State, batch: RowBatch) -> bytes:
@@ -60,7 +60,7 @@ def pack(before: State, batch: RowBatch) -> bytes:
 
 
 def remove_journal(database: Path) -> None:
-    """The database has everything: another program that opens it misses nothing. Raises OSError."""
+    """Delete the journal files; the database must hold all their changes. Raises OSError."""
     for suffix in CHANGES:
         Path(f"{database}{suffix}").unlink(missing_ok=True)
 

@@ -26,7 +26,7 @@ from quorate.pmxcfs.tree.tree import Tree
 log = logging.getLogger(__name__)
 
 JOURNAL_RETRY: Final = 5.0
-"""Seconds until a journal that could not be begun is tried again; meanwhile answers wait for the database."""
+"""Delay before retrying to open the journal; meanwhile replies wait for the database."""
 
 
 class RowStore(Protocol):
@@ -168,8 +168,8 @@ class Persistence:
     def save_first(self, save: Callable[[], bool | None]) -> None:
         """Have ``save`` called, in the store's thread, before the next `replaced` reaches the database.
 
-        If it returns False and the database takes nothing either, it is called again before the next try.
-        In the caller's if the store takes nothing any more. It must not raise.
+        If it returns False and the database write fails too, it is called again before the retry. It runs in
+        the caller's thread if the store rejects the batch. It must not raise.
         """
         self._first = save
 

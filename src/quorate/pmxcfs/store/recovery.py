@@ -13,14 +13,14 @@ from quorate.pmxcfs.mount.submitter import Done
 from quorate.pmxcfs.tree.tree import Tree
 
 RETRY_STORE: Final = 5.0
-"""Seconds between tries to write what a failing database did not take."""
+"""Seconds between retries of a failed database write."""
 
 
 class StoreRecovery:
-    """Sets and takes away the tree's error flag. The adapter is handed in.
+    """Sets and clears the tree's error flag, using injected callbacks.
 
-    ``write``: try to write what is kept, then call back with 0 or a negated errno. ``later``: call after so
-    many seconds. ``broke``, ``healed``: tell the kernel, the log and the group.
+    ``write``: retry the pending rows, then call back with 0 or a negated errno. ``later``: schedule a call.
+    ``broke``, ``healed``: notify the kernel, the log and the group.
     """
 
     def __init__(

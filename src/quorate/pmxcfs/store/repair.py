@@ -28,8 +28,7 @@ from quorate.pmxcfs.tree.tree import Tree
 
 ARCHIVE_PREFIX: Final = "repaired-"
 BACKUP_PREFIX: Final = "before-repair-"
-"""Kept apart from the other backups: a broken database is not what 'latest' should mean, and must not push
-good ones out of their number."""
+"""Separate from regular backups: a broken database must not become 'latest' or evict good ones."""
 MAX_DAMAGES: Final = 100
 """Lines of SQLite's check that are shown."""
 

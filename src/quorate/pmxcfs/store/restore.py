@@ -197,9 +197,9 @@ def _save(database: Path, backup_dir: Path, now: int, say: Callable[[str], None]
 
 
 def _move_logs_aside(database: Path, now: int, say: Callable[[str], None]) -> None:
-    """SQLite would apply a log that it finds beside the new database, whatever database it was of.
+    """Move stale logs aside: SQLite would apply them to the new database regardless of their origin.
 
-    One is there when somebody took the old database away alone, after its daemon was killed.
+    They remain if only the database file was removed after its daemon was killed.
     """
     for part in BESIDE:
         stale = Path(f"{database}{part}")

@@ -1,7 +1,7 @@
 """The SQLite database of one node (core 3): opening, and a worker thread that writes batches of rows.
 
-Only rows come in and go out; what they mean is decided in tree.py and load.py. Open it after the daemon has
-detached: SQLite's locks do not survive a fork (W14).
+Handles only rows; ``tree.tree`` and ``tree.load`` interpret them. Open it after the daemon has detached:
+SQLite's locks do not survive a fork (W14).
 """
 
 from __future__ import annotations

@@ -54,7 +54,7 @@ class Tree:
     total_size: int
     """Sum of all entry sizes, bytes."""
     error: bool
-    """Set when the store failed (core 1.17): every operation then answers EIO until a restart."""
+    """Set when the store failed (core 1.17): every operation returns EIO until the store recovers."""
     origin: object | None
     """Copied into every Change; the caller of an operation notes here where it came from."""
     dropped: dict[int, Change]
