@@ -137,7 +137,7 @@ def _wrong_key(facts: Facts) -> Iterator[Trouble]:
         return
     answers = _answers(facts)
     keys = {name: answer.key for name, answer in answers.items() if answer.key}
-    quorate = [name for name, answer in answers.items() if answer.quorate]
+    quorate = [name for name in keys if answers[name].quorate]
     if facts.quorum is not None and facts.quorum.quorate:
         right = facts.key
     elif quorate:

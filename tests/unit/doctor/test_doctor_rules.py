@@ -302,6 +302,12 @@ TABLE = {
         "/etc/corosync/authkey is another one than on n2",
         "scp -p root@10.0.0.2:/etc/corosync/authkey /etc/corosync/authkey",
     ),
+    "a wrong authkey here, and a peer without one": (
+        changed(key="other", quorum=None, others={"n2": other(N2, key=""), "n3": N3}),
+        Kind.WRONG_KEY,
+        "/etc/corosync/authkey is another one than on n3",
+        "scp -p root@10.0.0.3:/etc/corosync/authkey /etc/corosync/authkey",
+    ),
     "a wrong authkey elsewhere": (
         changed(others={"n2": N2, "n3": other(N3, key="other", quorate=False)}),
         Kind.WRONG_KEY,
