@@ -144,7 +144,7 @@ class Peer:
             self.clock_offset = _clock_offset(response.getheader("Date", ""))
         except (OSError, http.client.HTTPException) as e:
             path = target.removeprefix("/api2/json").partition("?")[0]
-            text = f"no answer from '{self.host}' to {method} {path}: {e or type(e).__name__}"
+            text = f"no answer from '{self.host}' to {method} {path}: {str(e) or type(e).__name__}"
             raise PeerError(0, text, text) from e
         finally:
             connection.close()
