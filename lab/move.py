@@ -15,8 +15,10 @@ from pathlib import Path
 from lab.errors import LabError
 
 TABLE = "src/quorate/released.py"
-FROZEN = (TABLE, "CHANGELOG.md", "tests/vectors/", "tests/unit/released/", "tests/fuzz/corpus/")
+FROZEN = (TABLE, "CHANGELOG.md", "tests/vectors/", "tests/fuzz/corpus/")
 """These refer to released names on purpose."""
+RELEASE_TESTS = "tests/unit/released/"
+"""So do these, except in their own imports."""
 _ALIAS = r"\w+(?: as \w+)?"
 _REFERENCE = re.compile(
     rf"(?P<indent>^[ ]*)?from (?P<module>quorate[\w.]*) import (?P<names>\([^)#]*\)|{_ALIAS}(?:, {_ALIAS})*)"
@@ -40,17 +42,19 @@ def move(root: Path, pairs: Sequence[tuple[str, str]]) -> list[str]:
         if name.startswith(FROZEN):
             continue
         text = (root / name).read_bytes().decode(errors="surrogateescape")
-        if (rewritten := rewrite(text, moves)) != text:
+        if (rewritten := rewrite(text, moves, imports_only=name.startswith(RELEASE_TESTS))) != text:
             rewritten = _drop_aliases(rewritten, moves) if name.endswith(".py") else rewritten
             (root / name).write_bytes(rewritten.encode(errors="surrogateescape"))
             changed.append(name)
     return changed
 
 
-def rewrite(text: str, moves: Mapping[str, str]) -> str:
+def rewrite(text: str, moves: Mapping[str, str], *, imports_only: bool = False) -> str:
     """Update imports, dotted names and paths. This also reaches the programs that tests keep in strings."""
 
     def replace(match: re.Match[str]) -> str:
+        if imports_only and match["indent"] != "":
+            return match[0]
         if match["module"]:
             return _rewrite_import(match, moves)
         prefix = "" if match["full"] else "quorate."

@@ -66,7 +66,7 @@ LINES = {room: number for number, line in enumerate(_ROOMS.split("\n")) for room
 """A room imports only from lines above its own. Rooms of later versions stand here too."""
 
 MAX_MODULES = 25
-TYPE_TESTS = 37
+TYPE_TESTS = 32
 HOMES = {
     r"os\.fork\(": "base.process.fork",
     r"ctypes\.CDLL": "base.process.syscalls fuse.guardian",  # the latter in a standalone program

@@ -37,7 +37,7 @@ def host(api, monkeypatch):
     (api.settings.mountpoint / "storage.cfg").write_text(STORAGES)
     members = {name: Member(number, online=True) for number, name in enumerate(("n1", "n2", "n3"), 1)}
     monkeypatch.setattr(Cfs, "members", lambda _: Members("n1", 1, members, "lab", quorate=True))
-    for module in ("source", "outgoing"):
+    for module in ("vm.source", "outgoing"):
         tunnel = f"quorate.guests.migration.{module}.Tunnel"
         monkeypatch.setattr(tunnel, lambda *_, **__: pytest.fail("contacted another node"))
     return Host(settings=api.settings, node="n1", clock=passing())

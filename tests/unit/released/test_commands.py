@@ -7,11 +7,17 @@ import sys
 from pathlib import Path
 
 import pytest
-from quorate.cli.options import collect
 
 from quorate.base.settings import Settings
-from quorate.cli import ha_manager, pve_firewall, pveam, pveceph, pvecm, pvenode, pvesm, pvesr, pveum, qm
-from quorate.cli.pct import main as pct
+from quorate.cli.commands import pveam, pveceph, pvenode, pveum
+from quorate.cli.commands.ha_manager import main as ha_manager
+from quorate.cli.commands.pct import main as pct
+from quorate.cli.commands.pve_firewall import main as pve_firewall
+from quorate.cli.commands.pvecm import main as pvecm
+from quorate.cli.commands.pvesm import main as pvesm
+from quorate.cli.commands.pvesr import main as pvesr
+from quorate.cli.commands.qm import tree as qm
+from quorate.cli.framework.options import collect
 from tests.unit.released.releases import RELEASES
 
 TREES = {

@@ -10,7 +10,7 @@ from quorate.access.totp import parse_uri
 from quorate.api.dispatch import calls
 from quorate.api.operations.all import make_router
 from quorate.base.settings import Settings
-from quorate.cli import pmxcfs_backup
+from quorate.cli.commands import pmxcfs_backup
 from quorate.schema import ApiError, Context
 from tests.unit.released.database import files_of, load_tree
 

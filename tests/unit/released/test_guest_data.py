@@ -9,24 +9,24 @@ import hashlib
 import json
 
 import pytest
-from quorate.backup.reading import open_archive, stored_checksum
-from quorate.config.firewall import parse_firewall
-from quorate.config.firewall_model import Level
-from quorate.config.ha_state import parse_agent_status
-from quorate.guests.lxc.lxc_config import NodeFacts, generate
-from quorate.guests.replication.jobs import read_jobs as read_replication_jobs
-from quorate.guests.replication.replicas import read_replica
-from quorate.guests.replication.state import States
 
-from quorate.backup import contents
+from quorate.backup.archives import contents
+from quorate.backup.archives.reading import open_archive, stored_checksum
 from quorate.backup.job_state import read_state
 from quorate.backup.jobs import read_jobs as read_backup_jobs
 from quorate.backup.status import read_status
 from quorate.backup.vma.reader import read_extents, read_header
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
+from quorate.config.availability.ha_state import parse_agent_status
+from quorate.config.fw.firewall import parse_firewall
+from quorate.config.fw.model import Level
 from quorate.config.guest import GuestFile
 from quorate.firewall.state import State, read_json
+from quorate.guests.core.replicas.jobs import read_jobs as read_replication_jobs
+from quorate.guests.core.replicas.records import read_replica
+from quorate.guests.core.replicas.state import States
+from quorate.guests.lxc.config.lxc_config import NodeFacts, generate
 from quorate.ha.store import HaStore
 from quorate.node.host import Host
 from quorate.storage.replicas.paths import has_record

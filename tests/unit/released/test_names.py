@@ -8,12 +8,12 @@ import sys
 import warnings
 
 import pytest
-from quorate.cli.commandtree import CommandFailed
-from quorate.cli.pvesh import Shell
 
 from quorate import released
 from quorate.api.operations.all import make_router
 from quorate.base.settings import Settings
+from quorate.cli.commands.pvesh.main import Shell
+from quorate.cli.framework.commandtree import CommandFailed
 from tests.unit.released.releases import RELEASES
 
 RELEASED = {
@@ -231,5 +231,5 @@ def test_an_unknown_name_is_the_usual_error(program):
 
 
 def test_todays_names_do_not_warn():
-    done = run("import quorate.cfs.client, quorate.pmxcfs.daemon.startup, quorate.cli.pvecm")
+    done = run("import quorate.cfs.client, quorate.pmxcfs.daemon.startup, quorate.cli.commands.pvecm.main")
     assert (done.returncode, done.stderr) == (0, "")
