@@ -17,7 +17,7 @@ MAX_SECTION: Final = 64 * 1024
 
 _FILES: Final = ("/etc/hosts", "/etc/network/interfaces", "/etc/resolv.conf")
 _CLUSTER_FILES: Final = ("corosync.conf", "datacenter.cfg", "storage.cfg", ".members", ".version")
-_OWN: Final = ("pveversion", "pvecm")
+_OWN: Final = {"pveversion": "commands.pveversion", "pvecm": "commands.pvecm.main"}
 """They run by their modules: the commands of an installation by pip are not in the search path."""
 _COMMANDS: Final = (
     ("uname", "-a"),
@@ -64,7 +64,7 @@ def _read(settings: Settings, path: str) -> str:
 def _output(run: Runner, argv: tuple[str, ...]) -> str:
     seconds = DOCTOR_SECONDS if "doctor" in argv else COMMAND_SECONDS
     if argv[0] in _OWN:
-        argv = (*own_command(argv[0]), *argv[1:])
+        argv = (*own_command(_OWN[argv[0]]), *argv[1:])
     try:
         result = run(argv, timeout=seconds, check=False)
     except CommandError as err:

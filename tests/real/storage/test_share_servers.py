@@ -20,7 +20,7 @@ import pytest
 
 from lab.base import ensure_base
 from lab.tiny_guest import archive, load_kernel
-from quorate.storage.backends.files import shares
+from quorate.base.settings import PACKAGE_DIR
 from tests.support.samba import SAMBA
 
 PACKAGES = "nfs-ganesha-vfs samba nfs-common cifs-utils qemu-system-x86 qemu-utils"
@@ -34,7 +34,7 @@ pytestmark = [
     ),
 ]
 
-SOURCES = Path(shares.__file__).resolve().parents[2]
+SOURCES = PACKAGE_DIR.parent
 MODULES = """
 virtio_ring virtio virtio_pci_legacy_dev virtio_pci_modern_dev virtio_pci failover net_failover virtio_net
 netfs fscache sunrpc grace lockd nfs dns_resolver nfsv4 nfs_acl nfsv3

@@ -37,7 +37,7 @@ Q35["scsi0"] = "none,media=cdrom"
 ORIGINAL_META = "creation-qemu=7.2.0,ctime=1700000000"
 RELEASED_BUILDER = """
 import json, sys
-from quorate.guests.qemu.run import command
+import quorate.guests.qemu.command as command
 assert command.__file__.startswith(sys.argv[1])
 def argv(conf, kvm):
     node = command.Machine(kvm=kvm, processors=4, path_of="/{}".format, vhost=kvm)

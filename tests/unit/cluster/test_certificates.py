@@ -14,6 +14,7 @@ from cryptography import x509
 from cryptography.x509.oid import ExtensionOID
 
 from quorate.base.errors import ClusterError
+from quorate.base.settings import PACKAGE_DIR
 from quorate.cfs.client import Cfs, CfsError, LockError
 from quorate.cluster.keys import certificates as certs, nodefiles, ssh
 from quorate.node.host import Host
@@ -212,7 +213,7 @@ def test_a_ca_at_its_end_signs_nothing(key: bytes) -> None:
 
 def test_no_module_imports_dsa() -> None:
     """Newer versions of cryptography than the locked one warn about it, and pip installs those."""
-    sources = Path(certs.__file__).parents[1].rglob("*.py")
+    sources = PACKAGE_DIR.rglob("*.py")
     pattern = re.compile(r"^from cryptography\S* import .*\bdsa\b|asymmetric\.dsa\b", re.MULTILINE)
     assert [path.name for path in sources if pattern.search(path.read_text())] == []
 
