@@ -86,6 +86,20 @@ def test_upgrade_restarts_the_lrm_then_the_crm_last_and_leaves_the_multiplexer(t
     assert [line for line in called if "watchdog-mux" in line] == []
 
 
+@pytest.mark.parametrize(
+    ("version", "hanging", "stopped"),
+    [
+        ("0.3.0+1", "", "pve-ha-lrm pve-ha-crm pvescheduler"),
+        ("0.3.0+1", "pve-ha-lrm.service", "pve-ha-lrm"),
+        ("0.1.0", "", ""),
+        ("0.4.0", "", ""),
+    ],
+)
+def test_daemons_of_0_3_stop_before_their_modules_move(tmp_path, version, hanging, stopped):
+    called = run(tmp_path, "preinst", "upgrade", version, hanging=hanging)
+    assert called == [f"deb-systemd-invoke stop {name}.service" for name in stopped.split()]
+
+
 def test_removal_disarms_the_watchdog_before_anything_else(tmp_path):
     assert run(tmp_path, "prerm", "remove")[:3] == [
         "deb-systemd-invoke stop pve-ha-lrm.service",
