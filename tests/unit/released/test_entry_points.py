@@ -31,6 +31,7 @@ def test_released_programs_are_installed():
     assert set(PROGRAMS) <= PROJECT["scripts"].keys()
 
 
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")  # finding a module imports its old package
 @pytest.mark.parametrize("module", RUNNABLE)
 def test_released_module_has_a_main_block(module):
     """Most of them start a daemon or change the host, so they are not run here."""
