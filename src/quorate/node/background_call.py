@@ -9,7 +9,7 @@ from typing import Final, Generic, TypeVar
 
 from quorate.base.errors import QuorateError
 
-T = TypeVar("T")
+T = TypeVar("T", covariant=True)
 
 HANGS: Final = "no answer in time"
 
