@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import runpy
 import shutil
 import subprocess
 import sys
@@ -73,13 +74,18 @@ def _prepare_containers(target: Path) -> None:
     drop_in.write_text("[Unit]\nConditionVirtualization=\n")
 
 
-def install_commands(target: Path, python: str, root: Path = ROOT) -> None:
-    """Write a script for each command, which runs its module with the interpreter ``python``."""
+def install_commands(target: Path, python: str, root: Path = ROOT, site: str = f"/{INSTALLED}/src") -> None:
+    """Write a script for each command. ``python``: the interpreter and its options; ``site``: its modules."""
+    source = root / "src/quorate/forkserver/launcher.py"  # older releases have none
+    launcher = runpy.run_path(str(source)) if source.exists() else {}
     for directory in ("usr/bin", "usr/sbin"):
         (target / directory).mkdir(parents=True, exist_ok=True)
     for name, module in read_commands(root).items():
         script = target / "usr/bin" / name
-        script.write_text(COMMAND.format(python=python, module=module))
+        if name in launcher.get("PROGRAMS", ()):
+            script.write_text(launcher["launcher_script"](name, python.split()[0], f"{site}/quorate"))
+        else:
+            script.write_text(COMMAND.format(python=python, module=module))
         script.chmod(0o755)
         if name in SBIN:
             (target / "usr/sbin" / name).symlink_to(f"../bin/{name}")

@@ -223,7 +223,7 @@ MODULES: Final = {
     "quorate.cli.pveum": "quorate.cli.commands.pveum",
     "quorate.cli.pveupdate": "quorate.cli.daemons.pveupdate",
     "quorate.cli.pveversion": "quorate.cli.commands.pveversion",
-    "quorate.cli.qm": "quorate.cli.commands.qm.tree",
+    "quorate.cli.qm": "quorate.cli.commands.qm.main",
     "quorate.cli.qm_command": "quorate.cli.commands.qm.declare",
     "quorate.cli.qm_disks": "quorate.cli.commands.qm.disks",
     "quorate.cli.qm_guest": "quorate.cli.commands.qm.guest_agent",
@@ -719,6 +719,7 @@ MODULES: Final = {
 """Modules that are gone, and the module that has their names."""
 
 NAMES: Final = {
+    **_moved("quorate.cli.commands.qm.main", "quorate.cli.commands.pct.main", "GC_THRESHOLD"),
     "quorate.api.operations.nodes.qemu.common:DIGEST": "quorate.api.operations.nodes.guest.common:DIGEST",
     "quorate.api.operations.nodes.qemu.common:MAY_CLONE": "quorate.api.operations.nodes.guest.common:MAY_CLONE",
     "quorate.api.operations.nodes.qemu.common:SKIPLOCK": "quorate.api.operations.nodes.guest.common:SKIPLOCK",

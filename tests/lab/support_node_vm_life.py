@@ -21,7 +21,7 @@ from unittest import mock
 
 from quorate.cli.commands import qmrestore, vzdump
 from quorate.cli.commands.pvesh import main as pvesh
-from quorate.cli.commands.qm import tree as qm_program
+from quorate.cli.commands.qm import main as qm_program
 from quorate.guests.core.config.sizes import parse_size
 from quorate.guests.qemu.config.configuration import read_config
 from quorate.guests.qemu.disk_view.running import RunningView

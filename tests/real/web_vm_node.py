@@ -44,7 +44,7 @@ _QM = """#!{python}
 import sys
 from pathlib import Path
 from quorate.base.settings import Settings
-from quorate.cli.commands.qm.tree import main
+from quorate.cli.commands.qm.main import main
 sys.exit(main(sys.argv[1:], Settings(Path({root!r}))))
 """
 """Consoles run ``qm``, which has to know this node's root."""

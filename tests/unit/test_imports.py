@@ -22,7 +22,7 @@ schema
 corosync fuse ipc rrd configdb
 config
 cfs
-supervisor
+supervisor forkserver
 pmxcfs
 pmxcfs.base
 pmxcfs.tree

@@ -19,7 +19,7 @@ from quorate.cli.commands.pve_firewall import main as pve_firewall
 from quorate.cli.commands.pvecm import main as pvecm
 from quorate.cli.commands.pvesm import main as pvesm
 from quorate.cli.commands.pvesr import main as pvesr
-from quorate.cli.commands.qm import tree as qm
+from quorate.cli.commands.qm import main as qm
 from quorate.cli.framework.commandtree import CommandTree
 from quorate.cli.framework.options import UsageError
 from quorate.schema import ApiError

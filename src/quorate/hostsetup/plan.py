@@ -10,6 +10,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.settings import PACKAGE_DIR
+from quorate.forkserver.launcher import PROGRAMS, launcher_script
+
 PLACES: Final = {
     "usr/lib/systemd/system": "etc/systemd/system",
     "usr/lib/sysctl.d": "etc/sysctl.d",
@@ -42,7 +45,14 @@ def planned_files(brought: Mapping[str, bytes], programs: str, commands: Iterabl
         )
         for path, content in sorted(brought.items())
     ]
-    return files + [HostFile(f"{COMMANDS}/{name}", target=f"{programs}/{name}") for name in names]
+    return files + [_command(name, programs) for name in names]
+
+
+def _command(name: str, programs: str) -> HostFile:
+    if name not in PROGRAMS:
+        return HostFile(f"{COMMANDS}/{name}", target=f"{programs}/{name}")
+    script = launcher_script(name, f"{programs}/python", str(PACKAGE_DIR))
+    return HostFile(f"{COMMANDS}/{name}", script.encode(), mode=0o755)
 
 
 def hides_package(path: str) -> bool:

@@ -70,6 +70,7 @@ def test_mutant_that_cleans_up_by_name_is_caught():
                 assert check in source
                 node.write_file(mutant, source.replace(check, without))
                 node.run(["mount", "--bind", mutant, path])
+            node.run(["systemctl", "reload", "pvedaemon"])  # its fork server has the modules loaded
         yield from parse_steps(STEPS_WITH_BYSTANDERS)
 
     found = "\n".join(text for _, text, _ in run(steps, ARTIFACTS / "test-mutant").findings)

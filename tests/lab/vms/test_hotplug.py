@@ -17,7 +17,7 @@ GRANT = "o /w 0xae10 0\no /w 0xae08 {slots:#x}\n"
 VIRTIO1_SLOT = 0xB
 KILLED_AFTER_DEVICE_ADD = """
 import os
-from quorate.cli.commands.qm import tree as qm
+from quorate.cli.commands.qm import main as qm
 from quorate.guests.qemu.hotplug.process import Process
 Process.set_up = lambda *_: os.kill(os.getpid(), 9)
 qm.main(["set", "100", "--virtio2", "shared:0.01"])

@@ -14,7 +14,7 @@ import pytest
 from lab.waiting import wait_for
 from quorate.api.pvedaemon.executor import MAX_MESSAGE
 from quorate.base.settings import Settings
-from quorate.cli.commands.qm import tree as qm_program
+from quorate.cli.commands.qm import main as qm_program
 from quorate.guests.qemu.agent import guest_agent
 from quorate.guests.qemu.run.runtime import RuntimeFiles
 from quorate.schema import ApiError

@@ -17,7 +17,7 @@ import pytest
 
 from quorate.cfs.client import Cfs
 from quorate.cli.commands.pvesm import main as pvesm
-from quorate.cli.commands.qm import tree as qm
+from quorate.cli.commands.qm import main as qm
 from quorate.storage.storages import Storages
 from tests.real.support_vm import api as api, vm as vm
 from tests.support.guests.disk_import import make_image

@@ -14,7 +14,7 @@ from quorate.cli.commands import pvenode, pveum
 from quorate.cli.commands.pvecm import main as pvecm
 from quorate.cli.commands.pvesh import main as pvesh
 from quorate.cli.commands.pvesm import main as pvesm
-from quorate.cli.commands.qm import tree as qm
+from quorate.cli.commands.qm import main as qm
 from quorate.cli.framework import known_names
 from quorate.cli.manual import files
 from quorate.tasks import TaskStore, Upid, local_node

@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import os
-import subprocess
-import sys
 from types import SimpleNamespace
 
 import pytest
 
 from quorate.api.operations.nodes.guest import common
 from quorate.cfs.client import Cfs, Guest
-from quorate.cli.commands.qm import main as qm_main, show as qm_show, tree as qm
+from quorate.cli.commands.qm import main as qm, show as qm_show
 from quorate.node.host import Host
 from quorate.storage.storages import Storages
 from tests.support.guests.vm_api import api as api, text_of
@@ -40,7 +38,7 @@ def _on_n1(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def said(api: Api, capsys: pytest.CaptureFixture[str], *words: str, status: int = 0) -> str:
     """Standard output, or the error of a command that fails."""
-    assert qm_main.main(words, api.settings) == status
+    assert qm.main(words, api.settings) == status
     out, err = capsys.readouterr()
     return out if status == 0 else err
 
@@ -162,21 +160,3 @@ def test_a_pending_removal_of_what_is_not_set_is_shown(api: Api, capsys: pytest.
     path = api.settings.mountpoint / "nodes/n1/qemu-server/100.conf"
     path.write_text(CONF.replace("agent: 1\n", ""))
     assert said(api, capsys, "pending", "100").startswith("del agent: \n")
-
-
-@pytest.mark.parametrize(
-    "words", ["status", "status 100 --verbose", "status 999", "start 100 --bad", "stop x"]
-)
-def test_a_command_that_loads_alone_behaves_as_in_the_whole_program(api, capsys, words) -> None:
-    alone = qm_main.main(words.split(), api.settings), capsys.readouterr()
-    assert alone == (qm.main(words.split(), api.settings), capsys.readouterr())
-
-
-def test_status_loads_neither_the_api_nor_the_storage_drivers() -> None:
-    imports = "import sys, quorate.cli.commands.qm.main, quorate.cli.commands.qm.status"
-    imports += ", quorate.guests.qemu.qmp.monitor"
-    done = subprocess.run(
-        [sys.executable, "-c", f"{imports}; print(*sys.modules)"], capture_output=True, check=True
-    )
-    heavy = ("quorate.api", "quorate.storage.backends", "quorate.guests.qemu.hardware", "cryptography")
-    assert [name for name in done.stdout.decode().split() if name.startswith(heavy)] == []

@@ -16,7 +16,7 @@ from quorate.cli.commands.pve_firewall import main as pve_firewall
 from quorate.cli.commands.pvecm import main as pvecm
 from quorate.cli.commands.pvesm import main as pvesm
 from quorate.cli.commands.pvesr import main as pvesr
-from quorate.cli.commands.qm import tree as qm
+from quorate.cli.commands.qm import main as qm
 from quorate.cli.framework.options import collect
 from tests.unit.released.releases import RELEASES
 

@@ -22,6 +22,8 @@ from quorate.supervisor.supervisor import Service, ServiceError, Tell, run_servi
 if TYPE_CHECKING:
     import socket
 
+    from quorate.forkserver.server import ForkServer
+
 SYSTEMCTL_SECONDS: Final = command.SYSTEMCTL_SECONDS
 """Its released name."""
 
@@ -31,8 +33,11 @@ def command_line(name: str, description: str, run: Callable[[Settings], None]) -
     command.daemon_command(name, description, run, errors=(TlsError,))
 
 
-def run_privileged(settings: Settings) -> None:
-    """Serve as root on the local socket until SIGTERM. Raises `ServiceError`."""
+def run_privileged(settings: Settings, commands: Callable[[Settings], ForkServer] | None = None) -> None:
+    """Serve as root on the local socket until SIGTERM. Raises `ServiceError`.
+
+    ``commands`` creates each worker's fork server, which shares the worker's memory.
+    """
     if os.geteuid() != 0:
         raise ServiceError("please run as root")
 
@@ -46,7 +51,8 @@ def run_privileged(settings: Settings) -> None:
         with _loading():
             from quorate.api.processes.serving import serve_privileged
 
-        serve_privileged(settings, listening, tell)
+            fork_server = commands(settings) if commands else None
+        serve_privileged(settings, listening, tell, fork_server)
 
     place = str(settings.api_socket)
     run_service(

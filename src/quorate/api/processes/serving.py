@@ -36,6 +36,7 @@ from quorate.api.pveproxy.tls import read_proxy_config, tls_context
 from quorate.base.errors import raising
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
+from quorate.forkserver.server import ForkServer
 from quorate.supervisor.supervisor import ServiceError, is_only_worker
 from quorate.tasks import TaskStore, TaskStoreError, local_node
 
@@ -56,7 +57,9 @@ _KEEP_FILE: Final[dict[str, Any]] = {"cleanup_socket": False} if sys.version_inf
 Tell = Callable[[], None]
 
 
-def serve_privileged(settings: Settings, listening: socket.socket, tell: Tell) -> None:
+def serve_privileged(
+    settings: Settings, listening: socket.socket, tell: Tell, commands: ForkServer | None = None
+) -> None:
     """Serve as root on the local socket. Raises `ServiceError`."""
     with raising(ServiceError, TaskStoreError):
         TaskStore(settings).prepare()
@@ -65,6 +68,8 @@ def serve_privileged(settings: Settings, listening: socket.socket, tell: Tell) -
     for name in _PRELOADED:
         importlib.import_module(name)
     executor = Executor(make_work(settings, router, node))
+    if commands:
+        commands.start(close=[listening])
     executor.start(listening)
 
     async def serve(told: _Told) -> None:
@@ -79,6 +84,8 @@ def serve_privileged(settings: Settings, listening: socket.socket, tell: Tell) -
         await told.something()
         end_upkeep()
         site.close()
+        if commands:
+            commands.stop()
         if not told.stop.is_set():
             tell()
             await told.stop_within(_leave(server, lasting=lambda: server.streams))

@@ -109,6 +109,7 @@ def build_tree(settings: Settings) -> CommandTree:
             parameters=_INSTALL_OPTIONS,
             description="Install the Ceph packages that this node lacks, from its apt sources.",
             mounted=False,
+            in_caller=True,
         ),
         Command(name="status", group=0, run=bound(_status), description="Show Ceph's status."),
         Command(

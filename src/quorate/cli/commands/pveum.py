@@ -162,6 +162,7 @@ def _special_commands(settings: Settings) -> list[Command]:
             positionals=("userid",),
             description=f"{_BY_NAME['PUT /access/password'].description} Asks for it.",
             parameters=userid,
+            in_caller=True,
         ),
         Command(
             name="ticket",
@@ -170,6 +171,7 @@ def _special_commands(settings: Settings) -> list[Command]:
             positionals=("username",),
             description="Log in, and print the ticket. Asks for the password.",
             parameters={"username": _BY_NAME["POST /access/ticket"].parameters["username"]},
+            in_caller=True,
         ),
     ]
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from quorate.base.errors import QuorateError
@@ -35,7 +35,8 @@ class Command:
 
     ``group``: its section in the short usage; ``mounted``: needs /etc/pve; ``statuses``: meanings of exit
     statuses beyond success and failure; ``new_names``: parameters that name a new object; ``internal``: for
-    programs, hidden from the overview.
+    programs, hidden from the overview; ``in_caller``: prompts, attaches a terminal or streams data, so the
+    fork server does not run it.
     """
 
     name: str
@@ -48,6 +49,12 @@ class Command:
     statuses: Mapping[int, str] = field(default_factory=dict)
     new_names: frozenset[str] = frozenset()
     internal: bool = False
+    in_caller: bool = False
+
+
+def in_caller(command: Command) -> Command:
+    """Return the command with that flag set."""
+    return replace(command, in_caller=True)
 
 
 class CommandTree:
@@ -79,6 +86,13 @@ class CommandTree:
         except QuorateError as e:
             _error(str(e).rstrip("\n"))
             return FAILED
+
+    def find(self, argv: Sequence[str]) -> Command | None:
+        """Return the command that `run` would choose, if any."""
+        try:
+            return self._match(list(argv))[0]
+        except UsageError:
+            return None
 
     def short_usage(self, prefix: str = "") -> str:
         """The usage of all commands, or of those whose name begins with ``prefix``."""

@@ -11,7 +11,7 @@ from urllib.parse import quote
 import pytest
 from pycdlib import PyCdlib
 
-from quorate.cli.commands.qm import tree as qm
+from quorate.cli.commands.qm import main as qm
 from quorate.cli.framework import operation_commands
 from quorate.config.guest import GuestFile
 from quorate.guests.qemu.cloudinit.cloud_init import Surroundings, disc

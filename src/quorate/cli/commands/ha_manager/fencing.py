@@ -11,7 +11,7 @@ from quorate.api.operations.cluster.availability.ha_fencing import OPERATIONS
 from quorate.base.errors import raising
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
-from quorate.cli.framework.commandtree import Command, CommandFailed
+from quorate.cli.framework.commandtree import Command, CommandFailed, in_caller
 from quorate.cli.framework.operation_commands import ASK, OUTPUT, Entry, call, operation_command, show
 from quorate.cli.framework.prompt import PromptError, read_password
 from quorate.config.availability.fence import is_secret, option_name
@@ -39,14 +39,14 @@ def fencing_commands(settings: Settings, group: int) -> list[Command]:
         command("fence agents", "fence_agents"),
         command("fence options", "fence_agent", "agent", run=_show_options),
         command("fence config", "fence_devices", run=_show_devices),
-        command("fence add", "create_fence_device", "device", "agent", "options", run=_change),
-        command("fence set", "update_fence_device", "device", "options", run=_change),
+        in_caller(command("fence add", "create_fence_device", "device", "agent", "options", run=_change)),
+        in_caller(command("fence set", "update_fence_device", "device", "options", run=_change)),
         command("fence remove", "delete_fence_device", "device"),
-        command("fence connect", "connect_fence_device", "device", "node", "options", run=_change),
+        in_caller(command("fence connect", "connect_fence_device", "device", "node", "options", run=_change)),
         command("fence disconnect", "disconnect_fence_device", "device", "node"),
         command("fence status", "fencing_status", run=_show_status),
         command("fence test", "test_fence_devices", "node", run=_test),
-        command("confirm-off", "confirm_off", "node", run=_confirm_off),
+        in_caller(command("confirm-off", "confirm_off", "node", run=_confirm_off)),
     ]
 
 

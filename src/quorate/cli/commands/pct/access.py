@@ -11,7 +11,7 @@ from typing import Any, Final, NoReturn
 
 from quorate.base.settings import Settings
 from quorate.cli.commands.pct.declare import own_command
-from quorate.cli.framework.commandtree import Command, CommandFailed
+from quorate.cli.framework.commandtree import Command, CommandFailed, in_caller
 from quorate.config.guest import GuestFile, is_true
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.lxc.run.runtime import RunFiles, is_running
@@ -39,32 +39,42 @@ def commands(settings: Settings) -> Iterator[Command]:
         default="^a",
         optional=True,
     )
-    yield own_command(settings, "console", "Open the console that 'cmode' selects.", _console, escape=escape)
-    yield own_command(settings, "enter", "Open a root shell in a container.", _enter, ("vmid",), **_KEEP_ENV)
+    yield in_caller(
+        own_command(settings, "console", "Open the console that 'cmode' selects.", _console, escape=escape)
+    )
+    yield in_caller(
+        own_command(settings, "enter", "Open a root shell in a container.", _enter, ("vmid",), **_KEEP_ENV)
+    )
     argv = Array(description="The program and its arguments, after '--'.", optional=True)
     text = "Run a program in a container, and exit with its status."
-    yield own_command(
-        settings, "exec", text, _exec, ("vmid", "extra-args"), **_KEEP_ENV, **{"extra-args": argv}
+    yield in_caller(
+        own_command(
+            settings, "exec", text, _exec, ("vmid", "extra-args"), **_KEEP_ENV, **{"extra-args": argv}
+        )
     )
-    yield own_command(
-        settings,
-        "push",
-        "Copy a file of the node into a container.",
-        partial(_transfer, "push"),
-        ("vmid", "file", "destination"),
-        file=String(description="Path on the node."),
-        destination=String(description="Path in the container."),
-        **_ATTRIBUTES,
+    yield in_caller(
+        own_command(
+            settings,
+            "push",
+            "Copy a file of the node into a container.",
+            partial(_transfer, "push"),
+            ("vmid", "file", "destination"),
+            file=String(description="Path on the node."),
+            destination=String(description="Path in the container."),
+            **_ATTRIBUTES,
+        )
     )
-    yield own_command(
-        settings,
-        "pull",
-        "Copy a file of a container to the node.",
-        partial(_transfer, "pull"),
-        ("vmid", "path", "destination"),
-        path=String(description="Path in the container."),
-        destination=String(description="Path on the node."),
-        **_ATTRIBUTES,
+    yield in_caller(
+        own_command(
+            settings,
+            "pull",
+            "Copy a file of a container to the node.",
+            partial(_transfer, "pull"),
+            ("vmid", "path", "destination"),
+            path=String(description="Path in the container."),
+            destination=String(description="Path on the node."),
+            **_ATTRIBUTES,
+        )
     )
 
 

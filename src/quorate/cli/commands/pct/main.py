@@ -1,7 +1,8 @@
 """``pct``: the containers of this node, as root@pam.
 
 The entry point, and the table of commands. Each module of this package has ``commands(settings)``. Loading
-them all costs more than most commands, so a command that is spelled in full loads only its own module.
+them all would slow down ``exec`` and the others that the fork server does not run, so a command that is
+spelled in full loads only its own module.
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@ from typing import Any, Final
 from quorate.api.operations.nodes.lxc.migration import OPERATIONS
 from quorate.base.settings import Settings
 from quorate.cli.commands.pct.declare import CT, api_commands, own_command
-from quorate.cli.framework.commandtree import Command, CommandFailed
+from quorate.cli.framework.commandtree import Command, CommandFailed, in_caller
 from quorate.cli.framework.operation_commands import Entry
 from quorate.node.host import Host
 from quorate.schema import String
@@ -27,7 +27,7 @@ def commands(settings: Settings) -> Iterator[Command]:
         ("vmid", "target-vmid", "target-endpoint"),
     )
     yield own_command(settings, "remote-migrate", text, _refuse, positionals, **unused)
-    yield own_command(settings, "mtunnel", "Used by migrations - do not use manually.", _tunnel)
+    yield in_caller(own_command(settings, "mtunnel", "Used by migrations - do not use manually.", _tunnel))
 
 
 def _refuse(settings: Settings, params: dict[str, Any]) -> int:

@@ -8,7 +8,7 @@ from typing import Any, Final
 from quorate.api.operations.nodes.lxc.volumes import OPERATIONS
 from quorate.base.settings import Settings
 from quorate.cli.commands.pct.declare import CT, api_commands, own_command
-from quorate.cli.framework.commandtree import FAILED, Command
+from quorate.cli.framework.commandtree import FAILED, Command, in_caller
 from quorate.cli.framework.operation_commands import Entry
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc.config.options import MOUNT_POINTS, ROOTFS
@@ -29,18 +29,20 @@ def commands(settings: Settings) -> Iterator[Command]:
     yield own_command(settings, "df", "Show how full the container's file systems are.", _df)
     yield own_command(settings, "mount", "Mount the container's files on the node, and lock it.", _mount)
     yield own_command(settings, "unmount", "Undo 'pct mount'.", _unmount)
-    yield own_command(
-        settings,
-        "fsck",
-        "Check and repair a file system of a stopped container.",
-        _fsck,
-        device=String(
-            description="The mount point. Default: rootfs.",
-            enum=MOUNT_POINTS,
-            typetext="<rootfs | mpN>",
-            optional=True,
-        ),
-        force=Boolean(description="Also check a file system that is marked clean.", optional=True),
+    yield in_caller(
+        own_command(
+            settings,
+            "fsck",
+            "Check and repair a file system of a stopped container.",
+            _fsck,
+            device=String(
+                description="The mount point. Default: rootfs.",
+                enum=MOUNT_POINTS,
+                typetext="<rootfs | mpN>",
+                optional=True,
+            ),
+            force=Boolean(description="Also check a file system that is marked clean.", optional=True),
+        )
     )
     yield own_command(
         settings,

@@ -85,9 +85,9 @@ RouterFactory = Callable[[str | None], Router]
 """Returns a router with the operations at a path, or with all operations for None."""
 
 
-def entry() -> NoReturn:
-    """The console script."""
-    run_command_line(PROGRAM, main)
+def entry(router: Router | None = None) -> NoReturn:
+    """The console script. ``router``: one with all operations, if they are loaded already."""
+    run_command_line(PROGRAM, partial(main, router=router))
 
 
 def main(argv: Sequence[str], settings: Settings | None = None, router: Router | None = None) -> int:

@@ -23,7 +23,7 @@ from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
 from quorate.cli.commands.pvesm.backups import backup_commands
 from quorate.cli.commands.pvesm.scan import scan_commands
-from quorate.cli.framework.commandtree import Command, CommandFailed, CommandTree
+from quorate.cli.framework.commandtree import Command, CommandFailed, CommandTree, in_caller
 from quorate.cli.framework.operation_commands import Entry, by_name, call, operation_command, task_of
 from quorate.cli.framework.program import run_command_line
 from quorate.cli.framework.root_commands import run_tree, tree_with_help
@@ -144,7 +144,7 @@ def _own_commands(settings: Settings) -> Iterator[Command]:
         optional=True,
     )
     own = {"filename": target, "snapshot": snapshot, "base": _BASE, "snapshot-list": names}
-    yield command(2, "export", _export, text, {**_STREAM, **own}, streams)
+    yield in_caller(command(2, "export", _export, text, {**_STREAM, **own}, streams))
     source = String(description="File to read, '-' for standard input, or unix://PATH.", min_length=1)
     rename = Boolean(description="Take another name if there is such a volume already.", optional=True)
     text = "Make a volume from a stream of 'pvesm export'."
@@ -160,7 +160,7 @@ def _own_commands(settings: Settings) -> Iterator[Command]:
             description="Delete this snapshot after the import.", pattern=_SNAPSHOT_NAME, optional=True
         ),
     }
-    yield command(2, "import", _import, text, {**_STREAM, **taken}, streams)
+    yield in_caller(command(2, "import", _import, text, {**_STREAM, **taken}, streams))
     formats = Boolean(description="Also list the stream formats that this node can import.", optional=True)
     text = "Show the version of the storage interface."
     yield command(3, "apiinfo", _api_info, text, {"formats": formats}, ())

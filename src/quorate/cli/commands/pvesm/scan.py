@@ -32,6 +32,7 @@ def scan_commands(settings: Settings) -> Iterator[Command]:
             parameters=parameters,
             positionals=tuple(name for name, each in parameters.items() if not each.optional),
             description=operation.description,
+            in_caller="password" in parameters,
         )
         yield command
         yield replace(command, name=operation.name, internal=True)

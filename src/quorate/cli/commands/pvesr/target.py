@@ -81,6 +81,7 @@ def target_commands(settings: Settings) -> Iterator[Command]:
         description="Receive a VM's changed clusters on standard input.",
         parameters={"vmid": String(description="The VM.", format="pve-vmid")},
         internal=True,
+        in_caller=True,
     )
     yield command(
         "set-state",

@@ -51,7 +51,7 @@ def own_command(
 
 
 def _failures() -> tuple[type[Exception], ...]:
-    """Imported only once something has failed, which keeps ``qm status`` cheap."""
+    """Imported only once something has failed, which keeps ``pct exec`` cheap."""
     from quorate.guests.qemu.run.command import CommandLineError
     from quorate.storage.names import StorageError
 

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 from quorate.base.errors import raising
 from quorate.base.settings import Settings
 from quorate.cli.commands.qm.declare import own_command
-from quorate.cli.framework.commandtree import Command, CommandFailed
+from quorate.cli.framework.commandtree import Command, CommandFailed, in_caller
 from quorate.cli.framework.operation_commands import new_password
 from quorate.guests.qemu.agent import guest_agent
 from quorate.guests.qemu.agent.protocol import AgentError, AgentUnreachableError
@@ -67,14 +67,16 @@ def guest_commands(settings: Settings) -> Iterator[Command]:
         ("vmid", "pid"),
         pid=Integer(description="Process ID in the guest."),
     )
-    yield own_command(
-        settings,
-        "guest passwd",
-        "Set the password of a user of the guest. It is read from the terminal or standard input.",
-        _set_password,
-        ("vmid", "username"),
-        username=String(description="The user in the guest."),
-        crypted=Boolean(description="The password is a crypt(3) hash.", default=False, optional=True),
+    yield in_caller(
+        own_command(
+            settings,
+            "guest passwd",
+            "Set the password of a user of the guest. It is read from the terminal or standard input.",
+            _set_password,
+            ("vmid", "username"),
+            username=String(description="The user in the guest."),
+            crypted=Boolean(description="The password is a crypt(3) hash.", default=False, optional=True),
+        )
     )
 
 

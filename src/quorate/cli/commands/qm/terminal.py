@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from quorate.base.settings import Settings
 from quorate.cli.commands.qm.declare import own_command
-from quorate.cli.framework.commandtree import Command, CommandFailed
+from quorate.cli.framework.commandtree import Command, CommandFailed, in_caller
 from quorate.guests.qemu.config.configuration import read_config
 from quorate.guests.qemu.qmp.monitor import Monitor, MonitorError, RefusedError, human_command
 from quorate.guests.qemu.run.runtime import RuntimeFiles, running_pid
@@ -30,23 +30,25 @@ _PIECE: Final = 1 << 16
 
 
 def console_commands(settings: Settings) -> Iterator[Command]:
-    yield own_command(
-        settings,
-        "terminal",
-        "Open the serial console of a VM.",
-        terminal,
-        iface=String(
-            description="Serial port. Default: the first one.",
-            enum=tuple(f"serial{number}" for number in range(4)),
-            optional=True,
-        ),
-        escape=String(
-            description="Key that ends it: ^O, a number, or 0 for none.", default="^O", optional=True
-        ),
+    yield in_caller(
+        own_command(
+            settings,
+            "terminal",
+            "Open the serial console of a VM.",
+            terminal,
+            iface=String(
+                description="Serial port. Default: the first one.",
+                enum=tuple(f"serial{number}" for number in range(4)),
+                optional=True,
+            ),
+            escape=String(
+                description="Key that ends it: ^O, a number, or 0 for none.", default="^O", optional=True
+            ),
+        )
     )
-    yield own_command(settings, "monitor", "Type commands of QEMU's monitor.", monitor)
+    yield in_caller(own_command(settings, "monitor", "Type commands of QEMU's monitor.", monitor))
     text = "Connect standard input and output to the display of a VM. For programs."
-    yield own_command(settings, "vncproxy", text, vnc_proxy)
+    yield in_caller(own_command(settings, "vncproxy", text, vnc_proxy))
 
 
 def terminal(settings: Settings, params: dict[str, Any]) -> int:

@@ -1,0 +1,48 @@
+"""Loads the programs for the fork server, and decides which calls stay in the caller's process."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from importlib import import_module
+from typing import Final
+
+from quorate.api.operations.all import make_router
+from quorate.base.settings import Settings
+from quorate.cli.framework.commandtree import CommandTree
+from quorate.cli.framework.operation_commands import ASK, PASSWORDS
+from quorate.forkserver.command import Program
+from quorate.forkserver.launcher import PROGRAMS
+
+_PRELOADED: Final = (
+    "quorate.guests.qemu.run.live_status",
+    "quorate.guests.workflows.container",
+    "quorate.guests.workflows.virtual_machine",
+)
+"""Modules that everyday commands import on first use."""
+_STREAM_OPTIONS: Final = (*PASSWORDS, "stdout", "pass-stdin")
+
+
+def load_programs(settings: Settings) -> dict[str, Program]:
+    """Return the programs by module."""
+    for path in _PRELOADED:
+        import_module(path)
+    programs = {}
+    for name, path in PROGRAMS.items():
+        module = import_module(path)
+        tree = module.build_tree(settings) if hasattr(module, "build_tree") else None
+        entry = partial(module.entry, make_router()) if name == "pvesh" else module.entry
+        programs[path] = Program(name, entry, partial(_in_caller, tree))
+    return programs
+
+
+def _in_caller(tree: CommandTree | None, arguments: Sequence[str]) -> bool:
+    command = tree.find(arguments) if tree else None
+    return bool(command and command.in_caller) or any(map(_prompts_or_streams, arguments))
+
+
+def _prompts_or_streams(word: str) -> bool:
+    option, _, value = word.partition("=")
+    if {option, value} & {ASK, "/dev/tty"}:
+        return True
+    return option.startswith("-") and option.lstrip("-") in _STREAM_OPTIONS
