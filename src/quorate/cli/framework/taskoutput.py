@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import os
 import sys
-import time
 from typing import Final, TextIO
 
+from quorate.base.process.waiting import wait_for_end
 from quorate.base.settings import Settings
 from quorate.tasks import TaskStore, Upid, stop_task, task_status
 
@@ -23,7 +23,6 @@ def follow(upid: Upid, settings: Settings, stream: TextIO) -> int:
     store = TaskStore(settings)
     log = store.open_log(upid)
     held = b""
-    started = time.monotonic()
     try:
         while True:
             running = upid.is_running()
@@ -35,7 +34,7 @@ def follow(upid: Upid, settings: Settings, stream: TextIO) -> int:
                 stream.flush()
             if not running:
                 break
-            time.sleep(min(POLL_SECONDS, 0.01 + (time.monotonic() - started) / 50))  # most tasks are short
+            wait_for_end(upid.pid, POLL_SECONDS)
     except KeyboardInterrupt:
         stop_task(upid, settings)
     finally:
