@@ -85,11 +85,27 @@ SEND_100M = Line("send 100 MiB by CPG", "s", None, scale=1)
 JOIN_100M = Line("join syncs 100 MiB", "s", Goal(2.0, Basis.LINE, line=SEND_100M.name), scale=1)
 STATUS = Line("pvecm status, CPU", "ms", Goal(150), scale=1e3)
 STATUS_WALL = Line("pvecm status, wall", "ms", None, scale=1e3)
-QM_STATUS_BEFORE = Line("qm status of 824094b, CPU", "ms", None, scale=1e3)
-QM_STATUS = Line("qm status, CPU", "ms", Goal(0.5, Basis.LINE, line=QM_STATUS_BEFORE.name), scale=1e3)
 QEMU_START = Line("QEMU alone starts", "ms", None, scale=1e3)
-QM_START = Line("qm start adds", "ms", Goal(500), scale=1e3)
-QM = (QM_STATUS_BEFORE, QM_STATUS, QEMU_START, QM_START)
+QM_START = Line("qm start adds", "ms", Goal(2, Basis.LINE, line=QEMU_START.name), scale=1e3)
+QM = (QEMU_START, QM_START)
+EMPTY_PYTHON = Line("python3 -I -S -c pass", "ms", None, scale=1e3)
+SHORT_COMMANDS = tuple(
+    Line(command, "ms", Goal(5, Basis.LINE, line=EMPTY_PYTHON.name), scale=1e3)
+    for command in (
+        *("qm list", "qm config 100", "qm status 100", "qm set 100 --name vm$i"),
+        *("pct list", "pct config 9000", "pct status 9000", "pct set 9000 --hostname ct$i"),
+        *("pvesm status", "pvesm list local", "pvesm set local --bwlimit default=$i"),
+        *("pvesh get /cluster/resources", "pvesh set /cluster/options --max_workers $i"),
+        *("pvesr list", "pvesr status", "pveum user list", "pveum user modify root@pam --comment $i"),
+        *("ha-manager status", "ha-manager config", "ha-manager set vm:100 --comment $i"),
+    )
+)
+"""``$i`` differs from call to call, so that each one writes."""
+LIST_100 = Line("qm list, 100 VMs", "ms", None, scale=1e3)
+LIST_1000 = Line("qm list, 1,000 VMs", "ms", Goal(10, Basis.LINE, line=LIST_100.name), scale=1e3)
+DAEMONS_BEFORE = Line("PSS of idle daemons, d0239d2", "MiB", None)
+DAEMONS = Line("PSS of idle daemons", "MiB", Goal(1, Basis.LINE, line=DAEMONS_BEFORE.name))
+COMMANDS = (EMPTY_PYTHON, *SHORT_COMMANDS, LIST_100, LIST_1000, DAEMONS_BEFORE, DAEMONS)
 ZSTD = Line("zstd alone, CPU", "s", None)
 BACKUP = Line("vzdump, zstd, CPU", "s", Goal(1.5, Basis.LINE, line=ZSTD.name))
 UNZSTD = Line("zstd -d alone, CPU", "s", None)
@@ -105,7 +121,7 @@ BACKUPS = (
     *(SPARSE_BACKUP, SPARSE_RESTORE, SPARSE_MEMORY),
 )
 LXC_START = Line("lxc-start alone", "ms", None, scale=1e3)
-PCT_START = Line("pct start adds", "ms", Goal(500), scale=1e3)
+PCT_START = Line("pct start adds", "ms", Goal(2, Basis.LINE, line=LXC_START.name), scale=1e3)
 PCT_START_CPU = Line("pct start adds, CPU", "ms", None, scale=1e3)
 CONTAINER_CYCLE = Line("100 CTs, cycle CPU", "ms", Goal(1000), scale=1e3)
 CT_OFFLINE = Line("CT down, offline", "s", None, scale=1)
@@ -276,6 +292,7 @@ ONCE = (
     STATUS,
     STATUS_WALL,
     *QM,
+    *COMMANDS,
     *BACKUPS,
     *PCT,
     *FIREWALL,

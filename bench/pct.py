@@ -77,9 +77,9 @@ def _measure_creation(figures: Figures, node: Node, rounds: int, report: Report)
         report(f"pct create, round {number}")
         target = f"/var/lib/vz/plain-{number}"
         node.run(["mkdir", "-p", target])
-        alone = _timed(node, ["tar", "-x", "-f", template, "-C", target, *TAR_FLAGS])
+        alone = timed(node, ["tar", "-x", "-f", template, "-C", target, *TAR_FLAGS])
         node.run(["sync", "-f", target], timeout=TIMEOUT)
-        ours = _timed(node, ["pct", "create", str(100 + number), template, "--rootfs", "local:0"])
+        ours = timed(node, ["pct", "create", str(100 + number), template, "--rootfs", "local:0"])
         figures.add(lines.UNTAR, alone[0])
         figures.add(lines.PCT_CREATE, ours[0])
         figures.add_value(lines.PCT_CREATE_RATIO, ours[0] / alone[0])
@@ -90,9 +90,9 @@ def _measure_starts(figures: Figures, node: Node, rounds: int, report: Report) -
     node.run(["sh", "-ec", f"{CREATE}; pct start $0; pct stop $0; {PLAIN_CONFIG}", "100", "0.1"], timeout=180)
     for number in range(1, rounds + 1):
         report(f"pct start, round {number}")
-        alone = _timed(node, ["lxc-start", "--name", "plain"])
+        alone = timed(node, ["lxc-start", "--name", "plain"])
         node.run(["lxc-stop", "--name", "plain", "--kill"])
-        ours = _timed(node, ["pct", "start", "100"])
+        ours = timed(node, ["pct", "start", "100"])
         node.run(["pct", "stop", "100"])
         figures.add(lines.LXC_START, alone[1])
         figures.add(lines.PCT_START, ours[1] - alone[1])
@@ -112,7 +112,7 @@ def _measure_cycles(figures: Figures, lab: Lab, rounds: int, report: Report) -> 
         return sum(row["status"] == "running" and row["disk"] > 0 for row in rows)
 
     def used() -> float:
-        return sum(_cpu_seconds(node, "system.slice/pvestatd.service") for node in lab.nodes)
+        return sum(cpu_seconds(node, "system.slice/pvestatd.service") for node in lab.nodes)
 
     with ThreadPoolExecutor() as pool:
         list(pool.map(fill, range(len(lab.nodes))))
@@ -124,12 +124,12 @@ def _measure_cycles(figures: Figures, lab: Lab, rounds: int, report: Report) -> 
         figures.add(lines.CONTAINER_CYCLE, (used() - before) / ((time.monotonic() - began) / CYCLE))
 
 
-def _timed(node: Node, argv: list[str]) -> tuple[float, float]:
+def timed(node: Node, argv: list[str]) -> tuple[float, float]:
     """Return CPU seconds of the whole node, since a task and a unit do the work, and wall seconds."""
-    before = _cpu_seconds(node, "")
+    before = cpu_seconds(node, "")
     output = node.run([NODE_PYTHON, "-c", (HERE / "node_time.py").read_text(), *argv], timeout=TIMEOUT).stdout
-    return _cpu_seconds(node, "") - before, float(output.split()[-1])
+    return cpu_seconds(node, "") - before, float(output.split()[-1])
 
 
-def _cpu_seconds(node: Node, cgroup: str) -> float:
+def cpu_seconds(node: Node, cgroup: str) -> float:
     return int(node.read_file(f"/sys/fs/cgroup/{cgroup}/cpu.stat").split()[1]) / 1e6

@@ -17,6 +17,7 @@ from bench.agents import client, round_trip
 from bench.arguments import PARTS
 from bench.backup import backup
 from bench.cluster import calm, measured_cluster, used_by_daemons
+from bench.commands import commands
 from bench.compare import compare
 from bench.firewall import firewall
 from bench.ha import ha
@@ -57,6 +58,7 @@ def run(arguments: argparse.Namespace) -> int:
         "nodes",
         "ha",
         "storage",
+        "commands",
         "qm",
         "pct",
         "firewall",
@@ -74,6 +76,8 @@ def run(arguments: argparse.Namespace) -> int:
     if "storage" in parts:
         first = next(iter(figures.values()))
         _try("storage", lambda: storage(first, arguments.rounds, _say, only=arguments.only))
+    if "commands" in parts:
+        _try("commands", lambda: commands(next(iter(figures.values())), arguments.rounds, _say))
     if "qm" in parts:
         _try("qm", lambda: qm(next(iter(figures.values())), arguments.rounds, _say))
     if "backup" in parts:
