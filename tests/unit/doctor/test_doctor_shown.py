@@ -10,7 +10,7 @@ import pytest
 from quorate.api.operations.nodes import doctor as operation
 from quorate.base.settings import Settings
 from quorate.cli.commands.pvecm.main import main
-from quorate.doctor import gather
+from quorate.doctor import examination
 from quorate.doctor.facts import Facts
 from tests.unit.api.cluster_world import Api
 
@@ -21,8 +21,9 @@ FULL = {"votes": 1, "expected": 3, "needed": 2, "quorate": False}
 def found(monkeypatch: pytest.MonkeyPatch) -> dict[str, object]:
     """The facts that the next look finds."""
     facts: dict[str, object] = {}
-    monkeypatch.setattr(gather, "gather", lambda *_: Facts(node="n1", now=0.0, **facts))
-    monkeypatch.setattr("quorate.doctor.checks.backup.check_backups", lambda _: [])  # needs pmxcfs
+    monkeypatch.setattr(examination, "gather", lambda *_: Facts(node="n1", now=0.0, **facts))
+    checks = [check for check in examination.CHECKS if check.subject != "backups"]  # that needs pmxcfs
+    monkeypatch.setattr(examination, "CHECKS", checks)
     monkeypatch.setattr("quorate.cli.commands.pvecm.main.os.getuid", lambda: 0)
     assert operation.DOCTOR.protected
     return facts

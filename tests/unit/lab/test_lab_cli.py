@@ -54,7 +54,7 @@ def test_every_declared_command_lies_on_a_node(tmp_path: Path) -> None:
     commands = read_commands()
     assert {"pvecm", "pmxcfs", "pveproxy"} <= commands.keys()
     for name, module in commands.items():
-        assert f"python -m {module} " in (tmp_path / "layer/usr/bin" / name).read_text()
+        assert f' {module} "$@"' in (tmp_path / "layer/usr/bin" / name).read_text()
         assert 'if __name__ == "__main__":' in (ROOT / "src" / f"{module.replace('.', '/')}.py").read_text()
     for name in ("pct", "qm", "pvesm"):
         assert (tmp_path / "layer/usr/sbin" / name).samefile(tmp_path / "layer/usr/bin" / name)

@@ -5,7 +5,7 @@ import subprocess
 import pytest
 
 from quorate.config.guest import GuestFile
-from quorate.doctor import gather
+from quorate.doctor import examination
 from quorate.doctor.facts import Facts
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.config.audit import audit_config
@@ -95,9 +95,11 @@ def test_audit_accepts_an_ordinary_vm():
 
 @pytest.fixture
 def doctor(tenants, monkeypatch):
-    monkeypatch.setattr(gather, "gather", lambda *_: Facts(node="n1", now=0.0))
-    monkeypatch.setattr("quorate.doctor.checks.backup.check_backups", lambda _: [])  # needs pmxcfs
-    monkeypatch.setattr("quorate.doctor.checks.orphans.check_orphans", lambda _: [])
+    monkeypatch.setattr(examination, "gather", lambda *_: Facts(node="n1", now=0.0))
+    need_pmxcfs = ("backups", "unused volumes")
+    monkeypatch.setattr(
+        examination, "CHECKS", [c for c in examination.CHECKS if c.subject not in need_pmxcfs]
+    )
     return lambda: tenants("GET", "/nodes/n1/doctor")
 
 
