@@ -67,6 +67,9 @@ def test_guests_keep_their_data_over_a_restore_and_start_after_a_reboot(node):
 
     node.reboot()
     wait_mounted(node)
+    if not node.has_own_kernel:
+        shutdown = sh(node, "journalctl --merge --output cat")
+        assert shutdown.index("Stopped pve-ceph-fuse") < shutdown.rindex("Stopping ceph-mds@")
     wait_until(node, "the VMs to start", lambda: run(node, "qm list").count("running") == 2)
     assert (has_pattern(node, 100, 8), has_pattern(node, 101, 7)) == (True, True)
     if node.has_own_kernel:

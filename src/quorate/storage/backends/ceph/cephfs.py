@@ -42,7 +42,7 @@ After=network.target network-online.target remote-fs-pre.target pve-cluster.serv
 After=ceph.target ceph-mon.target ceph-osd.target ceph-mds.target
 Before=remote-fs.target umount.target pve-guests.service
 Conflicts=umount.target
-
+{fuse}
 [Mount]
 What={source}
 Where={path}
@@ -50,6 +50,7 @@ Type={type}
 Options={options}
 TimeoutSec={timeout}
 """
+_FUSE_ORDER: Final = "Wants=pve-ceph-fuse.service\nAfter=pve-ceph-fuse.service\n"
 
 
 def mount_unit(storage: Storage, client: CephClient, path: Path) -> str:
@@ -77,6 +78,7 @@ def mount_unit(storage: Storage, client: CephClient, path: Path) -> str:
     options = [f"{key}={value}" for key, value in values.items() if value is not None]
     return _UNIT.format(
         description=_description(storage),
+        fuse=_FUSE_ORDER if storage.options.get("fuse") else "",
         source=_escape(f"{','.join(monitors)}:{subdir}"),  # without monitors, mount.ceph reads them from conf
         path=_escape(str(path)),
         type="fuse.ceph" if storage.options.get("fuse") else "ceph",
