@@ -27,7 +27,12 @@ def run_command_line(name: str, main: Callable[[Sequence[str]], int]) -> NoRetur
         status = 130
     except BrokenPipeError:
         # The reader closed our output, so exit silently.
-        os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
         status = 1
-    sys.stdout.flush()
+    try:
+        sys.stdout.flush()
+    except OSError as err:
+        if not isinstance(err, BrokenPipeError):
+            print(f"{name}: cannot write the output: {err.strerror}", file=sys.stderr)
+        os.dup2(os.open(os.devnull, os.O_WRONLY), 1)  # Python flushes again at exit
+        status = status or 1
     sys.exit(status)
