@@ -9,6 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
+from quorate.base.process.ancestry import caller_pid
 from quorate.base.settings import API_PORT
 from quorate.cfs.client import CfsError
 from quorate.config.fw.model import TCP, FirewallFile
@@ -100,7 +101,7 @@ def _ssh_connection(host: Host) -> str:
     """Return ``SSH_CONNECTION``, from a parent process if ``su -`` or ``sudo`` has removed it."""
     if value := os.environ.get("SSH_CONNECTION"):
         return value
-    pid = os.getppid()
+    pid = caller_pid()
     with suppress(OSError):
         for _ in range(MAX_ANCESTORS):  # ends at PID 0, which has no directory
             directory = host.settings.at(f"/proc/{pid}")

@@ -96,7 +96,9 @@ def _wait(connection: _socket.socket, pid: int, process: int) -> int:
         number = received.si_signo if received else 0
         try:
             _signal.pidfd_send_signal(process, 0)
-            if number == _signal.SIGTSTP:
+            if not received:
+                alive = not _has_exited(process)
+            elif number == _signal.SIGTSTP:
                 posix.killpg(pid, _signal.SIGSTOP)  # its orphaned process group would ignore SIGTSTP
                 _raise(number)
                 posix.killpg(pid, _signal.SIGCONT)
@@ -106,6 +108,13 @@ def _wait(connection: _socket.socket, pid: int, process: int) -> int:
                 posix.kill(-pid if received.si_code == _SI_KERNEL else pid, number)
         except ProcessLookupError:
             alive = False
+
+
+def _has_exited(process: int) -> bool:
+    """Also true of a zombie that a hung server does not reap."""
+    import select
+
+    return bool(select.select([process], [], [], 0)[0])
 
 
 def _raise(number: int) -> None:

@@ -21,6 +21,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from quorate.base.process.ancestry import run_for
 from quorate.base.process.title import set_command_line
 from quorate.forkserver.attributes import DeclinedError, inherit_from
 from quorate.forkserver.client import MAX_REQUEST, build_id
@@ -76,6 +77,7 @@ def serve_command(connection: socket.socket, programs: Mapping[str, Program]) ->
         return 0
     reply, lifeline = _place_descriptors([connection.detach(), *received], request.descriptors)
     _die_with_client(lifeline)
+    run_for(pid)
     _reset_interpreter(program.name, request)
     status = _run(program)
     # Release locks and pipes before the caller continues.

@@ -160,6 +160,23 @@ def test_signal_ends_both_processes_and_nothing_is_repeated(server, number, targ
         assert caller.stdout.read() == ""
 
 
+def test_killed_command_ends_its_client_while_the_server_hangs(server):
+    caller, _ = server.waiting()
+    with caller:
+        os.kill(server.pid, signal.SIGSTOP)
+        try:
+            caller.terminate()
+            assert caller.wait(10) == -signal.SIGTERM
+        finally:
+            os.kill(server.pid, signal.SIGCONT)
+
+
+def test_lockout_guard_finds_the_ssh_session_among_the_callers_ancestors(server):
+    code = "import quorate.firewall.lockout as m; print(sys.served, m._ssh_connection(m.Host()))"
+    line = """SSH_CONNECTION=admin sh -c 'env -i "$@"; true' sh CMD"""
+    assert shell(line, server.argv(code))[1] == b"True admin\n"
+
+
 def test_job_control_stops_and_continues_the_command(server):
     caller, pid = server.waiting(process_group=0)
     assert Path(f"/proc/{pid}/cmdline").read_bytes().startswith(b"probe\0import")

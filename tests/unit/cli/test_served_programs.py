@@ -35,6 +35,7 @@ def test_served(in_caller, line):
         "pct create 100 template --password",
         "qm create 100 --archive=-",
         "qmrestore - 100",
+        "qm set 100 --sshkeys /dev/stdin",
         "vzdump 100 --stdout",
         "pveum passwd ann@pve",
         "pvesm export local:100/disk raw+size file",

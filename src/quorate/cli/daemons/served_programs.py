@@ -43,6 +43,6 @@ def _in_caller(tree: CommandTree | None, arguments: Sequence[str]) -> bool:
 
 def _prompts_or_streams(word: str) -> bool:
     option, _, value = word.partition("=")
-    if {option, value} & {ASK, "/dev/tty"}:
+    if {option, value} & {ASK, "/dev/tty", "/dev/stdin"}:
         return True
     return option.startswith("-") and option.lstrip("-") in _STREAM_OPTIONS
