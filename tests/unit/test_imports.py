@@ -300,6 +300,17 @@ def test_no_modules_import_each_other_in_a_cycle():
     assert set(TopologicalSorter(graph).static_order()) >= set(graph)  # raises CycleError with the cycle
 
 
+def test_web_modules_form_no_cycle():
+    graph = {
+        file.with_suffix(""): {
+            (file.parent / name).resolve() for name in re.findall(r'from "(\..*)"', file.read_text())
+        }
+        for file in (SRC.parent / "web/src").resolve().rglob("*.ts*")
+    }
+    assert any(graph.keys() & used for used in graph.values())
+    TopologicalSorter(graph).prepare()  # raises CycleError with the cycle
+
+
 def _is_parent(package, names):
     return any(name.rpartition(".")[0] == package for name in names)
 

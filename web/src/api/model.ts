@@ -41,7 +41,19 @@ export type NetworkInterface = Row<ResultOf<"GET", "/nodes/{node}/network">>;
 export type Service = Row<ResultOf<"GET", "/nodes/{node}/services">>;
 export type Certificate = Row<ResultOf<"GET", "/nodes/{node}/certificates/info">>;
 
-export type { HaEntry } from "./haStatus";
+/** The quorum, the master, the fencing, a node's LRM or a resource, by its type. The API passes these properties on without declaring them. */
+export type HaEntry = ResultOf<"GET", "/cluster/ha/status/current">[number] & {
+  quorate?: 0 | 1;
+  "armed-state"?: string;
+  resource_mode?: string;
+  sid?: string;
+  state?: string;
+  request_state?: string;
+  max_restart?: number;
+  max_relocate?: number;
+  failback?: 0 | 1;
+  comment?: string;
+};
 export type HaRule = Row<ResultOf<"GET", "/cluster/ha/rules">>;
 export type FenceDevice = Row<ResultOf<"GET", "/cluster/ha/fencing/devices">>;
 export type FenceOption = Row<ResultOf<"GET", "/cluster/ha/fencing/agents/{agent}">["options"]>;

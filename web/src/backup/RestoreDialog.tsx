@@ -15,7 +15,13 @@ import { isOn, nounOf } from "../logic/guest";
 import { checkVmid } from "../logic/newVm";
 import { CheckField, ChoiceField, TextField } from "../shared/fields";
 import { FormDialog } from "../shared/FormDialog";
-import type { ArchiveProps } from "./useArchiveActions";
+import type { Volume } from "../shared/forms/pickers";
+
+export interface ArchiveProps {
+  node: string;
+  archive: Volume;
+  onClose: () => void;
+}
 
 export function RestoreDialog({ node, archive, onClose }: ArchiveProps): ReactElement {
   const tasks = useTasks();

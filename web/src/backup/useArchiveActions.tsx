@@ -18,13 +18,7 @@ import type { RowAction } from "../shared/RowMenu";
 import { useFocusBack } from "../shared/useFocusBack";
 import { useSubmit } from "../shared/useSubmit";
 import "./backup.css";
-import { RestoreDialog } from "./RestoreDialog";
-
-export interface ArchiveProps {
-  node: string;
-  archive: Volume;
-  onClose: () => void;
-}
+import { RestoreDialog, type ArchiveProps } from "./RestoreDialog";
 
 /** How long the dialog waits for a removal, so that it can show a failure itself. */
 const REMOVE_SECONDS = 5;

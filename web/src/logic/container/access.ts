@@ -1,6 +1,6 @@
 /* Which options of a container a user other than root may change. It mirrors the server's rules. */
 
-import type { Access } from "../vm/access";
+import type { Access } from "../guestAccess";
 import { entryKind, isOfNode } from "./entries";
 
 const BY_PRIVILEGE: readonly (readonly [privilege: string, keys: RegExp])[] = [

@@ -1,17 +1,11 @@
 /* Which options of a guest a user may change. It mirrors the server's rules, in order to hide what it would refuse. */
 
 import { mayChangeContainer } from "../container/access";
-import type { Kind } from "../guest";
+import type { Access } from "../guestAccess";
 import { subKeys, type Config, type Form } from "../settings";
 import { deviceKind } from "./devices";
 
-export interface Access {
-  /** A VM by default. */
-  kind?: Kind;
-  vmid: string;
-  isRoot: boolean;
-  on: (path: string, privilege: string) => boolean;
-}
+export type { Access };
 
 const BY_PRIVILEGE: readonly (readonly [privilege: string, keys: RegExp])[] = [
   ["VM.Config.CPU", /^(cores|cpu|cpulimit|cpuunits|numa\d?|smp|sockets|vcpus)$/],
