@@ -33,7 +33,7 @@ ABANDONED_AFTER: Final = 86400
 
 
 def back_up(context: RunContext, outcome: Outcome) -> None:
-    """Fill in the outcome. Only a signal is raised."""
+    """Back up the cluster configuration, and record the outcome. Raises only on a signal."""
     started = time.time()
     context.log.info("Starting Backup of the cluster configuration")
     try:
@@ -87,7 +87,7 @@ def _save(context: RunContext, directory: BackupDirectory, now: int) -> tuple[st
                     sink.write([data])
                 written = sink.finish()
         except BackupError:
-            directory.has_stalled = True  # if so, do not wait as long again
+            directory.has_stalled = True  # it may have stalled, so use the short timeout
             directory.discard(unfinished)
             raise
     checksum = checksum_line(dump.name, written.sha256) + stamp.to_bytes()

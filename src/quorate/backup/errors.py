@@ -1,4 +1,4 @@
-"""The error of backups and restores, apart from all I/O so that pure modules can raise it."""
+"""The error of backups and restores, separate from all I/O so that pure modules can raise it."""
 
 from quorate.base.errors import QuorateError
 

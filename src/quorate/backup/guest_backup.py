@@ -1,4 +1,4 @@
-"""One guest's turn in a run: limits, lock, archive, notes, pruning, hooks and its log file."""
+"""Backs up one guest within a run: limits, lock, archive, notes, pruning, hooks and its log file."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ from quorate.tasks import TaskInterrupted
 INTERRUPTED: Final = "interrupted by signal"
 DEFAULT_TMPDIR: Final = "/var/tmp"
 MAX_NAME_ATTEMPTS: Final = 10
-"""Seconds that are tried for a name that no file has yet."""
+"""The number of timestamps, one second apart, to try for an unused file name."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -73,7 +73,7 @@ class Outcome:
 
 
 def _excludes_all_disks(kind: str, config: Mapping[str, str]) -> bool:
-    """Such an archive must not displace the last one with data."""
+    """Return whether all data disks are excluded. Such an archive must not displace the last with data."""
     choices = sources.choose_volumes(kind, config)
     included = [each.included for each in choices if not each.key.startswith(("efidisk", "tpmstate"))]
     return bool(included) and not any(included)
@@ -99,7 +99,7 @@ class GuestBackup:
             self._scratch = BackupDirectory(Path(context.options["tmpdir"] or DEFAULT_TMPDIR).absolute())
 
     def run(self) -> None:
-        """Fill in the outcome. Only a signal is raised, as TaskInterrupted."""
+        """Back up the guest, and record the outcome. Raises only TaskInterrupted, on a signal."""
         with self.log.copied_to(self._log_file) as self._outcome.log:
             self.log.info(f"Starting Backup of VM {self._vmid} ({self._kind})")
             self.log.info(f"Backup started at {time.strftime(TIME_FORMAT)}")

@@ -20,7 +20,7 @@ _MAX_AFTER_EXIT: Final = 16
 
 
 def run_hook(script: str, arguments: Sequence[str], environment: Mapping[str, str], log: Log) -> None:
-    """Raises BackupError unless the script exits with 0."""
+    """Run the hook script. Raises BackupError unless the script exits with 0."""
     argv = [script, *arguments]
     try:
         process = subprocess.Popen(

@@ -1,4 +1,4 @@
-"""What a node remembers of a backup job, in the original's file: when it last ran, and with which result."""
+"""A backup job's state on this node, in the original's file: the time and result of its last run."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _TYPES: Final = {"state": str, "time": int, "updated": int, "upid": str, "msg": 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JobState:
     state: str = "created"
-    """Then ``starting``, ``started``, ``stopped``."""
+    """``created``, then ``starting``, ``started``, ``stopped``."""
     time: int = 0
     """The last start."""
     updated: int = 0
@@ -44,7 +44,7 @@ def read_state(settings: Settings, job: str) -> JobState | None:
 
 
 def write_state(settings: Settings, job: str, state: JobState) -> None:
-    """Raises OSError."""
+    """Save a job's state. Raises OSError."""
     data = {key: value for key, value in asdict(state).items() if value is not None}
     Record(_path(settings, job), mode=0o644).write(dict(sorted(data.items())))
 

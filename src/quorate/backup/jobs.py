@@ -27,7 +27,7 @@ def read_jobs(cfs: Cfs, *, with_cron: bool = True) -> dict[str, Job]:
 
 
 def hidden_job_problems(cfs: Cfs) -> list[str]:
-    """Return the mistakes in ``jobs.cfg`` that can keep a job out of `read_jobs`."""
+    """Return the errors in ``jobs.cfg`` that can keep a job out of `read_jobs`."""
     return backup_jobs.hidden_job_problems(_read(cfs, backup_jobs.FILE, "latin-1"))
 
 
@@ -42,7 +42,7 @@ def next_run(job: Job, after: float | None = None) -> int | None:
 
 
 def create_job(cfs: Cfs, name: str | None, values: Mapping[str, Any]) -> None:
-    """Also raises ApiError 400."""
+    """Create a backup job. Also raises ApiError 400."""
     name = name or _new_id()
     _check(values)
     with _edited(cfs, backup_jobs.FILE) as file:

@@ -33,11 +33,11 @@ class Entry:
     base: str
     """The name of its files, without extensions."""
     directories: Sequence[str]
-    """Where they may be."""
+    """The directories that may contain its files."""
 
 
 def begin(settings: Settings, entry: Entry) -> None:
-    """Raises OSError."""
+    """Record that a backup has started. Raises OSError."""
     Record(_path(settings, entry.vmid), version=VERSION).write(asdict(entry))
 
 

@@ -14,7 +14,7 @@ from quorate.node.host import Output
 DIRECTORY: Final = "/var/log/vzdump"
 TIME_FORMAT: Final = "%Y-%m-%d %H:%M:%S"
 MAX_KEPT_LINES: Final = 2000
-"""Of one guest, for the notification: a hook or tar can print any number."""
+"""Lines kept per guest for the notification: the output of a hook or tar is unbounded."""
 
 
 class RunLog:

@@ -23,16 +23,16 @@ _RETENTION_KEYS: Final = ("prune-backups", "maxfiles")
 @dataclass(frozen=True, slots=True)
 class Options:
     given: Mapping[str, Any]
-    """By the call or the job."""
+    """The options that the call or the job sets explicitly."""
     values: Mapping[str, Any]
     warnings: tuple[str, ...] = ()
-    """About ``vzdump.conf``."""
+    """Warnings about ``vzdump.conf``."""
     unread: frozenset[str] = frozenset()
     """The options that this run would take from lines of ``vzdump.conf`` that are invalid."""
 
     @classmethod
     def load(cls, settings: Settings, given: Mapping[str, Any]) -> Options:
-        """Raises BackupError if ``vzdump.conf`` exists but cannot be read."""
+        """Load the effective options. Raises BackupError if ``vzdump.conf`` exists but cannot be read."""
         try:
             text = decode(settings.at(DEFAULTS_FILE).read_bytes())
         except FileNotFoundError:

@@ -116,7 +116,7 @@ class Run:
         self._outcomes: list[Outcome] = []
 
     def execute(self, upid: Upid) -> None:
-        """The task. Raises BackupError if anything failed."""
+        """Run the backup task. Raises BackupError if anything failed."""
         self._log.info(f"starting new backup job: {self._options.command_line()}")
         for warning in (*self._request.warnings, *self._options.warnings):
             self._log.warning(warning)

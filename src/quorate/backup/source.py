@@ -62,7 +62,7 @@ class VolumeChoice:
 
 
 class Session(Protocol):
-    """One guest's turn in a run."""
+    """The backup of one guest within a run."""
 
     @property
     def options(self) -> SourceOptions: ...

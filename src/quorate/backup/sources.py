@@ -18,7 +18,7 @@ FAILURES: Final = (
     *(BackupError, GuestError, StorageError, MonitorError),
     *(CommandError, CfsError, ClusterError, OSError),
 )
-"""What fails one guest's backup, but not the rest of the job."""
+"""The exceptions that fail one guest's backup, but not the rest of the job."""
 
 
 def load_source(host: Host, kind: str, vmid: int) -> Source:

@@ -41,7 +41,7 @@ def retract(cfs: Cfs, directory: BackupDirectory, name: str, node: str | None) -
     status = read_status(cfs, archive.vmid)
     if status.archive != directory.label(name):
         return
-    # A recorded name that no member has is this node's before it was renamed
+    # A recorded node name that matches no member is this node's name from before a rename
     if node not in (None, status.node) and status.node in cfs.members().nodes:
         return
     listing = directory.listing(archive.kind, archive.vmid)

@@ -48,7 +48,7 @@ def open_target(host: Host, options: Options) -> Target:
 
 
 def open_storage(host: Host, name: str) -> Target:
-    """Raises BackupError."""
+    """Open a storage as a backup target. Raises BackupError."""
     storage = check_storage(host, name)
     try:
         path = Storages(host).directory(name, "backup")

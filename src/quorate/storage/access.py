@@ -1,7 +1,7 @@
-"""The one decision on who may use a volume, a storage or a host path. Pure.
+"""The central check of who may use a volume, a storage or a host path. Pure.
 
-The decision depends on the content type and owner in the volume's name, never on how the caller says it
-will be used. Whatever is not a volume ID is treated as a host path.
+The decision depends on the content type and owner in the volume's name, never on how the caller says it will
+be used. Whatever is not a volume ID is treated as a host path.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What the file name of a backup says, and the names of the files beside it. Pure."""
+"""Parses the file name of a backup, and derives the names of its companion files. Pure."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def parse_archive_name(name: str) -> ArchiveName | None:
     if vmid is None or time is None:
         return ArchiveName(base, form, guest[1], vmid)
     year, month, day, hour, minute, second = map(int, time.groups())
-    if not 1900 < year < 9999:  # beyond what has a UNIX time in every zone
+    if not 1900 < year < 9999:  # outside this range, some time zones have no UNIX time
         return ArchiveName(base, form, vmid=vmid)
     try:
         started = datetime(year, month, day, hour, minute, second)  # noqa: DTZ001 - names have no zone

@@ -20,14 +20,14 @@ _SANDBOX_MOUNTS: Final = frozenset({"/boot", "/home", "/root", "/usr"})
 
 
 class Attempt(NamedTuple):
-    """It only counts while the storage has this `fingerprint`. ``failure``: empty after a success."""
+    """An activation result, valid while the storage has this `fingerprint`. ``failure``: empty on success."""
 
     fingerprint: str = ""
     failure: str = ""
 
 
 def fingerprint(storage: Storage, status: Status, mounted: Set[str]) -> str:
-    """Digest what makes a result obsolete: options, whether the storage responds, the mounts above it."""
+    """Hash the inputs that invalidate a result: options, whether the storage responds, mounts above it."""
     place = status.storage.place
     path = Path(place.path if isinstance(place, Directory) else "/")
     above = sorted(filter(path.is_relative_to, mounted - _SANDBOX_MOUNTS))
@@ -51,7 +51,7 @@ def read_attempt(settings: Settings, name: str) -> Attempt:
 
 
 def write_attempt(settings: Settings, name: str, attempt: Attempt) -> None:
-    """Raises OSError."""
+    """Record the result of an activation. Raises OSError."""
     settings.at(DIRECTORY).mkdir(parents=True, exist_ok=True)
     content = "\n".join(attempt).encode(errors="replace")
     write_file(settings.at(DIRECTORY) / name, content, mode=0o600, durable=False)

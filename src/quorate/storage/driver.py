@@ -1,4 +1,4 @@
-"""The interface of storage drivers. Only `Storages` calls them; everything else asks it by volume ID.
+"""The interface of storage drivers. Only `Storages` calls them; other code calls that by volume ID.
 
 Every driver guarantees:
 
@@ -32,7 +32,7 @@ from quorate.storage.names import StorageError, VolumeName
 LOCK_SECONDS: Final = 60.0
 
 REPLICATION_PREFIX: Final = "__replicate_"
-"""Of the snapshots that replication jobs take; a rollback may delete them."""
+"""Name prefix of the snapshots that replication jobs take; a rollback may delete them."""
 
 Volume = dict[str, object]
 """An entry of a storage's content as the API returns it: ``volid``, ``content``, ``format`` and ``size``; if
@@ -47,7 +47,7 @@ class Feature(Enum):
     """While a VM has it open, its QEMU must create and delete the snapshots, not the storage."""
     RESIZE = auto()
     RESIZE_BY_QEMU = auto()
-    """While a VM has it open, only its QEMU resizes it. Otherwise the storage does, and QEMU is told."""
+    """While a VM has it open, only its QEMU resizes it. Otherwise the storage does, and QEMU is notified."""
     TEMPLATE = auto()
     LINKED_CLONE = auto()
     COPY = auto()
@@ -285,7 +285,7 @@ class Driver(ABC):
         return None
 
     def list_snapshots(self, volume: VolumeName) -> list[str]:
-        """Return their names, also while a guest uses the volume."""
+        """List the snapshot names, even while a guest uses the volume."""
         raise self.unsupported(volume, "snapshotted")
 
     def snapshot_time(self, volume: VolumeName, name: str) -> int | None:

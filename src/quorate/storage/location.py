@@ -1,4 +1,4 @@
-"""Where a volume's data is, and how QEMU and its tools are told. No I/O."""
+"""The location of a volume's data, and its syntax for QEMU and its tools. No I/O."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Volume IDs, ``STORAGE:NAME``, and what a name says about its volume (guests 4.2). Pure."""
+"""Parses volume IDs, ``STORAGE:NAME``, and the properties that a name encodes (guests 4.2). Pure."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from quorate.config.storage_layout import PLACES as PLACES
 from quorate.storage.archive_names import EXTENSION, parse_archive_name
 
 MAX_DISKS: Final = 1024
-"""Numbers that a guest's disks can have on one storage."""
+"""The limit on a guest's disk indexes on one storage."""
 
 _ID: Final = re.compile(r"([A-Za-z][A-Za-z0-9._-]*[A-Za-z0-9]):(.+)")
 _OWNER: Final = re.compile(r"[1-9][0-9]{2,8}")
@@ -32,15 +32,15 @@ FILES: Final = {
     ),
     "backup": re.compile(rf"[^/]+\.(?P<format>{EXTENSION})"),
 }
-"""By content, how its files are named."""
+"""File name patterns by content type."""
 
 
 class StorageError(QuorateError):
-    """A storage or volume cannot be used as asked; the text says why."""
+    """A storage or volume operation failed; the message gives the reason."""
 
 
 class VolumeInUseError(StorageError):
-    """Others need the volume."""
+    """The volume is in use, or other volumes depend on it."""
 
 
 class VolumeExistsError(StorageError):
@@ -48,7 +48,7 @@ class VolumeExistsError(StorageError):
 
 
 class VolumeMissingError(StorageError):
-    """The storage answered, and has no such volume."""
+    """The storage responded, but has no such volume."""
 
 
 class VolumeId(NamedTuple):
@@ -61,27 +61,27 @@ class VolumeId(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class VolumeName:
-    """``file``: below the directory of its content. ``owner``: the guest that it belongs to."""
+    """A parsed volume name. ``file``: relative to its content directory. ``owner``: the guest's VMID."""
 
     content: str
     file: str
     format: str = "raw"
     owner: int | None = None
     is_base: bool = False
-    """Others may be linked clones of it."""
+    """Whether it is a base image, which can have linked clones."""
     base: str | None = None
-    """Of a linked clone: ``ID/NAME`` of what it was made of."""
+    """For a linked clone: ``ID/NAME`` of its base image."""
 
     @property
     def id(self) -> str:
-        """The part of its volume ID behind the storage."""
+        """The part of the volume ID after ``STORAGE:``."""
         if self.content != "images":
             return f"{self.content}/{self.file}"
         return self.file if self.base is None else f"{self.base}/{self.file}"
 
 
 def parse_volume_id(text: str) -> VolumeId:
-    """Raises StorageError."""
+    """Split a volume ID into storage and name. Raises StorageError."""
     match = _ID.fullmatch(text)
     if match is None:
         raise StorageError(f"unable to parse volume ID '{text}'")
@@ -89,7 +89,7 @@ def parse_volume_id(text: str) -> VolumeId:
 
 
 def parse_name(text: str) -> VolumeName:
-    """The part behind the storage. Raises StorageError."""
+    """Parse the part of a volume ID after ``STORAGE:``. Raises StorageError."""
     place, _, rest = text.partition("/")
     if _OWNER.fullmatch(place):
         return _disk(int(place), rest)
@@ -141,7 +141,7 @@ def stem_of(volume: VolumeName) -> str:
 
 
 def guest_of(volid: str) -> int | None:
-    """The guest that a volume belongs to, as its name says on storages of any type; None: it says none."""
+    """Return the owner's VMID from a volume's name, for any storage type; None if it has no owner."""
     name = volid.partition(":")[2]
     try:
         return parse_name(name).owner
@@ -166,7 +166,7 @@ def _advice(text: str) -> str:
 
 
 def _disk(owner: int, rest: str) -> VolumeName:
-    """``NAME``, or ``BASE/ID/NAME`` for a linked clone of ``owner``'s BASE."""
+    """Parse ``NAME``, or ``BASE/ID/NAME`` for a linked clone of ``owner``'s BASE."""
     parts = rest.split("/")
     base = None
     if len(parts) == 3 and _OWNER.fullmatch(parts[1]):
@@ -184,7 +184,7 @@ def _disk(owner: int, rest: str) -> VolumeName:
 
 
 def _check_disk(owner: int, name: str) -> str:
-    """Its format."""
+    """Validate a disk's file name, and return its format."""
     match = _DISK.fullmatch(name)
     if match is None:
         advice = f": on this storage a disk's name ends with its format, as in '{name}.raw' or '{name}.qcow2'"
@@ -197,15 +197,14 @@ def _check_disk(owner: int, name: str) -> str:
 
 
 def base_of(volume: VolumeName) -> VolumeName:
-    """A guest's image under the name that it has as a template's."""
+    """Return the name that an image gets when it is converted to a base image."""
     owner, _, file = volume.file.partition("/")
     name = f"{owner}/base-{file.removeprefix('vm-')}"
     return parse_name(name if volume.base is None else f"{volume.base}/{name}")
 
 
 def next_disk_name(names: Iterable[str], vmid: int, form: str) -> str | None:
-    """The lowest free one of a guest, whatever formats the ``names`` that it has there say; None: all are
-    taken."""
+    """Return the disk name with the lowest index not in ``names`` in any format; None if all are taken."""
     pattern = re.compile(rf"(?:vm|base|subvol|basevol)-{vmid}-disk-([0-9]+)(?:\..*)?")
     taken = {int(match[1]) for name in names if (match := pattern.fullmatch(name))}
     number = next((number for number in range(MAX_DISKS) if number not in taken), None)

@@ -25,7 +25,7 @@ RESERVED: Final = (REPLICATION_PREFIX, KEPT_PREFIX, "__migration_", "__transfer_
 
 
 class ForeignSnapshotError(StorageError):
-    """Going back would destroy data that only another tool's snapshot has."""
+    """A rollback would destroy data that only another tool's snapshot has."""
 
 
 class OwnSnapshots:

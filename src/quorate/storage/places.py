@@ -36,7 +36,7 @@ class _Located(NamedTuple):
 
     @property
     def file(self) -> tuple[str, str]:
-        """Tells the volumes of one storage apart. A linked clone may be named with or without its base."""
+        """A unique key within the storage. A linked clone may be named with or without its base."""
         return self.name.content, self.name.file
 
 
@@ -221,7 +221,7 @@ def _is_same_ceph(host: Host, pair: Mapping[str, Storage]) -> bool:
 
 
 def _is_same_file(path: Path, other: Path) -> bool:
-    """Two mounts of a share may differ in their device. A copy never has the same time of change."""
+    """Two mounts of a share may differ in their device. A copy never has the same ctime."""
     first, second = _ask([(*_STAT, str(path)), (*_STAT, str(other))])
     if any(_ABSENT.search(answer.failure or "") for answer in (first, second)):
         return False

@@ -1,4 +1,4 @@
-"""Tells whether a guest's storages serve I/O, so that an unattended start can wait for them."""
+"""Checks whether a guest's storages serve I/O, so that an unattended start can wait for them."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class Outage(NamedTuple):
 
 
 def find_outages(host: Host, volids: Iterable[str]) -> list[Outage]:
-    """Return the storages that may yet come. Waiting does not cure a missing volume, package or storage."""
+    """Return the outages that may be temporary. Waiting cannot fix a missing volume, package or storage."""
     storages, wanted = Storages(host), dict[str, tuple[Driver, list[VolumeName]]]()
     for volid in volids:
         try:

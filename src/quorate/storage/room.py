@@ -1,4 +1,4 @@
-"""Checks that a storage has room before data is written to it. Raises StorageError."""
+"""Checks that a storage has enough free space before data is written to it. Raises StorageError."""
 
 from __future__ import annotations
 

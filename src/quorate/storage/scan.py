@@ -1,4 +1,4 @@
-"""Asks a server which exports, shares or targets it offers. Everything raises StorageError."""
+"""Queries a server for its exports, shares or targets. Everything raises StorageError."""
 
 from __future__ import annotations
 

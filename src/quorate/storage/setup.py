@@ -1,4 +1,4 @@
-"""What happens on this node when a storage is added to storage.cfg, changed or removed."""
+"""The node-local steps when a storage is added to storage.cfg, changed or removed."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Queries the size of a storage with a program, and parses the answer. Pure.
+"""Builds the commands that query a storage's usage, and parses their output. Pure.
 
-``statvfs`` on a dead network share never returns, and tools of volume managers wait for lost disks and each
-other's locks: `prober` asks them.
+`prober` runs them, because ``statvfs`` on a dead network share never returns, and volume managers' tools
+block on lost disks and on each other's locks.
 """
 
 from __future__ import annotations
@@ -38,13 +38,16 @@ VOLUME_GROUPS: Final = Question(
 THIN_POOLS: Final = Question(
     "lvs", ("lvs", "--nolocking", *LVM_REPORT, "--select", "segtype=thin-pool", "--options", _POOL_COLUMNS)
 )
-"""One call for all groups. Neither takes LVM's locks, so it neither waits for them nor hangs with them."""
+"""One call for all groups.
+
+Neither query takes LVM's locks, so it cannot wait for them or hang holding them.
+"""
 
 
 class SpaceError(QuorateError):
-    """The space is not known; the text says why.
+    """The usage is unknown; the message gives the reason.
 
-    ``absent``: there is nothing of which it could be known. ``late``: it may be known soon.
+    ``absent``: the object to measure does not exist. ``late``: the result may still arrive.
     """
 
     def __init__(self, text: str, *, absent: bool = False, late: bool = False) -> None:
@@ -54,17 +57,17 @@ class SpaceError(QuorateError):
 
 
 def directory(path: Path) -> Question:
-    """For the file system that holds ``path``."""
+    """Return the query for the file system that holds ``path``."""
     return Question(str(path), (*_STAT, str(path)))
 
 
 def ceph_directory(path: Path) -> Question:
-    """Like `directory`, after a request that needs a metadata server: monitors answer the other one."""
+    """Like `directory`, but contact a metadata server first: the monitors alone can serve ``statvfs``."""
     return Question(str(path), (sys.executable, "-IS", "-c", _ASK_METADATA_SERVER, str(path)))
 
 
 def dataset(name: str) -> Question:
-    """For a pool or file system of ZFS; each by itself, since a suspended pool answers nothing."""
+    """Return the query for one ZFS pool or file system. Not batched: a suspended pool never responds."""
     return Question(f"zfs {name}", ("zfs", "list", "-H", "-p", "-d", "0", "-o", "used,available", name))
 
 
@@ -74,7 +77,7 @@ def on_device(question: Question, device: str) -> Question:
 
 
 def directory_space(answer: Answer) -> Space:
-    """Raises SpaceError, as all of these do."""
+    """Parse the result of a `directory` query. Raises SpaceError, like the other parsers."""
     words = _text(answer).split()
     if len(words) not in (3, 4) or not all(map(_is_number, words)):
         raise SpaceError(f"'stat' answered {answer.text[:60]!r}")

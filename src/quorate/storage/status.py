@@ -21,9 +21,9 @@ from quorate.storage.usage import IscsiTarget, Status, local_storages, read_moun
 
 ALERTS_FILE: Final = "/var/lib/pve-manager/storage-alerts.json"
 PATIENCE: Final = 10.0
-"""Seconds after the last answer until the remaining storages count as hanging. A busy node needs several."""
+"""Seconds after the last result until the remaining storages count as hanging. A busy node needs several."""
 TIMEOUT: Final = 25.0
-"""Seconds for all storages; less than the prober keeps an answer, so none is queried twice."""
+"""Seconds for all storages; less than the prober caches a result, so none is queried twice."""
 POLL_INTERVAL: Final = 0.1
 
 
@@ -60,7 +60,7 @@ def with_cause(settings: Settings, status: Status, storage: Storage, mounted: Se
 def query(
     settings: Settings, node: str, storages: Mapping[str, Storage], timeout: float = TIMEOUT
 ) -> list[Status]:
-    """Query all storages of this node in parallel, until all have answered or the rest seem to hang."""
+    """Query all storages of this node in parallel, until all have responded or the rest seem to hang."""
     found, started = local_storages(storages, node), time.monotonic()
     mounts = read_mounts(settings)
     answered_at: dict[str, float] = {}
@@ -101,7 +101,7 @@ def read_alerts(settings: Settings) -> Alerts:
 
 
 def write_alerts(settings: Settings, alerts: Alerts) -> None:
-    """Raises OSError. Readable by all, for the unprivileged API server."""
+    """Store the alerts. Raises OSError. Readable by all, for the unprivileged API server."""
     # Not flushed: the root file system may be on the very pool that is full
     record = Record(settings.at(ALERTS_FILE), mode=0o644, durable=False)
     record.write({"warnings": alerts.warnings, "levels": alerts.levels})

@@ -1,4 +1,4 @@
-"""The storages as programs of one node use them: by volume ID, each checked and made ready before its use.
+"""Access to a node's storages by volume ID. Each storage is validated and activated before use.
 
 storages = Storages(host)
 volid = storages.allocate("local", 106, 4 << 30)        # local:106/vm-106-disk-0.raw
@@ -46,16 +46,16 @@ from quorate.storage.volumes import KINDS, place_of
 
 
 class Storages:
-    """Sizes are bytes. Everything raises StorageError."""
+    """The node's storages, accessed by volume ID. Sizes are bytes. All methods raise StorageError."""
 
     def __init__(self, host: Host, known: Mapping[str, Storage] | None = None) -> None:
-        """``known``: others than those of storage.cfg."""
+        """``known``: storage definitions to use instead of those in storage.cfg."""
         self._host = host
         self._known = known
         self._replicas = ReplicaGuard(host, self.driver)
 
     def storage(self, name: str, node: str | None = None) -> Storage:
-        """One that ``node`` (None: this one) may use."""
+        """Return a storage's definition, after checking that ``node`` (None: this node) may use it."""
         found = self.definitions().get(name)
         if found is None:
             cause = skipped_storages(self._text()).get(name) if self._known is None else None
@@ -73,12 +73,12 @@ class Storages:
         return self._known if self._known is not None else parse_storages(self._text())
 
     def names(self) -> list[str]:
-        """Those that this node may use and whose volumes it can list."""
+        """List the storages that this node may use and whose volumes it can list."""
         found = self.definitions().items()
         return [name for name, each in found if each.is_for(self._host.node) and each.kind in DRIVERS]
 
     def activate(self, name: str) -> None:
-        """Make sure that it can be used now."""
+        """Activate a storage so that it is ready for use."""
         self.driver(name).activate()
 
     def driver(self, name: str, node: str | None = None) -> Driver:
@@ -86,7 +86,7 @@ class Storages:
         return load_driver(name, self.storage(name, node), self._host)
 
     def directory(self, name: str, content: str) -> Path:
-        """Where files of a content lie on a storage, ready to take one."""
+        """Activate a storage, and return its directory for a content type."""
         driver = self.driver(name)
         driver.check_content(content)
         if not isinstance(driver, DirectoryDriver):
@@ -95,7 +95,7 @@ class Storages:
         return driver.content_directory(content)
 
     def mount_all(self) -> dict[str, str]:
-        """Mount what has to be mounted, as far as this can be done here. By name: why one is not there."""
+        """Try to activate all storages that need a mount; return the error messages by storage name."""
         missing = {}
         for found in local_storages(self.definitions(), self._host.node):
             if isinstance(found.place, Directory) and found.place.mountpoint is not None:
@@ -154,7 +154,7 @@ class Storages:
         return not driver.storage.shared or Feature.VISIBLE_USE in driver.features(volume)
 
     def check_snapshots(self, volid: str) -> None:
-        """Refuse a disk that cannot have any."""
+        """Refuse a disk that does not support snapshots."""
         driver, volume = self._volume(volid)
         if Feature.SNAPSHOT in driver.features(volume):
             return
@@ -345,12 +345,12 @@ class Storages:
         ]
 
     def attributes(self, volid: str) -> dict[str, object]:
-        """``notes`` and ``protected`` of a backup; nothing of others."""
+        """Return a backup's ``notes`` and ``protected``; empty for other volumes."""
         driver, volume = self._volume(volid)
         return driver.files.attributes(volume) if isinstance(driver, DirectoryDriver) else {}
 
     def annotate(self, volid: str, *, notes: str | None = None, protected: bool | None = None) -> None:
-        """Change them; None: as it is."""
+        """Set a backup's notes and protection flag; None leaves a value unchanged."""
         driver, volume = self._ready(volid)
         if not isinstance(driver, DirectoryDriver):
             raise StorageError("only backups have notes and protection")
@@ -406,7 +406,7 @@ class Storages:
     # Snapshots and templates
 
     def snapshots(self, volid: str) -> list[str]:
-        """The names of a disk's snapshots, whoever made them; also while a guest uses it."""
+        """List all snapshot names of a disk, including other tools'. Works while a guest uses the disk."""
         self.check_snapshots(volid)
         driver, volume = self._ready(volid)
         return driver.list_snapshots(volume)
@@ -436,7 +436,7 @@ class Storages:
         if own is not None:
             try:
                 own.note_created(name, exists=action == "create")
-            except StorageError as err:  # deleting a snapshot may be the cure for a full disk
+            except StorageError as err:  # deleting a snapshot may be the fix for a full disk
                 self._host.out.error(f"snapshot '{name}' of '{volid}' is not recorded: {err}")
 
     def check_snapshot_removal(self, volid: str, name: str) -> None:
@@ -456,7 +456,7 @@ class Storages:
         driver.check_rollback(volume, name)
 
     def make_base(self, volid: str) -> str:
-        """Turn a disk into a template's, of which others can be clones; its new ID."""
+        """Convert a disk to a template's base image for linked clones; return its new volume ID."""
         driver, volume = self._ready(volid)
         if Feature.TEMPLATE not in driver.features(volume):
             raise StorageError(f"volume '{volid}' cannot become a template's")
@@ -530,13 +530,16 @@ class Storages:
         snapshot: str | None = None,
         base: str | None = None,
     ) -> str:
-        """Make a volume of a stream; its ID, which is another one if the name is taken and may be changed."""
+        """Create a volume from a stream, and return its ID.
+
+        The ID differs from ``volid`` if that is taken and ``allow_rename`` is set.
+        """
         driver, volume = self._volume(volid)
         transfer = Transfer(with_snapshots=with_snapshots, snapshot=snapshot, base=base)
         possible = driver.import_formats(volume, transfer)
         if form not in possible:
             if "+" in form and base is None:
-                check_import(volume, form, with_snapshots=with_snapshots)  # knows the more exact reasons
+                check_import(volume, form, with_snapshots=with_snapshots)  # raises a more specific error
             raise _wrong_format(volid, "imported from", form, transfer, possible)
         driver.check_content(volume.content)
         driver.activate()
@@ -632,7 +635,7 @@ class Storages:
         return driver.sparse_source(volume, snapshot, size)
 
     def _format_by_name(self, path: Path) -> str | None:
-        """Return the format of the volume that is stored at ``path``; None if its name does not tell.
+        """Return the format of the volume that is stored at ``path``; None if its name implies none.
 
         Users and guests write the content of volumes, so the content must not choose the format.
         """

@@ -55,7 +55,7 @@ class ToolError(StorageError):
 
 
 def require_tool(tool: str, what: str) -> None:
-    """Raise MissingToolError unless the tool is installed. ``what``: begins the message."""
+    """Raise MissingToolError unless the tool is installed. ``what``: the message prefix."""
     if shutil.which(tool, path=COMMAND_PATH) is None:
         raise MissingToolError(f"{what}: {missing_tool_text(tool)}")
 
@@ -74,7 +74,7 @@ def run_tool(
 ) -> Result:
     """Run a tool and return its output. Raises MissingToolError, ToolError, StalledError.
 
-    ``what``: begins every message, such as "unable to resize volume 'V'". ``accept``: the exit codes that are
+    ``what``: the message prefix, such as "unable to resize volume 'V'". ``accept``: the exit codes that are
     no failure. ``stdin``: text (use it for secrets) or a descriptor. ``stdout``: a descriptor that receives
     the output instead. ``timeout``: None for long work, which fails only if it makes no progress for
     `stall.STALL_TIMEOUT`; ``progress`` then replaces the process's CPU and I/O counters as the indicator.

@@ -28,10 +28,10 @@ from quorate.storage.space import SpaceError
 from quorate.storage.traits import traits_of
 
 MAX_STORAGES: Final = 256
-"""Shown of one node: each is asked for its space every half minute."""
+"""Maximum storages reported per node: each one's usage is queried every 30 s."""
 
 _DATASET: Final = re.compile(r"[A-Za-z][A-Za-z0-9_.: /-]*")
-"""Never what looks like an option."""
+"""Excludes names that a tool would parse as an option."""
 _LVM_QUERIES: Final = (space.VOLUME_GROUPS, space.THIN_POOLS)
 
 Ask = Callable[[Iterable[Question]], Mapping[str, Answer]]
@@ -97,7 +97,7 @@ class Status:
 
 
 def local_storages(storages: Mapping[str, Storage], node: str) -> list[LocalStorage]:
-    """Those that ``node`` may use and whose space can be asked for."""
+    """Return the storages that ``node`` may use and whose usage can be queried."""
     found = []
     for name, storage in storages.items():
         place = _place(storage) if storage.is_for(node) else None
@@ -114,12 +114,12 @@ def read_mounts(settings: Settings) -> set[str]:
 
 
 def parse_mounts(text: str) -> set[str]:
-    """``/proc/mounts``: where something is mounted."""
+    """Parse ``/proc/mounts``, and return the mount points."""
     return set(mounted_types(text))
 
 
 def mounted_types(text: str) -> dict[str, str]:
-    """``/proc/mounts``: the type of the file system that is mounted last at each place."""
+    """Parse ``/proc/mounts``, and return the type of the topmost file system at each mount point."""
     lines = (line.split(" ") for line in text.splitlines() if line.count(" ") >= 2)
     return {unescaped(fields[1]): fields[2] for fields in lines}
 
@@ -130,7 +130,7 @@ def spaces(
     root: Path,
     ask: Ask,
 ) -> list[tuple[LocalStorage, Space | SpaceError]]:
-    """The space of each, or why it is not known. Paths are below ``root``; ``ask`` asks all at once."""
+    """Return each storage's usage or error. Paths are below ``root``; ``ask`` runs all queries at once."""
     return [(status.storage, status.space) for status in statuses(found, mounted, root, ask)]
 
 
@@ -174,7 +174,7 @@ def statuses(found: Sequence[LocalStorage], mounted: Set[str], root: Path, ask: 
 
 
 def storage_value(found: Space, now: int) -> bytes:
-    """What the cluster is told of a storage, in every format."""
+    """Encode a storage's usage for publishing to the cluster; the same in every status format."""
     return STORAGE.value({TIME: now, "total": found.total, "used": found.used})
 
 
@@ -234,7 +234,7 @@ def _gauges(place: Place, answer: Answer) -> tuple[Gauge, ...]:
 
 
 def _space(place: Place, answer: Answer) -> Space:
-    """Raises SpaceError."""
+    """Extract a storage's usage from its query result. Raises SpaceError."""
     match place:
         case Directory():
             return space.directory_space(answer)
@@ -251,7 +251,7 @@ def _space(place: Place, answer: Answer) -> Space:
 
 
 def _place(storage: Storage) -> Place | None:
-    """None: its space cannot be asked for, or the section lacks what it must have."""
+    """Return what to query for a storage's usage; None if unsupported or a required option is missing."""
     kind = storage.kind
     values = {key: value for key, value in storage.options.items() if isinstance(value, str)}
     if traits_of(kind).has_files:

@@ -1,4 +1,4 @@
-"""The volumes on storages that are directories: names of files, and what they are."""
+"""Lists the volumes on directory-based storages, and reads their properties."""
 
 from __future__ import annotations
 
@@ -15,15 +15,15 @@ from quorate.storage.names import FILES, PLACES
 from quorate.storage.traits import kinds_with
 
 KINDS: Final = kinds_with(lambda traits: traits.has_files)
-"""Types of storages that are directories."""
+"""The directory-based storage types."""
 SUBVOLUME_IMAGE: Final = "disk.raw"
 """The file in the btrfs subvolume of a raw disk."""
 
 _DISK: Final = re.compile(r"[^/@]+\.(raw|qcow2|vmdk|subvol)")
 _BASE: Final = re.compile(r"\.\./([1-9]\d{2,8}/base-[^/]+)")
-"""What a linked clone says of the image that it was made of."""
+"""Matches the backing file name of a linked clone."""
 _NO_VOLUME: Final = (FileNotFoundError, IsADirectoryError)
-"""Of an entry that was just removed, leads nowhere, or is a directory called like an image."""
+"""Errors for an entry that was just removed, is a dangling link, or is a directory named like an image."""
 _MAX_NOTES: Final = 4096
 _QCOW2: Final = struct.Struct(">4s20xQ")
 _VMDK: Final = struct.Struct("<4s8xQ")
@@ -33,7 +33,7 @@ Volume = dict[str, object]
 
 
 def place_of(storage: Storage, content: str) -> Path:
-    """The directory of a content on a storage that is one."""
+    """Return the directory for a content type on a directory-based storage."""
     others = storage.options.get("content-dirs")
     places = {**PLACES, **(others if isinstance(others, Mapping) else {})}
     return Path(str(storage.options["path"])) / str(places[content])
@@ -45,7 +45,7 @@ def raw_image_path(storage: Storage, path: Path) -> Path:
 
 
 def volumes(name: str, storage: Storage) -> Iterator[Volume]:
-    """All volumes, content by content. Raises OSError, but not for directories that nobody has made yet."""
+    """List all volumes by content type. Raises OSError, except for directories that do not exist yet."""
     wanted = set(storage.contents)
     if wanted & {"images", "rootdir"}:
         yield from _disks(name, storage)
@@ -75,7 +75,7 @@ def _file(path: Path, content: str) -> Volume:
 
 
 def attributes(backup: Path) -> Volume:
-    """What people have said of a backup."""
+    """Return a backup's notes and protection flag."""
     found: Volume = {}
     if backup.with_name(f"{backup.name}.protected").exists():
         found["protected"] = 1
@@ -116,7 +116,7 @@ def _disk(storage: str, owner: str, file: Path, label: str, form: str) -> Volume
 
 
 def backing_file(path: Path) -> bytes:
-    """The name that a qcow2 image has of the one below it; nothing if there is none."""
+    """Return the backing file name of a qcow2 image; empty if it has none."""
     with path.open("rb") as file:
         head = file.read(20)
         if len(head) < 20 or head[:4] != b"QFI\xfb":
@@ -129,7 +129,7 @@ def backing_file(path: Path) -> bytes:
 
 
 def virtual_size(path: Path, form: str, size: int) -> int:
-    """As the guest sees the disk; ``size``: of the file, which counts where no header says more."""
+    """Return a disk's virtual size from its header, falling back to the file size ``size``."""
     kinds = {"qcow2": (_QCOW2, b"QFI\xfb", 1), "vmdk": (_VMDK, b"KDMV", _SECTOR)}
     if form not in kinds:
         return size

@@ -1,0 +1,1 @@
+"""The API operations: their declarations and handlers."""

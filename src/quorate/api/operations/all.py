@@ -1,6 +1,6 @@
-"""All operations of the API, and where in its tree those of each module stand.
+"""The registry of API operations, with the path prefixes that each module serves.
 
-A command that calls one does not load the others: that takes longer than most calls.
+A command loads only the modules that it needs: importing all of them takes longer than most calls.
 """
 
 from __future__ import annotations
@@ -105,7 +105,7 @@ _MODULES: Final = {
     "nodes.qemu.power": "nodes/*/qemu",
     "nodes.qemu.snapshots": "nodes/*/qemu",
 }
-"""Below `quorate.api.operations`: the places of their operations, as `_place` names them."""
+"""Module below `quorate.api.operations` -> the path prefixes of its operations, as `_place` returns them."""
 
 
 def all_operations() -> list[Operation]:
@@ -113,7 +113,7 @@ def all_operations() -> list[Operation]:
 
 
 def make_router(path: str | None = None) -> Router:
-    """For all operations, or at least for those at ``path``."""
+    """Build a router for all operations, or at least for those at ``path``."""
     place = None if path is None else _place(path)
     modules = [name for name, places in _MODULES.items() if place in places.split()]
     return Router(_operations_of(modules or _MODULES))
@@ -127,7 +127,7 @@ def _operations_of(modules: Iterable[str]) -> list[Operation]:
 
 
 def _place(path: str) -> str:
-    """``nodes/*/KIND``, ``cluster/KIND``, or the first name of a path."""
+    """Return a path's prefix: ``nodes/*/KIND``, ``cluster/KIND``, or its first component."""
     parts = parts_of(path)
     if parts[:1] == ["nodes"] and len(parts) > 1:
         return "/".join(("nodes", "*", *parts[2:3]))

@@ -1,4 +1,4 @@
-"""Reading files below /etc/pve for operations that show what lies there."""
+"""Reads files below /etc/pve for operations that return their content."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from quorate.schema import ApiError, Context
 
 
 def read_content(ctx: Context, path: str) -> bytes:
-    """Nothing where there is no such file. Raises `ApiError`."""
+    """Return a file's content; empty if the file does not exist. Raises `ApiError`."""
     try:
         return Cfs(ctx.settings).read(path)
     except FileNotFoundError:
@@ -25,5 +25,5 @@ def read_text(ctx: Context, path: str) -> str:
 
 
 def read_object(ctx: Context, path: str) -> dict[str, Any]:
-    """A file in which high availability tells its state."""
+    """Read and parse an HA status file."""
     return parse_state(read_content(ctx, path))

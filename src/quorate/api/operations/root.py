@@ -67,7 +67,7 @@ _INDEX_PATHS: Final = {
     "/nodes/{node}/storage/{storage}": "subdir",
     "/nodes/{node}/tasks/{upid}": "name",
 }
-"""Paths that only list their children, and the key under which each child's name stands."""
+"""Paths that only list their children, and the key that holds each child's name."""
 
 
 def version_info() -> dict[str, str]:
@@ -78,7 +78,7 @@ def version_info() -> dict[str, str]:
 
 
 def index_operations(operations: Iterable[Operation]) -> list[Operation]:
-    """The listing operations of the tree that ``operations`` make."""
+    """Return the index operations for the path tree of ``operations``."""
     paths = [operation.path for operation in operations]
     return [_index(path, key, paths) for path, key in _INDEX_PATHS.items()]
 

@@ -1,5 +1,4 @@
-"""``/storage`` and ``/nodes/{node}/storage``: the cluster's storages, and how full this node sees them
-(guests 4.1). Nothing is changed here."""
+"""``/storage`` and ``/nodes/{node}/storage``: read-only access to storages and their usage (guests 4.1)."""
 
 from __future__ import annotations
 
@@ -40,7 +39,7 @@ from quorate.storage.status import read_alerts
 from quorate.storage.usage import Directory, local_storages
 
 FRESH_SECONDS: Final = 120
-"""A storage whose usage was told so long ago is not reached any more: it is measured every half minute."""
+"""A storage whose last usage report is this old counts as unreachable. Usage is measured every 30 s."""
 
 _PRIVILEGES: Final = ("Datastore.Audit", "Datastore.AllocateSpace")
 
@@ -76,7 +75,7 @@ def _section(name: str, storage: Storage, digest: str) -> dict[str, object]:
 
 
 def _text(value: object) -> object:
-    """As the file has it."""
+    """Format a value as it appears in storage.cfg."""
     if isinstance(value, Mapping):
         return ",".join(f"{key}={_sub_value(each)}" for key, each in value.items())
     return ",".join(map(str, value)) if isinstance(value, list) else value
@@ -141,7 +140,7 @@ def _usage(ctx: Context, state: State, name: str, storage: Storage) -> dict[str,
 
 
 def _new_space(ctx: Context, name: str, storage: Storage) -> Space | None:
-    """Of a storage that has not been measured yet. Only of local directories: others may hang."""
+    """Measure a storage that has no usage report yet. Local directories only: others may hang."""
     found = local_storages({name: storage}, ctx.node)
     place = found[0].place if found else None
     if not isinstance(place, Directory) or place.mountpoint is not None:

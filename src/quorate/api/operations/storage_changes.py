@@ -1,4 +1,4 @@
-"""``/storage``: storages are added to the cluster's configuration, changed and removed."""
+"""``/storage``: adding, changing and removing storages in the cluster's configuration."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ from quorate.storage.names import StorageError
 from quorate.tasks import warn
 
 ADD_SECONDS: Final = 100.0
-"""A share may take its time to be mounted; the file system lets a lock expire after 120 s."""
+"""Mounting a share can be slow, but a cluster lock expires after 120 s."""
 
 _SECRET_TYPES: Final = {"password": ("cifs",), "keyring": ("rbd", "cephfs")}
 
@@ -100,7 +100,7 @@ def _change(
 def _remove(ctx: Context, storage: str) -> None:
     cfs = Cfs(ctx.settings)
     with _refusing("delete storage failed"), change_users(ctx.settings) as (users, _):
-        # Both locks first: the storage is not gone without its rules, or a second try would not find it
+        # Take both locks first: if the storage were removed but not its ACLs, a retry would not find it
         with cfs.lock(file_lock_id(FILE)) as held:
             before = _text(cfs)
             text = remove_storage(before, storage)
@@ -118,7 +118,7 @@ def _remove(ctx: Context, storage: str) -> None:
 
 
 def _warn_of_unknown_nodes(ctx: Context, storage: str, nodes: object) -> None:
-    """No error: a storage may be prepared for a node that joins later."""
+    """Only warn of unknown nodes: a storage may be prepared for a node that joins later."""
     if not isinstance(nodes, list):
         return
     try:
@@ -156,7 +156,7 @@ def _refusing(what: str) -> Iterator[None]:
 
 
 def _named(options: Mapping[str, object]) -> dict[str, object]:
-    """Keyword arguments under the options' own names again."""
+    """Map keyword argument names back to the option names, which may contain hyphens."""
     names = {name.replace("-", "_"): name for name in OPTIONS}
     return {names[key]: value for key, value in options.items()}
 

@@ -1,4 +1,4 @@
-"""Looks into an archive without restoring it: its stored config, and whether it is intact."""
+"""Inspects an archive without restoring it: its stored config, and whether it is intact."""
 
 from __future__ import annotations
 

@@ -161,7 +161,7 @@ class BackupDirectory:
     ) -> int:
         """Delete what the retention does not keep, except the file ``spare``; return how many.
 
-        One archive that cannot be deleted does not keep the others.
+        If one archive cannot be deleted, the others are still pruned.
         """
         marks, removed, failures = listing.marks(retention), 0, []
         for archive in listing.archives:

@@ -48,7 +48,7 @@ def _copy(path: str, mode: int) -> tuple[int, str]:
             if flushed:
                 os.posix_fadvise(fd, 0, flushed, os.POSIX_FADV_DONTNEED)
             flushed = size
-        with suppress(BlockingIOError):  # the worker is busy; it has dots enough to read
+        with suppress(BlockingIOError):  # the worker is busy, and has unread progress dots
             os.write(2, b".")
     if is_file:
         os.fsync(fd)

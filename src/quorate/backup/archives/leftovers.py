@@ -16,7 +16,7 @@ from quorate.base.records import Record
 from quorate.base.settings import Settings
 
 FILE: Final = "/var/lib/vzdump/leftovers"
-"""A JSON list of directory and base name, for each removal that is still to do."""
+"""A JSON list of directory and base name, for each pending removal."""
 MAX_PENDING: Final = 1000
 """A target that never returns must not let the file grow for ever."""
 
@@ -38,7 +38,7 @@ def remove(settings: Settings, directory: BackupDirectory, base: str, log: RunLo
 
 
 def repeat_later(settings: Settings, path: str, base: str, log: RunLog) -> None:
-    """Make the next backup to a directory look again, when its hook or storage has mounted it."""
+    """Queue the removal for the next backup to this directory, when its hook or storage has mounted it."""
     _write(settings, [*dict.fromkeys([*_read(settings), (path, base)])], log)
 
 

@@ -1,4 +1,4 @@
-"""Tells whose an archive is. Its name cannot: other clusters, and a former guest, have the same VMIDs.
+"""Identifies an archive's owner. Names are ambiguous: other clusters and former guests use the same VMIDs.
 
 The cluster and each guest get a random ID at their first backup, which a comment in each archive's checksum
 file repeats. Functions raise CfsError, and BackupError for the directory.
@@ -27,7 +27,7 @@ _COMMENT: Final = re.compile(r"^# origin ([0-9a-f]{32})(?: ([0-9a-f]{32}))?\s*$"
 
 
 class Stamp(NamedTuple):
-    """What a checksum file says. Both are empty in those of version 0.3."""
+    """The cluster and guest IDs in a checksum file. Both are empty in files from version 0.3."""
 
     cluster: str = ""
     guest: str = ""
@@ -70,7 +70,7 @@ def origin_of(cfs: Cfs, vmid: int) -> Origin:
 
 
 def read_origin(cfs: Cfs, vmid: int) -> Origin | None:
-    """A damaged record counts as none, which keeps the archives that it stood for."""
+    """Read a guest's origin. A damaged record counts as missing, so its archives are kept."""
     try:
         values = json.loads(cfs.read(origin_path(vmid)))
         if values["version"] == VERSION and all(_ID.fullmatch(values[key]) for key in Stamp._fields):
@@ -122,7 +122,7 @@ def own_archives(
 
 
 def histories(cfs: Cfs, directory: BackupDirectory, listing: Listing) -> list[Listing]:
-    """Split a listing for a requested prune: without other clusters' archives, and former guests' apart.
+    """Group a listing for a requested prune: omit other clusters' archives, and separate former guests'.
 
     Archives without a stamp count as the present guest's.
     """

@@ -1,4 +1,4 @@
-"""Decides which backups a retention policy keeps. Pure; the present time plays no part."""
+"""Decides which backups a retention policy keeps. Pure; independent of the current time."""
 
 from __future__ import annotations
 

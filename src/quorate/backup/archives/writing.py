@@ -22,7 +22,7 @@ from quorate.storage import stall
 from quorate.storage.transfer.streams import enlarge_pipe
 
 ARCHIVE_MODE: Final = 0o640
-"""Like the disks whose content it has."""
+"""The same mode as the disk images whose data the archive contains."""
 _IOV_MAX: Final = 1024
 _RESULT: Final = re.compile(r"ok ([0-9]+) ([0-9a-f]{64})\n")
 

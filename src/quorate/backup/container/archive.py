@@ -16,7 +16,7 @@ from quorate.backup.source import BackupError
 CONFIG: Final = "./etc/vzdump/pct.conf"
 FIREWALL: Final = "./etc/vzdump/pct.fw"
 MAX_FILE_SIZE: Final = 1 << 20
-"""Of these two, as of any file in /etc/pve; also of an extended header that is read."""
+"""Size limit for these two files, as for any file in /etc/pve, and for an extended header."""
 MAX_HEAD_SIZE: Final = 8 << 20
 """Bytes at the start of an archive that are searched for them."""
 

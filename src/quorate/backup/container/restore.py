@@ -39,7 +39,7 @@ from quorate.node.host import Host
 from quorate.storage.transfer.streams import enlarge_pipe, write_all
 
 MAX_OPTIONS: Final = 2000
-"""Of a stored config; twice as many as there are keys for mount points, NICs and devices."""
+"""Limit for a stored config; twice as many as there are keys for mount points, NICs and devices."""
 
 _CHUNK: Final = 1 << 20
 _ABORT_TIMEOUT: Final = 2.0
@@ -214,7 +214,7 @@ def _piped(head: bytes, stream: ArchiveStream) -> Iterator[int]:
         os.close(reader)
         feeder.join(_ABORT_TIMEOUT)
         if isinstance(err, GuestError) and outcome and outcome[0] is not None:
-            raise outcome[0] from err  # the cause of what tar has seen
+            raise outcome[0] from err  # the root cause of tar's error
         raise
     os.close(reader)
     feeder.join()  # each read has a timeout

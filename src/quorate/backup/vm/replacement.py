@@ -28,7 +28,7 @@ from quorate.node.host import Host
 from quorate.storage.names import StorageError
 
 LOCK: Final = "create"
-"""Only of a new VM. It marks a VM as incomplete and fit to be destroyed, which an existing one never is."""
+"""Set only on a new VM. It marks a VM as incomplete and safe to destroy, which an existing one never is."""
 
 
 def replaceable_config(host: Host, vmid: int, *, force: bool) -> GuestFile | None:

@@ -53,7 +53,7 @@ _TAR_MAGIC: Final = slice(257, 262)
 @dataclass(frozen=True, kw_only=True)
 class RestoreOptions:
     storage: str | None = None
-    """For all disks; None: where each of them was."""
+    """The target storage for all disks; None: each disk's original storage."""
     force: bool = False
     unique: bool = False
     """Generate new MAC addresses and a new SMBIOS UUID."""

@@ -1,4 +1,4 @@
-"""Freezes, pauses or restarts a VM for the cut of a backup, and undoes that even after a kill.
+"""Freezes, pauses or restarts a VM for a backup's point-in-time view, and undoes that even after a kill.
 
 Each step is recorded in a runtime file before it is taken.
 """
@@ -48,7 +48,7 @@ class _LogOutput(Output):
 
 
 class RunState:
-    """Of one VM. Methods raise GuestError, MonitorError or BackupError."""
+    """Controls one VM's run state. Methods raise GuestError, MonitorError or BackupError."""
 
     def __init__(self, host: Host, vmid: int, log: Log) -> None:
         self._host, self._vmid, self._log = replace(host, out=_LogOutput(log)), vmid, log

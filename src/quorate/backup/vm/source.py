@@ -1,4 +1,4 @@
-"""Backs up a VM: cuts a view of its disks and writes it as a VMA archive, while the guest keeps running."""
+"""Backs up a VM: writes a point-in-time view of its disks as a VMA archive while the guest keeps running."""
 
 from __future__ import annotations
 
@@ -97,7 +97,7 @@ class VmSource:
         remove_views(self._host, self._vmid)
 
     def _cut(self, session: Session, stack: ExitStack) -> tuple[GuestFile, dict[str, Disk]]:
-        """Open the view on ``stack``, disturbing the guest only for the cut itself."""
+        """Open the point-in-time view on ``stack``, interrupting the guest only while it is created."""
         host, vmid = self._host, self._vmid
         run_state = RunState(host, vmid, session.log)
         with ExitStack() as disturbance:

@@ -19,7 +19,7 @@ PAGE: Final = 4096
 MAX_PARTIAL_PAGES: Final = 131072
 """About 80 MB, for 32 TiB of disks in any order. An archive in ascending order needs one."""
 MAX_TOTAL_SIZE: Final = layout.MAX_DEVICE_SIZE
-"""Of all devices together."""
+"""Limit on the combined size of all devices."""
 MAX_UNUSED_EXTENTS: Final = 1024
 """Extents without any slot make no progress. Real archives have at most one."""
 MAX_NAME: Final = 255

@@ -26,7 +26,7 @@ class VmaWriter:
         self._header = header
         self._positions = dict.fromkeys(header.devices, 0)
         self._slots: list[int] = []
-        """Of the unfinished extent; between calls only clusters without data."""
+        """The slots of the unfinished extent; between calls only clusters without data."""
         self._has_extent = False
         self.zero_bytes = 0
         """How much of the devices was not stored."""

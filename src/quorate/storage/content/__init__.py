@@ -1,1 +1,1 @@
-"""Brings ISO images, templates and appliances onto a storage."""
+"""Adds ISO images, templates and appliances to a storage."""

@@ -1,4 +1,4 @@
-"""Fetches a file from a web server into a storage: whole, checked, or not at all."""
+"""Downloads a file from a web server to a storage. Only a complete, validated file is kept."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ from quorate.base.tls_client import client_context
 from quorate.storage.content.upload import Received, UploadError, receive
 
 ANSWER_SECONDS: Final = 60.0
-"""Longest silence of the server."""
+"""Inactivity timeout for the server."""
 REPORT_SECONDS: Final = 5.0
 MAX_SHOWN: Final = 40
-"""Characters of what a server tells."""
+"""Maximum characters of server-supplied text in a message."""
 QUERY_SECONDS: Final = 15.0
-"""Longest silence of the server while an API call waits."""
+"""Inactivity timeout for the server while an API call waits."""
 FETCH_SECONDS: Final = 60.0
 MAX_NAME: Final = 255
 _HEAD_REFUSED: Final = (403, 405, 501)
@@ -43,7 +43,7 @@ Say = Callable[[str], None]
 
 
 class _Told:
-    """A file that is read, and from time to time tells how far it is."""
+    """Wraps a file, and periodically logs the read progress."""
 
     def __init__(self, source: IO[bytes], length: int, say: Say) -> None:
         self._source, self._length, self._say = source, length, say
@@ -68,7 +68,10 @@ def reporting(source: IO[bytes], length: int, say: Say) -> IO[bytes]:
 def download(
     url: str, directory: Path, say: Say, *, algorithm: str | None = None, verify: bool = True, proxy: str = ""
 ) -> Received:
-    """``verify``: the server's certificate. Raises UploadError, OSError; then nothing is left."""
+    """Download a file. ``verify``: check the server's certificate.
+
+    Raises UploadError or OSError, and then leaves no file behind.
+    """
     with _explaining(url), _opener(verify, proxy).open(url, timeout=ANSWER_SECONDS) as answer:
         length = _length(answer.headers.get("Content-Length") or "0")
         received = receive(reporting(answer, length, say), directory, length, algorithm)
@@ -145,7 +148,7 @@ def _explaining(url: str) -> Iterator[None]:
 
 
 def _length(told: str) -> int:
-    """Raises UploadError: without it nobody knows whether the file is complete."""
+    """Parse Content-Length. Raises UploadError if it is invalid, as truncation would go undetected."""
     if _LENGTH.fullmatch(told) is None:
         raise UploadError(
             f"the server says that the file has '{told[:MAX_SHOWN]}' bytes, which makes no sense: fetch it"

@@ -56,7 +56,7 @@ def pull_image(reference: str, target: Path, proxy: str, say: Callable[[str], No
 
 
 def list_tags(repository: str, proxy: str) -> list[str]:
-    """Raises StorageError."""
+    """List a repository's tags. Raises StorageError."""
     what = f"unable to list the tags of '{repository}'"
     result = run_tool(
         ["skopeo", "list-tags", f"docker://{repository}"],

@@ -44,7 +44,7 @@ PACKAGES: Final = (
     *("ifupdown", "isc-dhcp-client", "iproute2", "iputils-ping", "netbase"),
     *("openssh-server", "ca-certificates", "curl"),
 )
-"""What a template has besides Debian's required packages."""
+"""The packages to install in addition to Debian's required ones."""
 PACKAGE_PATTERN: Final = r"[a-z0-9][a-z0-9+.-]*[a-z0-9+]"
 """Only names: APT would also take paths, search patterns, and a trailing '-' for a removal."""
 ENDING: Final = ".tar.zst"

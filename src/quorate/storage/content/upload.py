@@ -1,6 +1,6 @@
-"""Puts a file that arrives into a storage that is a directory: whole, checked, or not at all.
+"""Stores an incoming file on a directory-based storage. Only a complete, validated file is kept.
 
-It lies beside its place until then, so that it needs no room twice and takes its name at once.
+The temporary file is in the target directory, so it needs no second copy and gets its name atomically.
 """
 
 from __future__ import annotations
@@ -29,10 +29,10 @@ ENDINGS: Final = {
     "vztmpl": re.compile(r".+\.tar(?:\.(?:gz|xz|zst|bz2))?", re.IGNORECASE),
     "import": re.compile(r".+\.(?:ova|qcow2|raw|vmdk)"),
 }
-"""By content: how the names of its files end."""
+"""Allowed file name extensions by content type."""
 PIECE: Final = 1 << 20
 KEPT_SECONDS: Final = 86400.0
-"""A file on its way that has not changed for so long was left by a node that failed."""
+"""A temporary file that is unchanged for this long was left by a failed node."""
 
 _PREFIX: Final = ".upload-"
 _QCOW2_STARTS: Final = (b"QFI\xfb\0\0\0\2", b"QFI\xfb\0\0\0\3")
@@ -41,16 +41,16 @@ _QCOW2_MIN_SIZE: Final = 80
 
 
 class UploadError(StorageError):
-    """The file is not taken; the text says why."""
+    """The file was rejected; the message gives the reason."""
 
 
 def clean_name(name: str) -> str:
-    """The name that a file gets: no directories, and nothing that shells and URLs would have to quote."""
+    """Sanitize a file name: no directories, and no characters that need quoting in shells or URLs."""
     return re.sub(r"[^a-zA-Z0-9_.-]", "_", re.split(r"[/\\]", name.rstrip("\n"))[-1])
 
 
 def qcow2_problem(head: bytes) -> str | None:
-    """Why an image is not taken. One that refers to other files would show a guest those of the host."""
+    """Return why an image is rejected. References to other files would expose host files to a guest."""
     if len(head) < _QCOW2_MIN_SIZE or not head.startswith(_QCOW2_STARTS):
         return "is not a qcow2 image"
     return _reference_problem(head)
@@ -61,7 +61,7 @@ def _vmdk_problem(head: bytes) -> str | None:
 
 
 def _reference_problem(head: bytes) -> str | None:
-    """Checked under every file name: a tool that probes the format would follow the reference."""
+    """Check for external references whatever the file's name: a tool that probes formats follows them."""
     if reference := reference_in_header(head, None):
         return f"refers to another file ({reference}): make it self-contained with 'qemu-img convert'"
     return None
@@ -69,16 +69,16 @@ def _reference_problem(head: bytes) -> str | None:
 
 @dataclass(frozen=True, slots=True)
 class Received:
-    """A complete file that has no name yet. ``digest``: None if no algorithm was given."""
+    """A complete file that has no final name yet. ``digest``: None if no algorithm was given."""
 
     path: Path
     size: int
     digest: str | None
 
     def put(self, target: Path, checksum: str | None, *, replace: bool = True) -> None:
-        """Give the file its name. ``replace``: otherwise an existing file is an error.
+        """Move the file to its final name. Without ``replace``, an existing file is an error.
 
-        Raises `UploadError`, OSError; then it is gone.
+        Raises `UploadError` or OSError, and then deletes the temporary file.
         """
         try:
             self.verify(checksum)
@@ -100,7 +100,7 @@ class Received:
         sync_directory(target.parent)
 
     def verify(self, checksum: str | None) -> None:
-        """Delete the file and raise `UploadError` if it has another checksum."""
+        """Delete the file and raise `UploadError` if its checksum does not match."""
         if checksum is not None and self.digest != checksum.lower():
             self.discard()
             raise UploadError(f"checksum mismatch: got '{self.digest}', expected '{checksum}'")
@@ -111,9 +111,9 @@ class Received:
 
 
 def receive(source: IO[bytes], directory: Path, length: int, algorithm: str | None = None) -> Received:
-    """Read a file to its end. ``length``: it is no longer than this.
+    """Copy ``source`` to a temporary file. ``length``: an upper bound on its size.
 
-    Raises `UploadError`, OSError and what ``source`` raises; then nothing is left of it.
+    Raises `UploadError`, OSError or the errors of ``source``, and then leaves no file behind.
     """
     _remove_old(directory, time.time())
     space = os.statvfs(directory)

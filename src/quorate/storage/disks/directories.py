@@ -127,7 +127,7 @@ def delete_directory(host: Host, name: str, *, wipe: bool) -> None:
         source = _source_path(unit.device)
         if wipe and device_number(source) is None:
             raise StorageError(f"{what}: its disk '{unit.device}' is missing; omit 'cleanup-disks'")
-        if wipe:  # nothing is erased unseen
+        if wipe:  # check the content before erasing it
             _systemctl(what, "start", _unit_file(host, name).name)
         if _is_mounted(host, path) and device_number(source) is not None:
             refuse_guest_files(what, host.settings.at(path), backups=wipe)

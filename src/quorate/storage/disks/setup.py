@@ -1,4 +1,4 @@
-"""What creating and deleting directories, volume groups and pools have in common."""
+"""Shared steps of creating and deleting directories, volume groups and pools."""
 
 from __future__ import annotations
 
@@ -82,7 +82,7 @@ def erase_released(host: Host, path: str, *, companion_type: str | None = None) 
 
 
 def refuse_volumes(what: str, volumes: Sequence[str], kind: str = "guests' volumes") -> None:
-    """Raise StorageError if there are any. ``what``: begins the message."""
+    """Raise StorageError if there are any volumes. ``what``: the message prefix."""
     if volumes:
         more = f" and {len(volumes) - MAX_NAMED} more" if len(volumes) > MAX_NAMED else ""
         names = ", ".join(sorted(volumes)[:MAX_NAMED]) + more

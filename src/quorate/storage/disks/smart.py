@@ -74,7 +74,7 @@ def can_have_smart(device: Device) -> bool:
 
 
 def parse_smart(text: str, what: str) -> Smart:
-    """Raises StorageError if smartctl could not query the disk."""
+    """Parse smartctl's output. Raises StorageError if smartctl could not query the disk."""
     try:
         report = json.loads(text)
         run = report["smartctl"]

@@ -1,4 +1,4 @@
-"""Keeps replication records true whatever is done with a volume. `Storages` calls it for every access.
+"""Keeps replication records accurate across all volume operations. `Storages` calls it for every access.
 
 For a volume of a guest that has no record on this node, each call costs one ``stat``.
 """

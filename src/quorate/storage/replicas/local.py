@@ -173,7 +173,7 @@ class NbdImage:
                 yield bytes(view[offset : offset + CLUSTER])
 
     def data(self) -> Ranges:
-        """As it was when first asked."""
+        """Return the allocated clusters, cached at the first call."""
         if self._data is None:
             allocated = clusters.covering(extents(self._client, READS_AS_ZERO, is_set=False))
             self._data = clusters.intersection(allocated, self._mapped())
@@ -199,6 +199,6 @@ class NbdImage:
             self._client.write_zeroes(start, min(end, self._size))
 
     def drain(self) -> None:
-        """Write what has been collected."""
+        """Write the queued data."""
         self._client.write(self._queue)
         self._queue, self._queued = [], 0

@@ -30,7 +30,7 @@ class Entry:
     written: bool = True
     """It may hold data that no other node has. False for a mere replica."""
     stamp: str = ""
-    """Of a file: changes with every write, so that one by another program voids the states."""
+    """For a file: changes with every write, so that another program's write invalidates the states."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -74,7 +74,7 @@ def encode_record(record: Record) -> bytes:
 
 
 def decode_record(data: bytes) -> Record:
-    """Raises ValueError."""
+    """Parse a stored record. Raises ValueError."""
     try:
         content = json.loads(data)
         if content["version"] != VERSION:
@@ -92,7 +92,7 @@ def encode_states(states: States) -> dict[str, list[int]]:
 
 
 def decode_states(content: Mapping[str, object]) -> dict[str, Ranges]:
-    """Raises ValueError."""
+    """Parse stored states. Raises ValueError."""
     return {state: decode_ranges(lengths) for state, lengths in content.items()}
 
 

@@ -1,4 +1,4 @@
-"""Keeps a VM's record and journal true across crashes. No I/O: files and volumes are passed in.
+"""Keeps a VM's record and journal consistent across crashes. No I/O: files and volumes are passed in.
 
 Two invariants hold whenever a process is killed or the power fails:
 
@@ -54,10 +54,10 @@ class Directory(Protocol):
     def rename(self, name: str, new: str) -> None: ...
 
     def remove(self, name: str) -> None:
-        """The file may be missing."""
+        """Delete a file if it exists."""
 
     def sync(self) -> None:
-        """Write the names to stable storage."""
+        """Write the directory entries to stable storage."""
 
 
 class Image(Protocol):
@@ -111,7 +111,7 @@ class Store:
 
     @contextmanager
     def locked(self, *, recover: bool = True) -> Iterator[Record]:
-        """Take the lock, load the record and, unless told otherwise, `recover`."""
+        """Take the lock, load the record and, by default, `recover`."""
         with self.directory.lock():
             self.directory.sync()  # a killed process may have left a record that a power failure would undo
             self.record, self._sizes = read_record(self.directory), {}
@@ -158,7 +158,7 @@ class Store:
         return (self.entry(volid) or Entry()).states.get(state) == ()
 
     def claim(self, volids: Iterable[str]) -> dict[str, Entry]:
-        """Give up all knowledge of volumes that are about to be written; return their previous entries."""
+        """Invalidate the states of volumes that are about to be written; return their previous entries."""
         known = [volid for volid in volids if volid in self.record.volumes]
         entries = {volid: entry for volid in known if (entry := self.entry(volid)) is not None}
         self.require_complete(entries)

@@ -1,6 +1,6 @@
-"""Flushes volumes to stable storage in small steps, so that slow storage can be told from hanging storage.
+"""Flushes volumes to stable storage in small steps, to distinguish slow storage from hanging storage.
 
-A single fsync of a large image can take an hour without any sign of life.
+A single fsync of a large image can take an hour without reporting any progress.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ def flush_volume(path: Path) -> None:
 
 
 def confirm_flushed(path: Path) -> None:
-    """Flush an image or device that its writer has flushed before, at a cost that does not follow its size.
+    """Flush an image or device that its writer has flushed before, at a cost independent of its size.
 
     It takes one step, so a lot of cached data looks like a stall. Raises OSError, StalledError.
     """

@@ -1,6 +1,6 @@
 """Reads the guest's view of a disk image of any format through ``qemu-nbd``.
 
-``qemu-img convert`` has to know the size of what it writes, which a pipe has none of.
+``qemu-img convert`` needs a target with a known size, so it cannot write to a pipe.
 """
 
 from __future__ import annotations
@@ -34,8 +34,7 @@ _READ, _DISCONNECT = 0, 2
 
 
 def read_image(path: Path, form: str, snapshot: str | None = None) -> Iterator[bytes]:
-    """The content, or that of a snapshot, piece by piece from the first byte to the last. Raises
-    StorageError."""
+    """Yield the content of an image or its snapshot in sequential chunks. Raises StorageError."""
     with tempfile.TemporaryDirectory(prefix="quorate-export-") as directory:
         place = f"{directory}/socket"
         options = ["--read-only", f"--format={form}", "--cache=none", "--aio=threads"]

@@ -51,7 +51,7 @@ def modify(arguments: Sequence[str], image: Path, report: Callable[[str], None] 
 
     ``report`` gets the percentage that the option ``-p`` prints. Raises CommandError, StalledError, OSError.
     """
-    # Opened first: a descriptor is not told of write errors that another one has already seen
+    # Opened first: a descriptor does not report write errors that another one has already seen
     fd = os.open(image, os.O_RDONLY)
     try:
         _check_closed(arguments, _run(arguments, (0,), fd, report))
@@ -84,7 +84,7 @@ def convert(
 
 @contextlib.contextmanager
 def explaining(what: str) -> Iterator[None]:
-    """Turn the errors of this module's functions into StorageError. ``what``: begins the message."""
+    """Turn the errors of this module's functions into StorageError. ``what``: the message prefix."""
     if shutil.which("qemu-img", path=COMMAND_PATH) is None:
         raise StorageError(f"{what}: 'qemu-img' is missing: install qemu-utils")
     try:
@@ -114,7 +114,7 @@ def describe(err: CommandError) -> str:
 
 
 def _check_closed(arguments: Sequence[str], result: Result) -> None:
-    """If writing qcow2 metadata fails while the image is closed, qemu-img says so but exits with 0."""
+    """If writing qcow2 metadata fails while the image is closed, qemu-img reports it but exits with 0."""
     if re.search(r"^qemu-img: Failed to ", result.stderr, re.MULTILINE):
         raise CommandError(["qemu-img", *arguments], "the image is incomplete", result.stderr)
 

@@ -53,7 +53,7 @@ def served(image: str, form: str, label: str, options: Sequence[str]) -> Iterato
                 except NbdError as err:
                     reason = str(err)
                     if not isinstance(err.__cause__, FileNotFoundError | ConnectionRefusedError):
-                        has_exited(server, 1.0)  # its own message says more
+                        has_exited(server, 1.0)  # its own error is more specific
                         break
             if client is None:
                 raise failure("open", reason)

@@ -93,9 +93,9 @@ class Decoder:
         if max(size, length) > MAX_LENGTH:
             raise self._damaged("the size is out of range")
         self.size: int = size
-        """Of the disk, as a guest sees it."""
+        """The virtual size of the disk."""
         self.length: int = length
-        """Of the file."""
+        """The length of the file."""
 
     def records(self) -> Iterator[tuple[int, bytes]]:
         """Yield verified (offset, data). The file is complete only if the iteration ends without an error."""

@@ -49,7 +49,7 @@ _TAR: Final = (
 
 
 def formats_of(volume: VolumeName, *, with_snapshots: bool) -> tuple[str, ...]:
-    """In which formats a volume can be sent and received, the best first."""
+    """Return the stream formats in which a volume can be sent and received, the best first."""
     if volume.content == "backup":
         return ()
     if volume.content == "images" and volume.format in ("qcow2", "vmdk") and with_snapshots:
@@ -60,7 +60,7 @@ def formats_of(volume: VolumeName, *, with_snapshots: bool) -> tuple[str, ...]:
 
 
 def check_import(volume: VolumeName, form: str, *, with_snapshots: bool) -> None:
-    """Raises StorageError unless a stream of this format can become the volume."""
+    """Raise StorageError unless the volume can be imported from a stream in this format."""
     if form.startswith(("qcow2", "vmdk")) and not with_snapshots:
         raise StorageError(f"format {form} cannot be imported without snapshots")
     if form.startswith(("raw", "tar")) and with_snapshots:
@@ -71,8 +71,7 @@ def check_import(volume: VolumeName, form: str, *, with_snapshots: bool) -> None
 
 
 def send(path: Path, volume: VolumeName, size: int, form: str, out: int, snapshot: str | None = None) -> None:
-    """Write the stream to the descriptor ``out``. ``snapshot``: as the volume was. Raises StorageError,
-    OSError."""
+    """Write a volume, or its ``snapshot``, to the descriptor ``out``. Raises StorageError, OSError."""
     converted = form.startswith("raw+") and volume.content == "images" and volume.format != "raw"
     if snapshot is not None and not (converted and volume.format == "qcow2"):
         raise StorageError(

@@ -101,7 +101,7 @@ def _create_role(ctx: Context, roleid: str, privs: list[str] | None = None) -> N
 
 
 def _update_role(ctx: Context, roleid: str, privs: list[str] | None = None, append: bool = False) -> None:
-    # What the role had before may be of another version.
+    # The role's existing privileges may come from another version, so only new ones are validated.
     known = directory_of(ctx.settings).users.roles.get(roleid, frozenset())
     check_privileges("privs", [name for name in privs or [] if name not in known])
     with failing("update role"), change_users(ctx.settings) as (config, _):
@@ -167,7 +167,7 @@ def _change_acl(
     record(ctx.settings, f"access rules of '{normal}': {what} {who}: {', '.join(roles)}", user=ctx.user)
 
 
-# -- what follows -----------------------------------------------------------------------------------------
+# -- effective permissions --------------------------------------------------------------------------------
 
 
 def _permissions(

@@ -46,7 +46,7 @@ from quorate.schema.formats import split_list
 _log = logging.getLogger(__name__)
 
 MAX_PASSWORD: Final = 4096
-"""A ticket may stand for the password."""
+"""Long enough for a ticket, which may be sent as the password."""
 INVALID_CONSOLE_TICKET: Final = "permission denied - invalid PVEVNC ticket"
 PASSWORD: Final = String(description="The new password.", min_length=8, max_length=64)
 
@@ -101,20 +101,20 @@ def _create_ticket(
     }
     if Caller(directory, user).may("/", "Sys.Audit") and (name := _cluster_name(ctx)) is not None:
         result["clustername"] = name
-    if not renewal:  # open pages ask for new tickets all day
+    if not renewal:  # open web UI sessions renew their tickets all day
         record(ctx.settings, f"successful auth for user '{user}'", user=user)
     return result
 
 
 def log_refusal(ctx: Context, name: str, err: Exception) -> None:
-    """The line of the log from which programs learn which addresses to ban."""
+    """Log an authentication failure in the format that tools parse to ban addresses."""
     _log.warning(
         "authentication failure; rhost=%s user=%s msg=%s", ctx.client_ip, one_word(name), one_line(str(err))
     )
 
 
 def _challenge(ctx: Context, directory: Directory, user: str, otp: str | None) -> dict[str, object] | None:
-    """What is still to be shown. A code that came with the password is checked at once."""
+    """Return the pending second-factor challenge, if any. A code sent with the password is checked now."""
     challenge = challenge_of(ctx.settings, directory, user)
     if challenge is None or otp is None:
         return challenge
@@ -152,7 +152,7 @@ def _change_password(
 ) -> None:
     confirm_password(ctx, confirmation_password)
     directory = directory_of(ctx.settings)
-    # Under the lock of the users, so that this one is not deleted in between.
+    # Hold the user.cfg lock so that the user cannot be deleted meanwhile.
     with failing("change password"), change_users(ctx.settings, write=False) as (config, _):
         require_user(config, userid)
         name, _mark, realm = userid.rpartition("@")

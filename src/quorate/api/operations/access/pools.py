@@ -73,7 +73,7 @@ def _members(ctx: Context, pool: Pool, name: str, kind: str | None) -> list[dict
 
 
 def _storage(ctx: Context, state: State, name: str) -> dict[str, object]:
-    """As this node sees it, or the first one that may use it."""
+    """Return the storage's entry for this node, or else for the first node that may use it."""
     storage, nodes = state.storages.get(name), state.nodes()
     able = [node for node in sorted(nodes) if storage and storage.is_for(node)]
     if storage is None or not able:
@@ -83,7 +83,7 @@ def _storage(ctx: Context, state: State, name: str) -> dict[str, object]:
 
 
 def _state(ctx: Context) -> State:
-    """The guests are told also while the daemon does not tell their usage."""
+    """Return the cluster state, or just the guest list if the daemon does not provide usage data."""
     try:
         return cluster_state_of(ctx.settings).state()
     except CfsError:
@@ -112,7 +112,7 @@ def _update(
     with failing("update pools"), change_users(ctx.settings) as (config, _):
         pool = changes.require_pool(config, poolid)
         for name, other in config.pools.items():
-            # Being moved takes a guest away from another pool, which is a change of that one too.
+            # Moving a guest removes it from its old pool, so that pool is modified too.
             taken = not delete and allow_move and name != poolid and other.vms & {*(vms or [])}
             if taken and not Caller.of(ctx).may(f"/pool/{name}", "Pool.Allocate"):
                 raise ApiError(403, f"Permission check failed (/pool/{name}, Pool.Allocate)")

@@ -174,7 +174,7 @@ def _set(realms: dict[str, Realm], name: str, options: Mapping[str, object]) -> 
 
 
 def _named(options: Mapping[str, object]) -> dict[str, object]:
-    """Keyword arguments under the options' own names again."""
+    """Map keyword argument names back to the option names, which may contain hyphens."""
     names = {name.replace("-", "_"): name for name in (*OPTIONS, *FOREIGN_OPTIONS)}
     return {names[key]: value for key, value in options.items()}
 

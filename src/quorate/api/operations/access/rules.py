@@ -97,7 +97,7 @@ SELF_OR_MODIFY: Final = Or(Self(), MODIFY_USER)
 
 @contextmanager
 def failing(what: str) -> Iterator[None]:
-    """Errors of a change as the caller gets them: ``WHAT failed: REASON``."""
+    """Convert errors during a change to an API error of the form ``WHAT failed: REASON``."""
     try:
         yield
     except (ChangeError, FactorError, PasswordError, CfsError) as err:
@@ -106,7 +106,7 @@ def failing(what: str) -> Iterator[None]:
 
 @contextmanager
 def looking_up() -> Iterator[None]:
-    """Errors of a lookup as the caller gets them: the reason alone."""
+    """Convert errors during a lookup to an API error with only the reason."""
     try:
         yield
     except ChangeError as err:
@@ -114,7 +114,7 @@ def looking_up() -> Iterator[None]:
 
 
 def check_privileges(parameter: str, names: Iterable[str]) -> None:
-    """Raises `ApiError` 400 for the parameter that names a privilege which there is not."""
+    """Raise `ApiError` 400 if the parameter names an unknown privilege."""
     unknown = next((name for name in names if name not in PRIVILEGES), None)
     if unknown is not None:
         text = f"invalid format - invalid privilege '{unknown}'\n"
@@ -122,7 +122,7 @@ def check_privileges(parameter: str, names: Iterable[str]) -> None:
 
 
 def confirm_password(ctx: Context, password: str | None, parameter: str = "confirmation-password") -> None:
-    """The caller has to know his password: a ticket may have been stolen. Raises `ApiError` 400, 401."""
+    """Verify the caller's password, since the ticket may be stolen. Raises `ApiError` 400, 401."""
     if ctx.user == ROOT:
         return
     if password is None:

@@ -136,7 +136,7 @@ def _add(
 
 
 def _checked_uri(uri: str | None, code: str | None) -> str:
-    """The URI in its one form, once its owner has shown that the device makes the same codes."""
+    """Return the canonical TOTP URI, after verifying a code from the user's device."""
     for name, given in (("totp", uri), ("value", code)):
         if given is None:
             text = "property is missing and it is needed for type 'totp'"
@@ -171,7 +171,7 @@ def _delete(ctx: Context, userid: str, id: str, password: str | None = None) -> 
 
 
 def remove_factor(ctx: Context, userid: str, entry_id: str | None) -> None:
-    """Forget one factor of a user, or all. Raises `ApiError`."""
+    """Remove one or all of a user's second factors. Raises `ApiError`."""
     with (
         failing("deleting a second factor"),
         factor_store.change_factors(ctx.settings) as (factors, held),
@@ -184,10 +184,10 @@ def remove_factor(ctx: Context, userid: str, entry_id: str | None) -> None:
 
 
 def _store_marked(settings: Settings, factors: Factors, held: HeldLock, userid: str, entry_id: str) -> None:
-    """Store a new factor, and the mark in user.cfg that the user has some; other nodes go by it.
+    """Store a new factor and set the user's TFA marker in user.cfg, on which other nodes rely.
 
-    A mark without a factor would lock the user out, and so would recovery keys that nobody was told. So
-    nothing is written before both files are locked, and the factor is taken back if the mark fails.
+    A marker without a factor would lock the user out, as would recovery keys that were never returned. So
+    both files are locked before any write, and the factor is rolled back if writing the marker fails.
     """
     user = directory_of(settings).users.users.get(userid)
     if user is None or is_marked(user.keys):
@@ -208,7 +208,7 @@ def _store_marked(settings: Settings, factors: Factors, held: HeldLock, userid: 
 
 
 def _unmark(settings: Settings, held: HeldLock, userid: str) -> None:
-    """The user's last factor goes."""
+    """Clear the TFA marker in user.cfg when the user's last factor is removed."""
     held.remaining()
     user = directory_of(settings).users.users.get(userid)
     if user is None or not user.keys:

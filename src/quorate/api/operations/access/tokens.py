@@ -56,7 +56,7 @@ def _create(
         if full in config.tokens:
             raise ApiError(400, VERIFICATION_FAILED, {"tokenid": "Token already exists."})
         config.tokens[full] = Token(expire, privsep, comment)
-        # The secret first: a token without one opens nothing, one with an unknown secret might.
+        # Secret first: a token without a secret grants no access, but one with an unknown secret might.
         set_token_secret(ctx.settings, full, secret)
     record(ctx.settings, f"created API token '{full}'", user=ctx.user)
     return {"info": _info(config.tokens[full]), "value": secret, "full-tokenid": full}

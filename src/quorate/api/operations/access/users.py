@@ -95,7 +95,7 @@ def _shown(user: User, *, secret: bool) -> dict[str, object]:
         "lastname": user.lastname,
         "email": user.email,
         "comment": user.comment,
-        # Old entries hold the secret itself there, which reading alone must not give away.
+        # Legacy entries store the secret in this field; read access must not reveal it.
         "keys": user.keys if secret or is_marked(user.keys) else "",
     }
     return entry | {name: text for name, text in texts.items() if text}
@@ -146,7 +146,7 @@ def _create(
             if password is not None:
                 set_password(ctx.settings, realm, name, password)
             elif realm.type == "pve":
-                # Of one of the same name who was taken out of user.cfg by hand.
+                # Drop the password of a former user of this name who was removed from user.cfg by hand.
                 forget_password(ctx.settings, name)
     record(ctx.settings, f"created user '{userid}'", user=ctx.user)
 
@@ -166,7 +166,7 @@ def _update(
 
 
 def _check_left_groups(ctx: Context, left: set[str]) -> None:
-    """Who manages one group may not take its members out of others, whose rules may also forbid things."""
+    """Keep one group's manager from removing its members from others, whose ACLs may also deny access."""
     caller = Caller.of(ctx)
     for group in sorted(left):
         if not caller.may(f"/access/groups/{group}", "User.Modify"):
@@ -180,7 +180,7 @@ def _delete(ctx: Context, userid: str) -> None:
     with failing("delete user"), factor_store.change_factors(ctx.settings) as (factors, _held):
         with change_users(ctx.settings) as (config, _):
             tokens = changes.remove_user(config, userid)
-        # The user is gone from here on; what is left behind would open nothing.
+        # The user is now deleted, so any leftovers would grant no access.
         factors.remove(userid)
         factor_store.forget_attempts(ctx.settings, userid)
         set_token_secrets(ctx.settings, dict.fromkeys(tokens))

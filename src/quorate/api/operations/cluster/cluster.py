@@ -46,7 +46,7 @@ def _status(ctx: Context) -> list[dict[str, object]]:
 
 
 def _known_state(ctx: Context) -> State | None:
-    """Who is a member is told also while the daemon does not tell the rest."""
+    """Return the cluster state; None if it is unavailable, so that membership can still be reported."""
     try:
         return cluster_state_of(ctx.settings).state()
     except CfsError:

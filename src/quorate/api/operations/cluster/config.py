@@ -1,7 +1,7 @@
 """``/cluster/config``: declarations, and calls of the package ``cluster`` (pvecm 6.5).
 
-The command line derives the options of pvecm from the same declarations. What costs time to load is loaded
-when an operation runs.
+The command line derives the options of pvecm from the same declarations. Slow imports are deferred until an
+operation runs.
 """
 
 from __future__ import annotations
@@ -105,7 +105,7 @@ def _add_node(ctx: Context, **params: Any) -> dict[str, object]:
     from quorate.cluster.requests import new_node
 
     admitted = refusing(membership.add, host_of(ctx), new_node(params))
-    # Every byte travels as one code point below 256: both files survive JSON as they are (pvecm 3.4).
+    # Each byte is sent as one code point below 256, so JSON preserves both files exactly (pvecm 3.4).
     return {
         "corosync_authkey": admitted.authkey.decode("latin-1"),
         "corosync_conf": admitted.conf.decode("latin-1"),
@@ -169,7 +169,7 @@ def host_of(ctx: Context) -> Host:
 
 
 def refusing(call: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
-    """Call, and make of a refusal what HTTP clients know."""
+    """Call a function, and convert cluster errors to an `ApiError` with the matching HTTP status."""
     from quorate.base.errors import ClusterError
     from quorate.base.process.commands import CommandError
     from quorate.cfs.client import CfsError

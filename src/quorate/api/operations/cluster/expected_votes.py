@@ -1,4 +1,4 @@
-"""Changing the expected votes, for a time or until Corosync counts anew. The command line does the same."""
+"""Changes the expected votes, for a set time or until Corosync recalculates them, as the CLI does."""
 
 from __future__ import annotations
 

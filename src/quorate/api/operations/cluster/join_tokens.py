@@ -1,4 +1,4 @@
-"""``/cluster/config/tokens``: nodes join without root's password. Additions of ours."""
+"""``/cluster/config/tokens``: nodes join without root's password. Quorate extensions."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 DEFAULT_SECONDS: Final = 3600
 MAX_SECONDS: Final = 7 * 86_400
-"""For nodes that are installed over a weekend. What opens the cluster to its finder should not last."""
+"""Allows for installing nodes over a weekend. Limited because a leaked token gives access to the cluster."""
 
 
 def _list(ctx: Context) -> list[dict[str, Any]]:
@@ -74,7 +74,7 @@ def _join(ctx: Context, token: str, **params: Any) -> str:
 
 
 def _login(ctx: Context, token: str, secret: str, node: str) -> dict[str, str]:
-    """A member has all of root's rights in the cluster, and so has who may become one."""
+    """Exchange a join token for a root ticket: a member has all of root's privileges anyway."""
     from quorate.access.directory import directory_of
     from quorate.access.users import ROOT
     from quorate.cluster.joining import join_tokens

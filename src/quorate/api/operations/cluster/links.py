@@ -1,4 +1,4 @@
-"""``/cluster/links``: all links of the cluster at once. An addition of ours."""
+"""``/cluster/links``: all links of the cluster at once. A quorate extension."""
 
 from __future__ import annotations
 

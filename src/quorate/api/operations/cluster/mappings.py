@@ -1,4 +1,4 @@
-"""``/cluster/mapping``: names for PCI devices, USB devices and directories that hold on several nodes."""
+"""``/cluster/mapping``: names for PCI and USB devices and directories that are valid on several nodes."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _Entries = Sequence[Mapping[str, object]]
 
 
 def _list(kind: Kind, ctx: Context, check_node: str | None = None) -> list[dict[str, object]]:
-    """The call has been forwarded to ``check_node``."""
+    """List the mappings. The call has already been forwarded to ``check_node``."""
     file, digest = read_file(Cfs(ctx.settings), kind)
     caller, rows = Caller.of(ctx), []
     for name, mapping in sorted(file.mappings().items()):

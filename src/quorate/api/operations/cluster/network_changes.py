@@ -1,6 +1,6 @@
 """``/cluster/config/links``, and new addresses and names of nodes and the cluster while it runs.
 
-Additions of ours. Each is planned first; the plan's steps are those of the task. The command line derives the
+Quorate extensions. Each is planned first; the plan's steps become the task's. The command line derives the
 options of pvecm from the same declarations.
 """
 

@@ -1,4 +1,4 @@
-"""``/cluster/nextid``: a number for a new guest, kept for the caller (pvecm 6.6)."""
+"""``/cluster/nextid``: a free VMID, reserved for the caller (pvecm 6.6)."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def _next_id(ctx: Context, vmid: str | None = None) -> str:
             raise ApiError(400, VERIFICATION_FAILED, {"vmid": f"VM {vmid} already exists"})
         return vmid
     lower, upper = id_range(options_of(ctx.settings))
-    # Nobody else's reservations could hold up those who make guests
+    # Only callers who may create guests get a reservation, so that others cannot block them
     number = (reserve_id if _makes_guests(Caller.of(ctx)) else free_id)(cfs, lower, upper)
     if number is None:
         raise ApiError(500, f"unable to get any free VMID in range [{lower}, {upper}]")
@@ -27,7 +27,7 @@ def _next_id(ctx: Context, vmid: str | None = None) -> str:
 
 
 def _makes_guests(caller: Caller) -> bool:
-    """Whether the caller may make them at all, in some pool at least."""
+    """Return whether the caller may create guests anywhere, if only in one pool."""
     paths = ("/vms", *(f"/pool/{name}" for name in caller.directory.users.pools))
     return any(caller.may(path, "VM.Allocate") for path in paths)
 

@@ -1,6 +1,6 @@
 """``/cluster/config/nodes/{node}/traces`` and ``cleanup``: what a removed node leaves behind.
 
-Additions of ours.
+Quorate extensions.
 """
 
 from __future__ import annotations

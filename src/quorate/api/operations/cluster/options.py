@@ -34,11 +34,11 @@ from quorate.schema.formats import split_list
 _log = logging.getLogger(__name__)
 
 FOR_ALL: Final = ("console", "tag-style")
-"""What every user gets: the interface needs it."""
+"""Options that every user may read, because the web UI needs them."""
 
 
 def options_of(settings: Settings) -> Options:
-    """The present options. Raises OSError when the file system does not answer."""
+    """Return the current options. Raises OSError if the cluster file system does not respond."""
     try:
         return dict(_file(settings).get()[0])
     except FileNotFoundError:
@@ -77,7 +77,7 @@ def _get(ctx: Context) -> dict[str, object]:
 
 
 def allowed_tags(options: Mapping[str, object], existing: set[str], *, registered: bool) -> list[str]:
-    """Tags that a user may choose from: those of the guests, of a list, the registered ones (pvecm 8)."""
+    """Return the tags that a user may choose: existing, listed or registered ones (pvecm 8)."""
     access: Any = options.get("user-tag-access") or {}
     mode = access.get("user-allow", "free")
     tags: set[str] = set()

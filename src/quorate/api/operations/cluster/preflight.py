@@ -1,6 +1,6 @@
 """``/cluster/config/check`` and ``probe``: the network between a node and a cluster that it wants to join.
 
-Additions of ours.
+Quorate extensions.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ def _probe(ctx: Context, mark: str, **links: str) -> list[dict[str, object]]:
 
 
 def look(host: Host, peer: Peer, links: Mapping[int, Link]) -> dict[str, object]:
-    """The result of `CHECK` for a peer that is logged in to."""
+    """Return the result of `CHECK` for an authenticated peer."""
     from quorate.cluster.joining.preflight_probes import look_at_member
 
     return result_of(look_at_member(host, peer, links))

@@ -1,4 +1,4 @@
-"""Setting up and removing a QDevice, also without SSH to its server. Additions of ours."""
+"""Setting up and removing a QDevice, also without SSH to its server. Quorate extensions."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def _setup(ctx: Context, address: str, certificates: str | None = None, force: b
     from quorate.tasks import start_worker
 
     host, answer = host_of(ctx), None if certificates is None else certificates.encode()
-    # A task can't be asked for a password
+    # A task cannot prompt for a password
     refusing(*((require_login, host, address) if answer is None else (read_answer, host, answer)))
     return str(
         start_worker(

@@ -1,6 +1,6 @@
 """``/nodes/{node}/corosync/...`` and ``/cluster/quorum``: Corosync and its QDevice as seen by one node.
 
-Additions of ours: the original's clients have nothing of the kind.
+Quorate extensions: the original's clients have nothing of the kind.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ def _links(ctx: Context, node: str, measure: bool = False) -> list[dict[str, Any
 
 def _quorum(ctx: Context) -> dict[str, Any]:
     if not ctx.settings.cluster_conf.exists():
-        # A node without a cluster decides alone.
+        # A standalone node is always quorate.
         one = {"votes": 1, "expected": 1, "highest_expected": 1, "needed": 1, "spare": 0}
         return {"clustered": False, "quorate": True, **one, "flags": [], "nodes": []}
     try:
@@ -56,14 +56,14 @@ def _quorum(ctx: Context) -> dict[str, Any]:
 
 
 def _device(configured: Mapping[str, object], seen: Mapping[str, object]) -> dict[str, object]:
-    """The QDevice: what corosync.conf says of it, and what Corosync here sees of it. Empty: there is none."""
+    """Return the QDevice's settings in corosync.conf and its state on this node; empty if there is none."""
     if not configured.get("configured") and not seen:
         return {}
     return {"votes": 0, "registered": False, "alive": False, "votes_for_us": False, **configured, **seen}
 
 
 def _configured(ctx: Context) -> dict[str, object]:
-    """``configured``, and what corosync.conf says of the QDevice; empty where it cannot be read."""
+    """Return ``configured`` and the QDevice's settings; empty if corosync.conf cannot be read."""
     from quorate.base.errors import ClusterError
     from quorate.cluster.quorum_device.qdevice import configured
     from quorate.node.host import Host
@@ -71,7 +71,7 @@ def _configured(ctx: Context) -> dict[str, object]:
     try:
         device = configured(Host(settings=ctx.settings, node=ctx.node))
     except (ClusterError, CfsError) as err:
-        # Votes are counted all the same
+        # The votes can still be reported
         _log.warning("whether a QDevice is configured is not known: %s", err)
         return {}
     return {"configured": device is not None, **(device or {})}
@@ -108,7 +108,7 @@ _DEVICE: Final[dict[str, Parameter]] = {
     "alive": _flag("Whether its daemon responds to Corosync."),
     "votes_for_us": _flag("Whether it votes for this node's partition."),
 }
-"""The same in ``/cluster/quorum`` and in a node's view of its device."""
+"""The QDevice fields that ``/cluster/quorum`` and the per-node operation share."""
 
 OPERATIONS: Final = [
     Operation(

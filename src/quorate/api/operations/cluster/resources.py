@@ -1,7 +1,7 @@
 """``/cluster/resources``: pools, guests, nodes, storages and networks with their usage (pvecm 6.6).
 
-From replicated state alone; no node is asked. Each entry is encoded once per change, each user's list once
-per change of the state or of user.cfg.
+Built from replicated state, without querying any node. Each entry is encoded once per change, each user's
+list once per change of the state or of user.cfg.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from quorate.rrd.layout import GUEST, NODE, STORAGE
 from quorate.schema import All, ApiError, Array, Context, Integer, Number, Object, Operation, String, Unit
 
 MAX_LISTS: Final = 64
-"""Users' lists that are kept, the least used go first: with 1,000 guests some 300 kB each."""
+"""Size of the LRU cache of per-user lists. Each takes about 300 kB with 1,000 guests."""
 
 TYPES: Final = ("vm", "storage", "node", "sdn")
 
@@ -37,9 +37,9 @@ _NODE_USAGE: Final = {
     "maxdisk": "roottotal",
     "disk": "rootused",
 }
-"""Field -> column of what a node tells of itself."""
+"""Field -> column of the usage that a node publishes."""
 _CAPACITY: Final = ("maxcpu", "maxmem", "maxdisk")
-"""What is told of a node also while it is offline."""
+"""Fields that are reported even for an offline node."""
 _GUEST_USAGE: Final = {
     name: name
     for name in (
@@ -59,7 +59,7 @@ Entry = dict[str, object]
 
 
 class Resource(NamedTuple):
-    """One entry, encoded. Who has none of ``privileges`` on ``path`` gets ``reduced``, or nothing."""
+    """An encoded entry. A user with none of ``privileges`` on ``path`` gets ``reduced``, or nothing."""
 
     kind: str
     path: str
@@ -72,7 +72,7 @@ class Resource(NamedTuple):
 
 
 def node_entry(state: State, node: str, *, online: bool, usage: bool) -> Entry:
-    """A node as ``/cluster/resources`` and ``/nodes`` show it; ``usage``: also load and sizes."""
+    """Return a node's entry for ``/cluster/resources`` and ``/nodes``. ``usage``: add load and sizes."""
     columns = state.node_columns(node)
     entry: Entry = {"id": f"node/{node}", "type": "node", "node": node, "level": state.level(node)}
     entry["status"] = "offline" if not online else "unknown" if columns is None else "online"
@@ -85,7 +85,7 @@ def node_entry(state: State, node: str, *, online: bool, usage: bool) -> Entry:
 
 
 def guest_entry(state: State, vmid: int, pool: str | None) -> Entry:
-    """A guest as ``/cluster/resources`` and pools show it."""
+    """Return a guest's entry for ``/cluster/resources`` and pools."""
     guest = state.guests[vmid]
     known = GUEST.known(state.guest_columns(vmid) or ())
     properties = state.properties.get(vmid, {})
@@ -107,7 +107,7 @@ def guest_entry(state: State, vmid: int, pool: str | None) -> Entry:
 
 
 def storage_entry(state: State, node: str, name: str, storage: Storage, *, online: bool) -> Entry:
-    """A storage as one node sees it."""
+    """Return the entry of a storage on one node."""
     columns = state.storage_columns(node, name)
     status = {"status": "available" if online and columns is not None else "unknown"}
     if online and (reason := state.inactive.get(node, {}).get(name)):
@@ -137,7 +137,7 @@ def _network_entry(node: str, *, online: bool) -> Entry:
 
 
 def build(state: State, pools: Mapping[str, str | None], pool_of: Mapping[str, str]) -> list[Resource]:
-    """All entries. ``pools``: name and comment; ``pool_of``: guest number -> pool."""
+    """Build all entries. ``pools``: name and comment; ``pool_of``: VMID -> pool."""
     return list(_all_entries(state, pools, pool_of))
 
 
@@ -181,7 +181,7 @@ def _encode(entry: Entry) -> str:
 
 
 def _numbers(known: Mapping[str, str], wanted: Mapping[str, str]) -> dict[str, object]:
-    """By field what is a number; the others are unknown and left out."""
+    """Return the numeric values by field; unknown values are omitted."""
     return {
         field: value
         for field, column in wanted.items()
@@ -193,7 +193,7 @@ def _numbers(known: Mapping[str, str], wanted: Mapping[str, str]) -> dict[str, o
 
 
 class ResourceLists:
-    """Every user's list of the present state, kept while nothing changes."""
+    """Caches each user's resource list until the state or user.cfg changes."""
 
     def __init__(self, cluster: ClusterState, directory: Directory) -> None:
         self._cluster = cluster
@@ -204,7 +204,7 @@ class ResourceLists:
         self._lists: OrderedDict[tuple[str, str | None], Encoded] = OrderedDict()
 
     def of(self, user: str, kind: str | None) -> Encoded:
-        """What ``user`` may see of one kind, or of all. Raises CfsError."""
+        """Return the resources of one or all types that ``user`` may see. Raises CfsError."""
         state = self._cluster.state()
         users = self._directory.users
         with self._lock:
@@ -239,7 +239,7 @@ class ResourceLists:
 
 @lru_cache(maxsize=8)
 def lists_of(settings: Settings) -> ResourceLists:
-    """The one of these settings in this process."""
+    """Return this process's shared `ResourceLists` for the settings."""
     return ResourceLists(cluster_state_of(settings), directory_of(settings))
 
 
@@ -268,7 +268,7 @@ USAGE: Final = {
     ),
     "disk": Integer(description="Used space in bytes.", unit="bytes", optional=True),
 }
-"""Usage of a node; what is unknown is left out."""
+"""A node's usage fields; unknown values are omitted."""
 
 _TEXTS: Final = {
     "node": "The node on which it is.",
@@ -308,7 +308,7 @@ RESOURCE: Final = Object(
     },
     columns=("id", "node", "status", "name", "cpu", "mem"),
 )
-"""One entry."""
+"""The schema of one resource entry."""
 
 OPERATIONS: Final = [
     Operation(

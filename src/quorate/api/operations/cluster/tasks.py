@@ -1,6 +1,6 @@
 """``/cluster/tasks`` and ``/cluster/log``: recent tasks and log entries of the cluster.
 
-From what the nodes told the cluster; none is asked.
+Built from the data that the nodes publish, without querying any of them.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from quorate.tasks.tasklist import KEY
 
 DEFAULT_ENTRIES: Final = 50
 MAX_ENTRIES: Final = 10_000
-"""More than the log's ring holds."""
+"""More than the log's ring buffer holds."""
 
 
 def _tasks(ctx: Context) -> list[dict[str, Any]]:
@@ -27,9 +27,9 @@ def _tasks(ctx: Context) -> list[dict[str, Any]]:
 
 
 def all_tasks(values: Mapping[str, bytes]) -> list[dict[str, Any]]:
-    """The nodes' lists as one, newest first. A list that is malformed is left out.
+    """Merge the nodes' task lists, newest first, skipping malformed lists.
 
-    A node may have had another name when it ran a task: it has the log under its present one.
+    A node may have been renamed since it ran a task; the log is found under its current name.
     """
     tasks: list[dict[str, Any]] = []
     for node, value in values.items():

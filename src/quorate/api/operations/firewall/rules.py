@@ -70,7 +70,7 @@ _FIELDS: Final[dict[str, Parameter]] = {
 _POS: Final = Integer(description="Position of the rule, from 0.", minimum=0)
 _ROW: Final = Object(
     properties={
-        # A file may have any word in these
+        # A config file may have arbitrary values in these fields
         **{key: String(description=f.description, optional=f.optional) for key, f in _FIELDS.items()},
         "enable": _FIELDS["enable"],
         "pos": _POS,

@@ -51,7 +51,7 @@ Row = dict[str, Any]
 
 @dataclass(frozen=True, slots=True)
 class Scope:
-    """One level. ``kind``: begins the names of its operations; for guests it is their type."""
+    """One firewall level. ``kind``: the prefix of its operation names; for guests, the guest type."""
 
     kind: str
     level: Level
@@ -100,7 +100,7 @@ class Scope:
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """A call at one level. Those of a node have been forwarded to it."""
+    """An API call at one level. Node-level calls have already been forwarded to their node."""
 
     ctx: Context
     scope: Scope
@@ -125,7 +125,7 @@ class Call:
 
     @contextmanager
     def change(self, what: str) -> Iterator[tuple[FirewallFile, FirewallFile]]:
-        """Yield the same under the lock, and write it back. ``what``: for the cluster log."""
+        """Like `read`, but hold the lock and write the changes back. ``what``: for the cluster log."""
         from quorate.firewall.editing import Author, changing
 
         with _refusals(), changing(self.host, self.path, Author(self.ctx.client_ip, self.force)) as pair:

@@ -92,7 +92,7 @@ def _delete(ctx: Context, node: str, restart: bool = False) -> None:
 
 
 def _restart(done: str) -> None:
-    """The new worker reads the certificate; the one that passed this call on still answers it."""
+    """Reload pveproxy with the new certificate. The old worker still completes this request."""
     try:
         run_command(["systemctl", "reload-or-restart", "pveproxy.service"], timeout=RESTART_SECONDS)
     except CommandError as err:

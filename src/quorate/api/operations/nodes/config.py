@@ -71,7 +71,7 @@ def _parse(content: bytes) -> NodeConfig:
 
 
 def _result_of(declared: Parameter) -> Parameter:
-    """Property strings are given as they stand in the file."""
+    """Return an option's result schema. Property strings are returned unparsed."""
     if isinstance(declared, PropertyString):
         return String(description=declared.description, optional=True)
     return declared

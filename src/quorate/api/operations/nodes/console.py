@@ -1,6 +1,7 @@
 """``/nodes/{node}/termproxy``, ``vncshell`` and ``vncwebsocket``: a terminal on a node (guests 9).
 
-None of them is forwarded: the port is one of the node that was asked, and another node is reached by SSH.
+These calls are not forwarded: the port is opened on the node that receives the request, and other nodes are
+reached by SSH.
 """
 
 from __future__ import annotations
@@ -62,7 +63,7 @@ def _no_vnc(ctx: Context, node: str, **_ignored: object) -> None:
 
 
 def _verify_port(ctx: Context, node: str, port: int, vncticket: str) -> dict[str, int]:
-    """What lets pveproxy connect to the port, see quorate.api.http.relay."""
+    """Verify the ticket so that pveproxy may connect to the port; see `quorate.api.http.relay`."""
     path = f"/nodes/{node}"
     try:
         verify_console(directory_of(ctx.settings), ctx.user, vncticket, path, [PRIVILEGE], port)

@@ -1,6 +1,6 @@
-"""``/nodes/{node}/doctor``: known troubles of a node and its cluster, for people and for monitoring.
+"""``/nodes/{node}/doctor``: checks a node and its cluster for known problems, for admins and monitoring.
 
-An addition of ours. `pvecm doctor` calls it on its own node, also where nothing of the cluster runs.
+A quorate extension. `pvecm doctor` calls it locally, even if no cluster service is running.
 """
 
 from __future__ import annotations

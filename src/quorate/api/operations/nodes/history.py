@@ -37,7 +37,7 @@ from quorate.schema import (
 )
 
 Find = Callable[..., Subject]
-"""``find(ctx, node, ...)``: whose usage, from the path's parameters. Raises ApiError."""
+"""``find(ctx, node, ...)``: resolves the path parameters to a node, guest or storage. Raises ApiError."""
 
 
 def _node(ctx: Context, node: str) -> Subject:

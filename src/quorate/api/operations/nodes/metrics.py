@@ -1,6 +1,6 @@
 """``/nodes/{node}/metrics``: the cluster's metrics as seen by one node, for Prometheus.
 
-An addition of ours. pveproxy's /metrics puts its own metrics behind it.
+A quorate extension. pveproxy's /metrics appends its own metrics.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def _metrics(ctx: Context, node: str) -> str:
 
 
 def file_system(settings: Settings) -> list[Family]:
-    """The cluster file system: whether it answers and how fast, its members, guests and change counters."""
+    """Return the cluster file system's metrics: availability, latency, members, guests, change counters."""
     cfs = Cfs(settings)
     up = Family("quorate_pmxcfs_up", "gauge", "Whether the daemon of the cluster file system responds.")
     took = Family("quorate_pmxcfs_probe_seconds", "gauge", "Response time of a single query.")
@@ -102,7 +102,7 @@ def guest_protection(ctx: Context) -> list[Family]:
 
 
 def _counted(cfs: Cfs) -> list[Family]:
-    """What the daemon itself counts; nothing where the original's runs, which does not."""
+    """Return the daemon's own counters; empty with the original's pmxcfs, which has none."""
     try:
         counts = cfs.counters()
     except CfsError:
@@ -135,7 +135,7 @@ def _counted(cfs: Cfs) -> list[Family]:
 
 
 def _groups(groups: dict[str, dict[str, Any]]) -> list[Family]:
-    """The process groups of Corosync that the daemon is in."""
+    """Return the metrics of the Corosync process groups that the daemon has joined."""
     synced = Family("quorate_pmxcfs_group_synced", "gauge", "Whether this node is in sync with the group.")
     members = Family("quorate_pmxcfs_group_members", "gauge", "Number of members.")
     sent = Family("quorate_pmxcfs_messages_sent_total", "counter", "Messages sent by this node.")
@@ -151,7 +151,7 @@ def _groups(groups: dict[str, dict[str, Any]]) -> list[Family]:
 
 
 def _process(settings: Settings) -> list[Family]:
-    """The daemon as the kernel sees it, and its database."""
+    """Return the metrics of the daemon's process and database."""
     families: list[Family] = []
     try:
         pid = int(settings.pidfile.read_text().strip())
@@ -228,7 +228,7 @@ def _links(links: list[dict[str, Any]]) -> list[Family]:
 
 
 def _totem(values: list[tuple[str, Any]]) -> list[Family]:
-    """Corosync's own counts of its states; ``operational_entered`` grows with every change of membership."""
+    """Return Corosync's state counters. ``operational_entered`` increases with each membership change."""
     numbers = {key.removeprefix(_TOTEM): value for key, value in values if isinstance(value, int)}
     changes = Family("quorate_membership_changes_total", "counter", "Number of memberships formed.")
     if "operational_entered" in numbers:

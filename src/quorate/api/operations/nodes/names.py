@@ -28,7 +28,7 @@ RESOLV_CONF: Final = "/etc/resolv.conf"
 HOSTS: Final = "/etc/hosts"
 MODIFY: Final = Check("/nodes/{node}", ("Sys.Modify",))
 MAX_HOSTS: Final = 64 * 1024
-"""Characters; some two thousand hosts."""
+"""In characters; enough for about 2,000 hosts."""
 
 _LABEL: Final = r"[A-Za-z0-9_](?:[A-Za-z0-9_-]{0,61}[A-Za-z0-9_])?"
 _DOMAIN: Final = rf"\.|(?:{_LABEL}\.)*{_LABEL}\.?"

@@ -39,8 +39,10 @@ from quorate.schema import (
 from quorate.schema.formats import split_list
 
 TYPES: Final = ("bridge", "bond", "eth", "alias", "vlan", "unknown")
-"""What can be made and changed; ``unknown`` is a card whose name does not say that it is one. Others, those
-of Open vSwitch, are kept, shown, and removed."""
+"""Interface types that can be created and changed. ``unknown``: a NIC that is not named like one.
+
+Other types (Open vSwitch) are preserved, listed and can be removed.
+"""
 
 _COMMON: Final = ("cidr", "cidr6", "gateway", "gateway6", "comments", "comments6", "mtu", "autostart")
 _OWN: Final = {
@@ -55,7 +57,7 @@ _DEFAULTS: Final = {
     "bridge": {"bridge_ports": "none", "bridge_stp": "off", "bridge_fd": "0"},
     "bond": {"slaves": "none", "bond_miimon": "100"},
 }
-"""What a new interface gets where nothing else is said."""
+"""Default settings of a new interface, by type."""
 _LISTS: Final = ("bridge_ports", "slaves", "bridge_vids")
 _OLD_NAMES: Final = {"address": "cidr", "netmask": "cidr", "address6": "cidr6", "netmask6": "cidr6"}
 
@@ -99,7 +101,7 @@ def _update(
         check_digest(network.content, digest)
         before = _changeable(ctx, network.text, iface)
         if before is None:
-            # A card that the kernel has and nobody configured yet.
+            # A NIC that exists in the kernel but is not configured yet.
             text = ifaceedit.create(network.text, iface, patch, automatic=bool(automatic))
         else:
             if before["type"] != type:
@@ -145,7 +147,7 @@ def _record(ctx: Context, what: str) -> None:
 
 
 def _values(given: Values) -> dict[str, object]:
-    """Parameters by the names of the declaration, where a handler gets underscores."""
+    """Map the handler's keyword arguments, which have underscores, to the declared parameter names."""
     return {name: given[name.replace("-", "_")] for name in FIELDS if name.replace("-", "_") in given}
 
 
@@ -186,7 +188,7 @@ def _patch(
 
 
 def _cidr(values: Values, suffix: str) -> str | None:
-    """The address in the one form in which it is written; it may come in the older one, or in both."""
+    """Return the address in CIDR notation. It may be given as CIDR, as address and netmask, or both."""
     cidr = values.get(f"cidr{suffix}")
     address, mask = values.get(f"address{suffix}"), values.get(f"netmask{suffix}")
     if address is None:
@@ -202,7 +204,7 @@ def _cidr(values: Values, suffix: str) -> str | None:
 
 
 def _name_says(iface: str, patch: dict[str, str | None]) -> None:
-    """A VLAN that is named for its device and number needs no lines that say the same."""
+    """Drop the VLAN settings that the interface name implies; reject those that contradict it."""
     device, dot, number = iface.rpartition(".")
     said = {"vlan-raw-device": device, "vlan-id": number} if dot and number.isdecimal() else {}
     if not said and (match := re.fullmatch(r"vlan(\d+)", iface)) is not None:
@@ -217,7 +219,7 @@ def _name_says(iface: str, patch: dict[str, str | None]) -> None:
 
 
 def _changeable(ctx: Context, text: str, iface: str) -> Interface | None:
-    """The interface as it is configured; None for a card without configuration. Raises ApiError."""
+    """Return the interface's config; None for an unconfigured NIC. Raises ApiError."""
     if iface in ifaceedit.left_alone(text):
         raise _wrong(iface=f"the configuration of '{iface}' has a form that can only be edited by hand")
     found = next((each for each in parse_interfaces(text) if each["iface"] == iface), None)
@@ -233,7 +235,7 @@ def _changeable(ctx: Context, text: str, iface: str) -> Interface | None:
 def _check(
     ctx: Context, text: str, iface: str, kind: str, values: Values, *, before: str | None = None
 ) -> None:
-    """The configuration as it would be. What was wrong before and is not touched is nobody's business now."""
+    """Validate the resulting config, ignoring problems that existed before the change."""
     foreign = [interface for _, interface in sourced_interfaces(ctx.settings, text)]
     existing = existing_interfaces(ctx.settings)
     after = parse_interfaces(text)

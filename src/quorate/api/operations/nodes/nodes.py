@@ -1,4 +1,4 @@
-"""``/nodes``: the members with their usage. What one node says of itself is in `node_*`."""
+"""``/nodes``: the members with their usage. The per-node operations are in the sibling modules."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ def _nodes(ctx: Context) -> list[dict[str, object]]:
             digest = certificate_digest(ctx.settings.mountpoint / "nodes" / name)
             entry["ssl_fingerprint"] = digest.hex(":").upper()
         except ApiError:
-            pass  # a node without a certificate is a node still
+            pass  # list the node even without a certificate
         result.append(entry)
     return result
 
 
 def _state(ctx: Context) -> State:
-    """The members are told also while the daemon does not tell their usage."""
+    """Return the cluster state, or just the members if the daemon does not provide usage data."""
     try:
         return cluster_state_of(ctx.settings).state()
     except CfsError:

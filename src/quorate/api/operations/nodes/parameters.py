@@ -1,4 +1,4 @@
-"""The parameter that names a node, apart from `nodes` so that commands need not import its operations."""
+"""The ``node`` parameter, separate from `nodes` so that commands need not import its operations."""
 
 from __future__ import annotations
 

@@ -14,7 +14,7 @@ from quorate.tasks import start_worker, warn
 
 SHOW_SECONDS: Final = 10.0
 COMMAND_SECONDS: Final = 120.0
-"""systemd itself ends a start or stop that hangs after 90 s."""
+"""systemd itself aborts a hanging start or stop after 90 s."""
 
 _SERVICE: Final = String(description="Service.", enum=SERVICES)
 
@@ -37,7 +37,7 @@ def _state(ctx: Context, node: str, service: str) -> Service:
 
 
 def _said(err: CommandError) -> str:
-    """Without the command's many arguments."""
+    """Format a systemctl error without the long argument list."""
     return f"systemctl: {err.stderr.strip() or err.reason}"
 
 
@@ -66,7 +66,7 @@ def _do(command: str) -> Callable[..., str]:
 
 
 def _loss(ctx: Context, service: str) -> str | None:
-    """What stopping it costs the cluster."""
+    """Describe the loss of quorum that stopping the service would cause, if any."""
     from quorate.cluster.expected import loss_of_quorum
     from quorate.node.host import Host
 

@@ -1,4 +1,4 @@
-"""``/nodes/{node}``: status, power, report. What is read is in quorate.node."""
+"""``/nodes/{node}``: status, power, report. The data comes from `quorate.node`."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from quorate.schema import (
 
 AUDIT: Final = Check("/nodes/{node}", ("Sys.Audit",))
 POWER_SECONDS: Final = 2
-"""Until the node goes down: time for the answer to reach who asked."""
+"""Delay before the node shuts down, so that the response reaches the client."""
 
 
 @lru_cache(maxsize=8)
@@ -45,7 +45,7 @@ def _status(ctx: Context, node: str) -> dict[str, object]:
 
 
 def _power(ctx: Context, node: str, command: str, keep_quorum: bool = False) -> None:
-    """Shut the node down in a moment, from a detached process."""
+    """Shut the node down after a short delay, from a detached process."""
     from quorate.cluster.expected import loss_of_quorum
     from quorate.node.host import Host
 

@@ -35,7 +35,7 @@ from quorate.tasks import (
 
 DEFAULT_LINES: Final = 50
 MAX_DOWNLOAD: Final = 16 << 20
-"""Characters of a log that is sent whole; it passes through the memory of pvedaemon and pveproxy."""
+"""Maximum characters in a log download, which pvedaemon and pveproxy hold in memory."""
 STATUS_KINDS: Final = ("ok", "error", "warning", "unknown")
 
 _UPID: Final = String(description="The task's identifier.", typetext="<upid>")
@@ -156,12 +156,12 @@ def _stop(ctx: Context, node: str, upid: str) -> None:
 
 
 def _task(ctx: Context, text: str, privilege: str) -> Upid:
-    """The task, if it exists on this node and the caller may deal with it."""
+    """Return the task, if it exists on this node and the caller may access it."""
     try:
         upid = Upid.parse(text)
     except UpidError as err:
         raise ApiError(400, VERIFICATION_FAILED, {"upid": "unable to parse worker upid"}) from err
-    if not TaskStore(ctx.settings).exists(upid):  # the node may have had another name then
+    if not TaskStore(ctx.settings).exists(upid):  # the node may have been renamed since
         raise ApiError(400, VERIFICATION_FAILED, {"upid": "no such task"})
     path = f"/nodes/{ctx.node}"
     if not _is_owner(ctx.user, upid) and not Caller.of(ctx).may(path, privilege):
@@ -175,7 +175,7 @@ def _is_owner(caller: str, upid: Upid) -> bool:
 
 
 def _identity(upid: Upid, node: str) -> dict[str, object]:
-    """``node``: its present name, under which the log is found."""
+    """Return a task's identifying fields. ``node``: the current name of the node that has the log."""
     user, token = split_token(upid.user)
     entry: dict[str, object] = {
         "upid": str(upid),

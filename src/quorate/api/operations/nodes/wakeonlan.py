@@ -1,4 +1,4 @@
-"""``/nodes/{node}/wakeonlan``: switch on a node that is off. Sent by the node that is asked."""
+"""``/nodes/{node}/wakeonlan``: powers on a node. The node that receives the request sends the packet."""
 
 from __future__ import annotations
 

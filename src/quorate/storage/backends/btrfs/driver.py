@@ -19,7 +19,7 @@ from quorate.storage.volumes import SUBVOLUME_IMAGE as IMAGE
 
 
 class BtrfsDriver(BtrfsVolumes):
-    """Snapshots travel in the ``btrfs`` stream; the current state alone also in those of ``dir``."""
+    """Snapshots are sent in the ``btrfs`` stream; the current state alone also in those of ``dir``."""
 
     def export_formats(self, volume: VolumeName, transfer: Transfer) -> tuple[str, ...]:
         return (*_native_formats(volume, transfer), *super().export_formats(volume, transfer))

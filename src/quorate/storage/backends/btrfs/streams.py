@@ -19,7 +19,7 @@ from quorate.storage.tools import ToolError, require_tool, run_tool
 
 FORMAT: Final = "btrfs"
 CURRENT_STATE: Final = "__export__"
-"""The name under which the current state travels; it is no snapshot on the target."""
+"""The name under which the current state is sent; it does not become a snapshot on the target."""
 SNAPSHOT_NAME: Final = re.compile(r"[A-Za-z0-9_.:-]{1,100}")
 BUFFER: Final = 1 << 20
 POLL_INTERVAL: Final = 0.005
@@ -44,7 +44,7 @@ def receive(source: int, directory: Path, what: str, *, nocow: bool) -> list[Rec
     """Receive complete snapshots into a staging directory. Raises StorageError, OSError."""
     require_tool("btrfs", what)
     reader, writer = os.pipe()
-    with suppress(PermissionError):  # only faster
+    with suppress(PermissionError):  # only an optimization
         fcntl.fcntl(writer, fcntl.F_SETPIPE_SZ, BUFFER)
     feeder = _Feeder(directory, nocow)
     steps = BackgroundSteps(feeder.run(os.dup(source), writer))

@@ -39,7 +39,7 @@ _AT_FDCWD, _RENAME_NOREPLACE, _RENAME_EXCHANGE = -100, 1, 2
 
 class Subvolume(NamedTuple):
     id: int
-    """Ascends with the time of creation."""
+    """Increases with creation time."""
     read_only: bool
     uuid: bytes
     received_uuid: bytes
@@ -50,7 +50,7 @@ class Subvolume(NamedTuple):
 
 
 def is_btrfs(path: Path) -> bool:
-    """Raises OSError."""
+    """Return whether the path is on btrfs. Raises OSError."""
     buffer = ctypes.create_string_buffer(256)  # a struct statfs, which begins with the type
     check_result(libc.statfs(os.fsencode(path), buffer), path)
     return ctypes.c_long.from_buffer(buffer).value & 0xFFFFFFFF == _SUPER_MAGIC
@@ -61,7 +61,7 @@ def is_subvolume(path: Path) -> bool:
 
 
 def describe(path: Path) -> Subvolume:
-    """Raises OSError."""
+    """Return a subvolume's metadata. Raises OSError."""
     with _opened(path) as fd:
         number, flags, uuid, received, changed, created = _SUBVOL_INFO.unpack(
             fcntl.ioctl(fd, _GET_SUBVOL_INFO, bytes(_SUBVOL_INFO.size))
@@ -149,7 +149,7 @@ def _claim(directory: Path, driver: Driver, stack: ExitStack) -> bool:
 
 
 def _discard(directory: Path, driver: Driver) -> None:
-    """Never hides the result of the operation; the next one tries again."""
+    """Delete a staging directory without masking the operation's result; the next operation retries."""
     what = f"unable to delete '{directory}'"
     try:
         delete(directory.iterdir(), what)

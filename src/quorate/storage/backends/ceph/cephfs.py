@@ -168,7 +168,7 @@ class CephfsDriver(DirectoryDriver):
             return False
 
     def _is_dead(self, error: StorageError) -> bool:
-        """Return whether our own mount fails in a way that only a new one cures."""
+        """Return whether our own mount fails in a way that only a remount fixes."""
         return self._unit.exists() and any(text in str(error) for text in _DEAD)
 
     def _mount(self) -> None:

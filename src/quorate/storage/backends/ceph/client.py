@@ -91,7 +91,7 @@ class CephClient:
         accept: Sequence[int] = (0,),
         stdin: str = "",
     ) -> Result:
-        """Run a tool. ``what``: begins every message. Ceph's tools mostly exit with an errno."""
+        """Run a tool. ``what``: the message prefix. Ceph's tools mostly exit with an errno."""
         try:
             return run_tool(self.argv(tool, *arguments), what, timeout=timeout, accept=accept, stdin=stdin)
         except ToolError as err:
@@ -236,13 +236,13 @@ def usage_pool(storage: Storage) -> str:
 
 
 def usage_question(client: CephClient) -> Question:
-    """Query the usage of all pools. Storages with the same client share the question."""
+    """Return the query for the usage of all pools. Storages with the same client share it."""
     argv = client.argv("ceph", "df", "detail", "--format", "json")
     return Question(" ".join(argv), argv)
 
 
 def service_question(client: CephClient, storage: Storage) -> Question:
-    """Read from an OSD: the monitors report a pool's usage even while none of them runs."""
+    """Return a query that reads from an OSD: the monitors report usage even while no OSD is running."""
     space = "/".join(filter(None, (str(storage.options.get(key, default)) for key, default in _POOL_KEYS)))
     argv = client.argv("rbd", "ls", f"--rados_osd_op_timeout={OSD_TIMEOUT}", space)
     return Question(" ".join(argv), argv)
@@ -257,7 +257,7 @@ def check_service(answer: Answer) -> None:
 
 
 def pool_space(answer: Answer, pool: str) -> Space:
-    """Extract a pool's usage, without replicas, from the answer to `usage_question`. Raises SpaceError."""
+    """Extract a pool's usage, without replicas, from the result of `usage_question`. Raises SpaceError."""
     if answer.failure == "'ceph' is not installed":
         raise SpaceError(missing_tool_text("ceph"))
     if answer.failure is not None:

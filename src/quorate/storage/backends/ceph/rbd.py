@@ -244,7 +244,7 @@ class RbdDriver(BlockDriver):
             return base
         self._release(volume)
         for snapshot in pool.snapshots(image):
-            if snapshot.name == BASE_SNAPSHOT:  # of an interrupted attempt; the guest may have run since
+            if snapshot.name == BASE_SNAPSHOT:  # from an interrupted attempt; the guest may have run since
                 self._remove_snapshot(volume, snapshot)
         self.create_snapshot(volume, BASE_SNAPSHOT)
         pool.change("protect", image, "snap", "protect", pool.spec(image, BASE_SNAPSHOT))

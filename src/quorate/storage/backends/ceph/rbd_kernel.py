@@ -49,7 +49,7 @@ class KernelImage:
         return self.host.settings.at(f"{LINKS}/storage/{self.storage}/{self._name}")
 
     def find(self) -> Mapping | None:
-        """Return the mapping. Asks Ceph only if a device of this name exists that we did not link."""
+        """Return the mapping. Queries Ceph only if a device of this name exists that we did not link."""
         candidates = [mapping for snapshot, mapping in self._candidates() if snapshot == self.snapshot]
         if not candidates:
             return None

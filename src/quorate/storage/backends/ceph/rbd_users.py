@@ -1,4 +1,4 @@
-"""Finds out who has an RBD image open, on any node, from its watchers."""
+"""Identifies the clients on any node that have an RBD image open, from its watchers."""
 
 from __future__ import annotations
 

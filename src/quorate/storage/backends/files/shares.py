@@ -22,12 +22,12 @@ MOUNT_SECONDS: Final = 60.0
 
 
 def credentials_file(name: str) -> str:
-    """Below /etc/pve: the password for a CIFS share, as mount.cifs reads it."""
+    """Return the path, below /etc/pve, of the mount.cifs credentials file for a share."""
     return f"priv/storage/{name}.pw"
 
 
 def mount_words(name: str, storage: Storage, directory: Path, credentials: Path | None) -> list[str]:
-    """The command that mounts a share. ``credentials``: None for a guest of the server."""
+    """Return the argv that mounts a share. ``credentials``: None for guest access."""
     values = {key: str(value) for key, value in storage.options.items()}
     server = f"[{values['server']}]" if ":" in values["server"] else values["server"]
     if storage.kind == "nfs":
@@ -76,12 +76,12 @@ def server_port(storage: Storage) -> int:
 
 
 def connect(server: str, port: int) -> None:
-    """Raises OSError unless somebody listens there."""
+    """Test the connection to the server. Raises OSError if nothing listens on the port."""
     socket.create_connection((server, port), ONLINE_SECONDS).close()
 
 
 def mount_share(name: str, storage: Storage, directory: Path, host: Host) -> None:
-    """Mount it, if its server answers: programs hang on one that does not. Raises StorageError."""
+    """Mount a share if its server responds; programs would hang on a dead one. Raises StorageError."""
     server = str(storage.options["server"])
     try:
         connect(server, server_port(storage))

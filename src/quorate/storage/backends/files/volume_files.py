@@ -1,7 +1,7 @@
-"""Volumes on storages that are directories: their files are made, removed and resized here.
+"""Creates, deletes and resizes volume files on directory-based storages.
 
-A directory that is to be a mount point, and is not mounted, is refused before anything touches it: what was
-written below it would vanish with the next mount, and fill the disk of the node until then.
+A directory that should be a mount point but is not mounted is rejected before any access: data written there
+would fill the node's root disk, and be hidden by the next mount.
 """
 
 from __future__ import annotations
@@ -55,22 +55,22 @@ from quorate.storage.volumes import (
 )
 
 ACTIVATE_SECONDS: Final = 10.0
-"""For the storage's directory to respond. In a failover many guests start at once on a busy node."""
+"""Timeout for the storage's directory to respond. In a failover many guests start at once on a busy node."""
 DELETE_TIMEOUT: Final = 60.0
 """Seconds to unlink an image. A deletion that is merely slow still completes after the error."""
 ABANDON_TIMEOUT: Final = 10.0
 """Seconds to delete an incomplete volume from a storage that has just stalled."""
 BLOCK: Final = 4096
-"""Sizes are multiples of it: QEMU ends when it mirrors a disk of another size without the page cache."""
+"""Sizes are multiples of this: QEMU exits when it mirrors an unaligned disk without the page cache."""
 
 SNAPSHOTS: Final = {"create": "-c", "roll back to": "-a", "delete": "-d"}
-"""What can be done with them, and what qemu-img calls it."""
+"""The snapshot actions and their qemu-img options."""
 _FLOCK: Final = struct.Struct("hhqqi4x")
 _RAW_DISK: Final = ("images", "raw")
 _PRIVATE: Final = 0o640
 _PUBLIC: Final = 0o644
 _PREALLOCATION: Final = {"qcow2": "metadata", "raw": "off"}
-"""By format, where the storage says nothing."""
+"""Default preallocation mode by format."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,7 +92,7 @@ class DirectoryStorage:
         return self.host.settings.at(str(self.storage.options["path"]))
 
     def place(self, content: str) -> Path:
-        """The directory of a content."""
+        """Return the directory for a content type."""
         return self.host.settings.at(str(place_of(self.storage, content)))
 
     def path(self, volume: VolumeName) -> Path:
@@ -100,7 +100,7 @@ class DirectoryStorage:
         return raw_image_path(self.storage, path) if (volume.content, volume.format) == _RAW_DISK else path
 
     def activate(self) -> None:
-        """Make sure that it can be used: mounted, there, and with its directories."""
+        """Ensure that the storage is mounted, exists, and has its content directories."""
         self._check_mounted()
         is_cephfs = self.storage.kind == "cephfs"
         with contextlib.closing(Prober(wait_seconds=ACTIVATE_SECONDS)) as prober:
@@ -125,7 +125,7 @@ class DirectoryStorage:
     def check_not_bare(self) -> None:
         """Refuse a directory that should hold volumes, but seems to be waiting for a mount."""
         if self._mountpoint() is not None:
-            return  # `activate` insists on the mount
+            return  # `activate` requires the mount
         with contextlib.closing(Prober(wait_seconds=ACTIVATE_SECONDS)) as prober:
             question = space.directory(self.root)
             if prober.ask([question])[question.name].late:
@@ -141,7 +141,7 @@ class DirectoryStorage:
     def may_activate_unattended(self) -> bool:
         """Raise if a mount seems missing; return False if the directory should stay empty until used."""
         if self._mountpoint() is not None:
-            return True  # `activate` insists on the mount
+            return True  # `activate` requires the mount
         settings = self.host.settings
         with self._failing(f"unable to activate storage '{self.name}'"):
             self._check_mounts_above(self.root)
@@ -159,13 +159,13 @@ class DirectoryStorage:
         return False
 
     def volumes(self) -> list[Volume]:
-        """All that lie there."""
+        """List the volumes on this storage."""
         here = replace(self.storage, options={**self.storage.options, "path": str(self.root)})
         with self._failing(f"unable to list storage '{self.name}'"):
             return list(volumes(self.name, here))
 
     def next_disk(self, vmid: int, form: str | None) -> VolumeName:
-        """The next free one of a guest. Hold the storage's lock, and `take` it."""
+        """Return a guest's next free disk name. Hold the storage's lock until `take` has reserved it."""
         form = form or str(self.storage.options.get("format", disk_formats(self.storage.kind)[0]))
         directory = self.place("images") / str(vmid)
         with self._failing(f"unable to list storage '{self.name}'"):
@@ -176,13 +176,13 @@ class DirectoryStorage:
         return parse_name(f"{vmid}/{name}")
 
     def check_content(self, content: str) -> None:
-        """Refuse what the storage is not for."""
+        """Refuse a content type that the storage is not configured for."""
         contents = self.storage.contents
         if content not in contents and not (content == "images" and "rootdir" in contents):
             raise StorageError(f"storage '{self.name}' does not support content type '{content}'")
 
     def take(self, volume: VolumeName) -> None:
-        """Make the volume as an empty file or directory, if there is none. Hold the storage's lock."""
+        """Reserve an unused name by creating an empty file or directory. Hold the storage's lock."""
         self.check_content(volume.content)
         path = self.path(volume)
         is_plain = path == self.place(volume.content) / volume.file  # otherwise only its driver can create it
@@ -200,7 +200,7 @@ class DirectoryStorage:
                 raise VolumeExistsError(f"disk image '{path}' already exists") from err
 
     def create(self, volume: VolumeName, size: int, *, thin: bool = False) -> None:
-        """Create and flush the image whose name was taken. ``thin``: preallocate only if configured."""
+        """Create and flush the image whose name is reserved. ``thin``: preallocate only if configured."""
         path = self.path(volume)
         if volume.format == "subvol":
             with self._failing("unable to create image"):
@@ -234,14 +234,14 @@ class DirectoryStorage:
             self.host.out.error(f"incomplete volume '{self.name}:{volume.id}' may remain: use 'pvesm free'")
 
     def remove(self, volume: VolumeName) -> bool:
-        """Whether there was something. Hold the storage's lock."""
+        """Delete the volume; return False if it did not exist. Hold the storage's lock."""
         path = self.path(volume)
         with self._failing(f"unable to remove '{path}'"):
             self.check_unused(volume)
             if volume.content == "backup" and "protected" in attributes(path):
                 raise StorageError(f"can't remove protected archive '{path}'")
             if volume.is_base and path.exists():
-                # A template's images cannot even be removed by mistake; file systems without the flag refuse
+                # Base images are immutable to prevent accidental deletion; not all file systems have the flag
                 self.host.run(["chattr", "-i", "--", str(path)], check=False)
             try:
                 if volume.format == "subvol":
@@ -251,7 +251,7 @@ class DirectoryStorage:
             except FileNotFoundError:
                 return False
             if volume.content == "images":
-                with contextlib.suppress(OSError):  # others of the guest's lie there
+                with contextlib.suppress(OSError):  # the guest has other volumes
                     path.parent.rmdir()
             elif volume.content == "backup" and (archive := parse_archive_name(path.name)) is not None:
                 for name in archive.companions:
@@ -266,14 +266,14 @@ class DirectoryStorage:
             )
 
     def snapshot(self, volume: VolumeName, action: str, name: str) -> None:
-        """``action``: one of `SNAPSHOTS`. Of an image that no guest uses: a running one's QEMU does it."""
+        """Run one of the `SNAPSHOTS` actions on an unused image. For a running guest, its QEMU does this."""
         self.check_snapshots(volume)
         what = f"unable to {action} snapshot '{name}' of volume '{self.name}:{volume.id}'"
         arguments = ["snapshot", SNAPSHOTS[action], name, "--", str(self.path(volume))]
         self._modify(what, volume, arguments)
 
     def snapshots(self, volume: VolumeName) -> list[str]:
-        """Their names, as often as the image has them; also while a guest uses it."""
+        """List the snapshot names, including duplicates. Works while a guest uses the image."""
         return [name for name, _ in self._dated_snapshots(volume)]
 
     def snapshot_time(self, volume: VolumeName, name: str) -> int | None:
@@ -288,7 +288,7 @@ class DirectoryStorage:
         return [(str(each["name"]), int(each["date-sec"])) for each in found.get("snapshots", [])]
 
     def check_snapshots(self, volume: VolumeName) -> None:
-        """Refuse images that cannot have any."""
+        """Refuse an image that does not support snapshots."""
         if volume.content != "images" or volume.format != "qcow2":
             name = f"{self.name}:{volume.id}"
             raise StorageError(
@@ -296,7 +296,7 @@ class DirectoryStorage:
             )
 
     def make_base(self, volume: VolumeName) -> VolumeName:
-        """Turn an image into one that nobody writes to, so that others can be clones of it."""
+        """Convert an image to a read-only base for linked clones."""
         if volume.content != "images" or volume.format == "subvol" or volume.is_base:
             raise StorageError(f"volume '{self.name}:{volume.id}' cannot become a template's")
         base = base_of(volume)
@@ -307,9 +307,9 @@ class DirectoryStorage:
                 new.chmod(0o444)
             elif old.exists():
                 raise VolumeExistsError(f"disk image '{new}' already exists")
-            # Else an earlier attempt got so far, and could not tell it to the guest's configuration
+            # Otherwise an earlier attempt got this far, but did not update the guest's config
         self.flush(base)
-        self.host.run(["chattr", "+i", "--", str(new)], check=False)  # not all file systems know it
+        self.host.run(["chattr", "+i", "--", str(new)], check=False)  # not supported everywhere
         return base
 
     def rename(self, volume: VolumeName, new: VolumeName) -> None:
@@ -327,7 +327,7 @@ class DirectoryStorage:
                 old.parent.rmdir()
 
     def clone(self, base: VolumeName, clone: VolumeName) -> VolumeName:
-        """Fill ``clone``, which was taken, with what it shares with ``base``."""
+        """Create a qcow2 overlay on ``base`` under the reserved name ``clone``."""
         arguments = ["create", "-q", "-f", "qcow2", "-F", base.format, "-b", f"../{base.file}", "--"]
         what = f"unable to clone volume '{self.name}:{base.id}'"
         self._modify(what, clone, [*arguments, str(self.path(clone))])
@@ -347,11 +347,11 @@ class DirectoryStorage:
             raise StorageError(f"{text}: {err.strerror}") from err
 
     def attributes(self, volume: VolumeName) -> dict[str, object]:
-        """Notes and protection of a backup."""
+        """Return a backup's notes and protection flag."""
         return attributes(self.path(volume)) if volume.content == "backup" else {}
 
     def annotate(self, volume: VolumeName, notes: str | None, protected: bool | None) -> None:
-        """None: as it is."""
+        """Set a backup's notes and protection flag; None leaves a value unchanged."""
         path = self.path(volume)
         if volume.content != "backup":
             raise StorageError("only backups have notes and protection")
@@ -375,7 +375,7 @@ class DirectoryStorage:
             size = 0 if path.is_dir() else virtual_size(path, volume.format, status.st_size)
         except FileNotFoundError as err:
             message = f"volume '{self.name}:{volume.id}' does not exist"
-            if volume.content in ("iso", "import"):  # files that users bring
+            if volume.content in ("iso", "import"):  # user-supplied files
                 message += f": upload it to the storage, or copy it to '{path}'"
             raise VolumeMissingError(message) from err
         except OSError as err:
@@ -383,7 +383,7 @@ class DirectoryStorage:
         return VolumeInfo(format=volume.format, size=size, used=status.st_blocks * 512)
 
     def resize(self, volume: VolumeName, size: int) -> None:
-        """Of a disk that no guest uses: a running one's is changed by its QEMU."""
+        """Resize a disk that is not in use. A running guest's disk is resized by its QEMU."""
         if volume.content != "images" or volume.format == "subvol":
             raise StorageError(f"volume '{self.name}:{volume.id}' cannot be resized")
         arguments = ["resize", "-q", "-f", volume.format, "--", str(self.path(volume)), str(_blocks(size))]
@@ -466,7 +466,7 @@ class DirectoryStorage:
         mounted = read_mounts(self.host.settings)
         if mountpoint in mounted:
             return True
-        # A link to it will do. Resolved in a separate process, since a dead share would block.
+        # A symlink to it is accepted. Resolved in a separate process, since a dead share would block.
         question = Question("real", ("realpath", "-e", "--", str(self.host.settings.at(mountpoint))))
         with contextlib.closing(Prober()) as prober:
             real = prober.ask([question])[question.name].text.strip()
@@ -477,7 +477,7 @@ class DirectoryStorage:
             raise self._inactive(problem)
 
     def _clones(self, base: VolumeName) -> list[str]:
-        """Images on this storage whose backing file it is."""
+        """List the images on this storage whose backing file is ``base``."""
         wanted = f"../{base.file}".encode()
         return [
             f"{path.parent.name}/{path.name}"
@@ -506,7 +506,7 @@ class DirectoryStorage:
 
 
 def _unlink(path: Path, timeout: float) -> None:
-    """Raises OSError, and StalledError if the call blocks, as it does behind a hanging write to the file."""
+    """Delete a file. Raises OSError, or StalledError if the call blocks, as after a hanging write."""
     try:
         BackgroundSteps(map(os.unlink, [path])).wait(f"deleting '{path}'", timeout)
     except StalledError as err:
@@ -514,7 +514,7 @@ def _unlink(path: Path, timeout: float) -> None:
 
 
 def _is_locked(fd: int) -> bool:
-    """QEMU locks single bytes of an image: from 100 on for what it does, from 200 on for what others may."""
+    """Check QEMU's byte locks: from offset 100 for its own permissions, from 200 for those of others."""
     asked = _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, 100, 200, 0)
     return bool(_FLOCK.unpack(fcntl.fcntl(fd, fcntl.F_OFD_GETLK, asked))[0] != fcntl.F_UNLCK)
 

@@ -42,7 +42,7 @@ def guest_luns(host: Host) -> list[str]:
 
 
 def reserve(host: Host, volid: str, lun: Lun) -> None:
-    """Record a LUN as a guest's and take it from this node; refuse one that the hosts use."""
+    """Record a LUN as a guest's and hide it from this node; refuse one that the hosts use."""
     what = f"volume '{volid}' cannot be a guest's disk"
     if not set(lun.links) & set(guest_luns(host)):
         _take_from_host(host, lun, what)

@@ -1,4 +1,4 @@
-"""The sessions and LUNs of one iSCSI target. State is read from sysfs, which answers without the server."""
+"""The sessions and LUNs of one iSCSI target. State is read from sysfs, which works without the server."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from quorate.storage.tools import ToolError, require_tool, run_tool
 BY_ID: Final = Path("/dev/disk/by-id")
 DEFAULT_PORT: Final = 3260
 CONNECT_SECONDS: Final = 2.0
-"""For a portal to accept a connection; iscsiadm would wait for minutes."""
+"""Timeout for a portal to accept a connection; iscsiadm would wait for minutes."""
 COMMAND_SECONDS: Final = 30.0
 """Twice open-iscsi's timeout for one login."""
 

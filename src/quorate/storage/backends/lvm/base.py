@@ -1,4 +1,4 @@
-"""What the drivers for thick and thin logical volumes have in common."""
+"""The common base of the drivers for thick and thin logical volumes."""
 
 from __future__ import annotations
 
@@ -107,7 +107,7 @@ class LogicalVolumeDriver(BlockDriver):
         return self._is_open(name)
 
     def _is_open(self, name: str) -> bool:
-        """Ask the kernel, which answers even if the group's disks do not."""
+        """Query the kernel, which responds even if the group's disks do not."""
         argv = ["dmsetup", "info", "--columns", "--noheadings", "-o", "open", self.group.mapper_name(name)]
         try:
             return run_tool(argv, f"unable to query '{self.group.path(name)}'").stdout.strip() != "0"

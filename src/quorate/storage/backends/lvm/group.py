@@ -224,7 +224,10 @@ def report(tool: str, fields: str, arguments: Sequence[str], what: str) -> list[
 
 
 def parse_volume(row: dict[str, str]) -> LogicalVolume:
-    """Raises ValueError. With ``compact_output`` in lvm.conf, empty columns are missing."""
+    """Parse an ``lvs`` row.
+
+    Raises ValueError. With ``compact_output`` in lvm.conf, empty columns are missing.
+    """
     attributes = row.get("lv_attr", "")
     if len(attributes) < 10:
         raise ValueError(f"lv_attr is {attributes!r}")

@@ -28,7 +28,7 @@ CHECK_SECONDS: Final = 600.0
 MIN_MAPPED_SIZE: Final = 256 << 20
 """A smaller volume is read faster than its block map."""
 ROLLBACK_PREFIX: Final = "rollback_"
-"""Of the volume that a rollback has prepared. It stands in for the real one if that is already deleted."""
+"""Marks the volume that a rollback has prepared. It replaces the original if that is already deleted."""
 
 
 class LvmThinDriver(LogicalVolumeDriver):
@@ -99,7 +99,7 @@ class LvmThinDriver(LogicalVolumeDriver):
             names = [*self._snapshots(volumes, volume).values(), *own]
             if any(volumes[name].is_open for name in own):
                 self.check_closed(volume, what)
-            # The volume goes last: as long as a snapshot is left, it is listed and can be deleted again
+            # Delete the volume last: as long as a snapshot is left, it is listed and can be deleted again
             for batch in filter(None, (names[:-1], names[-1:])):
                 self.group.remove(batch, what)
         return bool(own)
@@ -254,7 +254,7 @@ class LvmThinDriver(LogicalVolumeDriver):
             self._create(new, new.file, ["-prw", "-kn", "--snapshot", source])
 
     def room_for_writes(self, volumes: Sequence[VolumeName]) -> int:
-        """Asks the kernel: an LVM command would add to the downtime of a migration."""
+        """Query the kernel: an LVM command would add to the downtime of a migration."""
         what = f"unable to read the free space of storage '{self.name}'"
         device = self.group.mapper_name(self.pool)
         if Path("/dev/mapper", f"{device}-tpool").exists():

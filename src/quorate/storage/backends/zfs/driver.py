@@ -20,7 +20,7 @@ from quorate.storage.room import require_room_for_copy
 
 
 class ZfsPoolDriver(ZfsVolumes):
-    """Snapshots travel in the ``zfs`` stream; the current state of a zvol also in the raw ones."""
+    """Snapshots are sent in the ``zfs`` stream; the current state of a zvol also in the raw ones."""
 
     def export_formats(self, volume: VolumeName, transfer: Transfer) -> tuple[str, ...]:
         return (*_native_formats(volume, transfer), *super().export_formats(volume, transfer))

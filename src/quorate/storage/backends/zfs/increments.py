@@ -79,9 +79,9 @@ def _read_contents(source: int, what: str) -> tuple[bytes, Contents | None]:
 def _make_way(
     host: Host, dataset: str, present: Sequence[SnapshotIdentity], contents: Contents, what: str
 ) -> None:
-    """Record the sender's snapshots, and rename ours and others' that have one of their names.
+    """Record the sender's snapshots, and rename any local snapshots whose names clash with them.
 
-    Such a clash is the rule when both nodes run a tool like ``zfs-auto-snapshot``.
+    Clashes are common when both nodes run a tool like ``zfs-auto-snapshot``.
     """
     own = OwnSnapshots(host.settings, dataset)
     clashing = [each for each in present if contents.snapshots.get(each.name, each.id) != each.id]
@@ -121,7 +121,7 @@ def _undo(
     before: Sequence[SnapshotIdentity],
     contents: Contents | None,
 ) -> list[str]:
-    """Take back what a failed stream has brought; return the snapshots that others have taken meanwhile."""
+    """Roll back a failed receive; return the snapshots that other tools have created meanwhile."""
     assert transfer.base is not None
     what, known = f"unable to roll back to '{dataset}@{transfer.base}'", {each.id for each in before}
     intruders = []

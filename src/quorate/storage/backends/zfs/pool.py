@@ -81,7 +81,7 @@ def pool_state(settings: Settings, pool: str) -> str | None:
 
 
 def check_responsive(settings: Settings, pool: str, what: str) -> None:
-    """Refuse a pool on which every tool would hang. ``what``: begins the message."""
+    """Refuse a pool on which every tool would hang. ``what``: the message prefix."""
     state = pool_state(settings, pool)
     if state is not None and state not in _USABLE:
         raise StorageError(

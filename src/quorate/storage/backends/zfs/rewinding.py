@@ -1,4 +1,4 @@
-"""Takes a dataset back to a snapshot without destroying what other tools have added since."""
+"""Rolls a dataset back to a snapshot without destroying what other tools have added since."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ class Rewind(NamedTuple):
 def rewind(host: Host, dataset: str, base: str, what: str) -> None:
     """Give an unused dataset the content of ``base``, and destroy our own later snapshots.
 
-    Other tools' later snapshots stay if they have that content too. Otherwise they go only if a kept copy
-    has their data; without one, this raises ForeignSnapshotError and changes nothing.
+    Other tools' later snapshots stay if they have that content too. Otherwise they are destroyed only if a
+    kept copy has their data; without one, this raises ForeignSnapshotError and changes nothing.
     """
     target, doomed, foreign, obsolete = plan_rewind(host, dataset, base, what)
     refuse_pinned(dataset, doomed, what)
@@ -38,7 +38,7 @@ def rewind(host: Host, dataset: str, base: str, what: str) -> None:
 
 
 def plan_rewind(host: Host, dataset: str, base: str, what: str) -> Rewind:
-    """Change no dataset. Raises ForeignSnapshotError where `rewind` would."""
+    """Plan a rewind without changing anything. Raises ForeignSnapshotError where `rewind` would."""
     snapshots, own = zfs.identify_snapshots(dataset, what), OwnSnapshots(host.settings, dataset)
     names = [snapshot.name for snapshot in snapshots]
     if base not in names:
@@ -72,7 +72,10 @@ def refuse_pinned(dataset: str, names: Sequence[str], what: str) -> None:
 
 
 def _last_received(snapshots: Sequence[SnapshotIdentity], base: str) -> str:
-    """What precedes a job's newest snapshot has come with it, even if the sender goes back further."""
+    """Return the newest of ``base`` and the replication snapshots.
+
+    All earlier snapshots were received with it, even if the sender now uses an older base.
+    """
     names = [snapshot.name for snapshot in snapshots]
     return next(name for name in reversed(names) if name == base or name.startswith(REPLICATION_PREFIX))
 

@@ -9,7 +9,7 @@ import struct
 from typing import Final, NamedTuple
 
 MAX_DEPTH: Final = 8
-"""Of nested lists; ZFS writes five."""
+"""Maximum nesting of lists; ZFS writes five levels."""
 
 _XDR: Final = 1
 _UINT64, _NVLIST = 8, 19

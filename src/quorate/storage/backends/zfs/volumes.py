@@ -345,7 +345,7 @@ class ZfsVolumes(BlockDriver):
         return [dataset.name.removeprefix(f"{self.parent}/") for dataset in self._children()]
 
     def _volume_of(self, dataset: Dataset) -> VolumeName | None:
-        """Return None for a dataset that is no guest's volume."""
+        """Return the volume of a dataset; None if the dataset is not a guest volume."""
         if dataset.name == self.parent:
             return None
         name = dataset.name.removeprefix(f"{self.parent}/")

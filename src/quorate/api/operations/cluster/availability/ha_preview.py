@@ -1,4 +1,4 @@
-"""``/cluster/ha/status/what-if``: where guests would go if nodes failed. An addition of ours."""
+"""``/cluster/ha/status/what-if``: where guests would go if nodes failed. A quorate extension."""
 
 from __future__ import annotations
 

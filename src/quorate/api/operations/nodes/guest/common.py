@@ -1,4 +1,4 @@
-"""What the operations on guests have in common: parameters, checks before a task, and the task itself.
+"""Shared parts of the guest operations: parameters, precondition checks, and starting the task.
 
 Every start imports this module, so the code for users and privileges is imported on use.
 """
@@ -42,7 +42,7 @@ DIGEST: Final = String(
 
 @dataclass(frozen=True, slots=True)
 class GuestApi:
-    """One guest type, as the API's handlers see it. ``task_prefix``: begins its task types."""
+    """One guest type, as the API's handlers see it. ``task_prefix``: the prefix of its task types."""
 
     kind: str
     task_prefix: str
@@ -88,7 +88,7 @@ def host_of(ctx: Context) -> Host:
 
 
 def require_privilege(ctx: Context, path: str, *privileges: str) -> None:
-    """Raises ApiError unless the caller has one of them."""
+    """Raise ApiError unless the caller has one of the privileges."""
     from quorate.api.dispatch.caller import Caller
 
     if not Caller.of(ctx).may(path, *privileges):
@@ -106,7 +106,7 @@ def bandwidth_limit(ctx: Context, bwlimit: float | None) -> Limit:
 
 
 def require_pool(ctx: Context, pool: str) -> None:
-    """Raises ApiError, before the disks of a VM are made that may not or could not get into it."""
+    """Raise ApiError if the guest may not or cannot be added to the pool. Call before creating disks."""
     from quorate.access.directory import directory_of
 
     require_privilege(ctx, f"/pool/{pool}", "VM.Allocate")
@@ -115,7 +115,7 @@ def require_pool(ctx: Context, pool: str) -> None:
 
 
 def add_to_pool(ctx: Context, pool: str, vmid: str) -> None:
-    """A new VM. A pool may still have its number, of a VM whose configuration was removed by hand."""
+    """Add a new guest to a pool. A pool may still list the VMID if a config was removed by hand."""
     from quorate.access import changes as access_changes
     from quorate.access.store import change_users
 
@@ -126,7 +126,7 @@ def add_to_pool(ctx: Context, pool: str, vmid: str) -> None:
 
 @contextmanager
 def refusing() -> Iterator[None]:
-    """Turn a refusal of the guests package into an ApiError."""
+    """Convert errors of the guests package to ApiError."""
     try:
         yield
     except (CfsError, GuestError, MigrationError) as err:

@@ -27,7 +27,7 @@ def require_differences(
 def refused_differences(
     rule: OptionRule, old: Mapping[str, str], stored: Mapping[str, str], *, essential: Collection[str] = ()
 ) -> list[Refusal]:
-    """Return the options that keep their old value when a snapshot or backup is brought back.
+    """Return the options that keep their old value when a snapshot or backup is restored.
 
     Raises ApiError instead for the ``essential`` keys.
     """

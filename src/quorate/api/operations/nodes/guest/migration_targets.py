@@ -1,4 +1,4 @@
-"""What the migration operations of VMs and containers both check about a target."""
+"""Checks of the migration target that VMs and containers share."""
 
 from __future__ import annotations
 

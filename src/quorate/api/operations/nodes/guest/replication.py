@@ -48,7 +48,7 @@ def _jobs(ctx: Context, node: str, guest: str | None = None) -> list[dict[str, o
 
 
 def _job(ctx: Context, node: str, id: str) -> dict[str, object]:  # noqa: A002
-    """A job that the caller may not see does not exist."""
+    """Look up a job. A job that the caller may not see is reported as missing."""
     for job in _jobs(ctx, node, id.partition("-")[0]):
         if job["id"] == normalize_id(id):
             return job

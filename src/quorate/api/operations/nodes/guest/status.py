@@ -1,5 +1,7 @@
-"""``/nodes/{node}/qemu`` and ``lxc``: a node's guests as they are configured and as their node tells them
-(guests 7). Read from ``/etc/pve`` on any node, except the status of one VM, which its own node has."""
+"""``/nodes/{node}/qemu`` and ``lxc``: the config and reported status of a node's guests (guests 7).
+
+Any node reads these from ``/etc/pve``, except a single VM's status, which comes from the VM's own node.
+"""
 
 from __future__ import annotations
 
@@ -43,14 +45,14 @@ from quorate.schema.permissions import ROOT
 from quorate.schema.properties import properties
 
 STOPPED: Final = "stopped"
-"""Also a guest of which its node tells nothing: clients know no third word, and some fail on one."""
+"""Also used for a guest without a reported status: clients know only two values, and some fail on others."""
 _WORDS: Final = {"qemu": "virtual machine", "lxc": "container"}
 _USAGE: Final[Mapping[str, Unit]] = {
     "uptime": "seconds",
     "cpu": "fraction",
     **dict.fromkeys(("mem", "disk", "netin", "netout", "diskread", "diskwrite"), "bytes"),
 }
-"""Of a guest that does not run: nothing."""
+"""Usage fields and their units. A stopped guest has no usage."""
 _SIZES: Final = {"cpus": "maxcpu", "maxmem": "maxmem", "maxdisk": "maxdisk"}
 """Field -> column."""
 _PRESSURE: Final = tuple(
@@ -122,7 +124,7 @@ def _local_status(ctx: Context, vmid: int, config_text: str) -> dict[str, object
 
 
 def _status(ctx: Context, state: State, vmid: int, kind: str = "") -> Iterator[tuple[str, object]]:
-    """Fields of one guest; what its node does not tell comes from its configuration."""
+    """Return a guest's status fields. Values that its node does not report come from its config."""
     guest = state.guests.get(vmid)
     kind = guest.kind if guest is not None else kind
     known, configured = GUEST.known(state.guest_columns(vmid) or ()), state.properties.get(vmid, {})

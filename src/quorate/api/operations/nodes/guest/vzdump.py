@@ -1,4 +1,4 @@
-"""``/nodes/{node}/vzdump``: back up guests now, the node's defaults, and looking into archives."""
+"""``/nodes/{node}/vzdump``: back up guests now, the node's defaults, and inspecting archives."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""``/nodes/{node}/lxc``: what changes containers. What is read of them is in `guest_status`."""
+"""``/nodes/{node}/lxc``: operations that modify containers. For reading, see `guest.status`."""

@@ -1,4 +1,4 @@
-"""Clones of containers, and templates for them."""
+"""Cloning containers and converting them to templates."""
 
 from __future__ import annotations
 

@@ -35,7 +35,7 @@ _FIXED: Final = {
     "unprivileged": "unable to modify read-only option: back the container up and restore it with this value",
     "template": "use 'pct template' to make a template, and 'pct clone' to get a container from one",
 }
-"""Options that can be repeated but not changed, with the advice."""
+"""Options that can be resent but not changed, each with a hint for the error message."""
 
 
 def _set(

@@ -111,7 +111,7 @@ def _create(
             host, number, ostemplate, conf, storage=storage, logins=logins, ignore_errors=ignore_unpack_errors
         )
         if is_template:
-            from quorate.guests.lxc.clone import make_template  # most containers are none
+            from quorate.guests.lxc.clone import make_template  # only templates need it
 
             make_template(host, number)
         finish(host, number)

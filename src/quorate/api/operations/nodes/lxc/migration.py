@@ -1,4 +1,4 @@
-"""``/nodes/{node}/lxc/{vmid}/migrate``: moves a container, and reports beforehand what prevents it."""
+"""``/nodes/{node}/lxc/{vmid}/migrate``: migrates a container, and reports blockers in advance."""
 
 from __future__ import annotations
 

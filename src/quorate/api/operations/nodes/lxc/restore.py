@@ -67,7 +67,7 @@ def start_restore(
 
 @dataclass(frozen=True, slots=True)
 class _CallerAuthority:
-    """Gives a stored config the checks that the same options get in a request."""
+    """Applies the same permission checks to an archived config as to the options of a request."""
 
     ctx: Context
     vmid: int
@@ -100,7 +100,7 @@ class _CallerAuthority:
         return refusals
 
     def _require_change(self, unprivileged: bool, key: str, old: str | None, new: str | None) -> None:
-        """Raises ApiError; ValueError for a malformed mount point."""
+        """Authorize changing one option. Raises ApiError; ValueError for a malformed mount point."""
         rights = OptionRights(
             ctx=self.ctx, vmid=self.vmid, unprivileged=unprivileged, pool=self.pool, storage=self.storage
         )

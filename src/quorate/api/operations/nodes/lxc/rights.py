@@ -160,7 +160,7 @@ def require_new(
 def require_clone(ctx: Context, vmid: int, conf: Mapping[str, str], storage: str | None) -> None:
     """Authorize cloning the `compared_values` ``conf``, onto ``storage`` (None: beside the old volumes).
 
-    VM.Clone covers the container's own volumes and options, but not what it has of the node or of others.
+    VM.Clone covers the container's own volumes and options, but not host resources or other guests' volumes.
     Also raises ValueError.
     """
     if ctx.user == ROOT:

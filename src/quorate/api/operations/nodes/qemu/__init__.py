@@ -1,1 +1,1 @@
-"""``/nodes/{node}/qemu``: what changes VMs (guests 7.1). What is read of them is in `guest_status`."""
+"""``/nodes/{node}/qemu``: operations that modify VMs (guests 7.1). For reading, see `guest.status`."""

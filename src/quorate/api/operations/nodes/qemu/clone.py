@@ -1,4 +1,4 @@
-"""Copies of VMs, and templates for them."""
+"""Cloning VMs and converting them to templates."""
 
 from __future__ import annotations
 

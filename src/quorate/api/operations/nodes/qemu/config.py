@@ -89,7 +89,7 @@ def _check(ctx: Context, vmid: str, wanted: Change, file: GuestFile) -> None:
 
 
 def _apply(ctx: Context, wanted: Change, host: Host, vmid: int) -> None:
-    """Make the change. ``template=1`` is not just stored: the disks are converted afterwards."""
+    """Apply the change. ``template=1`` is not just stored: the disks are converted afterwards."""
     check = partial(_check, ctx, str(vmid), wanted)
     if wanted.values.get("template") != "1":
         change_with_imports(host, vmid, wanted, authorize=check)

@@ -1,6 +1,7 @@
 """Consoles of VMs: a terminal on the serial port, and the display over VNC (guests 9.4).
 
-None of them is forwarded: the port is one of the node that was asked, and another node is reached by SSH.
+These calls are not forwarded: the port is opened on the node that receives the request, and other nodes are
+reached by SSH.
 """
 
 from __future__ import annotations
@@ -57,7 +58,7 @@ def _display(
 
 
 def _certificate(ctx: Context) -> str:
-    """The node's own, however it was saved; without one the console works all the same."""
+    """Return the node's certificate as PEM; empty if missing or invalid, as the console works without it."""
     try:
         return str(certificate_info(ctx.settings.mountpoint / f"nodes/{ctx.node}/pve-ssl.pem")["pem"])
     except (FileNotFoundError, CertificateError):
@@ -93,7 +94,7 @@ def _config(ctx: Context, node: str, vmid: str) -> dict[str, str]:
 
 
 def _only_asks_or_is_root(rights: Rights, values: Values) -> bool:
-    """Other commands reach files and devices of the node."""
+    """Allow non-root users only ``info`` and ``help``: other commands can access host files and devices."""
     return rights.user == ROOT or str(values["command"]).split()[:1] in (["info"], ["help"])
 
 

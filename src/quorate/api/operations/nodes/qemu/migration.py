@@ -1,4 +1,4 @@
-"""``/nodes/{node}/qemu/{vmid}/migrate``: moves a VM, and says before what prevents it (guests 10)."""
+"""``/nodes/{node}/qemu/{vmid}/migrate``: migrates a VM, and reports blockers in advance (guests 10)."""
 
 from __future__ import annotations
 
@@ -107,7 +107,7 @@ def _size(host: Host, situation: Situation, disk: disks.Disk) -> int:
 def _lack(
     situation: Situation, node: str, preview: MovePreview | None, *, is_online: bool
 ) -> dict[str, object]:
-    """Why a node cannot take the VM; empty if it can."""
+    """Return the blockers for migrating the VM to a node; empty if there are none."""
     found: dict[str, object] = {} if is_online else {"offline": 1}
     if storages := situation.lacking(node, shared_only=True):
         found["unavailable_storages"] = storages

@@ -1,4 +1,4 @@
-"""``status/start``, ``stop``, ``shutdown`` and the like: tasks that start and end a VM (guests 1.9, 7.1)."""
+"""``status/start``, ``stop``, ``shutdown`` and the like: tasks that start and stop a VM (guests 1.9, 7.1)."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ INCOMING: Final = (
     *("migratedfrom", "migration_network", "migration_type", "nets-host-mtu", "stateuri", "targetstorage"),
     "with-conntrack-state",
 )
-"""With which the original starts a VM that is to receive the memory of one of its own."""
+"""Parameters with which the original starts the target VM of its own live migration."""
 
 
 def _start(

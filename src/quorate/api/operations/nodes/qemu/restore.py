@@ -67,7 +67,7 @@ def start_restore(
 
 
 class _CallerAuthority:
-    """Gives a stored config the checks that the same options get in a request."""
+    """Applies the same permission checks to an archived config as to the options of a request."""
 
     def __init__(self, ctx: Context, vmid: str, pool: str | None, overrides: Mapping[str, str]) -> None:
         self._ctx, self._vmid, self._pool, self._overrides = ctx, vmid, pool, overrides

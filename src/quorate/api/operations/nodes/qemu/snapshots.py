@@ -1,4 +1,4 @@
-"""Snapshots of VMs: making, removing, going back to one."""
+"""Creating, deleting and rolling back to snapshots of VMs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the operations below ``/nodes/{node}/ceph`` and ``/cluster/ceph`` share."""
+"""Helpers shared by the operations below ``/nodes/{node}/ceph`` and ``/cluster/ceph``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Keeps storage.cfg in step with the directories, groups and pools that ``/nodes/{node}/disks`` manages."""
+"""Keeps storage.cfg in sync with the directories, groups and pools that ``/nodes/{node}/disks`` manages."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def check_may_configure(ctx: Context) -> None:
 
 
 def remove_storages(ctx: Context, is_affected: Callable[[Storage], bool]) -> None:
-    """Take this node out of the affected storages, and remove those that no other node has."""
+    """Remove this node from the affected storages, and remove those that no other node has."""
     for name, storage in read_storages(ctx).items():
         if not (storage.covers(ctx.node) and is_affected(storage)):
             continue

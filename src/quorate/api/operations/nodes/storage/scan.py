@@ -1,4 +1,4 @@
-"""``/nodes/{node}/scan``: what a storage could be created on."""
+"""``/nodes/{node}/scan``: discovers the shares, targets and pools that can back a storage."""
 
 from __future__ import annotations
 

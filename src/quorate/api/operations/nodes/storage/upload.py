@@ -62,7 +62,7 @@ def _upload(
 
 
 def _check_replaceable(host: Host, volid: str) -> None:
-    """A guest may have an image as a disk, and has then written to it. Raises StorageError."""
+    """Refuse to replace an image that a guest uses as a disk and may have written to. Raises StorageError."""
     from quorate.guests.core.volumes.deletion import all_references, refuse_references
 
     refuse_references(volid, (each for each in all_references(host, volid) if each.is_attached))

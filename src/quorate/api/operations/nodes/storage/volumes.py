@@ -1,4 +1,4 @@
-"""``/nodes/{node}/storage/{storage}/content``: volumes are made, described and removed."""
+"""``/nodes/{node}/storage/{storage}/content``: creating, inspecting and deleting volumes."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ _UNITS: Final = {"": 1 << 10, "M": 1 << 20, "G": 1 << 30}
 
 
 def size_in_bytes(text: str) -> int:
-    """``4G``, ``512M``; a plain number is KiB."""
+    """Parse a size such as ``4G`` or ``512M``; a plain number is KiB."""
     match = re.fullmatch(r"(\d+)([MG]?)", text)
     assert match is not None
     return int(match[1]) * _UNITS[match[2]]
@@ -139,7 +139,10 @@ def _remove(
 
 
 def _check_unneeded(ctx: Context, volid: str, *, force: bool) -> None:
-    """Guests that are off need their disks too, and so do snapshots. A CD can be had again."""
+    """Refuse to delete a volume that a guest or snapshot references, even if the guest is stopped.
+
+    CD images are exempt because they can be obtained again.
+    """
     from quorate.guests.core.volumes.deletion import all_references
 
     for each in all_references(Host(settings=ctx.settings, node=ctx.node), volid):
@@ -153,7 +156,7 @@ def _check_unneeded(ctx: Context, volid: str, *, force: bool) -> None:
 
 
 def volume_id(storage: str, volume: str) -> str:
-    """Clients name a volume by its whole ID or by what is behind the storage."""
+    """Return the full volume ID. Clients may omit the ``STORAGE:`` prefix."""
     before, mark, name = volume.partition(":")
     if not mark:
         return f"{storage}:{volume}"
