@@ -1,1 +1,1 @@
-"""What a node says of itself beside its usage: machine, network, services, logs. No HTTP here."""
+"""The local node: hardware, usage, network, services and logs. Contains no HTTP code."""

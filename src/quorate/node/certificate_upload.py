@@ -26,7 +26,7 @@ _KEY_BLOCK: Final = re.compile(r"-----BEGIN ([A-Z ]*PRIVATE KEY)-----.*?-----END
 
 
 class UploadError(ValueError, QuorateError):
-    """The certificate or the key is no use; ``parameter`` says which of them."""
+    """The certificate or the key is invalid; ``parameter`` names which."""
 
     def __init__(self, parameter: str, text: str) -> None:
         super().__init__(text)
@@ -35,13 +35,13 @@ class UploadError(ValueError, QuorateError):
 
 @contextmanager
 def changing(cfs: Cfs, node: str) -> Iterator[None]:
-    """Certificate and key are two files: hold them, from the first look on. Raises `CfsError`."""
+    """Lock the certificate and key files as a pair; acquire before reading either. Raises `CfsError`."""
     with cfs.lock(file_lock_id(CERTIFICATE.format(node))):
         yield
 
 
 def check_pair(certificates: str, key: str) -> tuple[bytes, bytes]:
-    """Chain and key as they are written down: PEM, the server's certificate first. Raises `UploadError`."""
+    """Validate chain and key; return both as PEM, the server certificate first. Raises `UploadError`."""
     try:
         chain = x509.load_pem_x509_certificates(certificates.encode())
     except ValueError as err:
@@ -68,7 +68,7 @@ def check_pair(certificates: str, key: str) -> tuple[bytes, bytes]:
 
 
 def install(cfs: Cfs, node: str, certificates: bytes, key: bytes) -> None:
-    """Put both in place, or leave what was there; within `changing`. Raises `CfsError`."""
+    """Write key and certificate, rolling back on failure. Call within `changing`. Raises `CfsError`."""
     before = _content(cfs, KEY.format(node))
     cfs.write(KEY.format(node), key)
     try:
@@ -82,13 +82,16 @@ def install(cfs: Cfs, node: str, certificates: bytes, key: bytes) -> None:
 
 
 def uninstall(cfs: Cfs, node: str) -> None:
-    """The certificate first: a key alone is not used. Within `changing`. Raises `CfsError`."""
+    """Remove the custom certificate and key. Call within `changing`. Raises `CfsError`.
+
+    The certificate is removed first, because a key without one is ignored.
+    """
     cfs.remove(CERTIFICATE.format(node))
     cfs.remove(KEY.format(node))
 
 
 def installed_key(cfs: Cfs, node: str) -> str | None:
-    """Raises `CfsError`."""
+    """Return the custom key, or None if there is none. Raises `CfsError`."""
     found = _content(cfs, KEY.format(node))
     return None if found is None else found.decode("ascii", "replace")
 

@@ -13,11 +13,11 @@ from quorate.base.errors import QuorateError
 
 
 class CertificateError(QuorateError):
-    """A file holds no readable certificate; the text names it."""
+    """A file contains no readable certificate; the message names the file."""
 
 
 def certificate_info(path: Path, *, name: str | None = None) -> dict[str, object]:
-    """Facts about the first certificate of a PEM file. Raises FileNotFoundError, CertificateError."""
+    """Return details of the first certificate in a PEM file. Raises FileNotFoundError, CertificateError."""
     try:
         certificate = x509.load_pem_x509_certificates(path.read_bytes())[0]
     except FileNotFoundError:
@@ -46,7 +46,7 @@ def certificate_info(path: Path, *, name: str | None = None) -> dict[str, object
 
 
 def _name(name: x509.Name) -> str:
-    """``/CN=.../O=...``, in the order of the certificate."""
+    """Format a name as ``/CN=.../O=...``, keeping the certificate's attribute order."""
     return "".join(f"/{part.rfc4514_attribute_name}={part.value!s}" for part in name)
 
 

@@ -18,7 +18,7 @@ _MAGIC: Final = b"TZif"
 
 
 def clock(settings: Settings, now: float) -> dict[str, object]:
-    """Time zone, time as epoch seconds, and the same as the node's clocks show it."""
+    """Return the time zone, the time in epoch seconds, and that time shifted by the zone's UTC offset."""
     name = time_zone(settings)
     try:
         zone: datetime.tzinfo = zoneinfo.ZoneInfo(name)
@@ -29,7 +29,7 @@ def clock(settings: Settings, now: float) -> dict[str, object]:
 
 
 def time_zone(settings: Settings) -> str:
-    """Name of the zone that ``/etc/localtime`` leads to, or what ``/etc/timezone`` says; UTC without both."""
+    """Return the zone that ``/etc/localtime`` links to, else the one in ``/etc/timezone``, else UTC."""
     try:
         _, found, name = str(settings.at("/etc/localtime").readlink()).partition("zoneinfo/")
     except OSError:
@@ -43,7 +43,7 @@ def time_zone(settings: Settings) -> str:
 
 
 def zone_problem(settings: Settings, name: str) -> str | None:
-    """Why the node cannot have this time zone."""
+    """Return why the node cannot use this time zone, or None if it can."""
     if _ZONE.fullmatch(name) is None:
         return "no such timezone"
     if not settings.at(ZONES).is_dir():
@@ -57,12 +57,12 @@ def zone_problem(settings: Settings, name: str) -> str | None:
 
 
 def set_time_zone(settings: Settings, name: str) -> None:
-    """Give the node a zone that has no `zone_problem`. Programs that run keep theirs until they restart.
+    """Validate and set the node's time zone. Running programs keep the old one until they restart.
 
     Raises HostFileError.
     """
     if (problem := zone_problem(settings, name)) is not None:
         raise HostFileError(problem)
-    # What counts is the link; should the second step fail, only the name that Debian keeps beside it is old.
+    # The link is authoritative: if the second step fails, only Debian's /etc/timezone is stale.
     replace_link(settings.at(LINK), f"{ZONES}/{name}")
     replace_file(settings.at(NAME), f"{name}\n".encode("ascii"))

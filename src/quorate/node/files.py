@@ -1,6 +1,6 @@
-"""Replaces files of the host atomically, keeping their mode and owner, and never through a symbolic link.
+"""Replaces host files atomically, keeping their mode and owner, and never through a symbolic link.
 
-What is in them is known elsewhere; here are bytes.
+This module handles bytes; other modules parse the formats.
 """
 
 from __future__ import annotations
@@ -21,24 +21,24 @@ from quorate.node.host import Host
 from quorate.node.locks import local_lock
 
 MAX_FILE: Final = 256 * 1024
-"""Bytes. Files of this kind are written by hand: the largest real ones have some ten thousand."""
+"""Size limit in bytes. These files are written by hand; the largest real ones have tens of kB."""
 DEFAULT_MODE: Final = 0o644
 CHANGED: Final = "detected modified configuration - file changed by other user? Try again."
 
 
 class HostFileError(QuorateError):
-    """A file of the host could not be read or replaced; the text names file and reason."""
+    """A host file could not be read or replaced; the message gives the file and the reason."""
 
 
 @contextlib.contextmanager
 def changing(settings: Settings) -> Iterator[None]:
-    """Hold what keeps two changes of the host's files apart; raises ClusterError after 10 s."""
+    """Hold the lock that serializes changes to host files. Raises ClusterError after waiting 10 s."""
     with local_lock(Host(settings=settings), settings.host_files_lock):
         yield
 
 
 def read_file(path: Path) -> bytes:
-    """The content; nothing where there is no file. Raises HostFileError."""
+    """Return the file's content; empty if it does not exist. Raises HostFileError."""
     try:
         with path.open("rb") as file:
             content = file.read(MAX_FILE + 1)
@@ -52,9 +52,9 @@ def read_file(path: Path) -> bytes:
 
 
 def replace_file(path: Path, content: bytes, *, like: Path | None = None) -> None:
-    """Readers see the old content or the new, also after a power failure. Raises HostFileError.
+    """Replace a file atomically, even across a power failure. Raises HostFileError.
 
-    Mode and owner stay as they are, or become those of ``like``; a new file is root's, 0644.
+    An existing file keeps its mode and owner. A new file gets those of ``like``, or else root and 0644.
     """
     if len(content) > MAX_FILE:
         raise HostFileError(f"unable to write '{path}' - more than {MAX_FILE} bytes")
@@ -76,7 +76,7 @@ def replace_file(path: Path, content: bytes, *, like: Path | None = None) -> Non
 
 
 def replace_link(path: Path, target: str) -> None:
-    """Make ``path`` a symbolic link at once, whatever it was. Raises HostFileError."""
+    """Atomically replace ``path`` with a symbolic link. Raises HostFileError."""
     try:
         write_link(path, target)
     except OSError as err:
@@ -84,18 +84,20 @@ def replace_link(path: Path, target: str) -> None:
 
 
 def editable(content: bytes) -> str:
-    """The text, to be changed and encoded again. The marks of Windows' editors go: the programs that read
-    these files stumble over them."""
+    """Decode a file for editing and re-encoding.
+
+    A byte order mark from a Windows editor is dropped, because it breaks the programs that read these files.
+    """
     return split_mark(decode(content, errors="surrogateescape"))[1]
 
 
 def digest_of(content: bytes) -> str:
-    """What a client sends back, so that nobody's change in between gets lost (SHA-1, as the original's)."""
+    """Return the digest that clients send back to prevent lost updates (SHA-1, as in the original)."""
     return hashlib.sha1(content, usedforsecurity=False).hexdigest()
 
 
 def check_digest(content: bytes, digest: str | None) -> None:
-    """Raises HostFileError when the client saw another content."""
+    """Raise HostFileError if the client sent a digest that does not match the content."""
     if digest is not None and digest.lower() != digest_of(content):
         raise HostFileError(CHANGED)
 

@@ -14,13 +14,15 @@ OWN: Final = "pve-ssl.pem"
 
 
 def certificate_digest(directory: Path) -> bytes:
-    """SHA-256 over the leaf certificate that a node's web server shows. Raises `ApiError`."""
+    """Return the SHA-256 digest of the leaf certificate of a node's web server. Raises `ApiError`."""
     return certificate_digests(directory)[0]
 
 
 def certificate_digests(directory: Path) -> tuple[bytes, ...]:
-    """As ``certificate_digest``. The second is the node's own, which it shows if it cannot use the
-    administrator's."""
+    """Return the digests of the custom certificate, if any, and of the node's own. Raises `ApiError`.
+
+    The web server falls back to the node's own certificate if it cannot use the custom one.
+    """
     found: list[bytes] = []
     for name in (CUSTOM, OWN):
         try:

@@ -1,6 +1,6 @@
-"""Usage over time as an image, drawn by librrd.
+"""Renders usage history as an image with librrd.
 
-The image is also kept as a file of the node, for who asks there and is told a file's name.
+The image is also saved on the node, for local callers that receive a file name.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ from quorate.rrd.librrd import LibrrdError
 
 WIDTH: Final = 800
 HEIGHT: Final = 200
-"""Pixels of the plot; legend and axes come on top."""
+"""Size of the plot in pixels, excluding legend and axes."""
 MAX_KEPT: Final = 32
-"""Files of images; the oldest go. They lie in memory, some 20 kB each."""
+"""Number of image files kept; the oldest are deleted. They are stored in memory, about 20 kB each."""
 
 _COLOURS: Final = (
     *("1f77b4", "ff7f0e", "2ca02c", "d62728", "9467bd", "8c564b", "e377c2", "7f7f7f", "bcbd22", "17becf"),
@@ -35,14 +35,14 @@ class Graph(NamedTuple):
 
 
 def unknown_sources(subject: Subject, sources: Sequence[str]) -> list[str]:
-    """Which of these the subject has no data of."""
+    """Return the names in ``sources`` that are not data sources of the subject."""
     return [source for source in sources if source not in subject.kind.sources]
 
 
 def draw(
     settings: Settings, subject: Subject, sources: Sequence[str], timeframe: str, function: str, now: float
 ) -> Graph:
-    """The image of known sources, and where it is kept. Raises HistoryError."""
+    """Render and save a graph; return its path and content. ``sources`` must exist. Raises HistoryError."""
     file = written(settings, subject)
     start, end = span(timeframe, now)
     with raising(HistoryError, LibrrdError):
@@ -60,7 +60,7 @@ def draw(
 
 
 def graph_arguments(file: Path, sources: Sequence[str], start: int, end: int, function: str) -> list[str]:
-    """What librrd is told: one line per source, each with its name below."""
+    """Return the librrd arguments that draw one line and one legend entry per source."""
     arguments = ["--imgformat", "PNG", "--width", str(WIDTH), "--height", str(HEIGHT)]
     arguments += ["--start", str(start), "--end", str(end)]
     escaped = str(file).replace("\\", "\\\\").replace(":", "\\:")
@@ -71,8 +71,10 @@ def graph_arguments(file: Path, sources: Sequence[str], start: int, end: int, fu
 
 
 def _forget_old(directory: Path, new: Path) -> None:
-    """Other processes do the same: what is gone already is no trouble. The dates may be those of a clock that
-    was ahead, so ``new`` stays in any case."""
+    """Delete the oldest images beyond `MAX_KEPT`, tolerating concurrent deletion by other processes.
+
+    ``new`` is always kept, because the other mtimes may come from a clock that was ahead.
+    """
     ages: list[tuple[float, Path]] = []
     for path in set(directory.glob("*.png")) - {new}:
         with contextlib.suppress(FileNotFoundError):

@@ -1,4 +1,4 @@
-"""Usage over time, out of the RRD files of nodes, guests and storages (status 3.4)."""
+"""Reads usage history from the RRD files of nodes, guests and storages (status 3.4)."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from quorate.rrd.rrdcached import Rrdcached, RrdcachedError
 
 
 class HistoryError(QuorateError):
-    """There is no history, or it cannot be read; the text says why."""
+    """The history is missing or unreadable; the message gives the reason."""
 
 
 class Timeframe(NamedTuple):
-    """``step`` seconds per point, ``points`` of them; both as the files hold them."""
+    """Seconds per data point and number of points, matching the layout of the RRD files."""
 
     step: int
     points: int
@@ -37,7 +37,7 @@ FUNCTIONS: Final = ("AVERAGE", "MAX")
 
 
 class Subject(NamedTuple):
-    """Whose usage: the kind of file, its name below the kind's directory, and what an error calls it."""
+    """Identifies an RRD file: its kind, its name in that kind's directory, and a label for errors."""
 
     kind: Kind
     name: str
@@ -62,7 +62,7 @@ def of_storage(node: str, storage: str) -> Subject:
 def history(
     settings: Settings, subject: Subject, timeframe: str, function: str, now: float
 ) -> list[dict[str, object]]:
-    """One object per point, oldest first: ``time`` and what is known then. Raises HistoryError."""
+    """Return the data points, oldest first, each with ``time`` and its known values. Raises HistoryError."""
     path = written(settings, subject)
     start, end = span(timeframe, now)
     with raising(HistoryError, LibrrdError):
@@ -70,7 +70,7 @@ def history(
 
 
 def written(settings: Settings, subject: Subject) -> Path:
-    """The file, with everything in it that is known. Raises HistoryError."""
+    """Flush cached updates to the subject's RRD file and return its path. Raises HistoryError."""
     path = subject.path(settings)
     if not path.exists():
         raise HistoryError(
@@ -81,14 +81,14 @@ def written(settings: Settings, subject: Subject) -> Path:
 
 
 def span(timeframe: str, now: float) -> tuple[int, int]:
-    """Begin and end of a timeframe, in epoch seconds: the end is the last full step."""
+    """Return the start and end of a timeframe in epoch seconds. It ends at the last complete step."""
     frame = TIMEFRAMES[timeframe]
     end = int(now) // frame.step * frame.step
     return end - frame.step * frame.points, end
 
 
 def points(rows: Rows) -> list[dict[str, object]]:
-    """Without what is not known; every point has its time."""
+    """Convert RRD rows to data points, omitting unknown values. Every point has ``time``."""
     result = []
     for number, values in enumerate(rows.rows, 1):
         point: dict[str, object] = {"time": rows.start + number * rows.step}
@@ -100,7 +100,7 @@ def points(rows: Rows) -> list[dict[str, object]]:
 
 
 def _flush(socket: Path, path: Path) -> None:
-    """rrdcached may hold the newest values for minutes; without it they are in the file."""
+    """Flush rrdcached, which may buffer updates for minutes. Without it, the file is already current."""
     if not socket.exists():
         return
     try:

@@ -1,6 +1,6 @@
-"""What the functions of this room need of the node they run on, handed in as one object.
+"""Bundles the dependencies on the local node into one object, `Host`.
 
-Settings, name, output, commands, name lookup and clock: tests replace each of them.
+Tests can replace each of them: settings, node name, output, command runner, name lookup and clock.
 """
 
 from __future__ import annotations
@@ -24,20 +24,20 @@ if TYPE_CHECKING:
 
 
 class Output:
-    """Progress: plain lines on standard output, warnings on standard error (both end in a task's log)."""
+    """Prints progress to standard output and warnings to standard error. A task logs both."""
 
     def line(self, text: str = "") -> None:
         print(text, flush=True)
 
     def part(self, text: str) -> None:
-        """Text that the next output continues on the same line."""
+        """Print text without a trailing newline."""
         print(text, end="", flush=True)
 
     def error(self, text: str) -> None:
         print(text, file=sys.stderr, flush=True)
 
     def warning(self, text: str) -> None:
-        """A warning that a task counts."""
+        """Print a warning and add it to the task's warning count."""
         from quorate.tasks import warn
 
         warn(text)
@@ -48,7 +48,7 @@ class AddressError(ClusterError):
 
 
 def system_lookup(name: str) -> list[str]:
-    """Addresses of a host name in the resolver's order; raises OSError."""
+    """Return the addresses of a host name in the resolver's order. Raises OSError."""
     try:
         found = socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)
     except ValueError as e:  # an empty or overlong label, a NUL
@@ -58,7 +58,7 @@ def system_lookup(name: str) -> list[str]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Host:
-    """One node, as seen from itself."""
+    """The local node."""
 
     settings: Settings = field(default_factory=Settings)
     node: str = field(default_factory=node_name)
@@ -72,11 +72,11 @@ class Host:
         return Cfs(self.settings, self.clock)
 
     def local_ip(self) -> str:
-        """This node's address (pvecm 2.7): from the member list, else by its name; raises AddressError."""
+        """Return this node's address from the member list or by lookup (pvecm 2.7). Raises AddressError."""
         return self.node_ip(self.node)
 
     def node_ip(self, node: str) -> str:
-        """The address of a node of the cluster, found in the same way."""
+        """Return a node's address from the member list, or else by name lookup. Raises AddressError."""
         try:
             member = self.cfs.members().nodes.get(node)
         except CfsError:
@@ -96,7 +96,7 @@ class Host:
         )
 
     def has_address(self, ip: str) -> bool:
-        """Whether an interface of this node that is up carries ``ip``."""
+        """Return whether ``ip`` is assigned to a local interface that is up."""
         prefix = 128 if ipaddress.ip_address(ip).version == 6 else 32
         result = self.run(["ip", "address", "show", "to", f"{ip}/{prefix}", "up"], check=False)
         return result.status == 0 and bool(result.stdout.strip())

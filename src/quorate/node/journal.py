@@ -1,4 +1,4 @@
-"""Reads the system log with journalctl, within limits."""
+"""Reads the system log with journalctl, with limits on size and time."""
 
 from __future__ import annotations
 
@@ -16,19 +16,19 @@ from quorate.base.process.commands import CommandError, start
 from quorate.node.services import unit_of
 
 MAX_ENTRIES: Final = 5000
-"""Of one answer."""
+"""Maximum number of entries per response."""
 COUNT_AHEAD: Final = 10_000
-"""So many lines are counted besides those of an answer: some hundredths of a second."""
+"""Maximum number of lines counted beyond those returned; counting them takes tens of milliseconds."""
 MAX_MESSAGE: Final = 8192
-"""Characters of one entry's text; a core dump's entry has megabytes."""
+"""Maximum length of a message in characters; a core dump's entry has megabytes."""
 READ_SECONDS: Final = 20.0
-"""A large journal on a slow disk takes long to read from the beginning: then the answer ends there."""
+"""The response is truncated after this time: reading a large journal from a slow disk can take longer."""
 
 _COMMAND: Final = ("journalctl", "--no-pager", "--quiet")
 
 
 class JournalError(QuorateError):
-    """journalctl is missing or failed; the text holds what it said."""
+    """journalctl is missing or failed; the message includes its error output."""
 
 
 def range_arguments(
@@ -38,7 +38,7 @@ def range_arguments(
     service: str | None = None,
     priority: int | None = None,
 ) -> list[str]:
-    """Numbers are epoch seconds, texts the journal's own form of a date."""
+    """Return journalctl's filter arguments. Times are epoch seconds, or strings in its date format."""
     arguments = []
     for name, value in (("since", since), ("until", until)):
         if value is not None:
@@ -51,11 +51,11 @@ def range_arguments(
 
 
 def lines(arguments: Sequence[str], start: int | None, limit: int) -> tuple[int, list[dict[str, object]]]:
-    """How many lines there are in short form, and ``limit`` of them: after the first ``start``, or the last.
+    """Return the line count and ``limit`` short-format lines: after the first ``start``, or else the last.
 
-    Lines are numbered from 1. A large journal is not counted to its end, which takes many seconds: at most
-    `COUNT_AHEAD` lines besides those that are returned. With ``start`` the numbers are exact, and the count
-    says "at least" when it is that much more; without, the numbers begin where the counting began.
+    Lines are numbered from 1. Counting a large journal takes many seconds, so at most `COUNT_AHEAD` lines are
+    counted beyond those returned. With ``start``, line numbers are exact, and the count is a lower bound once
+    it hits that limit. Without ``start``, numbering begins at the first line counted.
     """
     command = [*_COMMAND, "--output=short"]
     if start is None:
@@ -70,7 +70,10 @@ def lines(arguments: Sequence[str], start: int | None, limit: int) -> tuple[int,
 
 
 def window(texts: Iterable[str], start: int, limit: int) -> tuple[int, list[dict[str, object]]]:
-    """``limit`` lines after the first ``start``; reads no more than `COUNT_AHEAD` behind them."""
+    """Return the line count and ``limit`` lines after the first ``start``.
+
+    Reads at most `COUNT_AHEAD` further lines.
+    """
     iterator = iter(texts)
     skipped = sum(1 for _ in islice(iterator, start))
     found = [_numbered(number, text) for number, text in enumerate(islice(iterator, limit), start + 1)]
@@ -78,7 +81,7 @@ def window(texts: Iterable[str], start: int, limit: int) -> tuple[int, list[dict
 
 
 def tail(texts: Iterable[str], limit: int) -> tuple[int, list[dict[str, object]]]:
-    """The last ``limit`` lines, read to the end."""
+    """Read all lines; return their count and the last ``limit`` of them."""
     total = 0
     last: deque[str] = deque(maxlen=limit)
     for text in texts:
@@ -94,7 +97,7 @@ def _numbered(number: int, text: str) -> dict[str, object]:
 def entries(
     arguments: Sequence[str], *, last: int | None = None, after: str | None = None, limit: int = MAX_ENTRIES
 ) -> list[dict[str, object]]:
-    """Entries, oldest first: the ``last`` ones, or those after the cursor ``after``."""
+    """Return entries, oldest first: the ``last`` ones, or those after the cursor ``after``."""
     options = [*arguments, "--output=json"]
     if after is not None:
         options.append(f"--after-cursor={after}")
@@ -109,9 +112,10 @@ def entries(
 def entries_before(
     arguments: Sequence[str], cursor: str, *, last: int, after: str | None = None, since: int | None = None
 ) -> list[dict[str, object]]:
-    """The ``last`` entries before ``cursor``, oldest first; only those after ``after`` and from ``since`` on.
+    """Return the ``last`` entries before ``cursor``, oldest first.
 
-    journalctl takes only one starting point, so the other bounds are applied here.
+    Only entries after the cursor ``after`` and not older than ``since`` are included. journalctl takes only
+    one starting point, so these bounds are applied here.
     """
 
     def in_range(entry: Mapping[str, Any]) -> bool:
@@ -125,7 +129,7 @@ def entries_before(
 
 
 def as_lines(found: Iterable[Mapping[str, Any]], node: str) -> list[str]:
-    """Entries in the journal's short form, between the cursors of the first and the last one."""
+    """Render entries in the journal's short format, enclosed by the first and the last entry's cursors."""
     texts: list[str] = []
     cursors: list[str] = []
     for entry in found:
@@ -139,7 +143,7 @@ def as_lines(found: Iterable[Mapping[str, Any]], node: str) -> list[str]:
 
 
 def parse_entry(line: bytes) -> dict[str, object] | None:
-    """One line of journalctl's JSON; None for what is none."""
+    """Parse one line of journalctl's JSON output; return None if it is not a valid entry."""
     try:
         found: Mapping[str, Any] = json.loads(line)
         moment = int(found["__REALTIME_TIMESTAMP"])
@@ -166,7 +170,7 @@ _FIELDS: Final = {
 
 
 def _text(value: object) -> str:
-    """A field: text, an array of bytes for what is no text, an array of texts when it is there twice."""
+    """Decode a journal field: a string, a byte array for binary data, or an array for a repeated field."""
     if isinstance(value, list):
         if value and all(isinstance(byte, int) and 0 <= byte < 256 for byte in value):
             return bytes(value[:MAX_MESSAGE]).decode("utf-8", "replace")
@@ -175,12 +179,12 @@ def _text(value: object) -> str:
 
 
 class _Reader:
-    """journalctl's output, ended when we have enough or after READ_SECONDS."""
+    """Streams journalctl's output. Kills the process when the caller stops early or after READ_SECONDS."""
 
     def __init__(self, argv: Sequence[str]) -> None:
         self._argv = argv
         self.enough = False
-        """Set by who stops reading before the end."""
+        """Set by a caller that stops reading before the end."""
 
     def __enter__(self) -> Self:
         try:

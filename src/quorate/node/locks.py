@@ -1,4 +1,4 @@
-"""The node's own lock file and the lock for changes to the cluster's configuration (pvecm 3.6)."""
+"""Node-local file locks, and the lock for changes to the cluster configuration (pvecm 3.6)."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ COROSYNC_LOCK: Final = file_lock_id("corosync.conf")
 
 @contextmanager
 def local_lock(host: Host, path: Path, *, timeout: float = LOCAL_LOCK_SECONDS) -> Iterator[None]:
-    """Hold ``path`` against other processes of this node; raises ClusterError after ``timeout`` seconds."""
+    """Hold a node-local lock on ``path``. Raises ClusterError after waiting ``timeout`` seconds."""
     waited = False
 
     def waiting() -> None:
@@ -35,7 +35,7 @@ def local_lock(host: Host, path: Path, *, timeout: float = LOCAL_LOCK_SECONDS) -
 
 @contextmanager
 def config_change_lock(host: Host) -> Iterator[HeldLock | None]:
-    """Hold what a change of corosync.conf needs: the node's lock and, with other members, the cluster's."""
+    """Lock corosync.conf for a change: locally and, if there are other members, cluster-wide."""
     with ExitStack() as stack:
         stack.enter_context(local_lock(host, host.settings.pvecm_lock))
         held = None

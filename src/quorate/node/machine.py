@@ -1,6 +1,6 @@
-"""The node's hardware and kernel: processors, memory, boot mode.
+"""The node's hardware and kernel: CPUs, memory, boot mode.
 
-What the whole cluster is told every 10 s is in quorate.statd; their parsers are used here too.
+Shares the parsers in `quorate.node.usage` with `quorate.statd`, which publishes the usage every 10 s.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from quorate.node import usage as node_usage
 from quorate.node.usage import CpuShare, CpuTimes, parse_meminfo
 
 MAX_TEXT: Final = 4 << 20
-"""/proc/cpuinfo of a host with a thousand processors has some 2 MB."""
+"""/proc/cpuinfo of a host with a thousand CPUs has about 2 MB."""
 SAMPLE_SECONDS: Final = 0.1
-"""Between the two readings of the first answer: the processors' load is that of a time."""
+"""Delay between the two samples of the first query: CPU usage is measured over an interval."""
 FRESH_SECONDS: Final = 1.0
-"""Load of a shorter time would be noise: the last answer is given again."""
+"""How long the last result is reused; usage over a shorter interval would be noise."""
 
 _SECURE_BOOT: Final = "/sys/firmware/efi/efivars/SecureBoot-8be4df61-93ca-11d2-aa0d-00e098032b8c"
 _VIRTUALISATION: Final = frozenset({"vmx", "svm"})
@@ -42,7 +42,7 @@ class CpuInfo:
 
 
 def parse_cpuinfo(text: str) -> CpuInfo:
-    """``/proc/cpuinfo``. Facts that it lacks on this architecture are empty or 1."""
+    """Parse ``/proc/cpuinfo``. Fields that this architecture lacks default to empty or 1."""
     first: dict[str, str] = {}
     cpus = 0
     sockets: set[str] = set()
@@ -75,7 +75,7 @@ def parse_cpuinfo(text: str) -> CpuInfo:
 
 
 def memory_of(values: Mapping[str, int]) -> dict[str, int]:
-    """Bytes; used is what is not available to programs."""
+    """Return memory usage in bytes; ``used`` is total minus available."""
     total, available = values.get("MemTotal", 0), values.get("MemAvailable", 0)
     return {
         "total": total,
@@ -91,7 +91,7 @@ def swap_of(values: Mapping[str, int]) -> dict[str, int]:
 
 
 class LoadMeter:
-    """Load of the processors since it was asked last; safe for threads."""
+    """Measures CPU usage since the previous query. Thread-safe."""
 
     def __init__(
         self,
@@ -106,7 +106,7 @@ class LoadMeter:
         self._share = CpuShare(0.0, 0.0)
 
     def share(self) -> CpuShare:
-        """Raises OSError and ValueError of ``read``."""
+        """Return the CPU usage. Propagates OSError and ValueError from ``read``."""
         with self._lock:
             if self._times is None:
                 self._times = self._read()
@@ -120,7 +120,7 @@ class LoadMeter:
 
 
 class Machine:
-    """Reads this node. Texts that are missing raise OSError, malformed ones ValueError."""
+    """Reads this node's status. Missing files raise OSError, malformed ones ValueError."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
@@ -131,7 +131,7 @@ class Machine:
             return file.read(MAX_TEXT)
 
     def status(self) -> dict[str, object]:
-        """``GET /nodes/{node}/status`` without the version. Bytes everywhere."""
+        """Return the result of ``GET /nodes/{node}/status`` without the version. Sizes are in bytes."""
         share = self._load.share()
         memory = parse_meminfo(self.text("/proc/meminfo"))
         with suppress(FileNotFoundError):

@@ -23,12 +23,12 @@ def read_file(cfs: Cfs, kind: Kind) -> tuple[MappingFile, str]:
 
 
 def read_mapping(cfs: Cfs, kind: Kind, name: str) -> ResourceMapping:
-    """Raises CfsError, NoSuchMappingError."""
+    """Return the named mapping. Raises CfsError, NoSuchMappingError."""
     return read_file(cfs, kind)[0].get(name)
 
 
 def read_mappings(cfs: Cfs) -> Mappings:
-    """Raises CfsError."""
+    """Return all mappings by kind. Raises CfsError."""
     return {kind: read_file(cfs, kind)[0].mappings() for kind in Kind}
 
 
@@ -95,7 +95,7 @@ def find_usb(settings: Settings, entry: Entry) -> list[usb.UsbDevice]:
 
 
 def find_directory(settings: Settings, entry: Entry) -> Path:
-    """Raises DeviceError."""
+    """Return the entry's directory. Raises DeviceError if it is unavailable."""
     path = settings.at(str(entry.path))
     try:
         if stat.S_ISDIR(path.stat().st_mode):

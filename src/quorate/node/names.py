@@ -9,11 +9,11 @@ from quorate.config.lines import ENDS, line_end
 from quorate.schema.formats import is_ip
 
 SERVERS: Final = 3
-"""Name servers that the C library asks; it ignores further ones."""
+"""Number of name servers that the C library queries; it ignores further ones."""
 
 
 def parse_resolv_conf(text: str) -> dict[str, str]:
-    """``search`` and the first three name servers as ``dns1`` to ``dns3``; the last ``search`` counts."""
+    """Return ``search`` and the first three name servers as ``dns1`` to ``dns3``. The last search wins."""
     result: dict[str, str] = {}
     servers: list[str] = []
     for line in text.splitlines():
@@ -27,9 +27,9 @@ def parse_resolv_conf(text: str) -> dict[str, str]:
 
 
 def set_resolv_conf(text: str, search: str, servers: Sequence[str]) -> str:
-    """The text with this search domain and these name servers, in the place of those that it has.
+    """Return resolv.conf with the search domain and the name servers replaced.
 
-    A search list that begins with the same domain stays whole, and so do all other lines.
+    A search list that starts with the same domain is preserved, as are all other lines.
     """
     shown = parse_resolv_conf(text)
     kept_search = shown.get("search") == search
@@ -54,9 +54,9 @@ def set_resolv_conf(text: str, search: str, servers: Sequence[str]) -> str:
 
 
 def hosts_problem(text: str, present: str = "") -> str | None:
-    """Why a text is no hosts file: the first line that nobody could use, with its number.
+    """Validate a hosts file; return an error with the number of the first invalid line, or None.
 
-    Lines of the ``present`` file pass: whoever reads it skips what is no use.
+    Lines already in the ``present`` file are accepted, because resolvers skip invalid lines.
     """
     known = {line.rstrip("\r") for line in present.split("\n")}
     for number, line in enumerate(text.split("\n"), 1):

@@ -1,4 +1,4 @@
-"""A host's name in the host's own files, with or without a domain behind it. Pure."""
+"""Replaces the host name, short or fully qualified, in the host's configuration files. Pure."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ _POSTFIX: Final = re.compile(r"\s*(myhostname|mydestination|myorigin)\s*=")
 
 
 def in_hosts(text: str, old: str, new: str) -> str:
-    """/etc/hosts with the new name in place of the old one, also in ``old.domain``."""
+    """Return /etc/hosts with the old name replaced by the new one, including in ``old.domain``."""
     lines = []
     for line in text.splitlines(keepends=True):
         match = re.match(r"\s*[^\s#]+", line)
@@ -30,18 +30,18 @@ def with_address(text: str, name: str, old: str, new: str) -> str:
 
 
 def has_host(text: str, name: str) -> bool:
-    """Whether a hosts file gives the name an address."""
+    """Return whether a hosts file has an entry for the name."""
     lines = (line.partition("#")[0].lower().split()[1:] for line in text.splitlines())
     return any(name.lower() in words for words in lines)
 
 
 def in_postfix(text: str, old: str, new: str) -> str:
-    """Postfix's main.cf, where it says how this host is called."""
+    """Return Postfix's main.cf with the host name replaced in the settings that name this host."""
     return "".join(
         in_names(line, old, new) if _POSTFIX.match(line) else line for line in text.splitlines(keepends=True)
     )
 
 
 def in_names(text: str, old: str, new: str) -> str:
-    """A text of host names; those that only contain the old one stay."""
+    """Replace a host name in the text, skipping names that merely contain it."""
     return re.sub(rf"(?<![\w.-]){re.escape(old)}(?![\w-])", lambda _: new, text, flags=re.IGNORECASE)

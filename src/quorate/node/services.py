@@ -12,7 +12,7 @@ SERVICES: Final = (
     *("systemd-journald", "systemd-timesyncd"),
 )
 ESSENTIAL: Final = frozenset({"pveproxy", "pvedaemon", "pve-cluster"})
-"""Without these nobody could start them again from afar."""
+"""Services that must not be stopped: without them, the API could not start them again."""
 COMMANDS: Final = ("start", "stop", "restart", "reload")
 
 _UNITS: Final = {"sshd": "ssh", "syslog": "rsyslog"}
@@ -27,12 +27,12 @@ def unit_of(service: str) -> str:
 
 
 def show_command(services: Sequence[str] = SERVICES) -> list[str]:
-    """Asks for all at once; systemd answers in the same order, a blank line between two."""
+    """Return the command that queries all services. It prints them in order, separated by blank lines."""
     return ["systemctl", "show", f"--property={','.join(_PROPERTIES)}", *map(unit_of, services)]
 
 
 def parse_show(text: str, services: Sequence[str] = SERVICES) -> list[Service]:
-    """The services that exist on this node: those whose unit has a description of its own."""
+    """Parse ``systemctl show``. Return the installed services: those whose unit has its own description."""
     blocks = [block for block in text.split("\n\n") if block.strip()]
     result = []
     for service, block in zip(services, blocks, strict=False):
@@ -54,7 +54,7 @@ def parse_show(text: str, services: Sequence[str] = SERVICES) -> list[Service]:
 
 
 def refusal(service: str, command: str) -> str | None:
-    """Why a service is not to be treated so."""
+    """Return why the command is not allowed for the service, or None if it is."""
     if command == "stop" and service in ESSENTIAL:
         return f"invalid service cmd '{service} {command}': refusing to stop essential service!"
     return None

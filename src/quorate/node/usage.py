@@ -1,6 +1,6 @@
-"""This node's usage out of the kernel's texts. Pure: nothing is read here.
+"""Parses this node's resource usage from the content of /proc files. Pure.
 
-Texts that lack a value give None for it, which the cluster is told as ``U`` (status 3.3).
+A missing value is None, and is published to the cluster as ``U`` (status 3.3).
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _PRESSURE: Final = re.compile(r"^(some|full) avg10=([0-9.]+) ", re.MULTILINE)
 
 
 class CpuTimes(NamedTuple):
-    """Clock ticks since boot, all processors together."""
+    """Clock ticks since boot, summed over all CPUs."""
 
     total: int
     idle: int
@@ -28,7 +28,7 @@ class CpuTimes(NamedTuple):
 
 
 class CpuShare(NamedTuple):
-    """0 to 1 of all processors."""
+    """Fractions of the total CPU time, from 0 to 1."""
 
     busy: float
     iowait: float
@@ -42,7 +42,7 @@ class Traffic(NamedTuple):
 
 
 class Space(NamedTuple):
-    """Bytes."""
+    """Total and used space in bytes."""
 
     total: int
     used: int
@@ -56,7 +56,7 @@ class Memory(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Pressure:
-    """Share of the last 10 s in which some or all work waited, in percent."""
+    """Pressure stall information: the percentage of the last 10 s in which some or all tasks stalled."""
 
     some: float | None = None
     full: float | None = None
@@ -64,11 +64,11 @@ class Pressure:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeUsage:
-    """Everything that is told about a node."""
+    """The metrics that a node publishes."""
 
     uptime: int | None = None
     level: str = ""
-    """Of the subscription: none."""
+    """The subscription level; empty for none."""
     load: float | None = None
     processors: int | None = None
     cpu: CpuShare | None = None
@@ -76,23 +76,23 @@ class NodeUsage:
     root: Space | None = None
     traffic: Traffic | None = None
     arc: int | None = None
-    """Bytes of the ZFS cache."""
+    """Size of the ZFS ARC in bytes."""
     pressure: Mapping[str, Pressure] = field(default_factory=dict)
-    """``cpu``, ``io``, ``memory``."""
+    """Keyed by ``cpu``, ``io`` and ``memory``."""
 
 
 def parse_uptime(text: str) -> int:
-    """``/proc/uptime``, whole seconds."""
+    """Parse ``/proc/uptime`` into whole seconds."""
     return int(float(text.split()[0]))
 
 
 def parse_load(text: str) -> float:
-    """``/proc/loadavg``: of the last minute."""
+    """Return the one-minute load average from ``/proc/loadavg``."""
     return float(text.split()[0])
 
 
 def parse_cpu(text: str) -> tuple[int, CpuTimes]:
-    """``/proc/stat``: number of processors, times. The guests' share is in the user time already."""
+    """Return the CPU count and CPU times from ``/proc/stat``. User time already includes guest time."""
     for line in text.splitlines():
         words = line.split()
         if words and words[0] == "cpu":
@@ -102,18 +102,18 @@ def parse_cpu(text: str) -> tuple[int, CpuTimes]:
 
 
 def cpu_share(before: CpuTimes, now: CpuTimes) -> CpuShare | None:
-    """Of the time between; None without any."""
+    """Return the CPU usage between two samples, or None if no time has passed."""
     total = now.total - before.total
     if total <= 0:
         return None
-    # The kernel's idle and iowait counters may step back.
+    # The kernel's idle and iowait counters may decrease.
     iowait = max(0, now.iowait - before.iowait)
     idle = max(0, now.idle - before.idle)
     return CpuShare(max(0.0, 1 - (idle + iowait) / total), min(1.0, iowait / total))
 
 
 def parse_meminfo(text: str) -> dict[str, int]:
-    """``/proc/meminfo`` in bytes."""
+    """Parse ``/proc/meminfo``, converting sizes to bytes."""
     values: dict[str, int] = {}
     for line in text.splitlines():
         key, _, rest = line.partition(":")
@@ -124,7 +124,10 @@ def parse_meminfo(text: str) -> dict[str, int]:
 
 
 def parse_memory(text: str, shrinkable: int = 0) -> Memory:
-    """``/proc/meminfo``; used is what is not available. ``shrinkable``: a cache that it counts as used."""
+    """Return the memory usage from ``/proc/meminfo``; used is total minus available.
+
+    ``shrinkable``: bytes of reclaimable cache that the kernel counts as used.
+    """
     values = parse_meminfo(text)
     total, available = values["MemTotal"], min(values["MemTotal"], values["MemAvailable"] + shrinkable)
     swap = Space(values["SwapTotal"], values["SwapTotal"] - values["SwapFree"])
@@ -132,14 +135,14 @@ def parse_memory(text: str, shrinkable: int = 0) -> Memory:
 
 
 def parse_net_dev(text: str) -> dict[str, Traffic]:
-    """``/proc/net/dev``: by interface."""
+    """Return the traffic of each interface from ``/proc/net/dev``."""
     rows = (line.partition(":") for line in text.splitlines() if ":" in line)
     counters = ((name.strip(), rest.split()) for name, _, rest in rows)
     return {name: Traffic(int(words[0]), int(words[8])) for name, words in counters if len(words) > 8}
 
 
 def parse_traffic(text: str) -> Traffic:
-    """``/proc/net/dev``: all network cards together.
+    """Return the total traffic of all physical NICs from ``/proc/net/dev``.
 
     Bridges, bonds, VLANs and guests' devices would count the same traffic again.
     """
@@ -148,19 +151,19 @@ def parse_traffic(text: str) -> Traffic:
 
 
 def parse_pressure(text: str) -> Pressure:
-    """One of ``/proc/pressure/``."""
+    """Parse a file in ``/proc/pressure/``."""
     found = {kind: float(value) for kind, value in _PRESSURE.findall(text)}
     return Pressure(some=found.get("some"), full=found.get("full"))
 
 
 def parse_shrinkable_arc(text: str) -> int:
-    """``/proc/spl/kstat/zfs/arcstats``: the part of ZFS's cache that it gives back under pressure."""
+    """Return the bytes that the ZFS ARC can release under memory pressure, from `ARC_FILE`."""
     values = _arc_values(text)
     return max(0, values.get("size", 0) - values.get("c_min", 0))
 
 
 def parse_arc_limit(text: str) -> int:
-    """``/proc/spl/kstat/zfs/arcstats``: the size to which ZFS's cache may grow."""
+    """Return the maximum size of the ZFS ARC, from `ARC_FILE`."""
     return _arc_values(text).get("c_max", 0)
 
 
@@ -170,7 +173,7 @@ def _arc_values(text: str) -> dict[str, int]:
 
 
 def parse_arc(text: str) -> int:
-    """``/proc/spl/kstat/zfs/arcstats``."""
+    """Return the current size of the ZFS ARC, from `ARC_FILE`."""
     for line in text.splitlines():
         words = line.split()
         if len(words) == 3 and words[0] == "size":
@@ -179,7 +182,7 @@ def parse_arc(text: str) -> int:
 
 
 def node_value(usage: NodeUsage, now: int, *, old: bool = False) -> bytes:
-    """What the cluster is told of the node; ``old``: in the format before 9.0."""
+    """Encode the node's metrics for publishing to the cluster. ``old`` selects the format before 9.0."""
     memory = usage.memory
     cpu, root, traffic = usage.cpu, usage.root, usage.traffic
     known = {
@@ -205,7 +208,7 @@ def node_value(usage: NodeUsage, now: int, *, old: bool = False) -> bytes:
 
 
 def pressure_columns(pressure: Mapping[str, Pressure]) -> dict[str, object]:
-    """By the names of the columns; a kind of value takes those that it has."""
+    """Return the pressure values by RRD column name. Each RRD kind uses only the columns that it has."""
     found: dict[str, object] = {}
     for kind, shares in pressure.items():
         found |= {f"pressure{kind}some": shares.some, f"pressure{kind}full": shares.full}

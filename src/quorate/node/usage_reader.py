@@ -1,4 +1,4 @@
-"""Reads this node's usage: /proc, the root file system. What is not there stays unknown."""
+"""Reads this node's usage from /proc and the root file system. Unavailable values are None."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from quorate.node import usage as node_usage
 from quorate.node.usage import CpuTimes, NodeUsage, Space
 
 MAX_TEXT = 1 << 20
-"""Bytes of one text of the kernel; /proc/stat of a large host has some 100 kB."""
+"""Maximum bytes read from one /proc file; /proc/stat of a large host has about 100 kB."""
 
 T = TypeVar("T")
 
 
 class HostReader:
-    """Keeps the processors' times of the last reading: their load is that of the time since."""
+    """Samples the node's usage. Keeps the last CPU times, to compute CPU usage since the previous sample."""
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
@@ -56,7 +56,7 @@ class HostReader:
         return Space(total, total - status.f_bfree * status.f_frsize)
 
     def _parse(self, path: str, parse: Callable[[str], T], *, missing: T | None = None) -> T | None:
-        """``missing``: what it means that there is no such text; an invalid one is unknown."""
+        """Parse a file. Return ``missing`` if it does not exist, and None if it is unreadable or invalid."""
         try:
             with self._settings.at(path).open(encoding="ascii", errors="replace") as file:
                 return parse(file.read(MAX_TEXT))

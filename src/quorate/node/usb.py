@@ -15,7 +15,7 @@ _HUB_CLASS: Final = 9
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UsbDevice:
-    """``id``: ``vvvv:pppp``. ``ports``: the way from the root hub, which has none. ``speed``: Mbit/s."""
+    """``id``: ``vvvv:pppp``. ``ports``: the path from the root hub, empty for that hub. ``speed``: Mbit/s."""
 
     path: Path
     id: str

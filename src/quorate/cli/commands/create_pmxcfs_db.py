@@ -18,7 +18,7 @@ EXIT_FAILURE = 255
 
 
 def main(arguments: Sequence[str], now: int) -> int:
-    """Exit code. ``now`` is the mtime of everything, seconds."""
+    """Run the command; return the exit status. ``now`` is the mtime of all entries, in epoch seconds."""
     if len(arguments) != 2:
         print(USAGE, file=sys.stderr)
         return EXIT_FAILURE

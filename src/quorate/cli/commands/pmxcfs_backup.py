@@ -25,7 +25,7 @@ PARTLY: Final = 2
 
 
 def main(arguments: Sequence[str], settings: Settings, now: int) -> int:
-    """Run the command; the exit status. ``now``: seconds, for the names of backups."""
+    """Run the command; return the exit status. ``now`` (epoch seconds) is used in backup names."""
     options = _parser(settings).parse_args(arguments)
     try:
         return int(options.run(options, settings, now))

@@ -40,7 +40,7 @@ class _Parser(argparse.ArgumentParser):
 
 
 def main(arguments: Sequence[str], settings: Settings, now: int) -> int:
-    """Run the command; the exit status. ``now``: seconds, for the names of backups."""
+    """Run the command; return the exit status. ``now`` (epoch seconds) is used in backup names."""
     parser = _Parser(prog="pmxcfs-check", description=DESCRIPTION, epilog=EPILOG)
     parser.add_argument("--repair", action="store_true", help="repair, after a backup")
     parser.add_argument(
@@ -54,7 +54,7 @@ def main(arguments: Sequence[str], settings: Settings, now: int) -> int:
     try:
         if not database.is_file():
             raise OSError(f"there is no database '{database}'")
-        # In the daemon's own place make the lock file, so that none starts now.
+        # For the daemon's own database, create the lock file so that pmxcfs cannot start meanwhile.
         with daemon_stopped(database, create=database == settings.database):
             examination = examine(database)
             _tell(database, examination)

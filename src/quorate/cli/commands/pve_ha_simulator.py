@@ -23,7 +23,7 @@ Simulate a cluster, and print each decision as [time, node, kind, ..., reason].
 
 
 def main(argv: Sequence[str]) -> int:
-    """Needs neither root nor a cluster."""
+    """Run the simulator; return the exit status. Needs neither root nor a cluster."""
     if list(argv) in (["--help"], ["-h"], ["help"]):
         print(USAGE, end="")
         return 0

@@ -87,7 +87,7 @@ def build_tree(settings: Settings) -> CommandTree:
 
 
 def _build_command(settings: Settings) -> Command:
-    """Unlike the API's path, the command has a default for the storage."""
+    """Declare ``pveam build``. Unlike the API operation, it has a default storage."""
     entry = Entry("POST /nodes/{node}/storage/{storage}/build-template", silent=True)
     command = operation_command(settings, "build", entry, by_name(OPERATIONS)[entry.operation])
     storage = replace(command.parameters["storage"], optional=True, default="local")

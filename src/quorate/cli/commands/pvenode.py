@@ -59,7 +59,7 @@ GROUPS: Final = (
     "migrateall",
 )
 FILES: Final = {"cert set": ("certificates", "key")}
-"""Parameters that a command takes as the names of files."""
+"""The parameters that each command takes as file names."""
 
 _BY_NAME: Final = by_name(
     [*CERTIFICATES, *CONFIG, *GUESTS, *MIGRATION, *NETWORK, *NETWORK_TRIAL, *TASKS, *WAKE]
@@ -68,7 +68,7 @@ _LOG: Final = _BY_NAME["GET /nodes/{node}/tasks/{upid}/log"]
 
 
 def main(argv: Sequence[str], settings: Settings | None = None) -> int:
-    """Run ``pvenode`` with the words behind its name; returns the exit status."""
+    """Run ``pvenode`` with these arguments; return the exit status."""
     settings = settings or Settings()
     return run_tree(build_tree(settings), argv, settings)
 
@@ -79,7 +79,7 @@ def entry() -> NoReturn:
 
 
 def build_tree(settings: Settings) -> CommandTree:
-    """All commands, bound to ``settings``."""
+    """Return all commands, bound to ``settings``."""
 
     def log(params: dict[str, Any]) -> int:
         from quorate.tasks import local_node

@@ -16,7 +16,7 @@ from quorate.tasks import local_node
 
 
 def main(argv: Sequence[str], settings: Settings | None = None) -> int:
-    """Also where nothing of the cluster runs."""
+    """Print the report; return the exit status. Works even if no cluster service is running."""
     if argv:
         print("USAGE: pvereport", file=sys.stderr)
         return 255

@@ -18,7 +18,7 @@ USAGE: Final = "USAGE: pveversion [--verbose]"
 
 
 def main(argv: Sequence[str], run: Runner = run_command) -> int:
-    """One line that programs for the original parse; with ``--verbose`` the versions of all packages."""
+    """Print the version line that tools for the original parse; with ``--verbose``, all package versions."""
     words = [word.lstrip("-") for word in argv]
     if any(not word or not "verbose".startswith(word) for word in words):
         print(USAGE, file=sys.stderr)
@@ -38,9 +38,9 @@ def main(argv: Sequence[str], run: Runner = run_command) -> int:
 
 
 def _installed(run: Runner) -> dict[str, str]:
-    """Versions of the packages that are installed; none on a host without dpkg."""
+    """Return the versions of the installed packages; empty on a host without dpkg."""
     argv = ["dpkg-query", "--showformat", "${db:Status-Status} ${Package} ${Version}\n", "--show", *PACKAGES]
-    result = run(argv, check=False)  # fails where one of them is missing
+    result = run(argv, check=False)  # exits non-zero if any package is missing
     if result.status == NOT_FOUND:
         return {}
     lines = (line.split() for line in result.stdout.splitlines())

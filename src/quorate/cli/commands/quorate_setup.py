@@ -21,12 +21,12 @@ from quorate.node.host import Host
 from quorate.takeover.report import CheckError, check_host
 
 PACKAGED = Path("/usr/lib/quorate")
-"""The environment of the Debian package."""
+"""The Python environment of the Debian package."""
 DESCRIPTION = "Run the programs of this Python environment as services of the host."
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Run one command; the exit status."""
+    """Run one command; return the exit status."""
     parser = argparse.ArgumentParser(prog="quorate-setup", description=DESCRIPTION)
     commands = parser.add_subparsers(dest="command", required=True)
     for name, text in (

@@ -134,7 +134,7 @@ def _verify(stream: ArchiveStream, header: Header, _params: dict[str, Any]) -> N
 
 
 def _extract(stream: ArchiveStream, header: Header, params: dict[str, Any]) -> None:
-    """Leaves nothing behind if the archive turns out to be damaged."""
+    """Extract the archive into a new directory, which is removed if the archive is damaged."""
     directory = Path(params["directory"])
     names = [device.name for device in header.devices.values()]
     wanted = params["drives"].split(",") if "drives" in params else names

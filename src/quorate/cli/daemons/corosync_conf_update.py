@@ -1,6 +1,6 @@
-"""Gets the members' newer corosync.conf. A program of the units, not of users.
+"""Fetches a newer corosync.conf from the other members. Run by systemd units, not by users.
 
-Without an argument before Corosync starts; with ``--running`` for a node that has no quorum.
+It runs without arguments before Corosync starts, and with ``--running`` on a node without quorum.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from quorate.node.files import HostFileError
 from quorate.node.host import Host
 
 MUST_NOT_START: Final = 77
-"""The only status that keeps Corosync from starting: a fault in here must not."""
+"""The only exit status that keeps Corosync from starting, so that a crash of this program does not."""
 
 
 def entry() -> NoReturn:

@@ -50,7 +50,7 @@ _SHORT = {"d": "debug", "f": "foreground", "l": "local", "h": "help"}
 
 
 def parse(arguments: Sequence[str]) -> Options:
-    """Options from the command line. Raises UsageError."""
+    """Parse the command line. Raises UsageError."""
     chosen: dict[str, bool] = {}
     positional: list[str] = []
     rest = list(arguments)
@@ -86,7 +86,7 @@ def main(arguments: Sequence[str], settings: Settings) -> int:
     if options.help:
         sys.stdout.write(USAGE)
         return 0
-    reason = compiled.use()  # before the first of these modules is imported
+    reason = compiled.use()  # must run before any of the compiled modules is imported
     from quorate.pmxcfs.daemon import daemon  # late: the help needs neither Corosync nor the kernel
 
     variant = f"in Python alone: {reason}" if reason else "compiled"

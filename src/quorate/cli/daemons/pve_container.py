@@ -23,7 +23,7 @@ QUORUM_TIMEOUT: Final = 120.0
 
 
 class _TaskOutput(Output):
-    """The starting task counts the warnings."""
+    """Prefixes warnings so that the start task can count them."""
 
     def warning(self, text: str) -> None:
         self.error(f"{unit.WARNING}{text}")
@@ -74,7 +74,7 @@ def _launch(config: ConfigStore, script: str) -> None:
 
 
 def _relaunch(config: ConfigStore, script: str) -> None:
-    """After a reboot from inside. The container never counted as stopped, so this needs no quorum."""
+    """Restart a container that rebooted itself. It never counted as stopped, so this needs no quorum."""
     from quorate.guests.lxc.run import cleanup
     from quorate.guests.lxc.run.launch import launch
 

@@ -16,7 +16,7 @@ def entry() -> None:
 
 
 def _serve(settings: Settings) -> None:
-    from quorate.ha.daemons.lrm import serve  # not before HA is in use
+    from quorate.ha.daemons.lrm import serve  # imported only once HA is in use
 
     serve(settings)
 

@@ -13,7 +13,7 @@ from quorate.supervisor.supervisor import ServiceError
 
 
 def run(settings: Settings) -> None:
-    """Raises ServiceError."""
+    """Run the daemon. Raises ServiceError."""
     if os.geteuid() != 0:
         raise ServiceError("please run as root")
     try:

@@ -52,7 +52,7 @@ def _clean(host: Host) -> None:
 
 
 def _remove_temporary(host: Host) -> None:
-    """In the cluster's files and the node's own."""
+    """Remove stale temporary files from the node's directories and, with quorum, from /etc/pve."""
     settings = host.settings
     own = (settings.corosync_dir, settings.state_dir, settings.at("/var/lib/pve-manager"))
     for directory in (*own, *([host.cfs.root] if host.cfs.quorate() else [])):
@@ -61,7 +61,7 @@ def _remove_temporary(host: Host) -> None:
 
 
 def _remove_graphs(host: Host) -> None:
-    """Without quorum the lists may be old."""
+    """Remove the RRD files of deleted objects. Skipped without quorum, when the lists may be stale."""
     if not host.cfs.quorate():
         return
     guests = {str(vmid) for vmid in host.cfs.guests()}
@@ -76,7 +76,7 @@ def _remove_graphs(host: Host) -> None:
 
 
 def _remove_container_logs(host: Host) -> None:
-    """HA moves a container away from a node that is down, which keeps its log."""
+    """Remove the logs of containers no longer on this node, such as those HA moved while it was down."""
     if host.cfs.quorate():
         local = {vmid for vmid, guest in host.cfs.guests().items() if guest.node == host.node}
         output_log.discard_others(host.settings, local)

@@ -1,6 +1,6 @@
-"""Waits at boot, before guests are started, as long as the node's settings say (pvecm 10).
+"""Delays the start of guests at boot by the time set in the node config (pvecm 10).
 
-A program of the unit pve-guests, not of users: it takes no arguments and never fails.
+Run by the pve-guests unit, not by users. It takes no arguments and never fails.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ def entry() -> NoReturn:
 
 
 def main(settings: Settings, node: str, sleep: Callable[[float], None] = time.sleep) -> int:
-    """Guests whose start waits too short are a smaller evil than guests that are not started."""
+    """Sleep for the configured delay. Always return 0: starting guests early is better than not at all."""
     try:
         content = Cfs(settings).read(path_of(node))
     except FileNotFoundError:

@@ -23,11 +23,11 @@ CLUSTER_PACKAGES: Final = (
     "openssh-server",
     "python3",
 )
-"""What matters for a cluster, in the order of the output."""
+"""The packages relevant to a cluster, in output order."""
 QUERY_TIMEOUT: Final = 25.0
 """Seconds for one command. APT may have to rebuild its cache; a few of them must fit into one API call."""
 REFRESH_TIMEOUT: Final = 1800.0
-"""Seconds; APT gives up on a silent server by itself, so this only ends a download that crawls."""
+"""Seconds. APT has its own timeout for an unresponsive server, so this only aborts a very slow download."""
 
 _LITERAL_NAMES: Final = ("-o", "APT::Cmd::Pattern-Only=true")
 """Otherwise APT takes an unknown name with '.' or '+' for a regular expression."""
@@ -49,7 +49,7 @@ class Package:
 
 
 def refresh(run: Runner, *, quiet: bool = False) -> None:
-    """Download the package lists, with APT's output on ours. Fails if any repository does."""
+    """Download the package lists, passing APT's output through. Fails if any repository does."""
     argv = ["apt-get", "update", "--error-on=any", "-qq" if quiet else "-q"]
     run(argv, timeout=REFRESH_TIMEOUT, interactive=True)
 

@@ -15,7 +15,7 @@ from quorate.node.apt.parsers import Stanza, parse_stanzas
 MAIN_FILE: Final = "/etc/apt/sources.list"
 DIRECTORY: Final = "/etc/apt/sources.list.d"
 MAX_BYTES: Final = 1 << 20
-"""Of one file; one with an embedded signing key has a few kB."""
+"""Size limit per file; one with an embedded signing key has a few kB."""
 
 _FILE_NAME: Final = re.compile(r"[\w:-][\w.:-]*\.(list|sources)", re.ASCII)
 """APT ignores files with other names."""
@@ -137,7 +137,7 @@ def _decode(content: bytes) -> str:
 
 
 def _options(stanza: Stanza) -> dict[str, list[str]]:
-    """An embedded signing key stays one value."""
+    """Return the stanza's options. An embedded signing key is kept as one value."""
     return {
         name: [value.strip()] if "-----BEGIN" in value else value.split()
         for name, value in stanza.fields.items()

@@ -1,4 +1,4 @@
-"""What ``ip -json address show`` lists. Pure."""
+"""Parses the output of ``ip -json address show``. Pure."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from typing import Any
 
 
 def parse_links(text: str) -> list[dict[str, Any]]:
-    """Interfaces in the program's own words, with the addresses that were asked for in ``addr_info``.
+    """Return the interfaces as ``ip`` reports them, with the matching addresses in ``addr_info``.
 
-    What its filters leave out are empty objects. Raises ValueError.
+    Drops the empty objects that ``ip`` prints for filtered entries. Raises ValueError.
     """
     found = json.loads(text or "[]")
     try:

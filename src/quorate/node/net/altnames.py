@@ -1,4 +1,4 @@
-"""Alternative names of network interfaces, from the kernel's routing socket."""
+"""Reads the alternative names of network interfaces over rtnetlink."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _log = logging.getLogger(__name__)
 
 ANSWER_SECONDS: Final = 2.0
 MAX_ANSWER: Final = 4 << 20
-"""Some thousand interfaces with all that the kernel says of them."""
+"""Size limit of a link dump, enough for a few thousand interfaces."""
 
 _MESSAGE: Final = struct.Struct("=IHHII")
 _LINK: Final = struct.Struct("=BxHiII")
@@ -22,11 +22,11 @@ _ERROR, _DONE = 2, 3
 _REQUEST, _DUMP = 0x1, 0x300
 _IFNAME, _PROPERTIES, _ALTERNATIVE = 3, 52, 53
 _TYPE: Final = 0x3FFF
-"""Without the flags of an attribute's type."""
+"""Masks out the flag bits of an attribute type."""
 
 
 def alternative_names() -> dict[str, list[str]]:
-    """Interface -> its other names, where it has any. Empty where the kernel does not say."""
+    """Return the alternative names of each interface that has any; empty if the query fails."""
     try:
         return parse_links(_dump())
     except OSError as err:
@@ -35,7 +35,7 @@ def alternative_names() -> dict[str, list[str]]:
 
 
 def parse_links(data: bytes) -> dict[str, list[str]]:
-    """The names in the messages of a dump of links; what is cut off or malformed is left out."""
+    """Extract the alternative names from a link dump, skipping truncated or malformed messages."""
     found = {}
     for kind, message in _messages(data):
         if kind != _NEW_LINK or len(message) < _LINK.size:

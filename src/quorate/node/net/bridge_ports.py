@@ -41,14 +41,14 @@ class Port:
 
     @classmethod
     def of(cls, name: str, options: Mapping[str, str]) -> Self:
-        """Build it from the sub-keys of a ``netN`` option that has a bridge. Raises BridgeError."""
+        """Build a port from the sub-keys of a ``netN`` option that has a bridge. Raises BridgeError."""
         tag = _vlan(options["tag"]) if options.get("tag") else None
         trunks = tuple(_vlan_range(text) for text in options.get("trunks", "").split(";") if text)
         return cls(name, options["bridge"], tag, trunks, _rate(options.get("rate", "0")))
 
 
 def bridge_mtu(host: Host, bridge: str) -> int:
-    """Raises BridgeError if there is no such bridge."""
+    """Return the bridge's MTU. Raises BridgeError if there is no such bridge."""
     if "/" in bridge or not _sysfs(host, bridge, "bridge").is_dir():
         raise BridgeError(
             f"bridge '{bridge}' does not exist on node '{host.node}': create it there, for example with"
@@ -129,7 +129,7 @@ def set_rate(host: Host, name: str, rate: float) -> None:
 
 
 def _set_vlans(host: Host, port: Port) -> None:
-    """A port with neither a tag nor trunks carries all VLANs, which router VMs rely on."""
+    """Set the port's VLANs. Without a tag or trunks it carries all VLANs, which router VMs rely on."""
     trunks = port.trunks or (() if port.tag is not None else ((NATIVE_VLAN + 1, MAX_VLAN),))
     native = port.tag or NATIVE_VLAN
     default = int(_sysfs(host, port.bridge, "bridge", "default_pvid").read_text())

@@ -1,8 +1,7 @@
-"""Changes an interface in ``/etc/network/interfaces``, and only the lines that are affected.
+"""Edits an interface in ``/etc/network/interfaces``, changing only the affected lines. Pure.
 
-A patch says field by field what the interface is to have: a text sets it, None takes it away, a field that is
-not named stays. Fields are those of `interfaces`, addresses as ``cidr`` and ``cidr6``. Pure; whether the
-result makes sense is judged by `ifacerules`.
+A patch maps fields to values: a string sets the field, None removes it, and omitted fields are unchanged. The
+fields are those of `interfaces`, with addresses as ``cidr`` and ``cidr6``. `ifacerules` validates the result.
 """
 
 from __future__ import annotations
@@ -32,23 +31,23 @@ OPTIONS: Final = {
     "vlan-raw-device": "vlan-raw-device",
     "mtu": "mtu",
 }
-"""Fields that are one option of the file, as a new line is spelled, in the order of a new interface."""
+"""Maps each single-option field to its spelling in new lines, in the order used for a new interface."""
 _FOLLOWING: Final = tuple(key for key in ADDRESSES if key not in ("address", "gateway"))
 _INDENT: Final = "\t"
 
 
 def defined(text: str) -> set[str]:
-    """Every interface that the file configures, also in forms that are left alone."""
+    """Return all interfaces that the file configures, including those with unsupported stanzas."""
     return {stanza.iface for stanza in parse(text) if stanza.iface is not None}
 
 
 def left_alone(text: str) -> set[str]:
-    """Interfaces whose stanzas have a form that is not understood, so that they cannot be changed here."""
+    """Return the interfaces that cannot be edited because their stanza format is unsupported."""
     return {s.iface for s in parse(text) if s.iface is not None and s.family is None}
 
 
 def create(text: str, name: str, patch: Patch, *, automatic: bool) -> str:
-    """The text with a new interface at its end."""
+    """Return the text with a new interface appended."""
     stanzas = parse(text)
     if stanzas:
         _end(stanzas[-1], -1)
@@ -60,8 +59,10 @@ def create(text: str, name: str, patch: Patch, *, automatic: bool) -> str:
 
 
 def change(text: str, name: str, patch: Patch, *, automatic: bool | None = None) -> str:
-    """The text with the patch applied to the interface, which has a stanza. ``automatic``: see `Interface`'s
-    ``autostart``; None leaves it."""
+    """Return the text with the patch applied to the interface, which must have a stanza.
+
+    ``automatic`` sets the interface's ``autostart``; None leaves it unchanged.
+    """
     stanzas = parse(text)
     for field in OPTIONS:
         if field in patch:
@@ -82,7 +83,7 @@ def change(text: str, name: str, patch: Patch, *, automatic: bool | None = None)
 
 
 def remove(text: str, name: str) -> str:
-    """The text without the interface."""
+    """Return the text with the interface removed."""
     stanzas = parse(text)
     _forget(stanzas, name, lambda stanza: is_automatic(stanza) or stanza.keyword.startswith("allow-"))
     was_last = bool(stanzas) and stanzas[-1].iface == name
@@ -91,7 +92,7 @@ def remove(text: str, name: str) -> str:
             _drop(stanza)
     left = [stanza for stanza in stanzas if stanza.lines]
     if was_last and left and not left[-1].lines[-1].raw.strip():
-        left[-1].lines.pop()  # it kept apart what is gone
+        left[-1].lines.pop()  # the blank line before the removed stanza
     return _render(text, left)
 
 
@@ -114,8 +115,10 @@ def _set_option(stanzas: list[Stanza], name: str, field: str, value: str | None)
 def _set_lines(
     own: list[Stanza], keys: tuple[str, ...], spelling: str, value: str | None, family: str = ""
 ) -> None:
-    """Have the option once with this value: in the place of the last line that had it, which is the one that
-    counts, else behind the other options of the first stanza. ``family``: whose line it is."""
+    """Set an option, or remove it if ``value`` is None. ``family`` restricts this to one address family.
+
+    Replaces the last occurrence, which is the effective one, or else appends to the first stanza's options.
+    """
     options = [(stanza, stanza.options_of(family) if family else stanza.options) for stanza in own]
     found = [(stanza, line) for stanza, lines in options for line in lines if line.key in keys]
     if value is None:
@@ -145,25 +148,25 @@ def _set_address(stanzas: list[Stanza], name: str, family: str, cidr: str | None
         _insert(holder, _option("address", cidr, _indent_of(holder)), first=True)
     elif _cidr(holder, before, family) != cidr:
         _replace(holder, before, _option(before.words[0], cidr, _indent(before)))
-        # The others follow from it, and the old ones would be wrong.
+        # Netmask, broadcast and network derive from the CIDR; the old values would be wrong.
         for line in [line for line in holder.options_of(family) if line.key in _FOLLOWING]:
             holder.lines.remove(line)
 
 
 def _take_address(stanzas: list[Stanza], stanza: Stanza, family: str) -> None:
-    """Without its first address; a stanza of the second family that was for nothing else goes."""
+    """Remove the stanza's first address. An additional inet6 stanza that becomes empty is removed too."""
     line = _address(stanza, family)
     if line is None:
         return
     stanza.lines.remove(line)
     if _address(stanza, family) is not None:
-        return  # there are more of them
+        return  # other addresses remain
     for other in [other for other in stanza.options_of(family) if other.key in ADDRESSES]:
         stanza.lines.remove(other)
     others = [other for other in _of(stanzas, stanza.iface or "") if other is not stanza]
     if stanza.family == "inet6" and others and not stanza.options and not stanza.comments:
         before = stanzas[stanzas.index(stanza) - 1]
-        # The blank line behind it is now that of what stands in front.
+        # Keep the trailing blank line only if the preceding stanza has none.
         separated = not before.lines or not before.lines[-1].raw.strip()
         stanza.lines[:] = stanza.lines[stanza.end + separated :]
     elif stanza.method == "static":
@@ -171,14 +174,14 @@ def _take_address(stanzas: list[Stanza], stanza: Stanza, family: str) -> None:
 
 
 def _new_family(stanzas: list[Stanza], name: str, family: str) -> Stanza:
-    """A stanza for the interface's other family: IPv4 before its first one, IPv6 behind its last."""
+    """Insert a stanza for the interface's other family: IPv4 before its first, IPv6 after its last."""
     own = _of(stanzas, name)
     stanza = _stanza(f"iface {name} {family} static\n")
     if family == "inet6":
         last = own[-1]
         place = stanzas.index(last) + 1
         _end(last, -1)
-        # What follows the last one behind a blank line stays in front of what it belongs to.
+        # Comments after a blank line belong to the next stanza, so keep them directly before it.
         stanza.lines += last.lines[last.end :]
         del last.lines[last.end :]
         last.lines.append(Line("\n"))
@@ -190,12 +193,12 @@ def _new_family(stanzas: list[Stanza], name: str, family: str) -> Stanza:
 
 
 def _address(stanza: Stanza, family: str) -> Line | None:
-    """The line of the first address, which is the interface's; ifupdown2 allows more."""
+    """Return the line of the first (primary) address; ifupdown2 allows several."""
     return next((line for line in stanza.options_of(family) if line.key == "address"), None)
 
 
 def _cidr(stanza: Stanza, line: Line, family: str) -> str:
-    """What the address line says together with the netmask's."""
+    """Combine the address line and the netmask line into CIDR notation."""
     address, slash, mask = line.value.partition("/")
     if not slash:
         mask = next((other.value for other in stanza.options_of(family) if other.key == "netmask"), "")
@@ -203,12 +206,12 @@ def _cidr(stanza: Stanza, line: Line, family: str) -> str:
 
 
 def _set_method(stanza: Stanza, method: str) -> None:
-    """In the stanza's first line, whatever else stands there."""
+    """Replace the method in the stanza's header, preserving the rest of the line."""
     line = stanza.lines[0]
     pattern = rf"(iface\s+\S+\s+{stanza.family}\s+)\S+"
     raw, count = re.subn(pattern, rf"\g<1>{method}", line.raw, count=1)
     text = re.sub(pattern, rf"\g<1>{method}", line.text, count=1)
-    # Continued over several lines: written anew on one.
+    # If a continuation prevents the match, rewrite the header as one line.
     stanza.lines[0] = Line(raw, text) if count else Line(f"{text}\n", text)
 
 
@@ -219,7 +222,7 @@ def _set_comments(own: list[Stanza], text: str) -> None:
     if not own:
         return
     wanted = [f"#{line}" for line in text.replace("\r", "").removesuffix("\n").split("\n")] if text else []
-    # Some readers go on behind a backslash in comments too.
+    # Some parsers treat a trailing backslash as a continuation even in comments.
     wanted = [f"{line} " if line.endswith("\\") else line for line in wanted]
     present = [f"#{comment_of(line)}" for stanza in own for line in stanza.comments]
     if wanted == present:
@@ -242,13 +245,13 @@ def _set_automatic(stanzas: list[Stanza], name: str, automatic: bool) -> None:
 
 
 def _forget(stanzas: list[Stanza], name: str, which: Callable[[Stanza], bool]) -> None:
-    """Take the name out of the lists of these stanzas, and a list that is empty then."""
+    """Remove the name from the interface lists of the matching stanzas; drop lists that become empty."""
     for stanza in stanzas:
         if not which(stanza) or name not in stanza.words[1:]:
             continue
         line = stanza.lines[0]
         if set(stanza.words[1:]) == {name}:
-            # A comment behind it must not become one of the stanza in front.
+            # A following comment must not become part of the preceding stanza.
             apart = len(stanza.lines) > 1 and stanza.lines[1].is_comment
             stanza.lines[:1] = [Line("\n")] if apart else []
             continue
@@ -264,7 +267,7 @@ def _forget(stanzas: list[Stanza], name: str, which: Callable[[Stanza], bool]) -
 
 
 def _render(before: str, stanzas: list[Stanza]) -> str:
-    """The new text. Lines that were not there before end as the others do."""
+    """Render the stanzas, giving new lines the file's existing line ending."""
     if line_end(before) != "\r\n":
         return render(stanzas)
     known = {line.raw for stanza in parse(before) for line in stanza.lines}
@@ -295,7 +298,7 @@ def _replace(stanza: Stanza, line: Line, new: Line) -> None:
 
 
 def _insert(stanza: Stanza, line: Line, *, first: bool = False) -> None:
-    """Behind the last option, so that comments stay at the end; or before all others."""
+    """Insert an option after the last one, so that comments stay at the end; with ``first``, at the top."""
     last = max((number for number, each in enumerate(stanza.lines) if each.text), default=0)
     place = 1 if first else last + 1
     _end(stanza, place - 1)
@@ -303,11 +306,11 @@ def _insert(stanza: Stanza, line: Line, *, first: bool = False) -> None:
 
 
 def _drop(stanza: Stanza) -> None:
-    """Leave nothing of a stanza but comments behind it that are not its own."""
+    """Remove a stanza's lines, except trailing comments that do not belong to it."""
     rest = stanza.lines[stanza.end :]
     stanza.lines[:] = rest if any(line.is_comment for line in rest) else []
 
 
 def _end(stanza: Stanza, number: int) -> None:
-    """Nothing is put behind a line that has no end, as the last one of a file may be."""
+    """Terminate a line so that another can follow; the last line of a file may lack a newline."""
     stanza.lines[number] = stanza.lines[number].ended()

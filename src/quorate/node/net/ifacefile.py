@@ -1,7 +1,7 @@
-"""Splits ``/etc/network/interfaces`` into stanzas that reproduce every byte.
+"""Splits ``/etc/network/interfaces`` into stanzas that round-trip byte for byte. Pure.
 
-The grammar alone: lines, continuations, where a stanza begins. What options mean is in `interfaces`, changes
-are made by `ifaceedit`. Pure.
+Covers only the syntax: lines, continuations and stanza boundaries. `interfaces` interprets the options, and
+`ifaceedit` edits them.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Final
 
 FAMILIES: Final = ("inet", "inet6")
 ADDRESSES: Final = ("address", "netmask", "broadcast", "network", "gateway")
-"""Options that concern one family."""
+"""Options that are specific to one address family."""
 _KEYWORDS: Final = frozenset(
     (
         "auto",
@@ -28,15 +28,17 @@ _KEYWORDS: Final = frozenset(
     )
 )
 _COMMANDS: Final = frozenset(("pre_up", "up", "post_up", "pre_down", "down", "post_down"))
-"""Options whose value is a shell's business."""
+"""Options whose value is a shell command."""
 _PHYSICAL: Final = re.compile(r"[^\n]*\n|[^\n]+")
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Line:
-    """One logical line. ``raw``: as it stands in the file, one line or, continued, several; ``text``: what it
-    says, empty for blank lines and comments; ``is_open``: the file ends where it should go on. Two lines that
-    say the same are still two."""
+    """One logical line, compared by identity.
+
+    ``raw``: the source text, including continuation lines. ``text``: the content, empty for blank lines and
+    comments. ``is_open``: the file ends in the middle of a continuation.
+    """
 
     raw: str
     text: str = ""
@@ -49,19 +51,22 @@ class Line:
 
     @property
     def key(self) -> str:
-        """The option's name as one finds it in either spelling: underscores, no dashes."""
+        """The option's name, with dashes normalized to underscores."""
         return (self.words or [""])[0].replace("-", "_")
 
     @property
     def value(self) -> str:
-        """Without a comment behind it. To ifupdown2 its words are further ports, which it does not find."""
+        """The option's value, without a trailing comment unless it is a shell command.
+
+        ifupdown2 reads the words of such a comment as additional, nonexistent ports.
+        """
         value = self.text[len((self.words or [""])[0]) :].strip()
         return value if self.key in _COMMANDS else re.sub(r"(?:^|\s+)#.*", "", value, flags=re.DOTALL)
 
     def ended(self) -> Line:
-        """The same so that another line can follow it."""
+        """Return this line terminated, so that another line can follow it."""
         raw = self.raw if self.raw.endswith("\n") else f"{self.raw}\n"
-        # A line that goes on is ended by an empty one.
+        # An empty line terminates an open continuation.
         return (
             self
             if raw == self.raw and not self.is_open
@@ -71,7 +76,7 @@ class Line:
 
 @dataclass(slots=True, eq=False)
 class Stanza:
-    """A keyword's line and what follows up to the next; before the first keyword there may be one without."""
+    """A keyword line and all lines up to the next one. The first stanza of a file may have no keyword."""
 
     lines: list[Line] = field(default_factory=list)
 
@@ -86,14 +91,13 @@ class Stanza:
 
     @property
     def iface(self) -> str | None:
-        """The interface that it configures."""
+        """The interface that this stanza configures, if any."""
         words = self.words
         return words[1] if self.keyword == "iface" and len(words) > 1 else None
 
     @property
     def family(self) -> str | None:
-        """``inet``, ``inet6``, or empty for both, as ifupdown2 has it. None where the stanza has another
-        form, which is left alone."""
+        """``inet``, ``inet6``, or empty for both (ifupdown2). None for other, uneditable stanzas."""
         if self.iface is None:
             return None
         family = "".join(self.words[2:3])
@@ -101,11 +105,11 @@ class Stanza:
 
     @property
     def method(self) -> str:
-        """Empty where ifupdown2 finds it out by the addresses."""
+        """The address method; empty if ifupdown2 infers it from the addresses."""
         return "".join(self.words[3:4]) if self.family is not None else ""
 
     def options_of(self, family: str) -> list[Line]:
-        """Its options without the addresses of the other family."""
+        """Return the options that apply to ``family``, excluding the other family's addresses."""
         if self.family != "":
             return self.options if self.family == family else []
         other = {"inet": "inet6", "inet6": "inet"}[family]
@@ -117,8 +121,10 @@ class Stanza:
 
     @property
     def end(self) -> int:
-        """How many lines belong to it. Behind a blank line comments belong to what follows, which begins
-        with the next keyword; directly behind the options they are its own."""
+        """The number of lines that belong to this stanza.
+
+        Comments directly after the options are included; those after a blank line belong to the next stanza.
+        """
         count = 1
         for number, line in enumerate(self.lines[1:], 2):
             if line.text or (line.is_comment and count == number - 1):
@@ -127,12 +133,12 @@ class Stanza:
 
     @property
     def comments(self) -> list[Line]:
-        """Its own comments."""
+        """The comments that belong to this stanza."""
         return [line for line in self.lines[1 : self.end] if line.is_comment]
 
 
 def parse(text: str) -> list[Stanza]:
-    """The file's stanzas; `render` gives back the text."""
+    """Split the text into stanzas; `render` is the inverse."""
     stanzas: list[Stanza] = []
     for line in _logical(text):
         if not stanzas or (line.text and is_keyword(line.words[0])):
@@ -146,25 +152,27 @@ def render(stanzas: Iterable[Stanza]) -> str:
 
 
 def is_keyword(word: str) -> bool:
-    """Whether a line that begins so begins a stanza."""
+    """Return whether a line with this first word starts a stanza."""
     return word in _KEYWORDS or word.startswith("allow-")
 
 
 def family_of(option: Line) -> str | None:
-    """Whose address it has; None for an option that both families may have."""
+    """Return the option's address family, or None if it is not specific to one."""
     if option.key not in ADDRESSES:
         return None
     return "inet6" if ":" in option.value else "inet"
 
 
 def is_automatic(stanza: Stanza) -> bool:
-    """Whether it names interfaces that are brought up at boot. Those of ``allow-hotplug`` are when the kernel
-    finds the card."""
+    """Return whether the stanza lists interfaces that are brought up at boot.
+
+    This includes ``allow-hotplug``, whose interfaces come up when the kernel detects the NIC.
+    """
     return stanza.keyword in ("auto", "allow-auto", "allow-hotplug")
 
 
 def _logical(text: str) -> Iterator[Line]:
-    """Lines that end with a backslash go on; comments between their parts belong to them."""
+    """Yield logical lines, joining backslash continuations and any comments between their parts."""
     raw = said = ""
     for physical in _PHYSICAL.findall(text):
         content = physical.removeprefix("\ufeff").removesuffix("\n").removesuffix("\r")

@@ -1,6 +1,6 @@
-"""Checks changes to a node's network interfaces. Pure.
+"""Validates changes to a node's network interfaces. Pure.
 
-Each rule looks at the configuration as it would be, and says what is wrong by the name of the parameter.
+Each rule checks the resulting configuration and reports errors by parameter name.
 """
 
 from __future__ import annotations
@@ -12,19 +12,19 @@ from typing import Final
 from quorate.node.net.interfaces import Interface
 
 MAX_NAME: Final = 15
-"""Characters of a name that the kernel takes."""
+"""The kernel's length limit for interface names."""
 MAX_VLAN: Final = 4094
 HASHING_MODES: Final = ("balance-xor", "802.3ad")
-"""Kinds of bonds that distribute by a policy."""
+"""Bond modes that use a transmit hash policy."""
 PRIMARY_MODES: Final = ("active-backup", "balance-tlb", "balance-alb")
 
 _PATTERNS: Final = frozenset({"regex", "glob", "all", "none"})
-"""Words among the ports of a bridge that are no interfaces."""
+"""Keywords in a bridge's port list that are not interface names."""
 _OVS_LISTS: Final = ("ovs_ports", "ovs_bonds")
 
 
 def problems(interfaces: Sequence[Interface], name: str, existing: Collection[str]) -> dict[str, str]:
-    """What is wrong with the interface ``name`` among all; ``existing``: names that the kernel knows."""
+    """Validate the interface ``name``; return errors by parameter. ``existing``: the kernel's interfaces."""
     own = next(interface for interface in interfaces if interface["iface"] == name)
     others = [interface for interface in interfaces if interface is not own]
     known = {str(interface["iface"]) for interface in interfaces} | set(existing)
@@ -44,7 +44,7 @@ def problems(interfaces: Sequence[Interface], name: str, existing: Collection[st
 
 
 def users_of(interfaces: Sequence[Interface], name: str) -> list[str]:
-    """Interfaces that are made of this one: bridges, bonds, VLANs, aliases."""
+    """Return the interfaces that are built on this one: bridges, bonds, VLANs, aliases."""
     found = []
     for interface in interfaces:
         parts = [*ports(interface), *_words(interface, "slaves")]
@@ -58,7 +58,7 @@ def users_of(interfaces: Sequence[Interface], name: str) -> list[str]:
 
 
 def ports(interface: Interface) -> list[str]:
-    """What a bridge connects, as far as it is named one by one."""
+    """Return a bridge's ports; empty if the list uses a pattern."""
     words = _words(interface, "bridge_ports")
     return [] if _PATTERNS & set(words) else words
 
@@ -140,8 +140,11 @@ def _reaches(
     interface: ipaddress.IPv4Interface | ipaddress.IPv6Interface,
     router: ipaddress.IPv4Address | ipaddress.IPv6Address,
 ) -> bool:
-    """Whether the gateway is in the network, or how it is reached is said by other lines or by nobody: hosts
-    with a single address and a gateway elsewhere are usual."""
+    """Return whether the gateway may be reachable.
+
+    It may be outside the subnet if it is link-local, if other options may add a route, or if the address is a
+    /32 or /128, which is a common setup.
+    """
     alone = interface.network.prefixlen == interface.max_prefixlen
     return router in interface.network or router.is_link_local or alone or bool(own.get(f"options{suffix}"))
 
@@ -177,7 +180,7 @@ def _bond(own: Interface, others: Sequence[Interface], known: set[str]) -> Probl
 
 
 def _part(own: Interface, others: Sequence[Interface], known: set[str], name: str) -> str | None:
-    """Why an interface cannot be a part of this bridge or bond."""
+    """Return why the interface ``name`` cannot be a member of this bridge or bond, or None if it can."""
     if name == own["iface"]:
         return "it cannot be part of itself"
     if name == "lo" or ":" in name:
@@ -227,7 +230,7 @@ def _alias(own: Interface, known: set[str]) -> Problems:
 
 
 def _masters(interfaces: Sequence[Interface], name: str) -> list[str]:
-    """Bridges and bonds that an interface is part of."""
+    """Return the bridges and bonds that an interface is a member of."""
     return [
         str(interface["iface"])
         for interface in interfaces
@@ -236,7 +239,7 @@ def _masters(interfaces: Sequence[Interface], name: str) -> list[str]:
 
 
 def _addresses_of(interface: Interface) -> Iterator[object]:
-    """Of both families, also those beyond the first: ifupdown2 takes several."""
+    """Yield all IPv4 and IPv6 addresses of the interface; ifupdown2 allows several per family."""
     yield from (interface.get("address"), interface.get("address6"))
     for key in ("options", "options6"):
         options = interface.get(key)

@@ -1,6 +1,6 @@
-"""The settings of each interface in ``/etc/network/interfaces``. Pure.
+"""Parses the settings of each interface in ``/etc/network/interfaces``. Pure.
 
-How the file is made of stanzas is known by `ifacefile`. Nothing is read here.
+`ifacefile` splits the file into stanzas.
 """
 
 from __future__ import annotations
@@ -39,14 +39,14 @@ FIELDS: Final = {
     "ovs_tag": "ovs_tag",
     "ovs_options": "ovs_options",
 }
-"""Option of the file, dashes as underscores -> field; the rest goes into ``options``."""
+"""Maps option names (dashes as underscores) to fields. Other options go into ``options``."""
 SUFFIXES: Final = {"inet": "", "inet6": "6"}
-"""Of the fields that each family has."""
+"""The field name suffix of each address family."""
 _YES: Final = frozenset({"yes", "on", "1", "true"})
 
 
 def parse_interfaces(text: str) -> list[Interface]:
-    """All interfaces but ``lo``, in the order of the file (``priority``)."""
+    """Return all interfaces except ``lo``, in file order (``priority``)."""
     found: dict[str, Interface] = {}
     automatic: set[str] = set()
     for stanza in parse(text):
@@ -68,12 +68,12 @@ def parse_interfaces(text: str) -> list[Interface]:
 
 
 def comment_of(line: Line) -> str:
-    """What a comment says."""
+    """Return a comment's text without the leading ``#``."""
     return line.raw.removesuffix("\n").removesuffix("\r").lstrip()[1:]
 
 
 def kind_of(interface: Mapping[str, object]) -> str:
-    """Type of an interface by its options, else by its name."""
+    """Infer an interface's type from its options, or else from its name."""
     name = str(interface["iface"])
     if "ovs_type" in interface:
         return str(interface["ovs_type"])
@@ -95,7 +95,7 @@ def kind_of(interface: Mapping[str, object]) -> str:
 def with_kernel(
     interfaces: Iterable[Interface], existing: Mapping[str, bool], alternative: Mapping[str, list[str]]
 ) -> list[Interface]:
-    """Add what the kernel knows: ``existing`` names and whether each is up; cards without configuration."""
+    """Add kernel state and unconfigured NICs. ``existing`` maps interface names to whether they are up."""
     result = list(interfaces)
     known = {str(interface["iface"]) for interface in result}
     for name in sorted(existing):
@@ -114,7 +114,7 @@ def with_kernel(
 
 
 def matches(interface: Mapping[str, object], wanted: str | None) -> bool:
-    """Whether an interface is of the ``type`` asked for."""
+    """Return whether an interface matches the requested ``type``."""
     kind = interface["type"]
     if wanted is None or wanted == "include_sdn":
         return True
@@ -124,7 +124,7 @@ def matches(interface: Mapping[str, object], wanted: str | None) -> bool:
 
 
 def prefix_length(mask: str) -> str:
-    """``24`` or ``255.255.255.0`` -> ``24``; anything else comes back as it is."""
+    """Convert a netmask such as ``255.255.255.0`` to ``24``; return any other input unchanged."""
     if mask.isdecimal():
         return mask
     try:
@@ -146,7 +146,7 @@ def _add(interface: Interface, stanza: Stanza) -> None:
         method = stanza.method or inferred
         method = method if method in _METHODS else "manual"
         if method == "static" or f"method{suffix}" not in interface:
-            interface[f"method{suffix}"] = method  # of several stanzas the one with addresses counts
+            interface[f"method{suffix}"] = method  # among several stanzas, the static one wins
     for line in stanza.comments:
         key = f"comments{SUFFIXES[stanza.family or 'inet']}"
         interface[key] = f"{interface.get(key, '')}{comment_of(line)}\n"

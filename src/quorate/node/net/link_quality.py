@@ -1,5 +1,4 @@
-"""Jitter and loss of Corosync's links, which its own statistics lack: a few pings between the same
-addresses."""
+"""Measures jitter and packet loss of Corosync's links with pings; Corosync's statistics lack both."""
 
 from __future__ import annotations
 
@@ -11,11 +10,11 @@ from quorate.schema.formats import is_ip
 
 PINGS: Final = 10
 WAIT_SECONDS: Final = 0.3
-"""A link on which an answer takes longer is of no use to Corosync."""
+"""A link with a longer round-trip time is unusable for Corosync."""
 
 
 def measured(links: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
-    """The links, each connected one with ``jitter`` in microseconds and ``lost``, the percentage of pings."""
+    """Return the links, adding ``jitter`` (microseconds) and ``lost`` (percent) to those that reply."""
     links = list(links)
     targets = {
         number: Target(link["address"], link.get("local_address", ""))
@@ -27,7 +26,7 @@ def measured(links: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
     for number, link in enumerate(links):
         found = answers.get(targets[number]) if number in targets else None
         quality: dict[str, int] = {}
-        if found is not None and found.sent and found.times:  # nobody has to answer pings
+        if found is not None and found.sent and found.times:  # a peer may ignore pings
             quality["lost"] = 100 * found.lost // found.sent
             if found.jitter is not None:
                 quality["jitter"] = round(found.jitter * 1_000_000)

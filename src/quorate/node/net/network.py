@@ -1,4 +1,4 @@
-"""The node's network configuration: the file in use, and pending changes beside it.
+"""The node's network configuration: the active file and the pending changes.
 
 Changes are collected in ``interfaces.new``; `quorate.node.netchange` applies them.
 """
@@ -25,14 +25,14 @@ ROLLBACK: Final = "/etc/network/interfaces.rollback"
 """The previous file, while a change is on trial. If it exists at boot, it is moved back."""
 RELOADERS: Final = ("/usr/sbin/ifreload", "/sbin/ifreload")
 MAX_SOURCED: Final = 64
-"""Files that others are read of; each is bounded too."""
+"""Maximum number of included files that are read; each also has a size limit."""
 _UP: Final = 0x1
 """IFF_UP."""
 
 
 @dataclass(frozen=True, slots=True)
 class Network:
-    """``content``: the configuration with all changes that wait; ``present``: what is in use."""
+    """``content`` is the configuration including pending changes; ``present`` is the active one."""
 
     content: bytes
     present: bytes
@@ -40,7 +40,7 @@ class Network:
 
     @property
     def text(self) -> str:
-        """To be changed: bytes that are no text survive."""
+        """The content decoded for editing; undecodable bytes are preserved."""
         return editable(self.content)
 
     @property
@@ -49,12 +49,12 @@ class Network:
 
     @property
     def interfaces(self) -> list[Interface]:
-        """To be shown."""
+        """The interfaces, parsed for display."""
         return parse_interfaces(decode(self.content))
 
     @property
     def difference(self) -> str:
-        """What applying would change, as a unified diff; empty if nothing waits."""
+        """The pending changes as a unified diff; empty if there are none."""
         if not self.is_pending:
             return ""
         before, after = (
@@ -65,15 +65,16 @@ class Network:
 
 
 def read_network(settings: Settings) -> Network:
-    """Raises HostFileError."""
+    """Read the active and the pending configuration. Raises HostFileError."""
     present, pending = read_file(settings.at(FILE)), read_file(settings.at(PENDING))
     return Network(pending or present, present, bool(pending))
 
 
 def write_changes(settings: Settings, network: Network, text: str) -> None:
-    """Have ``text`` wait for being applied; what is in use already needs not wait. Raises HostFileError.
+    """Save ``text`` as the pending configuration, or discard that if ``text`` equals the active one.
 
-    ``network`` is what the text was made of; the caller holds the lock since it was read.
+    ``text`` derives from ``network``; the caller must have held the lock since reading it. Raises
+    HostFileError.
     """
     require_no_trial(settings)
     content = encode(text)
@@ -84,7 +85,7 @@ def write_changes(settings: Settings, network: Network, text: str) -> None:
 
 
 def revert(settings: Settings) -> None:
-    """Forget what waits. Raises HostFileError."""
+    """Discard the pending changes. Raises HostFileError."""
     path = settings.at(PENDING)
     try:
         path.unlink(missing_ok=True)
@@ -110,8 +111,10 @@ def require_no_trial(settings: Settings) -> None:
 
 
 def sourced_interfaces(settings: Settings, text: str) -> Iterator[tuple[str, Interface]]:
-    """What other files define that the configuration includes: path and interface. Unreadable ones are left
-    out: the programs that bring up the network complain about them."""
+    """Yield path and interface for each interface defined in an included file.
+
+    Unreadable files are skipped: the programs that bring up the network report them.
+    """
     for path in islice(_sourced(settings, text), MAX_SOURCED):
         try:
             content = read_file(path)
@@ -122,7 +125,7 @@ def sourced_interfaces(settings: Settings, text: str) -> Iterator[tuple[str, Int
 
 
 def existing_interfaces(settings: Settings) -> dict[str, bool]:
-    """Names of the kernel's interfaces and whether each is up."""
+    """Return the names of the kernel's interfaces and whether each is up."""
     try:
         names = sorted(path.name for path in settings.at("/sys/class/net").iterdir())
     except FileNotFoundError:
@@ -146,6 +149,6 @@ def _sourced(settings: Settings, text: str) -> Iterator[Path]:
         if stanza.keyword == "source-directory":
             pattern = f"{pattern.rstrip('/')}/*"
         pattern = pattern.strip("/")
-        # One level of names: what would search whole trees is nobody's network configuration.
+        # Skip recursive globs: they would scan whole trees, and no real configuration uses them.
         if pattern and "**" not in pattern:
             yield from (path for path in sorted(settings.root.glob(pattern)) if path.is_file())

@@ -1,4 +1,4 @@
-"""Round trips to other hosts by ICMP echo: latency, jitter and loss of all at the same time. Needs root."""
+"""Measures latency, jitter and packet loss to several hosts concurrently by ICMP echo. Needs root."""
 
 from __future__ import annotations
 
@@ -15,19 +15,19 @@ from typing import Final
 COUNT: Final = 10
 INTERVAL_SECONDS: Final = 0.02
 WAIT_SECONDS: Final = 1.0
-"""For the last answer."""
+"""How long to wait for the last reply."""
 PAYLOAD: Final = 56
 _HEADER: Final = struct.Struct("!BBHHH")
 _ECHO: Final = {4: (8, 0), 6: (128, 129)}
-"""Types of request and reply by IP version."""
+"""ICMP types of echo request and reply, by IP version."""
 _IP_MTU_DISCOVER: Final = {4: 10, 6: 23}
 _PROBE: Final = 3
-"""Never fragment, whatever is known of the way."""
+"""IP_PMTUDISC_PROBE: never fragment, and ignore the known path MTU."""
 
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """``source``: this host's address to ask from; empty: as it is routed."""
+    """A host to ping. ``source`` is the local address to send from; if empty, routing selects it."""
 
     address: str
     source: str = ""
@@ -35,7 +35,7 @@ class Target:
 
 @dataclass(slots=True)
 class Echoes:
-    """Seconds of each round trip that came back, in order; ``error``: why nothing could be sent."""
+    """Results for one target. ``times``: round-trip seconds, in order; ``error``: the last socket error."""
 
     sent: int = 0
     times: list[float] = field(default_factory=list)
@@ -84,13 +84,13 @@ class _Echoer:
     def send(self, number: int) -> None:
         request = _ECHO[self.version][0]
         packet = _HEADER.pack(request, 0, 0, self.identifier, number) + self.payload
-        if self.version == 4:  # the kernel does it for version 6
+        if self.version == 4:  # the kernel computes the ICMPv6 checksum
             packet = _HEADER.pack(request, 0, _checksum(packet), self.identifier, number) + self.payload
         self.began[number] = time.monotonic()
         self.socket.send(packet)
 
     def receive(self) -> float | None:
-        """The time of the round trip that ends with the next packet; None if it is none of ours."""
+        """Read one packet; return its round-trip time, or None if it is not a reply to our request."""
         packet = self.socket.recv(65536)
         if self.version == 4:
             packet = packet[(packet[0] & 15) * 4 :]
@@ -110,7 +110,7 @@ def ping(
     wait: float = WAIT_SECONDS,
     size: int = PAYLOAD,
 ) -> dict[Target, Echoes]:
-    """Ask all targets ``count`` times. ``size``: bytes of data, which are never sent in fragments."""
+    """Ping all targets ``count`` times with ``size`` bytes of payload. Packets are never fragmented."""
     found = {target: Echoes() for target in targets}
     with selectors.DefaultSelector() as selector:
         echoers = {}
@@ -147,7 +147,7 @@ def _collect(selector: selectors.BaseSelector, until: float, missing: Callable[[
             echoer, echoes = key.data
             try:
                 took = echoer.receive()
-            except OSError as err:  # what an unreachable host's router said
+            except OSError as err:  # an ICMP error, such as host unreachable
                 echoes.error = err.strerror or str(err)
                 continue
             if took is not None:

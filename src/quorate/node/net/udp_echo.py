@@ -1,6 +1,6 @@
-"""Tries UDP ports between two hosts: one answers on them, the other asks.
+"""Tests UDP ports between two hosts: one sends probes, the other echoes them.
 
-Only packets that begin with the agreed mark count.
+Only packets that start with the agreed marker are probes.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ MAX_STRANGERS: Final = 16
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """An address and a port of UDP."""
+    """A UDP endpoint."""
 
     address: str
     port: int
@@ -36,10 +36,9 @@ class Place:
 
 @dataclass(slots=True)
 class Echo:
-    """Answers on places of this host while it is entered. ``mark``: with which packets of the test begin.
+    """A context manager that echoes packets starting with ``mark`` on local endpoints.
 
-    ``taken``: places on which something else listens; ``strangers``: who sent anything else, and the last
-    packet of that.
+    ``taken``: endpoints that are already in use. ``strangers``: the last unmarked packet from each sender.
     """
 
     mark: bytes
@@ -84,7 +83,7 @@ class Echo:
                     self._take(key.fileobj)  # type: ignore[arg-type]
 
     def _take(self, listening: socket.socket) -> None:
-        with contextlib.suppress(OSError):  # an earlier answer was refused
+        with contextlib.suppress(OSError):  # an earlier reply was refused
             packet, sender = listening.recvfrom(MAX_PACKET)
             if packet.startswith(self.mark):
                 listening.sendto(packet, sender)
@@ -93,7 +92,7 @@ class Echo:
 
 
 def try_places(targets: Mapping[Place, str], mark: bytes) -> dict[Place, Echoes]:
-    """Ask each place some times, from this host's address beside it."""
+    """Send `COUNT` probes to each endpoint. ``targets`` maps endpoints to local source addresses."""
     found = {place: Echoes() for place in targets}
     began: dict[bytes, tuple[Place, float]] = {}
     with selectors.DefaultSelector() as selector, contextlib.ExitStack() as stack:
@@ -131,7 +130,7 @@ def _collect(
             assert isinstance(key.fileobj, socket.socket)
             try:
                 packet = key.fileobj.recv(MAX_PACKET)
-            except OSError as err:  # nobody listens there, or a firewall says no
+            except OSError as err:  # the port is closed, or a firewall rejected the probe
                 found[key.data].error = err.strerror or str(err)
                 continue
             if packet in began:
@@ -140,7 +139,7 @@ def _collect(
 
 
 def _bound(address: str, port: int) -> socket.socket:
-    """Raises OSError."""
+    """Return a bound, non-blocking UDP socket. Raises OSError."""
     if not is_ip(address):
         raise OSError(f"'{address}' is not an IP address")
     each = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM)

@@ -24,11 +24,11 @@ Link = dict[str, Any]
 
 
 class BridgeError(ValueError, QuorateError):
-    """A port cannot be set up; the text says why and what to do."""
+    """A port cannot be set up; the message gives the reason and the fix."""
 
 
 def vlan_bridge_name(bridge: str, tag: int) -> str:
-    """Raises BridgeError if the kernel would refuse the name."""
+    """Return the name of the VLAN's bridge. Raises BridgeError if it is too long for the kernel."""
     name = f"{bridge}v{tag}"
     if len(name) > MAX_NAME:
         raise BridgeError(

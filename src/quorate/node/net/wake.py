@@ -10,12 +10,12 @@ BROADCAST: Final = "255.255.255.255"
 
 
 def magic_packet(mac: str) -> bytes:
-    """What a sleeping network card waits for."""
+    """Return the Wake-on-LAN magic packet for a MAC address."""
     return b"\xff" * 6 + bytes.fromhex(mac.replace(":", "")) * 16
 
 
 def wake(mac: str, *, interface: str = "", address: str = BROADCAST, port: int = PORT) -> None:
-    """Send the packet; with ``interface`` from there. Raises OSError."""
+    """Send the magic packet, through ``interface`` if given. Raises OSError."""
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     with socket.socket(family, socket.SOCK_DGRAM) as sending:
         sending.setsockopt(socket.SOL_SOCKET, socket.SO_BROADCAST, 1)

@@ -13,7 +13,7 @@ _LAYERS: Final = ("eth", "unknown", "bond", "vlan", "bridge", "alias")
 
 
 def affected(before: str, after: str) -> set[str]:
-    """Return those whose settings differ, and everything that is built on them. Comments do not count."""
+    """Return the interfaces whose settings differ, and all that are built on them. Comments are ignored."""
     old, new = _settings(before), _settings(after)
     found = {name for name in {*old, *new} if old.get(name) != new.get(name)}
     found |= (automatic(after) - automatic(before)) & set(new)
@@ -24,7 +24,7 @@ def affected(before: str, after: str) -> set[str]:
 
 
 def in_order(text: str, names: set[str]) -> list[Interface]:
-    """Return the configured ones among ``names``, each after those that it is built on."""
+    """Return the configured interfaces among ``names``, in dependency order."""
     waiting = [each for each in parse_interfaces(text) if each["iface"] in names]
     waiting.sort(key=lambda each: _LAYERS.index(str(each["type"])) if each["type"] in _LAYERS else 0)
     found = []

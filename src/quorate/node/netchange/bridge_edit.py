@@ -9,7 +9,7 @@ from quorate.node.net import ifaceedit
 from quorate.node.net.ifacefile import Line, Stanza, is_automatic, parse, render
 
 _LINK_OPTIONS: Final = re.compile(r"(bond|vlan|link|ethernet|hardware|offload|pause|ring|coalesce)_.*|slaves")
-"""They configure the device itself, and stay with it."""
+"""Options that configure the device itself and do not move to the bridge."""
 _LINK_COMMANDS: Final = re.compile(r"\b(ethtool|mii-tool|ifenslave)\b")
 _ADDRESS_COMMANDS: Final = re.compile(r"\b(ip6?tables|nft|route|sysctl|ip(\s+-\w+)*\s+(a|r|n)[a-z]*)\s")
 _HOOKS: Final = ("pre_up", "up", "post_up", "pre_down", "down", "post_down")
@@ -67,7 +67,7 @@ def _stays(line: Line, port: str) -> bool:
 
 
 def _renamed(line: Line, port: str, bridge: str) -> str:
-    """Routes and NAT rules in hooks name the interface that has the address."""
+    """Replace the port with the bridge in a hook: routes and NAT rules must follow the address."""
     if line.key not in _HOOKS:
         return line.text
     return re.sub(_name_pattern(port), bridge, line.text)

@@ -16,7 +16,7 @@ _VLAN_BRIDGE: Final = re.compile(r"(.+)v(\d{1,4})")
 
 
 def connected_ports(host: Host, configured: set[str]) -> list[Port]:
-    """Describe the guests' ports as they are. ``configured``: the interfaces in the configuration."""
+    """Return the current settings of the guests' ports. ``configured``: the interfaces in the config."""
     masters = {
         path.parent.name: path.readlink().name
         for path in sorted(host.settings.at("/sys/class/net").glob("*/master"))
@@ -37,7 +37,7 @@ def connected_ports(host: Host, configured: set[str]) -> list[Port]:
 
 
 def reconnect(host: Host, ports: Iterable[Port], configured: set[str]) -> list[str]:
-    """Connect those that exist and are not as described. Returns why some could not be connected."""
+    """Reattach the ports that still exist but have lost their settings. Return a message per failure."""
     failures = []
     try:
         present = connected_ports(host, configured)

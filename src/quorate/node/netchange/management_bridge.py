@@ -27,7 +27,10 @@ class BridgePlan:
 
 
 def plan_bridge(host: Host, bridge: str, port: str | None = None) -> BridgePlan:
-    """Changes nothing. ``port``: by default the management interface. Raises HostFileError."""
+    """Plan the bridge without changing anything. Raises HostFileError.
+
+    ``port`` defaults to the management interface.
+    """
     settings = host.settings
     port = port or _management_interface(host)
     device = settings.at("/sys/class/net") / port
@@ -65,7 +68,7 @@ def stale_hooks(host: Host, plan: BridgePlan) -> list[str]:
 
 
 def stage_bridge(host: Host, bridge: str, port: str | None = None) -> BridgePlan:
-    """Make the plan the pending change. Raises HostFileError."""
+    """Save the plan as the pending change. Raises HostFileError."""
     with changing(host.settings):
         plan = plan_bridge(host, bridge, port)
         write_changes(host.settings, read_network(host.settings), plan.network.text)

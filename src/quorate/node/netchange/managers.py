@@ -1,4 +1,4 @@
-"""Recognizes interfaces that NetworkManager or systemd-networkd configure, and says what to do instead."""
+"""Detects interfaces that NetworkManager or systemd-networkd manage, and suggests what to do instead."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _MANAGERS: Final = {
     "NetworkManager": ("/run/NetworkManager/devices", re.compile(r"^connection-uuid=.", re.MULTILINE)),
     "systemd-networkd": ("/run/systemd/netif/links", re.compile(r"^ADMIN_STATE=configur", re.MULTILINE)),
 }
-"""Their state files, named by interface index, and what these contain for an interface that they set up."""
+"""Per manager: the directory of state files, named by ifindex, and the pattern that marks a managed link."""
 _ADVICE: Final = {
     "NetworkManager": "'nmcli connection add type bridge ifname vmbr0 ...'",
     "systemd-networkd": "a .netdev file in /etc/systemd/network, or 'bridges:' in /etc/netplan",
@@ -37,7 +37,7 @@ def manager_of(settings: Settings, name: str) -> str | None:
 
 
 def require_unmanaged(settings: Settings, names: Iterable[str]) -> None:
-    """Raises HostFileError: two programs that configure one interface undo each other's work."""
+    """Raise HostFileError if another program manages an interface: the two would undo each other's work."""
     for name in sorted(names):
         if (manager := manager_of(settings, name)) is not None:
             raise HostFileError(

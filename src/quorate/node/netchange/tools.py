@@ -1,4 +1,4 @@
-"""Makes the kernel follow a new ``/etc/network/interfaces``, with ifupdown2 or with Debian's ifupdown."""
+"""Applies a new ``/etc/network/interfaces`` with ifupdown2 or with Debian's ifupdown."""
 
 from __future__ import annotations
 

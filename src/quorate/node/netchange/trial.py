@@ -34,7 +34,7 @@ from quorate.node.netchange.guest_ports import connected_ports, reconnect
 from quorate.node.netchange.tools import TOOL_SECONDS, check_tools, switch
 
 DEFAULT_SECONDS: Final = 30
-"""Ends well before HA's watchdog would reset a node that is cut off."""
+"""Expires well before HA's watchdog would reset a node that is cut off."""
 MAX_SECONDS: Final = 1800
 POLL_SECONDS: Final = 0.5
 LOCK: Final = "/run/lock/pve-network-trial.lck"
@@ -44,10 +44,10 @@ CONFIRM: Final = "pvenode network confirm"
 
 
 def apply(settings: Settings, seconds: int = DEFAULT_SECONDS) -> None:
-    """Apply what is pending, or the present file again. Raises HostFileError, after rolling back."""
+    """Apply the pending changes, or reapply the active file. Raises HostFileError after rolling back."""
     host = Host(settings=settings)
     with _trial_lock(host, 0), _ignoring_hangups():
-        _roll_back(host)  # of a process that died just now
+        _roll_back(host)  # a trial left by a process that has just died
         evidence = witnesses.gather(host, _member_addresses(host))
         before, after = _begin(host)
         try:
@@ -126,7 +126,7 @@ def _await_evidence(host: Host, evidence: witnesses.Evidence, seconds: int) -> N
 
 
 def _roll_back(host: Host) -> None:
-    """Restore the previous configuration, if a change is on trial. Hold the trial's lock."""
+    """Restore the previous configuration if a change is on trial. The caller must hold the trial lock."""
     settings = host.settings
     if not settings.at(ROLLBACK).exists():
         return
@@ -183,7 +183,7 @@ def _trial_lock(host: Host, seconds: float) -> Iterator[None]:
 
 @contextmanager
 def _ignoring_hangups() -> Iterator[None]:
-    """The caller's SSH connection may not survive the change."""
+    """Ignore SIGHUP, because the caller's SSH connection may not survive the change."""
     if threading.current_thread() is not threading.main_thread():
         yield
         return
@@ -195,7 +195,7 @@ def _ignoring_hangups() -> Iterator[None]:
 
 
 def _guard() -> None:
-    """The lock is free as soon as the applying process has ended, in whatever way."""
+    """Roll back an abandoned trial. The lock is released however the applying process exits."""
     host = Host()
     with _trial_lock(host, MAX_SECONDS + 4 * TOOL_SECONDS):
         _roll_back(host)

@@ -1,4 +1,4 @@
-"""Finds the hosts whose answers show that this node is reachable: gateways, cluster members, and admins."""
+"""Finds the hosts whose ping replies show that this node is reachable: gateways, members and admins."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ _ESTABLISHED: Final = "01"
 
 @dataclass(frozen=True, slots=True)
 class Evidence:
-    """What was true before a change. Each target is pinged from the address by which it knows this node.
+    """Reachability before a change. Each target is pinged from the address by which it knows this node.
 
-    ``silent``: those that ignore pings; for them only the source address is checked.
+    ``silent``: targets that ignore pings; for them only the source address is checked.
     """
 
     answering: frozenset[Target]
@@ -35,7 +35,7 @@ class Evidence:
 
 
 def gather(host: Host, members: Iterable[str]) -> Evidence:
-    """``members``: the addresses of the cluster's nodes."""
+    """Record which peers reply to pings. ``members``: the addresses of the cluster's nodes."""
     if not host.settings.at("/proc/net/route").exists():
         return Evidence(frozenset(), frozenset())
     routed = (_routed(address) for address in (*_gateways(host), *members))
@@ -46,7 +46,7 @@ def gather(host: Host, members: Iterable[str]) -> Evidence:
 
 
 def missing(evidence: Evidence) -> list[str]:
-    """Return what is no longer true; nothing if the node is as reachable as it was."""
+    """Describe lost local addresses or peers that stopped replying; empty if reachability is unchanged."""
     sources = {target.source for target in (*evidence.answering, *evidence.silent)}
     if lost := sorted(source for source in sources if not _is_local(source)):
         return [f"the node no longer has the address {source}" for source in lost]
@@ -68,7 +68,7 @@ def _answering(targets: Collection[Target]) -> frozenset[Target]:
 
 
 def _gateways(host: Host) -> Iterator[str]:
-    """A link-local IPv6 gateway is left out: its address names an interface, which may be replaced."""
+    """Yield the default gateways, except link-local IPv6 ones, whose interface may be replaced."""
     for _, gateway in _default_routes(host):
         if not gateway.is_unspecified and not (gateway.version == 6 and gateway.is_link_local):
             yield str(gateway)
@@ -93,14 +93,14 @@ def _admins(host: Host) -> Iterator[Target]:
 
 
 def _kernel_address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
-    """/proc/net shows addresses as 32-bit words in host byte order."""
+    """Parse an address from /proc/net, which prints 32-bit words in host byte order."""
     words = (int(text[start : start + 8], 16).to_bytes(4, sys.byteorder) for start in range(0, len(text), 8))
     address = ipaddress.ip_address(b"".join(words))
     return (address.ipv4_mapped or address) if isinstance(address, ipaddress.IPv6Address) else address
 
 
 def _routed(address: str) -> Target | None:
-    """Connecting a UDP socket selects the source address, and sends nothing."""
+    """Find the source address for a peer by connecting a UDP socket, which sends nothing."""
     with suppress(OSError):
         family, kind, _, _, peer = socket.getaddrinfo(address, 9, type=socket.SOCK_DGRAM)[0]
         with socket.socket(family, kind) as probe:

@@ -46,14 +46,14 @@ _PLAIN: Final[Mapping[str, Entry]] = {
     "groupset": Entry(f"PUT {_GROUPS}/{{group}}", ("group",)),
     "groupremove": Entry(f"DELETE {_GROUPS}/{{group}}", ("group",)),
 }
-"""Commands that are nothing but their operation."""
+"""Commands that only call their API operation."""
 
 Params = dict[str, Any]
 Action = Callable[[HaStore, Params], Request]
 
 
 def main(argv: Sequence[str], settings: Settings | None = None) -> int:
-    """Run ``ha-manager`` with the words after its name, and return the exit status."""
+    """Run ``ha-manager`` with these arguments; return the exit status."""
     settings = settings or Settings()
     try:
         return run_tree(build_tree(settings), argv, settings)

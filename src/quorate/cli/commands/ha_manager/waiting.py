@@ -20,7 +20,7 @@ POLL_SECONDS: Final = 0.25
 STALL_SECONDS: Final = 180
 """Longer than the election of a new master after a node failure."""
 FIRST_REPORT_SECONDS: Final = 3.0
-"""For a dormant LRM to wake up with the first resource, try its watchdog and publish the result."""
+"""Time for a dormant LRM to wake up with the first resource, test its watchdog and publish the result."""
 
 WAIT: Final[Parameters] = {
     "wait": Boolean(
@@ -60,7 +60,10 @@ class Request:
 
 
 class Follower:
-    """Create it before making the request, so that it can tell the request's outcome from earlier ones."""
+    """Waits for the outcome of a request.
+
+    Create it before sending the request, so that it can distinguish that outcome from earlier ones.
+    """
 
     def __init__(self, store: HaStore, timeout: float) -> None:
         self._store = store

@@ -32,7 +32,7 @@ def commands(settings: Settings) -> Iterator[Command]:
 
 
 def with_password_prompt(argv: Sequence[str]) -> list[str]:
-    """Turn a ``--password`` without a value into the request to ask for it."""
+    """Rewrite a ``--password`` without a value so that the command prompts for the password."""
     options = {dashes + name for name in OPERATIONS[0].parameters for dashes in ("-", "--")}
     words = []
     for word, following in zip(argv, [*argv[1:], None], strict=True):

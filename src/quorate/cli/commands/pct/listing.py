@@ -18,7 +18,7 @@ from quorate.node.host import Host
 from quorate.schema import Boolean
 
 LIST_FORMAT: Final = "{:<10} {:<10} {:<12} {:<20}"
-"""As scripts read it, including the blanks at the end."""
+"""Scripts parse this format, including the trailing spaces."""
 
 
 def commands(settings: Settings) -> Iterator[Command]:

@@ -17,7 +17,7 @@ from quorate.firewall.plan import Finding, Planner, Texts
 from quorate.node.host import Host
 
 MAX_SHOWN = 8
-"""Addresses of one automatic rule."""
+"""Maximum number of addresses printed for one automatic rule."""
 
 
 def show_status(host: Host, _params: dict[str, Any]) -> int:

@@ -23,7 +23,7 @@ ONLY_JOINING: Final = {"AUTHKEY_EXISTS", "HAS_GUESTS"}
 
 
 def check(settings: Settings, params: Mapping[str, Any]) -> int:
-    """The exit status is 2 if a join would fail, 1 if there are warnings. Raises ClusterError."""
+    """Run the checks; return 2 if a join would fail, 1 if there are warnings. Raises ClusterError."""
     from quorate.cluster.joining.joincheck import check_joinable
     from quorate.cluster.joining.preflight_probes import look_at_own_ports
     from quorate.cluster.links.own_links import resolve_own_links
@@ -51,7 +51,7 @@ def check(settings: Settings, params: Mapping[str, Any]) -> int:
 
 
 def _check_by_token(host: Host, params: Mapping[str, Any]) -> int:
-    """A login would use the token up, so the member is only checked from outside."""
+    """Run only the checks that need no login, because a login would consume the token."""
     from quorate.cli.commands.pvecm import tokens as pvecm_tokens
     from quorate.cli.framework.commandtree import CommandFailed
     from quorate.cluster.joining.join_by_token import request_by_token
@@ -75,7 +75,7 @@ def _check_by_token(host: Host, params: Mapping[str, Any]) -> int:
 
 
 def _before_creating(report: Report) -> tuple[str, str]:
-    """Some of what keeps a node from joining a cluster does not keep it from creating one."""
+    """Return severity and text. A check that blocks only joining, not creating, becomes a warning."""
     if report.code in ONLY_JOINING:
         return "warning", f"this node can create a cluster, but not join one: {report.text}"
     return report.severity.value, report.text

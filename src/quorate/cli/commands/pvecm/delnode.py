@@ -1,4 +1,4 @@
-"""``pvecm delnode``: its plan, the removal, and the clean-up behind it."""
+"""``pvecm delnode``: shows the plan, removes the node, and cleans up afterwards."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from quorate.node.host import Host
 
 
 def delnode(settings: Settings, params: Mapping[str, Any]) -> int:
-    """Raises ClusterError, CfsError."""
+    """Run ``pvecm delnode``. Raises ClusterError, CfsError."""
     from quorate.cluster import conffile, membership
     from quorate.cluster.removal import node_cleanup
     from quorate.corosync.conf_edit import find_node
@@ -43,7 +43,7 @@ def delnode(settings: Settings, params: Mapping[str, Any]) -> int:
 
 
 def plan_text(plan: Mapping[str, Any]) -> str:
-    """What happens, in the order of the steps."""
+    """Render the steps of the removal plan in order."""
     node = plan["node"]
     lines = []
     if plan["member"]:

@@ -1,4 +1,4 @@
-"""Shows what `pvecm doctor` found, for people and as a plugin of a monitoring system."""
+"""Prints the findings of `pvecm doctor`, for administrators and as a monitoring plugin."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ STATUSES: Final = {
     2: "CRITICAL, something does not work",
     UNKNOWN: "UNKNOWN, no trouble was found, but not everything could be looked at",
 }
-"""For the help."""
+"""The exit statuses, as listed in the help."""
 
 
 def doctor(settings: Settings, params: Mapping[str, Any]) -> int:
-    """The exit status is 3 if there is nothing to complain about, but not everything could be looked at."""
+    """Print the findings; return the exit status, 3 if no problem was found but some checks could not run."""
     from quorate.tasks import local_node
 
     given = {key: params[key] for key in ("timeout",) if key in params}
@@ -37,7 +37,7 @@ def doctor(settings: Settings, params: Mapping[str, Any]) -> int:
 
 
 def to_text(result: Mapping[str, Any]) -> str:
-    """One line that says it all, then each trouble with its evidence, its meaning and the way out."""
+    """Render a summary line, then each problem with its evidence, explanation and suggested commands."""
     lines = [summary(result)]
     by_title: dict[str, list[Mapping[str, Any]]] = {}
     for trouble in result["troubles"]:

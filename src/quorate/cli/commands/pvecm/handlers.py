@@ -1,4 +1,4 @@
-"""What the commands of ``pvecm`` do, beyond those that only show Corosync's state. Loaded when one runs."""
+"""Handlers of the ``pvecm`` commands, except those that only show Corosync's state. Imported on demand."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ from quorate.tasks import TaskError, run_foreground
 
 ROOT: Final = "root@pam"
 UPDATE_LIMIT_SECONDS: Final = 85.0
-"""The update's own limit is 80 s; above it, its process hangs in a file system call and is killed."""
+"""The update times out after 80 s. A process that takes longer hangs in a file system call and is killed."""
 
 _Run = Callable[[Settings, dict[str, Any]], int]
 
 
 def shows_errors(run: _Run) -> _Run:
-    """What a command refuses or fails with, as text for people."""
+    """Decorate a handler to convert expected errors into CommandFailed with a readable message."""
 
     @functools.wraps(run)
     def wrapped(settings: Settings, params: dict[str, Any]) -> int:
@@ -93,9 +93,9 @@ def add(settings: Settings, params: dict[str, Any]) -> int:
             "clusterjoin", "", ROOT, lambda _upid: join_by_ssh(host, request), settings, steps=JoinSteps
         )
 
-    if not request.force:  # on the wrong node, say: nobody needs to type a password for that
+    if not request.force:  # fail before the password prompt, for example on the wrong node
         assert_joinable(host, resolve_own_links(host, request.links), force=False)
-    # The certificate is decided on before the task, which has no terminal to ask at.
+    # Verify the certificate before starting the task, which has no terminal to prompt on.
     peer, password = member_of(hostname, params.get("fingerprint"))
     return run_foreground(
         "clusterjoin",
@@ -160,7 +160,7 @@ def keygen(_settings: Settings, params: dict[str, Any]) -> int:
 
 @shows_errors
 def updatecerts(settings: Settings, params: dict[str, Any]) -> int:
-    """In a process of its own: a hung file system must not keep pveproxy from starting."""
+    """Run the update in a child process: a hung file system must not keep pveproxy from starting."""
     sys.stdout.flush()
     sys.stderr.flush()
     silent = bool(params.get("silent"))

@@ -1,4 +1,4 @@
-"""Shows the links of all nodes to each other."""
+"""``pvecm links``: shows the Corosync links between all nodes."""
 
 from __future__ import annotations
 

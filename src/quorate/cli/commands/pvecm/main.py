@@ -38,11 +38,11 @@ ORIGINAL: Final = (
     *("add", "addnode", "apiver", "create", "delnode", "expected", "help", "keygen", "mtunnel", "nodes"),
     *("qdevice remove", "qdevice setup", "status", "updatecerts"),
 )
-"""The commands of Proxmox VE's pvecm: ``pvecm no`` means ``nodes``, whatever else begins like that here."""
+"""The commands of Proxmox VE's pvecm. Their abbreviations take precedence: ``pvecm no`` means ``nodes``."""
 
 
 def main(argv: Sequence[str], settings: Settings | None = None) -> int:
-    """Run ``pvecm`` with the words behind its name; returns the exit status."""
+    """Run ``pvecm`` with these arguments; return the exit status."""
     settings = settings or Settings()
     tree = build_tree(settings)
     if argv and argv[0] == "bashcomplete":
@@ -58,7 +58,7 @@ def entry() -> NoReturn:
 
 
 def build_tree(settings: Settings) -> CommandTree:
-    """All commands, bound to ``settings``."""
+    """Return all commands, bound to ``settings``."""
     commands = [
         *pvecm_network.commands(settings),
         operation_command(settings, "token list", Entry("", ()), join_tokens.LIST, group=1),
@@ -74,7 +74,7 @@ def _prepare(command: Command, settings: Settings) -> None:
     if os.getuid() != 0:
         if command.name == "keygen":
             raise CommandFailed("Error: Authorization key must be generated as root user.")
-        if command.name == "doctor":  # monitoring reads the first line and four states
+        if command.name == "doctor":  # monitoring expects a status line and an exit status of 0 to 3
             print("UNKNOWN: please run as root")
             raise SystemExit(pvecm_doctor.UNKNOWN)
         raise CommandFailed("please run as root")
@@ -94,8 +94,10 @@ def _command(
     parameters: Parameters | None = None,
     **more: Any,
 ) -> Callable[[Settings], Command]:
-    """``function``: see `load`; ``told``: the description, or the operation of the API that has it, and the
-    parameters unless they are given."""
+    """Declare a command. ``function`` names its handler (see `load`).
+
+    ``told`` is the description, or an API operation that supplies the description and the default parameters.
+    """
     declared = told.parameters if isinstance(told, Operation) else {}
     return lambda settings: Command(
         name=name,
@@ -113,7 +115,7 @@ def _run(function: str, settings: Settings, params: dict[str, Any]) -> int:
 
 
 def load(function: str) -> Callable[[Settings, dict[str, Any]], int]:
-    """What carries out a command: ``NAME`` in `handlers`, or ``MODULE.NAME`` in this package."""
+    """Import a command's handler: ``NAME`` in `handlers`, or ``MODULE.NAME`` in this package."""
     module, _, name = function.rpartition(".")
     found: Callable[[Settings, dict[str, Any]], int] = getattr(
         import_module(f"{__package__}.{module or 'handlers'}"), name

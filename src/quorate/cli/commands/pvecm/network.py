@@ -1,4 +1,4 @@
-"""``pvecm link ...``, ``node ...``, ``cluster ...``: options and texts are those of the API's operations."""
+"""``pvecm link ...``, ``node ...`` and ``cluster ...``. Options and help come from the API operations."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 GROUP: Final = 2
 RENAME_SECONDS: Final = 600.0
 KEEP_ALIVE: Final = keep_alive(5, 6)
-"""A node that loses power closes no connection; this notices it after 30 s."""
+"""A node that loses power does not close its connections; SSH keepalives detect that after 30 s."""
 FAILED: Final = 255
 """The exit status of a failed pvecm, and of ssh when the connection fails."""
 
@@ -26,7 +26,7 @@ Plan = Callable[["Host", Mapping[str, Any]], "PlannedChange"]
 
 
 def commands(settings: Settings) -> list[Command]:
-    """All of them, bound to ``settings``."""
+    """Return all commands, bound to ``settings``."""
     declared: list[tuple[str, Operation, tuple[str, ...], Plan]] = [
         ("link add", changes.ADD, ("link",), changes.plan_add),
         ("link set", changes.SET, ("link",), changes.plan_set),
@@ -78,7 +78,7 @@ def _list(settings: Settings) -> int:
 
 
 def _changing(settings: Settings, planner: Plan) -> Callable[[dict[str, Any]], int]:
-    """Show the plan, then follow it as a task."""
+    """Return a handler that plans the change and runs it as a task. A dry run only prints the plan."""
 
     def change(settings: Settings, params: dict[str, Any]) -> int:
         from quorate.node.host import Host
@@ -108,7 +108,7 @@ def _changing(settings: Settings, planner: Plan) -> Callable[[dict[str, Any]], i
 
 
 def _rename_elsewhere(host: Host, params: Mapping[str, Any]) -> int | None:
-    """The same command on the node that is to be renamed; None if that is this one."""
+    """Run the rename over SSH on the node being renamed. Return the exit status, or None for this node."""
     from quorate.base.errors import ClusterError
     from quorate.base.process.commands import CommandError
     from quorate.cluster import node_rename

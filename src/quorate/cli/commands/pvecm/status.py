@@ -23,11 +23,11 @@ COSTS_QUORUM: Final = 1
 NOT_QUORATE: Final = 2
 """The quorum tool's own exit status."""
 TOOL_SECONDS: Final = 30.0
-"""It answers at once; with a Corosync that hangs it would never end."""
+"""The tool normally responds immediately, but would never exit if Corosync hangs."""
 
 
 def quorumtool(settings: Settings, arguments: Sequence[str]) -> int:
-    """Run the quorum tool, if this node is in a cluster; its exit status."""
+    """Run the quorum tool; return its exit status. Raises CommandFailed if this node is not in a cluster."""
     _require_cluster(settings)
     result = _run_tool(settings, arguments)
     print(result.stdout, end="", flush=True)
@@ -61,7 +61,7 @@ def nodes(settings: Settings, params: Mapping[str, Any]) -> int:
 
 
 def expect(settings: Settings, params: Mapping[str, Any]) -> int:
-    """Set the expected votes, if Corosync takes that number."""
+    """Set the expected votes, if Corosync accepts the value."""
     from quorate.cfs.client import CfsError
     from quorate.cluster.expected import end_after, refused
     from quorate.cluster.ha_nodes import expected_votes_warning
@@ -81,14 +81,14 @@ def expect(settings: Settings, params: Mapping[str, Any]) -> int:
             end_after(host, params.get("for"))
         except CommandError as e:
             raise CommandFailed(f"{wanted} votes are expected, but without an end: {e}") from e
-        with suppress(CfsError):  # Corosync takes the number also while the file system is down
+        with suppress(CfsError):  # Corosync accepts the value even while pmxcfs is down
             if (warning := expected_votes_warning(host)) is not None:
                 print(warning, file=sys.stderr)
     return status
 
 
 def ok_to_stop(settings: Settings, params: Mapping[str, Any]) -> int:
-    """The exit status is 1 if the cluster would lose its quorum or Ceph objects, 255 if that is unknown."""
+    """Return 1 if stopping the nodes would lose quorum or Ceph needs them. Fail with 255 if unknown."""
     from quorate.base.errors import ClusterError
     from quorate.ceph.connection import READ_TIMEOUT, Ceph
     from quorate.ceph.health import stop_objections
@@ -100,7 +100,7 @@ def ok_to_stop(settings: Settings, params: Mapping[str, Any]) -> int:
     host, nodes = Host(settings=settings), params.get("nodes") or []
     names = ", ".join(f"'{name}'" for name in nodes or [host.node])
     ceph = Look(partial(stop_objections, Ceph(host, READ_TIMEOUT), nodes or [host.node]))
-    deadline = time.monotonic() + 2 * READ_TIMEOUT  # it locates the daemons, then asks about them
+    deadline = time.monotonic() + 2 * READ_TIMEOUT  # one query to locate the daemons, one to check them
     with raising(CommandFailed, ClusterError):
         cost = cost_of_absence(host, f"stopping {names}", nodes)
     print(cost or f"stopping {names} does not cost the cluster its quorum")
@@ -118,7 +118,7 @@ def ok_to_stop(settings: Settings, params: Mapping[str, Any]) -> int:
 
 
 def heading(conf: CorosyncConf) -> list[str]:
-    """The lines before those of the quorum tool."""
+    """Return the lines that precede the quorum tool's output."""
     facts = _facts(conf)
     return [
         "Cluster information",
@@ -132,7 +132,7 @@ def heading(conf: CorosyncConf) -> list[str]:
 
 
 def parse_quorumtool(text: str, conf: CorosyncConf) -> dict[str, Any]:
-    """The tool's output as data; names and links of the members come from the configuration."""
+    """Parse the quorum tool's output. Member names and links come from the configuration."""
     facts = facts_of(text)
     names = {text_of(node, "nodeid"): (name, node_links(node)) for name, node in conf.nodes.items()}
     members: list[dict[str, Any]] = []
@@ -194,7 +194,7 @@ def _structured(settings: Settings, conf: CorosyncConf, output_format: str, part
 
 
 def _run_tool(settings: Settings, arguments: Sequence[str]) -> Result:
-    """Raises CommandFailed with the cause and the way out where Corosync does not answer."""
+    """Run the quorum tool. Raises CommandFailed, with cause and advice, if Corosync does not respond."""
     try:
         result = run_command([TOOL, *arguments], timeout=TOOL_SECONDS, check=False)
     except CommandError as e:

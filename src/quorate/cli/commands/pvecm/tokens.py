@@ -1,4 +1,4 @@
-"""Join tokens on the command line: shown once where they are made, read where they are used."""
+"""Creates and reads join tokens on the command line. A token is shown only once, at creation."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ FROM_INPUT: Final = "-"
 
 
 def create(settings: Settings, params: Mapping[str, Any]) -> int:
-    """Standard output has the token alone, so that it can be piped to the new node."""
+    """Create a join token. Only the token goes to stdout, so that it can be piped to the new node."""
     made = cast(dict[str, Any], call(settings, join_tokens.CREATE, params))
     ends = datetime.fromtimestamp(made["ends"]).astimezone()
     print(made["token"])
@@ -34,7 +34,7 @@ def create(settings: Settings, params: Mapping[str, Any]) -> int:
 
 
 def add_by_token(settings: Settings, params: Mapping[str, Any]) -> int:
-    """``pvecm add --token``; with a host name only that member is asked."""
+    """Run ``pvecm add --token``. If a host name is given, only that member is contacted."""
     from quorate.cluster.joining.join import checked_join
     from quorate.cluster.joining.join_by_token import request_by_token
     from quorate.cluster.joining.joinlocal import JoinSteps
@@ -45,7 +45,7 @@ def add_by_token(settings: Settings, params: Mapping[str, Any]) -> int:
             raise CommandFailed(f"'--{name}' does not go with '--token': the token says whom to trust")
     host = Host(settings=settings)
     token = read(params["token"])
-    # The certificate is decided on before the task, and the token used up in it.
+    # Verify the certificate before starting the task, which consumes the token.
     request, peer = request_by_token(host, token, params, params.get("hostname"))
     print(f"Joining cluster '{token.cluster}' through {peer.host}", flush=True)
     return run_foreground(
@@ -59,7 +59,7 @@ def add_by_token(settings: Settings, params: Mapping[str, Any]) -> int:
 
 
 def read(given: str) -> JoinToken:
-    """The token itself, the file that holds it, or `FROM_INPUT`."""
+    """Read a join token. ``given`` is the token, the path of a file that contains it, or `FROM_INPUT`."""
     text = given
     if given == FROM_INPUT:
         text = _from_input()

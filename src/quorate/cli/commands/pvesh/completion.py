@@ -1,4 +1,4 @@
-"""Completes command lines of ``pvesh``: paths of the API with names that exist, then options."""
+"""Shell completion for ``pvesh``: API paths, including the names of existing objects, then options."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ def completions(
     commands: Mapping[str, str | None],
     options: Parameters,
 ) -> list[str]:
-    """``commands``: with the method that each stands for; ``options``: those that every call takes."""
+    """Return the completions at the cursor.
+
+    ``commands`` maps each command to its HTTP method; ``options`` are accepted by every call.
+    """
     words, current = split_at_cursor(line, point)
     arguments = words[1:]
     if not arguments:
@@ -42,7 +45,7 @@ def completions(
 
 
 def _paths(router: Router, known: KnownNames, current: str, method: str | None) -> list[str]:
-    """With a slash at the end where there is more below."""
+    """Complete an API path. Paths that have children end in a slash."""
     before, _, last = current.rpartition("/")
     place = router.place(before)
     if place is None:
@@ -60,7 +63,7 @@ def _paths(router: Router, known: KnownNames, current: str, method: str | None) 
 
 
 def _existing(router: Router, known: KnownNames, place: Place, above: Sequence[str]) -> list[str]:
-    """The names that stand for the placeholder below a path."""
+    """Return the known values of the placeholder below a path."""
     if place.placeholder is None:
         return []
     if place.placeholder == "vmid" and "node" in place.parameters:

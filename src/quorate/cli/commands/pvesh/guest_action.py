@@ -29,7 +29,7 @@ USAGE: Final = "usage, as root: pvesh guest-action USER ACTION TYPE VMID JSON"
 
 
 def run(argv: Sequence[str], settings: Settings) -> int:
-    """Return the exit status."""
+    """Run the action and wait for its task; return the exit status."""
     try:
         user, verb, kind, vmid, text = argv
         action, guest, options = Action(verb), LocalGuest(vmid=int(vmid), kind=kind), dict(json.loads(text))
@@ -49,7 +49,7 @@ def run(argv: Sequence[str], settings: Settings) -> int:
 def _start_task(
     ctx: Context, action: Action, guest: LocalGuest, options: Mapping[str, object]
 ) -> Upid | None:
-    """Return None if the guest is already in the requested state."""
+    """Start the action's task. Return None if the guest is already in the requested state."""
     below = "migrate" if action is Action.MIGRATE else f"status/{action}"
     path = f"/nodes/{ctx.node}/{guest.kind}/{guest.vmid}/{below}"
     match = make_router(path).match("POST", path)

@@ -51,7 +51,7 @@ Params = dict[str, Any]
 
 
 def main(argv: Sequence[str], settings: Settings | None = None) -> int:
-    """Run ``pvesr`` with the words after its name, and return the exit status."""
+    """Run ``pvesr`` with these arguments; return the exit status."""
     settings = settings or Settings()
     try:
         return run_tree(build_tree(settings), argv, settings)

@@ -1,4 +1,4 @@
-"""How a command of ``qm`` is declared that the API does not have, or that prints in a form of its own."""
+"""Declares the commands of ``qm`` that have no API operation or use their own output format."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def own_command(
     positionals: tuple[str, ...] = ("vmid",),
     **parameters: Parameter,
 ) -> Command:
-    """It takes the VM's ID first, unless ``positionals`` says otherwise."""
+    """Declare a command implemented by ``run``. By default it takes the VMID first."""
 
     def failing(params: dict[str, Any]) -> int:
         try:
@@ -51,7 +51,7 @@ def own_command(
 
 
 def _failures() -> tuple[type[Exception], ...]:
-    """Imported only once something has failed, which keeps ``pct exec`` cheap."""
+    """Return the expected exception types. Importing them only on failure keeps ``pct exec`` fast."""
     from quorate.guests.qemu.run.command import CommandLineError
     from quorate.storage.names import StorageError
 

@@ -1,4 +1,4 @@
-"""The commands of ``qm`` that bring disks to VMs: ``disk import``, ``disk rescan``, ``importovf``."""
+"""The commands of ``qm`` that add disks to VMs: ``disk import``, ``disk rescan``, ``importovf``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The commands of ``qm`` that show VMs: in the form that scripts read."""
+"""The commands of ``qm`` that show VMs, in the formats that scripts parse."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from quorate.schema import Boolean, String
 from quorate.tasks import local_node
 
 LIST_FORM: Final = "{:>10} {:<20} {:<10} {:<10} {:>12} {:<10}"
-"""As scripts read it; blanks at the end belong to it."""
+"""Scripts parse this format, including the trailing spaces."""
 
 _VM: Final = "/nodes/{node}/qemu/{vmid}"
 _BY_NAME: Final = by_name([*STATUS, *CONFIG, *CLOUD_INIT])
@@ -72,7 +72,7 @@ def show_commands(settings: Settings) -> Iterator[Command]:
 
 
 def _snapshots(settings: Settings, params: dict[str, Any]) -> int:
-    """As a tree: each below the one that it was made from."""
+    """Print the snapshots as a tree, each below its parent."""
     found: Any = call(settings, _BY_NAME[f"GET {_VM}/snapshot"], {"node": local_node(), **params})
     print_snapshot_tree(found)
     return 0

@@ -35,7 +35,7 @@ def _run_state(settings: Settings, vmid: int) -> str:
     try:
         return state_of(settings, vmid)
     except MonitorError:
-        return "running"  # it is busy, or exits just now
+        return "running"  # QEMU is busy or exiting
 
 
 def _show_details(settings: Settings, vmid: int, state: str) -> None:
