@@ -1,4 +1,4 @@
-"""A look at something that may hang: the mount, Corosync's libraries, a share, another node."""
+"""Runs a call that may hang in a thread, such as to the mount, Corosync, a share or another node."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ HANGS: Final = "no answer in time"
 
 
 class Look(Generic[T]):
-    """Begins at once, in a thread of its own. One that hangs is left behind, and ends with the process."""
+    """A call that starts immediately in a daemon thread. If it hangs, the thread is abandoned."""
 
     def __init__(self, look: Callable[[], T]) -> None:
         self._look = look
@@ -27,9 +27,9 @@ class Look(Generic[T]):
         self._thread.start()
 
     def result(self, until: float) -> T | None:
-        """What was seen, waited for until this moment of the monotonic clock; None: see `failure`."""
+        """Wait for the result until the monotonic time ``until``. None on failure: see `failure`."""
         self._thread.join(max(0.0, until - time.monotonic()))
-        # `failure` and `hangs` change only here, so that a late answer cannot contradict the result
+        # `failure` and `hangs` change only here, so that a late completion cannot contradict the result
         if self._outcome is not None:
             self._result, self.failure = self._outcome
         return self._result

@@ -11,14 +11,14 @@ from quorate.base.settings import Settings
 
 COMMAND_SECONDS: Final = 5.0
 DOCTOR_SECONDS: Final = 25.0
-"""It waits for other nodes, which may be why there is a report."""
+"""``pvecm doctor`` waits for unreachable nodes, which may be the reason for the report."""
 MAX_SECTION: Final = 64 * 1024
-"""Characters of one file or command."""
+"""Maximum number of characters per file or command."""
 
 _FILES: Final = ("/etc/hosts", "/etc/network/interfaces", "/etc/resolv.conf")
 _CLUSTER_FILES: Final = ("corosync.conf", "datacenter.cfg", "storage.cfg", ".members", ".version")
 _OWN: Final = {"pveversion": "commands.pveversion", "pvecm": "commands.pvecm.main"}
-"""They run by their modules: the commands of an installation by pip are not in the search path."""
+"""Commands that are run by module name, because a pip installation does not put them on PATH."""
 _COMMANDS: Final = (
     ("uname", "-a"),
     ("uptime",),
@@ -36,7 +36,7 @@ _COMMANDS: Final = (
 
 
 def make_report(settings: Settings, node: str, run: Runner, now: float) -> str:
-    """What fails says so in its section."""
+    """Return the report. An unreadable file or a failed command shows its error in its section."""
     moment = datetime.datetime.fromtimestamp(now, datetime.UTC)
     parts = [f"==== node {node}, quorate {quorate.__version__}, {moment:%Y-%m-%d %H:%M:%S} UTC ===="]
     for path in _FILES:

@@ -93,7 +93,7 @@ _BY_NAME: Final = by_name(OPERATIONS)
 
 
 def main(argv: Sequence[str], settings: Settings | None = None) -> int:
-    """Run ``pveum`` with the words behind its name; returns the exit status."""
+    """Run ``pveum`` with these arguments; return the exit status."""
     settings = settings or Settings()
     words = [*ALIASES[argv[0]].split(), *argv[1:]] if argv and argv[0] in ALIASES else list(argv)
     return run_tree(build_tree(settings), words, settings)
@@ -105,7 +105,7 @@ def entry() -> NoReturn:
 
 
 def build_tree(settings: Settings) -> CommandTree:
-    """All commands, bound to ``settings``."""
+    """Return all commands, bound to ``settings``."""
     return tree_with_help(
         PROGRAM,
         [
@@ -121,7 +121,7 @@ def build_tree(settings: Settings) -> CommandTree:
 
 
 def _special_commands(settings: Settings) -> list[Command]:
-    """Those that ask for something, or show it in a way of their own."""
+    """Return the commands that need their own handler, for example to prompt or to format their output."""
     users = _BY_NAME["GET /access/permissions"].parameters
     tfa = _BY_NAME["DELETE /access/tfa/{userid}/{id}"]
     token = _BY_NAME["GET /access/users/{userid}/token/{tokenid}"].parameters

@@ -18,7 +18,7 @@ def entry() -> None:
 
 
 def _fork_server(settings: Settings) -> ForkServer:
-    """Called in the worker, so that the supervisor stays small."""
+    """Create the fork server. Called in the worker, so that the supervisor stays small."""
     from quorate.cli.daemons.served_programs import load_programs
     from quorate.forkserver.launcher import SOCKET
     from quorate.forkserver.server import ForkServer

@@ -1,4 +1,4 @@
-"""``pct migrate``, and its other end."""
+"""``pct migrate``, and the tunnel command that runs on the target node."""
 
 from __future__ import annotations
 

@@ -48,12 +48,12 @@ ROOT: Final = "root@pam"
 METHODS: Final = {"get": "GET", "set": "PUT", "create": "POST", "delete": "DELETE"}
 COMMANDS: Final = (*METHODS, "ls", "usage", "help")
 COMPLETES: Final = True
-"""It knows ``bashcomplete``, like the programs with a tree of commands."""
+"""``pvesh`` supports ``bashcomplete``, like the programs that have a command tree."""
 FAILED: Final = 255
 UNKNOWN_PATH: Final = 1
 NO_RESULT: Final = 1
 REMOTE_SECONDS: Final = 6 * 3600.0
-"""A task that is waited for on another node may last; nothing waits for ever."""
+"""Timeout of a call on another node, which may wait for a long task."""
 
 OUTPUT: Final[Parameters] = {
     "output-format": String(
@@ -91,7 +91,7 @@ def entry(router: Router | None = None) -> NoReturn:
 
 
 def main(argv: Sequence[str], settings: Settings | None = None, router: Router | None = None) -> int:
-    """Run ``pvesh`` with the words behind its name; the exit status."""
+    """Run ``pvesh`` with these arguments; return the exit status."""
     settings = settings or Settings()
 
     def routes(path: str | None) -> Router:
@@ -120,7 +120,7 @@ def _completions(settings: Settings, router: Router, line: str, point: int) -> l
 
 
 class Shell:
-    """The commands of one call."""
+    """Executes one invocation of ``pvesh``."""
 
     def __init__(
         self,
@@ -140,7 +140,7 @@ class Shell:
         self._node = local_node() if node is None else node
 
     def run(self, argv: Sequence[str]) -> int:
-        """Raises `CommandFailed` with what is to be shown."""
+        """Run the command; return the exit status. Raises `CommandFailed` with the message to print."""
         ours, words = _leading_options(argv)
         if not words:
             raise CommandFailed(f"ERROR: no command specified\n{short_usage()}")
@@ -197,7 +197,7 @@ class Shell:
     def _split(
         self, command: str, path: str, operation: Operation, words: list[str]
     ) -> tuple[dict[str, object], dict[str, object]]:
-        """The operation's own parameters as they were typed, and our options checked."""
+        """Split the arguments into the operation's raw parameters and the validated ``pvesh`` options."""
         own = _outside_path(operation)
         try:
             given = collect(words, {**OUTPUT, **own}, ())
@@ -218,7 +218,7 @@ class Shell:
         status = 0
         task = task_of(operation, data)
         if task is not None:
-            # What a program reads from standard output is the result alone.
+            # Keep the task log out of machine-readable output.
             stream = sys.stdout if form == "text" else sys.stderr
             status = follow(task, self._settings, stream)
         if not output.get("quiet") and not output.get("nooutput"):
@@ -245,13 +245,13 @@ class Shell:
         if member is None or member.ip is None:
             raise CommandFailed(f"500 unable to get remote IP address for node '{node}'")
         remote = shlex.join([PROGRAM, *words, "--noproxy", "1"])
-        # Without our input, which a script's loop may read its next line from
+        # -n: do not consume standard input, which a calling script may be reading in a loop.
         argv = Remote(host, node, member.ip).argv("-n", "--", remote)
         try:
             done = host.run(argv, timeout=REMOTE_SECONDS, check=False, interactive=True)
-        except CommandError as err:  # without the command, which may hold a password
+        except CommandError as err:  # omit the command, which may contain a password
             raise CommandFailed(f"500 no result from node '{node}': {err.reason}", NO_RESULT) from err
-        if done.stderr:  # SSH's own goes to our terminal
+        if done.stderr:  # SSH's own stderr goes directly to the terminal
             raise CommandFailed(f"unable to run {done.stderr}", done.status)
         return done.exit_status
 
@@ -279,7 +279,7 @@ class Shell:
         return 0
 
     def _dynamic_children(self, place: Place) -> Iterator[str]:
-        """The names that stand for the placeholder below a path, as its list operation gives them."""
+        """Yield the values of the placeholder below a path, as returned by its list operation."""
         operation = place.operations.get("GET")
         if place.placeholder is None or operation is None or _mandatory(operation):
             return
@@ -320,7 +320,7 @@ class Shell:
 
 
 def _leading_options(argv: Sequence[str]) -> tuple[list[str], list[str]]:
-    """Our own options before the command, as units and scripts write them, and what follows."""
+    """Split off ``pvesh`` options that units and scripts put before the command; return them and the rest."""
     words, ours = list(argv), []
     while words and (name := words[0].lstrip("-").partition("=")[0]) != words[0] and name in OUTPUT:
         ours.append(words.pop(0))
@@ -367,7 +367,7 @@ def _describe(command: str, path: str, operation: Operation, options: Mapping[st
 
 
 def _refusal(error: ApiError, usage: str) -> str:
-    """``CODE text``, then what is wrong by parameter: what scripts look for."""
+    """Format an API error as scripts expect it: ``CODE text``, then one line per invalid parameter."""
     lines = [f"{error.status} {error.message.rstrip()}"]
     lines += [f"{name}: {text.rstrip()}" for name, text in sorted((error.errors or {}).items())]
     if error.errors and usage:
@@ -376,7 +376,7 @@ def _refusal(error: ApiError, usage: str) -> str:
 
 
 def _abilities(place: Place) -> str:
-    """Has children, get, set, delete, create."""
+    """Return the ``Drwdc`` flags of a path: has children, get, set, delete, create."""
     flags = [("D", place.has_children)]
     for letter, method in (("r", "GET"), ("w", "PUT"), ("d", "DELETE"), ("c", "POST")):
         flags.append((letter, method in place.operations))

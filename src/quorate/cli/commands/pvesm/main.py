@@ -44,9 +44,9 @@ from quorate.tasks import local_node
 
 PROGRAM: Final = "pvesm"
 API_VERSION: Final = (15, 6)
-"""Of the original's storage plugins: version, and how many older ones go on working."""
+"""The original's storage plugin API version, and the number of older versions that remain compatible."""
 CLIENT_SECONDS: Final = 30.0
-"""An import from a socket waits for its only client so long."""
+"""How long an import from a socket waits for its single client to connect."""
 
 _CONTENT: Final = "/nodes/{node}/storage/{storage}/content"
 COMMANDS: Final[Mapping[str, Entry]] = {
@@ -78,7 +78,7 @@ _BASE: Final = String(
 
 
 def main(argv: Sequence[str], settings: Settings | None = None) -> int:
-    """Run ``pvesm`` with the words behind its name; returns the exit status."""
+    """Run ``pvesm`` with these arguments; return the exit status."""
     settings = settings or Settings()
     return run_tree(build_tree(settings), argv, settings)
 
@@ -89,7 +89,7 @@ def entry() -> NoReturn:
 
 
 def build_tree(settings: Settings) -> CommandTree:
-    """All commands, bound to ``settings``."""
+    """Return all commands, bound to ``settings``."""
     return tree_with_help(
         PROGRAM,
         [
@@ -198,7 +198,7 @@ def _status(settings: Settings, params: dict[str, Any]) -> int:
     if terminal_width(sys.stdout) is not None:
         lines = [(*others, share.strip()) for *others, share in lines]
     widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
-    if terminal_width(sys.stdout) is None:  # as programs know it
+    if terminal_width(sys.stdout) is None:  # use the column widths that scripts expect
         widths = [widths[0] + 1, *map(max, widths[1:], (10, 10, 15, 15, 15, 8))]
     for first, *others in lines:
         print(
@@ -209,7 +209,7 @@ def _status(settings: Settings, params: dict[str, Any]) -> int:
 
 
 def _measured(settings: Settings) -> dict[str, Status]:
-    """The space of each storage now; the API tells what the node measured last."""
+    """Measure the current usage of each storage; the API only returns the node's last measurement."""
     try:
         text = decode((settings.mountpoint / FILE).read_bytes())
     except FileNotFoundError:
@@ -335,7 +335,7 @@ def _replica_guard(settings: Settings, params: dict[str, Any]) -> Iterator[None]
 
 @contextmanager
 def _source(name: str) -> Iterator[int]:
-    """The descriptor of what is imported."""
+    """Open the import source and yield its file descriptor."""
     if name == "-":
         yield 0
     elif name.startswith("unix://"):

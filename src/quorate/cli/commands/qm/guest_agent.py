@@ -153,5 +153,5 @@ def _as_text(content: guest_agent.Content) -> tuple[str, bool]:
 
 
 def _print(result: object) -> None:
-    """Scripts cut fields out of this layout. ASCII only, so that a guest cannot control the terminal."""
+    """Print JSON in the layout that scripts parse. ASCII only, so a guest cannot control the terminal."""
     print(json.dumps(result, indent=3, sort_keys=True, separators=(",", " : ")))

@@ -64,7 +64,7 @@ COMMANDS: Final[Mapping[str, Entry]] = {
     **POWER_COMMANDS,
 }
 OLDER: Final = ("importdisk", "move-disk", "move_disk", "rescan")
-"""Commands that stand below ``disk`` as well."""
+"""Older aliases of ``disk`` subcommands."""
 NEWER: Final = ("importovf", "move_disk", "reconcile")
 """Commands that must not make the abbreviations of released ones ambiguous."""
 GROUPS: Final = (
@@ -81,7 +81,7 @@ _BY_NAME: Final = by_name(
 
 
 def main(argv: Sequence[str], settings: Settings | None = None) -> int:
-    """Run ``qm`` with the words behind its name; returns the exit status."""
+    """Run ``qm`` with these arguments; return the exit status."""
     settings = settings or Settings()
     return run_tree(build_tree(settings), argv, settings, guests="qemu")
 
@@ -92,7 +92,7 @@ def entry() -> NoReturn:
 
 
 def build_tree(settings: Settings) -> CommandTree:
-    """All commands, bound to ``settings``."""
+    """Return all commands, bound to ``settings``."""
 
     own = (show_commands, console_commands, guest_commands, disk_commands, _own_commands)
     commands = [
@@ -110,7 +110,7 @@ def build_tree(settings: Settings) -> CommandTree:
 
 
 def _own_commands(settings: Settings) -> Iterator[Command]:
-    """What the API does not have: for people, and for programs on other nodes."""
+    """Yield the commands that have no API operation, including internal ones called by other nodes."""
     yield own_command(settings, "unlock", "Remove the lock of an interrupted operation.", _unlock)
     lenient = Boolean(description="Succeed even if a difference remains.", optional=True)
     yield own_command(

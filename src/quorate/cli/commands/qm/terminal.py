@@ -23,9 +23,9 @@ from quorate.node.host import Host
 from quorate.schema import String
 
 PASSWORD_VARIABLE: Final = "LC_PVE_TICKET"
-"""Of the environment: SSH passes it on, and no other user can read it."""
+"""An environment variable that SSH forwards and that other users cannot read."""
 MAX_PASSWORD: Final = 8
-"""VNC looks at no more."""
+"""VNC ignores any further characters."""
 _PIECE: Final = 1 << 16
 
 
@@ -72,7 +72,7 @@ def terminal(settings: Settings, params: dict[str, Any]) -> int:
 
 
 def monitor(settings: Settings, params: dict[str, Any]) -> int:
-    """``qm monitor``: QEMU's own commands for people."""
+    """``qm monitor``: an interactive prompt for QEMU's human monitor (HMP)."""
     vmid = int(params["vmid"])
     read_config(Host(settings=settings), vmid)
     _require_running(settings, vmid)
@@ -93,7 +93,7 @@ def monitor(settings: Settings, params: dict[str, Any]) -> int:
 
 
 def vnc_proxy(settings: Settings, params: dict[str, Any]) -> int:
-    """``qm vncproxy``: the display on standard input and output, with the password of the environment."""
+    """``qm vncproxy``: relay the display over stdin and stdout. The password comes from the environment."""
     vmid, password = int(params["vmid"]), os.environ.get(PASSWORD_VARIABLE)
     if not password:
         raise CommandFailed(f"{PASSWORD_VARIABLE} not set, VNC proxy without password is forbidden")
@@ -112,7 +112,7 @@ def vnc_proxy(settings: Settings, params: dict[str, Any]) -> int:
 
 
 def parse_escape(text: str) -> int:
-    """``^O``, ``0x0f`` or ``15``; 0: none. Raises CommandFailed."""
+    """Parse an escape character such as ``^O``, ``0x0f`` or ``15``; 0 means none. Raises CommandFailed."""
     if match := re.fullmatch(r"\^([\x40-\x7a])", text):
         return ord(match[1]) & 0x1F
     if re.fullmatch(r"0x[0-9a-fA-F]{1,2}|[0-9]{1,3}", text) and (value := int(text, 0)) < 256:
@@ -121,8 +121,8 @@ def parse_escape(text: str) -> int:
 
 
 def relay(connection: socket.socket, escape: bytes) -> None:
-    """Pass bytes between standard input and output and a socket, until either ends or ``escape`` is typed."""
-    with suppress(BrokenPipeError, ConnectionResetError):  # somebody left without reading all
+    """Relay bytes between stdin/stdout and a socket until either side closes or ``escape`` is typed."""
+    with suppress(BrokenPipeError, ConnectionResetError):  # one side closed with unread data
         _relay(connection, escape)
 
 
@@ -165,7 +165,7 @@ def _connected(path: os.PathLike[str], vmid: int, what: str) -> Iterator[socket.
 
 @contextmanager
 def _raw_terminal() -> Iterator[None]:
-    """Every key goes to the VM, Ctrl-C as well."""
+    """Put the terminal in raw mode, so that every key reaches the VM, including Ctrl-C."""
     if not sys.stdin.isatty():
         yield
         return
