@@ -10,6 +10,8 @@ import pytest
 from quorate.api.operations.nodes.guest import common
 from quorate.cfs.client import Cfs, Guest
 from quorate.cli.commands.qm import main as qm, show as qm_show
+from quorate.cli.commands.qm.terminal import parse_escape
+from quorate.cli.framework.commandtree import CommandFailed
 from quorate.node.host import Host
 from quorate.storage.storages import Storages
 from tests.support.guests.vm_api import api as api, text_of
@@ -160,3 +162,8 @@ def test_a_pending_removal_of_what_is_not_set_is_shown(api: Api, capsys: pytest.
     path = api.settings.mountpoint / "nodes/n1/qemu-server/100.conf"
     path.write_text(CONF.replace("agent: 1\n", ""))
     assert said(api, capsys, "pending", "100").startswith("del agent: \n")
+
+
+def test_escape_with_a_leading_zero_is_refused() -> None:
+    with pytest.raises(CommandFailed, match="invalid escape character"):
+        parse_escape("015")

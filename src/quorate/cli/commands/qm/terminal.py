@@ -115,7 +115,7 @@ def parse_escape(text: str) -> int:
     """Parse an escape character such as ``^O``, ``0x0f`` or ``15``; 0 means none. Raises CommandFailed."""
     if match := re.fullmatch(r"\^([\x40-\x7a])", text):
         return ord(match[1]) & 0x1F
-    if re.fullmatch(r"0x[0-9a-fA-F]{1,2}|[0-9]{1,3}", text) and (value := int(text, 0)) < 256:
+    if re.fullmatch(r"0x[0-9a-fA-F]{1,2}|0{1,3}|[1-9][0-9]{0,2}", text) and (value := int(text, 0)) < 256:
         return value
     raise CommandFailed(f"invalid escape character definition: {text}")
 
