@@ -53,6 +53,22 @@ def write_file(
         sync_directory(path.parent)
 
 
+@contextlib.contextmanager
+def replacing(path: Path) -> Iterator[int]:
+    """Yield the descriptor of a file that replaces ``path`` if the block succeeds. Raises OSError.
+
+    The block must flush it. It gets the permissions of the file that it replaces, within the umask.
+    """
+    mode = path.stat().st_mode & 0o777 if path.exists() else 0o666
+    with _in_place_of(path, lambda temporary: _create(temporary, mode)) as (temporary, fd):
+        try:
+            yield fd
+        finally:
+            os.close(fd)
+        temporary.replace(path)
+    sync_directory(path.parent)
+
+
 def write_link(path: Path, target: str | Path) -> None:
     """Atomically replace ``path`` with a symbolic link. Raises OSError."""
     with _in_place_of(path, lambda temporary: temporary.symlink_to(target)) as (temporary, _):

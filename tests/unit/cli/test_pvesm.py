@@ -104,7 +104,9 @@ def test_streams(pvesm, tmp_path):
     assert len(pvesm("export", volid, "raw+size", "-")) == MIB + 8
 
     assert "does not exist" in pvesm("export", "data:106/gone.raw", "raw+size", str(file), status=255)
-    assert not file.exists()
+    assert file.stat().st_size == MIB + 8
+    pvesm("export", "data:106/gone.raw", "raw+size", f"{file}-new", status=255)
+    assert list(tmp_path.glob("stream*")) == [file]
     refused = pvesm("import", volid, "raw+size", "tcp://10.0.0.0/24", status=255)
     assert refused.startswith("unable to import from 'tcp://10.0.0.0/24'")
 
@@ -153,6 +155,6 @@ def test_one_snapshot_is_exported_as_it_was(pvesm, tmp_path):
     assert stream.read_bytes() == MIB.to_bytes(8, "little") + bytes([1]) * MIB
     words = ["export", volid, "qcow2+size", str(stream), "--with-snapshots", "1", "--snapshot", "before"]
     assert "in format 'raw+size'" in pvesm(*words, status=255)
-    assert not stream.exists()
+    assert stream.stat().st_size == MIB + 8
     changes = pvesm("export", volid, "raw+size", "-", "--base", "before", status=255)
     assert "not the changes since 'before'" in changes

@@ -6,11 +6,13 @@ prints in a form of its own, and what only makes sense on the node itself: paths
 
 from __future__ import annotations
 
+import os
 import re
 import socket
+import stat
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
@@ -18,6 +20,7 @@ from quorate.api.operations.nodes.storage.content import OPERATIONS as CONTENT
 from quorate.api.operations.nodes.storage.volumes import OPERATIONS as VOLUMES, SIZE_PATTERN, size_in_bytes
 from quorate.api.operations.storage import OPERATIONS as STORAGES
 from quorate.api.operations.storage_changes import OPERATIONS as CHANGES
+from quorate.base.durable import replacing
 from quorate.base.errors import raising
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
@@ -270,21 +273,27 @@ def _export(settings: Settings, params: dict[str, Any]) -> int:
         send(1)
         return 0
     target = Path(params["filename"])
-    with _opening(target):
-        file = target.open("wb")
     try:
-        with file:
-            send(file.fileno())
-            if target.is_file():
-                try:
-                    flush_open_file(file.fileno(), target.resolve())
-                except OSError as err:
-                    raise StorageError(f"unable to write '{target}': {err.strerror}") from err
-    except BaseException:
-        if target.is_file():
-            target.unlink()
+        with ExitStack() as stack:
+            with _opening(target):
+                if _is_replaceable(target):
+                    fd = stack.enter_context(replacing(target.resolve()))
+                else:
+                    fd = stack.enter_context(target.open("wb")).fileno()
+            send(fd)
+            if stat.S_ISREG(os.fstat(fd).st_mode):
+                flush_open_file(fd, target.resolve())
+    except BrokenPipeError:
         raise
+    except OSError as err:
+        raise StorageError(f"unable to write '{target}': {err.strerror}") from err
     return 0
+
+
+def _is_replaceable(target: Path) -> bool:
+    """Devices, pipes and the caller's descriptors are written in place."""
+    is_descriptor = str(target).startswith(("/dev/std", "/dev/fd/", "/proc/"))
+    return not is_descriptor and (target.is_file() or not target.exists())
 
 
 def _import(settings: Settings, params: dict[str, Any]) -> int:
