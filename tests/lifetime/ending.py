@@ -104,7 +104,7 @@ def _check_leftovers(player, node):
         found := player.run(node.name, "grep -ls 1 /sys/block/*/dm/suspended").stdout
     ):
         player.report("", ViolationError(4, f"{node.name} has suspended devices: {found}"))
-    if crash := re.search(r".*Traceback \(most recent.*", node.journal()):
+    if crash := re.search(r"(?m)^.*\n.*Traceback \(most recent(.*\n?){1,40}", node.journal()):
         player.report("", ViolationError(4, f"a service has crashed: {crash[0]}"))
 
 

@@ -34,6 +34,7 @@ from quorate.api.pveproxy.memberaddresses import MemberAddresses
 from quorate.api.pveproxy.proxyconfig import ProxyConfig
 from quorate.api.pveproxy.tls import read_proxy_config, tls_context
 from quorate.base.errors import raising
+from quorate.base.process.loop_signals import handling_signals
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
 from quorate.forkserver.server import ForkServer
@@ -178,11 +179,9 @@ async def _leave(
 
 async def _with_signals(serve: Callable[[_Told], Coroutine[Any, Any, None]]) -> None:
     told = _Told()
-    loop = asyncio.get_running_loop()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, told.stop.set)
-    loop.add_signal_handler(signal.SIGHUP, told.leave.set)
-    await serve(told)
+    stop = told.stop.set
+    with handling_signals({signal.SIGTERM: stop, signal.SIGINT: stop, signal.SIGHUP: told.leave.set}):
+        await serve(told)
 
 
 def _client_of_network(config: ProxyConfig, members: MemberAddresses, request: web.BaseRequest) -> str:

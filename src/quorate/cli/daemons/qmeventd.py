@@ -10,6 +10,7 @@ import sys
 from collections.abc import Sequence
 from typing import NoReturn
 
+from quorate.base.process.loop_signals import handling_signals
 from quorate.base.settings import Settings
 from quorate.cli.framework.program import run_command_line
 from quorate.guests.qemu.run.events import EventServer
@@ -28,11 +29,10 @@ def main(argv: Sequence[str], settings: Settings | None = None) -> int:
 
 
 async def _serve(settings: Settings) -> None:
-    loop, task = asyncio.get_running_loop(), asyncio.current_task()
+    task = asyncio.current_task()
     assert task is not None
-    for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, task.cancel)
-    await EventServer(settings, local_node()).serve()
+    with handling_signals({signal.SIGTERM: task.cancel, signal.SIGINT: task.cancel}):
+        await EventServer(settings, local_node()).serve()
 
 
 def entry() -> NoReturn:
