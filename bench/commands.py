@@ -33,8 +33,9 @@ def commands(figures: Figures, rounds: int, report: Report) -> None:
         node.run(["sh", "-ec", PREPARE])
         for number in range(1, rounds + 1):
             report(f"commands, round {number}")
-            for line in (lines.EMPTY_PYTHON, *lines.SHORT_COMMANDS):
-                figures.add(line, _cost(node, line.name))
+            figures.add(lines.EMPTY_PYTHON, _cost(node, "python3 -I -S -c pass"))
+            for line, command in lines.SHORT_COMMANDS.items():
+                figures.add(line, _cost(node, command))
         for line, first, last in ((lines.LIST_100, 101, 199), (lines.LIST_1000, 200, 1099)):
             report(line.name)
             node.run(["sh", "-ec", ADD_VMS, str(first), str(last)], timeout=300)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 
 from bench.figures import Basis, Better, Goal
@@ -88,9 +89,10 @@ STATUS_WALL = Line("pvecm status, wall", "ms", None, scale=1e3)
 QEMU_START = Line("QEMU alone starts", "ms", None, scale=1e3)
 QM_START = Line("qm start adds", "ms", Goal(2, Basis.LINE, line=QEMU_START.name), scale=1e3)
 QM = (QEMU_START, QM_START)
-EMPTY_PYTHON = Line("python3 -I -S -c pass", "ms", None, scale=1e3)
-SHORT_COMMANDS = tuple(
-    Line(command, "ms", Goal(5, Basis.LINE, line=EMPTY_PYTHON.name), scale=1e3)
+EMPTY_PYTHON = Line("empty Python", "ms", None, scale=1e3)
+_SHORT = Goal(5, Basis.LINE, line=EMPTY_PYTHON.name)
+SHORT_COMMANDS = {
+    Line(" ".join(re.findall(r"(?<!\S)[a-z][a-z-]+(?!\S)", command)), "ms", _SHORT, scale=1e3): command
     for command in (
         *("qm list", "qm config 100", "qm status 100", "qm set 100 --name vm$i"),
         *("pct list", "pct config 9000", "pct status 9000", "pct set 9000 --hostname ct$i"),
@@ -99,12 +101,12 @@ SHORT_COMMANDS = tuple(
         *("pvesr list", "pvesr status", "pveum user list", "pveum user modify root@pam --comment $i"),
         *("ha-manager status", "ha-manager config", "ha-manager set vm:100 --comment $i"),
     )
-)
+}
 """``$i`` differs from call to call, so that each one writes."""
 LIST_100 = Line("qm list, 100 VMs", "ms", None, scale=1e3)
 LIST_1000 = Line("qm list, 1,000 VMs", "ms", Goal(10, Basis.LINE, line=LIST_100.name), scale=1e3)
-DAEMONS_BEFORE = Line("PSS of idle daemons, d0239d2", "MiB", None)
-DAEMONS = Line("PSS of idle daemons", "MiB", Goal(1, Basis.LINE, line=DAEMONS_BEFORE.name))
+DAEMONS_BEFORE = Line("daemons of d0239d2", "MiB", None)
+DAEMONS = Line("daemons, PSS", "MiB", Goal(1, Basis.LINE, line=DAEMONS_BEFORE.name))
 COMMANDS = (EMPTY_PYTHON, *SHORT_COMMANDS, LIST_100, LIST_1000, DAEMONS_BEFORE, DAEMONS)
 ZSTD = Line("zstd alone, CPU", "s", None)
 BACKUP = Line("vzdump, zstd, CPU", "s", Goal(1.5, Basis.LINE, line=ZSTD.name))
