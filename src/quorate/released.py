@@ -721,7 +721,7 @@ MODULES: Final = {
 NAMES: Final = {
     **_moved("quorate.cli.commands.qm.main", "quorate.cli.commands.pct.main", "GC_THRESHOLD"),
     "quorate.api.operations.nodes.qemu.common:DIGEST": "quorate.api.operations.nodes.guest.common:DIGEST",
-    "quorate.api.operations.nodes.qemu.common:MAY_CLONE": "quorate.api.operations.nodes.guest.common:MAY_CLONE",
+    "quorate.api.operations.nodes.qemu.common:MAY_CLONE": "quorate.api.operations.nodes.guest.routes:MAY_CLONE",
     "quorate.api.operations.nodes.qemu.common:SKIPLOCK": "quorate.api.operations.nodes.guest.common:SKIPLOCK",
     "quorate.api.operations.nodes.qemu.common:UPID": "quorate.api.operations.nodes.guest.common:UPID",
     "quorate.api.operations.nodes.qemu.common:add_to_pool": "quorate.api.operations.nodes.guest.common:add_to_pool",

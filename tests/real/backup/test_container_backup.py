@@ -230,3 +230,10 @@ def test_template_is_restored_as_a_template(node):
     assert (node.values()["template"], node.volids("spare")) == ("1", ["spare:100/base-100-disk-0.raw"])
     restore(node, back_up(node), 101)
     assert node.values(101)["template"] == "1"
+
+
+def test_restored_template_is_neither_started_nor_added_to_ha(node):
+    archive = planted(node, "rootfs: disks:100/x.subvol,size=0T\nostype: unmanaged\ntemplate: 1\n")
+    restore(node, archive, 101, start=1, **{"ha-managed": 1})
+    assert node.values(101)["template"] == "1"
+    assert not node.host.cfs.exists("ha/resources.cfg")

@@ -1,16 +1,19 @@
-"""Shared parts of the guest operations: parameters, precondition checks, and starting the task.
-
-Every start imports this module, so the code for users and privileges is imported on use.
-"""
+"""Shared parts of the guest operations: parameters, precondition checks, and starting the task."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
+from quorate.access import changes as access_changes
+from quorate.access.directory import directory_of
+from quorate.access.store import change_users
+from quorate.api.dispatch.caller import Caller
+from quorate.api.operations.nodes.guest.routes import ROUTES, UPID as UPID
 from quorate.cfs.client import CfsError
+from quorate.config.availability.ha import resource_id
 from quorate.guests.core.bandwidth import Limit
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
@@ -19,21 +22,20 @@ from quorate.guests.migration.protocol import MigrationError
 from quorate.node.host import Host
 from quorate.schema import (
     VERIFICATION_FAILED,
-    And,
     ApiError,
     Boolean,
-    Check,
     Context,
-    Named,
+    Handler,
+    Operation,
+    Parameter,
     String,
 )
-from quorate.schema.permissions import ROOT, Rights, Values
+from quorate.schema.permissions import ROOT
 from quorate.tasks import Steps, start_worker
 
 if TYPE_CHECKING:
     from quorate.guests.core.ha_requests import ManagedGuest
 
-UPID: Final = String(description="Identifier of the task.")
 SKIPLOCK: Final = Boolean(description="Ignore locks.", root_only=True, optional=True)
 DIGEST: Final = String(
     description="Refuse the change if the configuration has another digest.", max_length=64, optional=True
@@ -46,6 +48,24 @@ class GuestApi:
 
     kind: str
     task_prefix: str
+    noun: str
+    """As in descriptions and messages."""
+    one: Mapping[str, Parameter]
+    """The parameters that name a guest."""
+
+    def declare(
+        self,
+        route: str,
+        description: str,
+        handler: Handler,
+        parameters: Mapping[str, Parameter] | None = None,
+        **fields: Any,
+    ) -> Operation:
+        """Return this type's operation for one of `ROUTES`. ``fields`` override its name or result."""
+        fields = {"name": route, **ROUTES[route]._asdict(), **fields}
+        path = f"/nodes/{{node}}/{self.kind}/{{vmid}}{fields.pop('path')}"
+        parameters = {**self.one, **(parameters or {})}
+        return Operation(path=path, description=description, handler=handler, parameters=parameters, **fields)
 
     def run_task(
         self,
@@ -82,6 +102,12 @@ class GuestApi:
         with refusing():
             return find_managed(host_of(ctx), self.kind, int(vmid))
 
+    def refuse_managed_template(self, ctx: Context, vmid: str) -> None:
+        """Raise ApiError if HA manages the guest, which then cannot become a template."""
+        if self.ha_resource(ctx, vmid) is not None:
+            advice = f"run 'ha-manager remove {resource_id(self.kind, int(vmid))}' first"
+            raise ApiError(500, f"unable to create template, because HA manages the {self.noun}: {advice}")
+
 
 def host_of(ctx: Context) -> Host:
     return Host(settings=ctx.settings, node=ctx.node)
@@ -89,8 +115,6 @@ def host_of(ctx: Context) -> Host:
 
 def require_privilege(ctx: Context, path: str, *privileges: str) -> None:
     """Raise ApiError unless the caller has one of the privileges."""
-    from quorate.api.dispatch.caller import Caller
-
     if not Caller.of(ctx).may(path, *privileges):
         raise ApiError(403, f"Permission check failed ({path}, {'|'.join(privileges)})")
 
@@ -99,16 +123,12 @@ def bandwidth_limit(ctx: Context, bwlimit: float | None) -> Limit:
     """Return a request's limit. It overrides the configured ones only for a caller who could change those."""
     if bwlimit is None or ctx.user == ROOT:
         return Limit(bwlimit, unrestricted=True)
-    from quorate.api.dispatch.caller import Caller
-
     caller = Caller.of(ctx)
     return Limit(bwlimit, caller.may("/storage", "Datastore.Allocate") or caller.may("/", "Sys.Modify"))
 
 
 def require_pool(ctx: Context, pool: str) -> None:
     """Raise ApiError if the guest may not or cannot be added to the pool. Call before creating disks."""
-    from quorate.access.directory import directory_of
-
     require_privilege(ctx, f"/pool/{pool}", "VM.Allocate")
     if pool not in directory_of(ctx.settings).users.pools:
         raise ApiError(400, VERIFICATION_FAILED, {"pool": f"no such pool '{pool}'"})
@@ -116,9 +136,6 @@ def require_pool(ctx: Context, pool: str) -> None:
 
 def add_to_pool(ctx: Context, pool: str, vmid: str) -> None:
     """Add a new guest to a pool. A pool may still list the VMID if a config was removed by hand."""
-    from quorate.access import changes as access_changes
-    from quorate.access.store import change_users
-
     with change_users(ctx.settings) as (config, _):
         if vmid not in access_changes.require_pool(config, pool).vms:
             access_changes.change_members(config, pool, [vmid], [], allow_move=True)
@@ -131,22 +148,3 @@ def refusing() -> Iterator[None]:
         yield
     except (CfsError, GuestError, MigrationError) as err:
         raise ApiError(500, str(err)) from err
-
-
-def _may_create(rights: Rights, values: Values) -> bool:
-    pool = values.get("pool")
-    return rights.may(f"/vms/{values['newid']}", "VM.Allocate") or (
-        pool is not None and rights.may(f"/pool/{pool}", "VM.Allocate")
-    )
-
-
-MAY_CLONE: Final = And(
-    Check("/vms/{vmid}", ("VM.Clone",)),
-    Named(
-        "/vms/{newid}, VM.Allocate",
-        "VM.Allocate on /vms/NEWID or on the pool; Datastore.AllocateSpace on the storages; SDN.Use"
-        " on the bridges",
-        _may_create,
-        frozenset({"newid", "pool"}),
-    ),
-)

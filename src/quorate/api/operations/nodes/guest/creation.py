@@ -2,19 +2,27 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, replace
 from functools import partial
 
 from quorate.access import changes as access_changes
 from quorate.access.directory import directory_of
 from quorate.access.store import change_users
 from quorate.api.dispatch.caller import Caller
-from quorate.api.operations.nodes.guest.common import require_pool, require_privilege
+from quorate.api.operations.nodes.guest.common import add_to_pool, require_pool, require_privilege
 from quorate.api.operations.nodes.storage.access import may_allocate_space
 from quorate.cfs.client import Cfs
 from quorate.config.backup.status import origin_path, status_path
+from quorate.config.guest import is_true
+from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.guest import Guest
+from quorate.guests.core.ha_requests import add_to_ha
+from quorate.guests.core.managed import find_managed
+from quorate.guests.workflows import actions
 from quorate.guests.workflows.destroy import destroy_guest
-from quorate.schema import Context
+from quorate.node.host import Host
+from quorate.schema import VERIFICATION_FAILED, ApiError, Context, Named
 from quorate.schema.permissions import Rights, Values
 
 
@@ -24,6 +32,63 @@ def may_create(rights: Rights, values: Values) -> bool:
     return rights.may(f"/vms/{values['vmid']}", "VM.Allocate") or (
         pool is not None and rights.may(f"/pool/{pool}", "VM.Allocate")
     )
+
+
+def create_permission(restore: str, description: str) -> Named:
+    """``restore``: the parameter that makes it a restore, which with ``force`` needs only VM.Backup."""
+
+    def allows(rights: Rights, values: Values) -> bool:
+        overwrites = bool(values.get(restore) and values.get("force"))
+        return may_create(rights, values) or (
+            overwrites and rights.may(f"/vms/{values['vmid']}", "VM.Backup")
+        )
+
+    return Named(
+        "/vms/{vmid}, VM.Allocate", description, allows, frozenset({"vmid", "pool", restore, "force"})
+    )
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NewGuest:
+    """What follows the creation or restore of a guest: its pool, HA, and the first start."""
+
+    ctx: Context
+    kind: str
+    pool: str | None
+    ha_managed: bool
+    start: bool
+
+    def check(self, vmid: str, refused: Mapping[str, str | None], *, is_template: bool) -> None:
+        """Validate and authorize. ``refused``: the type's own errors, by parameter. Raises ApiError."""
+        errors = {name: why for name, why in refused.items() if why}
+        if is_template and self.start:
+            errors["start"] = "a template cannot be started"
+        if is_template and self.ha_managed:
+            errors["ha-managed"] = "HA cannot manage a template"
+        if errors:
+            raise ApiError(400, VERIFICATION_FAILED, errors)
+        require_extras(self.ctx, vmid, pool=self.pool, start=self.start, ha_managed=self.ha_managed)
+
+    def after_create(self, host: Host, vmid: int, steps: Iterable[Callable[[Host, int], None]] = ()) -> None:
+        """``steps`` run once the guest is in its pool, so that the caller has access even if one fails."""
+        if self.pool is not None:
+            add_to_pool(self.ctx, self.pool, str(vmid))
+        for step in steps:
+            step(host, vmid)
+        if self.ha_managed:
+            add_to_ha(host, self.kind, vmid)
+        if self.start:
+            actions.start_in_task(host, vmid)
+
+    def after_restore(self, host: Host, vmid: int) -> None:
+        """A backup may hold a template, and a replaced guest keeps its HA resource."""
+        config, rest = ConfigStore(host, vmid, self.kind), self
+        if (self.ha_managed or self.start) and is_true(config.read().current.values.get("template")):
+            host.out.warning(f"{config.label} {vmid} is a template, so it is neither started nor added to HA")
+            rest = replace(self, ha_managed=False, start=False)
+        elif self.ha_managed and find_managed(host, self.kind, vmid) is not None:
+            rest = replace(self, ha_managed=False)
+        rest.after_create(host, vmid)
 
 
 def require_extras(ctx: Context, vmid: str, *, pool: str | None, start: bool, ha_managed: bool) -> None:

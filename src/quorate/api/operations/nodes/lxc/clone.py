@@ -7,13 +7,11 @@ from typing import Final
 
 from quorate.api.operations.nodes.guest.clone import clone_handler
 from quorate.api.operations.nodes.guest.common import (
-    MAY_CLONE,
-    UPID,
     refusing,
 )
-from quorate.api.operations.nodes.lxc.common import API, ONE, PATH, VMID, checked_host, ha_resource, run_task
+from quorate.api.operations.nodes.guest.snapshots import SNAPSHOT_NAME
+from quorate.api.operations.nodes.lxc.common import API, VMID, checked_host, run_task
 from quorate.api.operations.nodes.lxc.rights import require_clone
-from quorate.api.operations.nodes.lxc.snapshots import SNAPSHOT_NAME
 from quorate.api.operations.nodes.lxc.volumes import BWLIMIT, require_volume
 from quorate.config.keyvalue import KeyValues
 from quorate.guests.core.config.store import ConfigStore
@@ -22,7 +20,7 @@ from quorate.guests.lxc.config.catalog import OPTIONS
 from quorate.guests.lxc.config.compared_config import compared_values
 from quorate.guests.lxc.disks.volumes import attached_volumes
 from quorate.guests.workflows.clone import section_to_clone
-from quorate.schema import ApiError, Boolean, Check, Context, Object, Operation, String
+from quorate.schema import NULL, Boolean, Context, Object, String
 
 
 def _authorize(ctx: Context, vmid: str, source: KeyValues, storage: str | None) -> None:
@@ -36,9 +34,7 @@ def _make_template(ctx: Context, node: str, vmid: str) -> None:
 def start_template_task(ctx: Context, node: str, vmid: str) -> str:
     """Return the task's UPID, which the API's response lacks, as in Proxmox VE."""
     host = checked_host(ctx, vmid, quorum=True)
-    if ha_resource(ctx, vmid) is not None:
-        advice = f"run 'ha-manager remove ct:{vmid}' first"
-        raise ApiError(500, f"unable to create template, because HA manages the container: {advice}")
+    API.refuse_managed_template(ctx, vmid)
     with refusing():
         file = ConfigStore(host, int(vmid), "lxc").read()
         clone.check_convertible(host, int(vmid), file)
@@ -58,31 +54,22 @@ def _feature(
 _STATE: Final = replace(SNAPSHOT_NAME, description="Use this snapshot, not the current state.", optional=True)
 
 OPERATIONS: Final = [
-    Operation(
-        method="GET",
-        path=f"{PATH}/feature",
-        name="vm_feature",
-        description="Check whether a container's volumes allow a snapshot, a linked clone or a full clone.",
-        handler=_feature,
-        parameters={
-            **ONE,
+    API.declare(
+        "vm_feature",
+        "Check whether a container's volumes allow a snapshot, a linked clone or a full clone.",
+        _feature,
+        {
             "feature": String(description="'clone' is linked, 'copy' is full.", enum=clone.FEATURES),
             "snapname": _STATE,
         },
         returns=Object(properties={"hasFeature": Boolean(description="Whether the operation is possible.")}),
-        permission=Check("/vms/{vmid}", ("VM.Audit",)),
-        protected=True,
-        proxyto_node=True,
     ),
-    Operation(
-        method="POST",
-        path=f"{PATH}/clone",
-        name="clone_vm",
-        description="Clone a stopped container, a snapshot or a template. The clone of a privileged container"
+    API.declare(
+        "clone_vm",
+        "Clone a stopped container, a snapshot or a template. The clone of a privileged container"
         " needs Sys.Modify on /.",
-        handler=clone_handler(API, _authorize),
-        parameters={
-            **ONE,
+        clone_handler(API, _authorize),
+        {
             "newid": replace(VMID, description="ID of the clone."),
             "hostname": OPTIONS["hostname"],
             "description": OPTIONS["description"],
@@ -104,20 +91,11 @@ OPERATIONS: Final = [
                 optional=True,
             ),
         },
-        returns=UPID,
-        permission=MAY_CLONE,
-        protected=True,
-        proxyto_node=True,
     ),
-    Operation(
-        method="POST",
-        path=f"{PATH}/template",
-        name="template",
-        description="Turn a stopped container into a template, in a task. This cannot be undone.",
-        handler=_make_template,
-        parameters=ONE,
-        permission=Check("/vms/{vmid}", ("VM.Allocate",)),
-        protected=True,
-        proxyto_node=True,
+    API.declare(
+        "template",
+        "Turn a stopped container into a template, in a task. This cannot be undone.",
+        _make_template,
+        returns=NULL,
     ),
 ]

@@ -12,5 +12,5 @@ PATH: Final = "/nodes/{node}/lxc/{vmid}"
 VMID: Final = String(description="ID of the container.", format="pve-vmid")
 ONE: Final[dict[str, Parameter]] = {"node": NODE, "vmid": VMID}
 
-API: Final = GuestApi("lxc", "vz")
+API: Final = GuestApi("lxc", "vz", "container", ONE)
 run_task, checked_host, ha_resource = API.run_task, API.checked_host, API.ha_resource

@@ -8,8 +8,9 @@ from typing import Final
 
 from quorate.api.operations.nodes.guest.common import DIGEST, host_of, refusing
 from quorate.api.operations.nodes.guest.config_rights import require_differences
+from quorate.api.operations.nodes.guest.pending import pending_operation
 from quorate.api.operations.nodes.guest.status import may_read_environment
-from quorate.api.operations.nodes.lxc.common import ONE, PATH
+from quorate.api.operations.nodes.lxc.common import API, ONE, PATH
 from quorate.api.operations.nodes.lxc.rights import CONFIG_PRIVILEGES, OptionRights
 from quorate.config.guest import GuestFile, is_true
 from quorate.config.lines import decode
@@ -20,13 +21,9 @@ from quorate.guests.lxc.config.catalog import OPTIONS, config_values
 from quorate.guests.lxc.config.options import is_unprivileged, section_values
 from quorate.schema import (
     VERIFICATION_FAILED,
-    AnyValue,
     ApiError,
-    Array,
     Check,
     Context,
-    Integer,
-    Object,
     Operation,
     String,
 )
@@ -120,24 +117,5 @@ OPERATIONS: Final = [
         protected=True,
         proxyto_node=True,
     ),
-    Operation(
-        method="GET",
-        path=f"{PATH}/pending",
-        name="vm_pending",
-        description="All options, with the changes that apply from the next start.",
-        handler=_pending,
-        parameters=ONE,
-        returns=Array(
-            items=Object(
-                properties={
-                    "key": String(description="Name of the option."),
-                    "value": AnyValue(description="Current value, in the type of its option.", optional=True),
-                    "pending": AnyValue(description="Value from the next start.", optional=True),
-                    "delete": Integer(description="It will be removed.", enum=(1, 2), optional=True),
-                }
-            )
-        ),
-        permission=Check("/vms/{vmid}", ("VM.Audit",)),
-        proxyto_node=True,
-    ),
+    pending_operation(API, _pending, "It will be removed."),
 ]

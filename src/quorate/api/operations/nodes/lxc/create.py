@@ -5,36 +5,33 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from quorate.api.operations.nodes.guest.common import UPID, add_to_pool, bandwidth_limit, refusing
+from quorate.api.operations.nodes.guest.common import UPID, bandwidth_limit, refusing
 from quorate.api.operations.nodes.guest.creation import (
+    NewGuest,
+    create_permission,
     destroy_in_task,
-    may_create,
-    require_extras,
 )
-from quorate.api.operations.nodes.lxc.common import ONE, PATH, VMID, checked_host, run_task
+from quorate.api.operations.nodes.lxc.common import API, VMID, checked_host, run_task
 from quorate.api.operations.nodes.lxc.rights import require_new
 from quorate.api.operations.nodes.parameters import NODE
 from quorate.api.operations.nodes.storage.access import authorize
 from quorate.guests.core.config.store import ConfigStore, taken
 from quorate.guests.lxc import create, credentials, destroy
+from quorate.guests.lxc.clone import make_template
 from quorate.guests.lxc.config.catalog import OPTIONS, config_values
 from quorate.guests.lxc.config.options import MOUNT_POINTS, ROOTFS, UNUSED
 from quorate.guests.lxc.run.runtime import is_running
-from quorate.guests.workflows import actions
 from quorate.guests.workflows.registry import TYPES
 from quorate.node.host import Host
 from quorate.schema import (
     VERIFICATION_FAILED,
     ApiError,
     Boolean,
-    Check,
     Context,
-    Named,
     Number,
     Operation,
     String,
 )
-from quorate.schema.permissions import Rights, Values
 from quorate.storage.access import Access
 
 
@@ -60,25 +57,11 @@ def _create(
     is_template = given.get("template") == "1"
     refused = {
         "template": "restore the container first, then convert it" if is_template and restore else None,
-        "start": "a template cannot be started" if start and is_template else None,
-        "ha-managed": "HA cannot manage a template" if ha_managed and is_template else None,
     }
     if ROOTFS not in given and not given.keys().isdisjoint(MOUNT_POINTS):
         refused[ROOTFS] = "mount points are given, so this is needed too, for example local:4"
-    if errors := {name: why for name, why in refused.items() if why}:
-        raise ApiError(400, VERIFICATION_FAILED, errors)
-    require_extras(ctx, vmid, pool=pool, start=start, ha_managed=ha_managed)
-
-    def finish(host: Host, number: int) -> None:
-        if pool is not None:
-            add_to_pool(ctx, pool, vmid)
-        if ha_managed:
-            from quorate.guests.core.ha_requests import add_to_ha  # slow to import
-
-            add_to_ha(host, "lxc", number)
-        if start:
-            actions.start_in_task(host, number)
-
+    new = NewGuest(ctx=ctx, kind="lxc", pool=pool, ha_managed=ha_managed, start=start)
+    new.check(vmid, refused, is_template=is_template)
     if restore:
         from quorate.api.operations.nodes.lxc.restore import start_restore  # creating does not need it
         from quorate.backup.container.restore import RestoreOptions
@@ -95,7 +78,7 @@ def _create(
             raise ApiError(
                 400, VERIFICATION_FAILED, {"restore": "a restore keeps the stored password and keys"}
             )
-        return start_restore(ctx, vmid, ostemplate, request, pool, finish)
+        return start_restore(ctx, vmid, ostemplate, request, pool, new.after_restore)
     logins = _logins(password, ssh_public_keys)
     values = {"unprivileged": "1", ROOTFS: f"{storage}:{create.DEFAULT_SIZE}", **given}
     authorize(ctx, ostemplate, Access.READ)
@@ -110,11 +93,7 @@ def _create(
         create.create(
             host, number, ostemplate, conf, storage=storage, logins=logins, ignore_errors=ignore_unpack_errors
         )
-        if is_template:
-            from quorate.guests.lxc.clone import make_template  # only templates need it
-
-            make_template(host, number)
-        finish(host, number)
+        new.after_create(host, number, [make_template] if is_template else [])
 
     return run_task(ctx, "vzcreate", vmid, work, exists=False)
 
@@ -160,11 +139,6 @@ def _destroy(
         destroy_in_task(ctx, guest, purge=purge, unreferenced=destroy_unreferenced_disks, force=force)
 
     return run_task(ctx, "vzdestroy", vmid, work)
-
-
-def _may_create(rights: Rights, values: Values) -> bool:
-    overwrites = bool(values.get("restore") and values.get("force"))
-    return may_create(rights, values) or (overwrites and rights.may(f"/vms/{values['vmid']}", "VM.Backup"))
 
 
 OPERATIONS: Final = [
@@ -215,24 +189,19 @@ OPERATIONS: Final = [
             ),
         },
         returns=UPID,
-        permission=Named(
-            "/vms/{vmid}, VM.Allocate",
+        permission=create_permission(
+            "restore",
             "VM.Allocate on /vms/ID or on the pool, or VM.Backup to restore over an existing container;"
             " options, template, storages and bridges need their own",
-            _may_create,
-            frozenset({"vmid", "pool", "restore", "force"}),
         ),
         protected=True,
         proxyto_node=True,
     ),
-    Operation(
-        method="DELETE",
-        path=PATH,
-        name="destroy_container",
-        description="Destroy a container and its volumes.",
-        handler=_destroy,
-        parameters={
-            **ONE,
+    API.declare(
+        "destroy",
+        "Destroy a container and its volumes.",
+        _destroy,
+        {
             "force": Boolean(
                 description="Stop the container if it is running, and remove it even if some volumes cannot"
                 " be deleted. They stay on their storage.",
@@ -249,9 +218,6 @@ OPERATIONS: Final = [
                 optional=True,
             ),
         },
-        returns=UPID,
-        permission=Check("/vms/{vmid}", ("VM.Allocate",)),
-        protected=True,
-        proxyto_node=True,
+        name="destroy_container",
     ),
 ]

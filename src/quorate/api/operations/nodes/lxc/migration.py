@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.api.operations.nodes.guest.common import UPID, bandwidth_limit, refusing
+from quorate.api.operations.nodes.guest.common import bandwidth_limit, refusing
 from quorate.api.operations.nodes.guest.migration_targets import ha_blockers, ha_previews, storage_map
-from quorate.api.operations.nodes.lxc.common import ONE, PATH, checked_host
+from quorate.api.operations.nodes.lxc.common import API, checked_host
 from quorate.api.operations.nodes.lxc.volumes import BWLIMIT
 from quorate.guests.core.guest import MigrationOptions
 from quorate.guests.lxc.run.runtime import is_running
@@ -19,11 +19,9 @@ from quorate.schema import (
     ApiError,
     Array,
     Boolean,
-    Check,
     Context,
     Integer,
     Object,
-    Operation,
     String,
 )
 
@@ -84,19 +82,12 @@ def _migrate(
         )
 
 
-_PERMISSION: Final = Check("/vms/{vmid}", ("VM.Migrate",))
-
 OPERATIONS: Final = [
-    Operation(
-        method="GET",
-        path=f"{PATH}/migrate",
-        name="migrate_vm_precondition",
-        description="List the nodes to which a container can be migrated, and why not to the others.",
-        handler=_preconditions,
-        parameters={
-            **ONE,
-            "target": String(description="Only check this node.", format="pve-node", optional=True),
-        },
+    API.declare(
+        "migrate_vm_precondition",
+        "List the nodes to which a container can be migrated, and why not to the others.",
+        _preconditions,
+        {"target": String(description="Only check this node.", format="pve-node", optional=True)},
         returns=Object(
             properties={
                 "running": Boolean(description="Whether it runs, and so needs 'restart'."),
@@ -111,20 +102,14 @@ OPERATIONS: Final = [
                 ),
             }
         ),
-        permission=_PERMISSION,
-        protected=True,
-        proxyto_node=True,
     ),
-    Operation(
-        method="POST",
-        path=f"{PATH}/migrate",
-        name="migrate_vm",
-        description="Migrate a container to another node. With 'restart', its local volumes are copied while"
+    API.declare(
+        "migrate_vm",
+        "Migrate a container to another node. With 'restart', its local volumes are copied while"
         " it runs; then it is shut down, the changes are copied, and it starts on the target. If anything"
         " fails, it runs on its node again. For a container that HA manages, the task requests the move.",
-        handler=_migrate,
-        parameters={
-            **ONE,
+        _migrate,
+        {
             "target": String(description="Target node.", format="pve-node"),
             "restart": Boolean(description="Allow restarting a running container.", optional=True),
             "online": Boolean(description="Refused for a running container: use 'restart'.", optional=True),
@@ -140,9 +125,5 @@ OPERATIONS: Final = [
             ),
             "bwlimit": BWLIMIT,
         },
-        returns=UPID,
-        permission=_PERMISSION,
-        protected=True,
-        proxyto_node=True,
     ),
 ]

@@ -2,25 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import partial
 from typing import Final, NoReturn
 
-from quorate.api.operations.nodes.guest.common import SKIPLOCK, UPID, refusing
-from quorate.api.operations.nodes.lxc.common import ONE, PATH, checked_host, ha_resource, run_task
+from quorate.api.operations.nodes.guest.common import SKIPLOCK, refusing
+from quorate.api.operations.nodes.guest.power import overrule_shutdowns
+from quorate.api.operations.nodes.lxc.common import API, checked_host, ha_resource, run_task
 from quorate.guests.core.guest import StartOptions
 from quorate.guests.lxc.run import control
 from quorate.guests.lxc.run.runtime import is_running
 from quorate.guests.workflows import actions
 from quorate.schema import (
-    VERIFICATION_FAILED,
     ApiError,
     Boolean,
-    Check,
     Context,
     Integer,
-    Operation,
-    Parameter,
 )
 
 MAX_TIMEOUT: Final = 24 * 3600
@@ -45,14 +41,7 @@ def _stop(ctx: Context, node: str, vmid: str, skiplock: bool = False, overrule_s
         if not is_managed:
             control.require_running(host, int(vmid))
         if overrule_shutdown:
-            if is_managed:
-                raise ApiError(
-                    400, VERIFICATION_FAILED, {"overrule-shutdown": "Not applicable for HA resources."}
-                )
-            from quorate.api.dispatch.caller import Caller  # slow to import
-
-            may_abort_all = Caller.of(ctx).may(f"/nodes/{ctx.node}", "Sys.Modify")
-            actions.abort_shutdowns(host, int(vmid), None if may_abort_all else ctx.user)
+            overrule_shutdowns(ctx, vmid, is_managed=is_managed)
         return str(actions.stop_task(host, int(vmid), skiplock=skiplock, owner=elsewhere, user=ctx.user))
 
 
@@ -81,23 +70,6 @@ def _refuse_checkpoint(ctx: Context, node: str, vmid: str) -> NoReturn:
     raise ApiError(501, "not supported: suspending a container (shut it down instead)")
 
 
-def _operation(
-    name: str, description: str, handler: Callable[..., object], **parameters: Parameter
-) -> Operation:
-    return Operation(
-        method="POST",
-        path=f"{PATH}/status/{name}",
-        name=f"vm_{name}",
-        description=description,
-        handler=handler,
-        parameters={**ONE, **parameters},
-        returns=UPID,
-        permission=Check("/vms/{vmid}", ("VM.PowerMgmt",)),
-        protected=True,
-        proxyto_node=True,
-    )
-
-
 _TIMEOUT: Final = Integer(
     description="Seconds to wait for the shutdown. Default: 'down' of its 'startup' option, or 60.",
     minimum=0,
@@ -106,37 +78,43 @@ _TIMEOUT: Final = Integer(
 )
 
 OPERATIONS: Final = [
-    _operation(
-        "start",
+    API.declare(
+        "vm_start",
         "Start a container.",
         _start,
-        skiplock=SKIPLOCK,
-        debug=Boolean(description="Show LXC's debug log.", default=False, optional=True),
-    ),
-    _operation(
-        "stop",
-        "Kill all processes of a container at once. Its programs may lose data.",
-        _stop,
-        skiplock=SKIPLOCK,
-        **{
-            "overrule-shutdown": Boolean(
-                description="Abort the container's running shutdown tasks.", default=False, optional=True
-            )
+        {
+            "skiplock": SKIPLOCK,
+            "debug": Boolean(description="Show LXC's debug log.", default=False, optional=True),
         },
     ),
-    _operation(
-        "shutdown",
+    API.declare(
+        "vm_stop",
+        "Kill all processes of a container at once. Its programs may lose data.",
+        _stop,
+        {
+            "skiplock": SKIPLOCK,
+            "overrule-shutdown": Boolean(
+                description="Abort the container's running shutdown tasks.", default=False, optional=True
+            ),
+        },
+    ),
+    API.declare(
+        "vm_shutdown",
         "Ask a container's init to shut down.",
         _shutdown,
-        timeout=_TIMEOUT,
-        forceStop=Boolean(description="Stop the container if it takes longer.", default=False, optional=True),
+        {
+            "timeout": _TIMEOUT,
+            "forceStop": Boolean(
+                description="Stop the container if it takes longer.", default=False, optional=True
+            ),
+        },
     ),
-    _operation(
-        "reboot",
+    API.declare(
+        "vm_reboot",
         "Shut a container down, or stop it after the timeout, and start it with its pending changes.",
         _reboot,
-        timeout=_TIMEOUT,
+        {"timeout": _TIMEOUT},
     ),
-    _operation("suspend", "Not supported: containers cannot be suspended.", _refuse_checkpoint),
-    _operation("resume", "Not supported: containers cannot be suspended.", _refuse_checkpoint),
+    API.declare("vm_suspend", "Not supported: containers cannot be suspended.", _refuse_checkpoint),
+    API.declare("vm_resume", "Not supported: containers cannot be suspended.", _refuse_checkpoint),
 ]

@@ -13,7 +13,7 @@ from quorate.api.operations.nodes.guest.common import (
     refusing,
     require_privilege,
 )
-from quorate.api.operations.nodes.lxc.common import ONE, PATH, VMID, checked_host, run_task
+from quorate.api.operations.nodes.lxc.common import API, ONE, PATH, VMID, checked_host, run_task
 from quorate.api.operations.nodes.storage.access import authorize
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.volumes.handover import Slot
@@ -22,7 +22,16 @@ from quorate.guests.lxc.disks import move_volume
 from quorate.guests.lxc.disks.resize import resize
 from quorate.guests.lxc.disks.volumes import volume_at
 from quorate.node.host import Host
-from quorate.schema import VERIFICATION_FAILED, ApiError, Boolean, Check, Context, Number, Operation, String
+from quorate.schema import (
+    VERIFICATION_FAILED,
+    ApiError,
+    Boolean,
+    Check,
+    Context,
+    Number,
+    Operation,
+    String,
+)
 from quorate.schema.permissions import ROOT
 from quorate.storage.access import Access
 from quorate.storage.names import guest_of
@@ -94,23 +103,16 @@ _KEY: Final = String(
 _PERMISSION: Final = Check("/vms/{vmid}", ("VM.Config.Disk",))
 
 OPERATIONS: Final = [
-    Operation(
-        method="PUT",
-        path=f"{PATH}/resize",
-        name="resize_vm",
-        description="Grow a container's volume and its file system, also while it runs. Needs"
+    API.declare(
+        "resize_vm",
+        "Grow a container's volume and its file system, also while it runs. Needs"
         " Datastore.AllocateSpace on the volume's storage.",
-        handler=_resize,
-        parameters={
-            **ONE,
+        _resize,
+        {
             "disk": String(description="The mount point.", enum=MOUNT_POINTS, typetext="<rootfs | mpN>"),
             "size": String(description="New size, or +SIZE.", pattern=r"\+?\d+(\.\d+)?[KMGT]?"),
             "digest": DIGEST,
         },
-        returns=UPID,
-        permission=_PERMISSION,
-        protected=True,
-        proxyto_node=True,
     ),
     Operation(
         method="POST",

@@ -7,11 +7,9 @@ from typing import Final
 
 from quorate.api.operations.nodes.guest.clone import clone_handler
 from quorate.api.operations.nodes.guest.common import (
-    MAY_CLONE,
-    UPID,
     host_of,
 )
-from quorate.api.operations.nodes.qemu.common import API, ONE, PATH, VMID, ha_resource, run_task
+from quorate.api.operations.nodes.qemu.common import API, VMID, run_task
 from quorate.api.operations.nodes.qemu.rights import require_clone, require_disks
 from quorate.config.keyvalue import KeyValues
 from quorate.guests.qemu import clone
@@ -22,14 +20,11 @@ from quorate.guests.qemu.options import OPTIONS
 from quorate.guests.qemu.run.runtime import running_pid
 from quorate.guests.workflows.clone import section_to_clone
 from quorate.schema import (
-    ApiError,
     Array,
     Boolean,
-    Check,
     Context,
     Integer,
     Object,
-    Operation,
     String,
 )
 
@@ -41,11 +36,7 @@ def _authorize(ctx: Context, vmid: str, source: KeyValues, storage: str | None) 
 def require_template(ctx: Context, vmid: str, disk: str | None = None) -> None:
     """Raise ApiError unless the caller may convert the VM's disks, and HA does not manage it."""
     require_disks(ctx, vmid, DISKS if disk is None else [disk])
-    if ha_resource(ctx, vmid) is not None:
-        raise ApiError(
-            500,
-            f"unable to create template, because HA manages the VM: run 'ha-manager remove vm:{vmid}' first",
-        )
+    API.refuse_managed_template(ctx, vmid)
 
 
 def _make_template(ctx: Context, node: str, vmid: str, disk: str | None = None) -> str:
@@ -68,14 +59,11 @@ def _feature(
 # -- declarations ---------------------------------------------------------------------------------------
 
 OPERATIONS: Final = [
-    Operation(
-        method="GET",
-        path=f"{PATH}/feature",
-        name="vm_feature",
-        description="Check whether a VM's disks allow a snapshot, a linked clone or a full clone.",
-        handler=_feature,
-        parameters={
-            **ONE,
+    API.declare(
+        "vm_feature",
+        "Check whether a VM's disks allow a snapshot, a linked clone or a full clone.",
+        _feature,
+        {
             "feature": String(description="'clone' is a linked clone, 'copy' a full one.", enum=FEATURES),
             "snapname": String(
                 description="Check this snapshot. Default: the present state.",
@@ -90,19 +78,12 @@ OPERATIONS: Final = [
                 "nodes": Array(description="The nodes that see the VM's volumes.", items=String()),
             }
         ),
-        permission=Check("/vms/{vmid}", ("VM.Audit",)),
-        protected=True,
-        proxyto_node=True,
     ),
-    Operation(
-        method="POST",
-        path=f"{PATH}/clone",
-        name="clone_vm",
-        description="Clone a VM, also while it runs. Clones of a template are linked clones unless 'full' is"
-        " set.",
-        handler=clone_handler(API, _authorize),
-        parameters={
-            **ONE,
+    API.declare(
+        "clone_vm",
+        "Clone a VM, also while it runs. Clones of a template are linked clones unless 'full' is set.",
+        clone_handler(API, _authorize),
+        {
             "newid": VMID,
             "name": OPTIONS["name"],
             "description": OPTIONS["description"],
@@ -136,24 +117,11 @@ OPERATIONS: Final = [
                 optional=True,
             ),
         },
-        returns=UPID,
-        permission=MAY_CLONE,
-        protected=True,
-        proxyto_node=True,
     ),
-    Operation(
-        method="POST",
-        path=f"{PATH}/template",
-        name="template",
-        description="Turn a VM into a template, for clones. This cannot be undone.",
-        handler=_make_template,
-        parameters={
-            **ONE,
-            "disk": String(description="Only prepare this disk.", enum=DISKS, optional=True),
-        },
-        returns=UPID,
-        permission=Check("/vms/{vmid}", ("VM.Allocate",)),
-        protected=True,
-        proxyto_node=True,
+    API.declare(
+        "template",
+        "Turn a VM into a template, for clones. This cannot be undone.",
+        _make_template,
+        {"disk": String(description="Only prepare this disk.", enum=DISKS, optional=True)},
     ),
 ]

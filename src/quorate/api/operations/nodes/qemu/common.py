@@ -20,5 +20,5 @@ WORKING_STORAGE: Final = String(
     optional=True,
 )
 
-API: Final = GuestApi("qemu", "qm")
+API: Final = GuestApi("qemu", "qm", "VM", ONE)
 run_task, checked_host, ha_resource = API.run_task, API.checked_host, API.ha_resource

@@ -14,9 +14,10 @@ from quorate.api.operations.nodes.guest.common import (
     refusing,
     require_privilege,
 )
+from quorate.api.operations.nodes.guest.pending import pending_operation
 from quorate.api.operations.nodes.qemu.clone import require_template
 from quorate.api.operations.nodes.qemu.cloudinit import texts_of
-from quorate.api.operations.nodes.qemu.common import ONE, PATH, WORKING_STORAGE, run_task
+from quorate.api.operations.nodes.qemu.common import API, ONE, PATH, WORKING_STORAGE, run_task
 from quorate.api.operations.nodes.qemu.rights import require_change, require_disks
 from quorate.api.operations.nodes.qemu.values import refuse_bad_values
 from quorate.cfs.client import CfsError
@@ -34,14 +35,11 @@ from quorate.guests.qemu.options import OPTIONS
 from quorate.guests.qemu.options.text import OLDER_NAMES
 from quorate.node.host import Host
 from quorate.schema import (
-    AnyValue,
     ApiError,
-    Array,
     Boolean,
     Check,
     Context,
     Integer,
-    Object,
     Operation,
     String,
 )
@@ -207,46 +205,18 @@ OPERATIONS: Final = [
         protected=True,
         proxyto_node=True,
     ),
-    Operation(
-        method="GET",
-        path=f"{PATH}/pending",
-        name="vm_pending",
-        description="All options, with the changes that apply from the next start.",
-        handler=_pending,
-        parameters=ONE,
-        returns=Array(
-            items=Object(
-                properties={
-                    "key": String(description="Name of the option."),
-                    "value": AnyValue(description="Current value, in the type of its option.", optional=True),
-                    "pending": AnyValue(description="Value from the next start.", optional=True),
-                    "delete": Integer(
-                        description="It will be removed; 2: with its volume.", enum=(1, 2), optional=True
-                    ),
-                }
-            )
-        ),
-        permission=Check("/vms/{vmid}", ("VM.Audit",)),
-        proxyto_node=True,
-    ),
-    Operation(
-        method="PUT",
-        path=f"{PATH}/resize",
-        name="resize_vm",
-        description="Grow a disk. The guest has to use the new space itself. Needs Datastore.AllocateSpace on"
+    pending_operation(API, _pending, "It will be removed; 2: with its volume."),
+    API.declare(
+        "resize_vm",
+        "Grow a disk. The guest has to use the new space itself. Needs Datastore.AllocateSpace on"
         " the disk's storage.",
-        handler=_resize,
-        parameters={
-            **ONE,
+        _resize,
+        {
             "disk": String(description="The disk.", enum=DISKS),
             "size": String(description="New size, or +SIZE.", pattern=r"\+?\d+(\.\d+)?[KMGT]?"),
             "digest": DIGEST,
             "skiplock": SKIPLOCK,
         },
-        returns=UPID,
-        permission=_DISK,
-        protected=True,
-        proxyto_node=True,
     ),
     Operation(
         method="PUT",

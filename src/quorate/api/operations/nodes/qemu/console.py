@@ -8,15 +8,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from quorate.access.consoles import verify_console
-from quorate.access.directory import AuthenticationError, directory_of
-from quorate.api.operations.access.login import INVALID_CONSOLE_TICKET, log_refusal
-from quorate.api.operations.nodes.console import MAX_TICKET, OPENED, PORT, ssh_to
+from quorate.api.operations.nodes.console import OPENED, ssh_to
 from quorate.api.operations.nodes.guest.common import SKIPLOCK, host_of
-from quorate.api.operations.nodes.qemu.common import ONE, PATH
-from quorate.console.command import member_terminal
+from quorate.api.operations.nodes.guest.console import PRIVILEGE, TASK, open_terminal, websocket_operation
+from quorate.api.operations.nodes.qemu.common import API, ONE, PATH
 from quorate.console.display import open_display
-from quorate.console.session import open_console
 from quorate.guests.core.config.sizing import default_value
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.config.configuration import read_config
@@ -25,8 +21,6 @@ from quorate.node.certificates import CertificateError, certificate_info
 from quorate.schema import And, ApiError, Boolean, Check, Context, Named, Object, Operation, Or, String
 from quorate.schema.permissions import ROOT, Rights, Values
 
-PRIVILEGE: Final = "VM.Console"
-TASK: Final = "vncproxy"
 PROGRAM: Final = "qm"
 
 
@@ -35,12 +29,7 @@ def _terminal(ctx: Context, node: str, vmid: str, serial: str | None = None) -> 
     display = default_value(conf.get("vga", ""), "type")
     port = serial or (display if display.startswith("serial") else None)
     argv = [PROGRAM, "terminal", vmid, "--escape", "0", *(["--iface", port] if port else [])]
-    if node != ctx.node:
-        argv = member_terminal(ssh_to(ctx, node), argv)
-    console = open_console(
-        ctx.settings, ctx.user, f"/vms/{vmid}", argv, privilege=PRIVILEGE, task=(TASK, vmid)
-    )
-    return {**console._asdict(), "upid": str(console.upid)}
+    return open_terminal(ctx, node, vmid, argv)
 
 
 def _display(
@@ -63,15 +52,6 @@ def _certificate(ctx: Context) -> str:
         return str(certificate_info(ctx.settings.mountpoint / f"nodes/{ctx.node}/pve-ssl.pem")["pem"])
     except (FileNotFoundError, CertificateError):
         return ""
-
-
-def _verify_port(ctx: Context, node: str, vmid: str, port: int, vncticket: str) -> dict[str, int]:
-    try:
-        verify_console(directory_of(ctx.settings), ctx.user, vncticket, f"/vms/{vmid}", [PRIVILEGE], port)
-    except AuthenticationError as err:
-        log_refusal(ctx, ctx.user, err)
-        raise ApiError(401, INVALID_CONSOLE_TICKET) from err
-    return {"port": port}
 
 
 def _monitor(ctx: Context, node: str, vmid: str, command: str) -> str:
@@ -101,22 +81,7 @@ def _only_asks_or_is_root(rights: Rights, values: Values) -> bool:
 # -- declarations ---------------------------------------------------------------------------------------
 
 _CONSOLE: Final = Check("/vms/{vmid}", (PRIVILEGE,))
-WEBSOCKET: Final = Operation(
-    method="GET",
-    path=f"{PATH}/vncwebsocket",
-    name="vm_vncwebsocket",
-    description="Connect to a console of a VM through a WebSocket. Without an upgrade request, only "
-    "check the ticket.",
-    handler=_verify_port,
-    parameters={
-        **ONE,
-        "port": PORT,
-        "vncticket": String(description="The console's ticket.", max_length=MAX_TICKET),
-    },
-    returns=Object(properties={"port": PORT}),
-    permission=_CONSOLE,
-    opens_websocket=True,
-)
+WEBSOCKET: Final = websocket_operation(API)
 
 OPERATIONS: Final = [
     Operation(
@@ -158,35 +123,29 @@ OPERATIONS: Final = [
         protected=True,
         proxyto_node=True,
     ),
-    Operation(
-        method="POST",
-        path=f"{PATH}/termproxy",
-        name="vm_termproxy",
-        description="Open the serial console of a VM, for 'vncwebsocket' on the same API server within 10 s.",
-        handler=_terminal,
-        parameters={
-            **ONE,
+    API.declare(
+        "termproxy",
+        "Open the serial console of a VM, for 'vncwebsocket' on the same API server within 10 s.",
+        _terminal,
+        {
             "serial": String(
                 description="Serial port. Default: the one that is the display, or the first.",
                 enum=("serial0", "serial1", "serial2", "serial3"),
                 optional=True,
-            ),
+            )
         },
+        name="vm_termproxy",
         returns=Object(properties=OPENED),
-        permission=_CONSOLE,
-        protected=True,
     ),
-    Operation(
-        method="POST",
-        path=f"{PATH}/vncproxy",
-        name="vm_vncproxy",
-        description="Open the display of a VM, for 'vncwebsocket' on the same API server within 10 s.",
-        handler=_display,
-        parameters={
-            **ONE,
+    API.declare(
+        "vncproxy",
+        "Open the display of a VM, for 'vncwebsocket' on the same API server within 10 s.",
+        _display,
+        {
             "websocket": Boolean(description="Ignored: the port is only for WebSockets.", optional=True),
             "generate-password": Boolean(description="Ignored: there always is one.", optional=True),
         },
+        name="vm_vncproxy",
         returns=Object(
             properties={
                 **OPENED,
@@ -194,8 +153,6 @@ OPERATIONS: Final = [
                 "password": String(description="Password for this connection."),
             }
         ),
-        permission=_CONSOLE,
-        protected=True,
     ),
     WEBSOCKET,
 ]

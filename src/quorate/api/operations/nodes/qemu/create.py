@@ -5,32 +5,27 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from quorate.api.operations.nodes.guest.common import SKIPLOCK, UPID, add_to_pool, bandwidth_limit, host_of
+from quorate.api.operations.nodes.guest.common import SKIPLOCK, UPID, bandwidth_limit, host_of
 from quorate.api.operations.nodes.guest.creation import (
+    NewGuest,
+    create_permission,
     destroy_in_task,
-    may_create,
-    require_extras,
 )
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.api.operations.nodes.qemu.cloudinit import texts_of
-from quorate.api.operations.nodes.qemu.common import ONE, PATH, VMID, WORKING_STORAGE, run_task
+from quorate.api.operations.nodes.qemu.common import API, VMID, WORKING_STORAGE, run_task
 from quorate.api.operations.nodes.qemu.rights import require_options
 from quorate.api.operations.nodes.qemu.values import refuse_bad_values
-from quorate.config.guest import is_true
 from quorate.guests.core import references
-from quorate.guests.core.ha_requests import add_to_ha
-from quorate.guests.core.managed import find_managed
 from quorate.guests.qemu import creation
 from quorate.guests.qemu.clone import make_template
 from quorate.guests.qemu.config.configuration import read_config, taken
 from quorate.guests.qemu.importing.disks import imported
 from quorate.guests.qemu.importing.grow import grow_imported
 from quorate.guests.qemu.options import OPTIONS
-from quorate.guests.workflows import actions
 from quorate.guests.workflows.registry import TYPES
 from quorate.node.host import Host
-from quorate.schema import ApiError, Boolean, Check, Context, Integer, Named, Operation, String
-from quorate.schema.permissions import Rights, Values
+from quorate.schema import ApiError, Boolean, Context, Integer, Operation, String
 
 
 def _create(
@@ -49,15 +44,10 @@ def _create(
     import_size: str | None = None,
     **options: object,
 ) -> str:
-    refused = {
-        "force": "only a restore from 'archive' can overwrite a VM" if force and not archive else None,
-        "start": "a template cannot be started" if start and options.get("template") else None,
-        "ha-managed": "HA cannot manage a template" if ha_managed and options.get("template") else None,
-    }
-    if errors := {name: why for name, why in refused.items() if why}:
-        raise ApiError(400, "Parameter verification failed.", errors)
+    new = NewGuest(ctx=ctx, kind="qemu", pool=pool, ha_managed=ha_managed, start=start)
+    refused = {"force": "only a restore from 'archive' can overwrite a VM"} if force and not archive else {}
+    new.check(vmid, refused, is_template=bool(options.get("template")))
     values = {key: value for key, value in texts_of(options).items() if value}
-    require_extras(ctx, vmid, pool=pool, start=start, ha_managed=ha_managed)
     require_options(ctx, vmid, values, storage=storage, pool=pool)
     refuse_bad_values(values, {})
     host, limit = host_of(ctx), bandwidth_limit(ctx, bwlimit)
@@ -66,8 +56,7 @@ def _create(
         from quorate.backup.vm.restore import RestoreOptions
 
         wanted = RestoreOptions(storage=storage, force=force, unique=unique, limit=limit, overrides=values)
-        then = partial(_after_restore, ctx, pool=pool, ha_managed=ha_managed, start=start)
-        return start_restore(ctx, vmid, archive, wanted, pool, then)
+        return start_restore(ctx, vmid, archive, wanted, pool, new.after_restore)
     if is_template := values.get("template") == "1":
         del values["template"]  # set when the disks are converted
     host.cfs.require_quorate()
@@ -78,32 +67,15 @@ def _create(
     def work(host: Host, number: int) -> None:
         imports = partial(imported, host, number, storage=storage, limit=limit)
         creation.create(host, number, values, storage=storage, imports=imports)
-        if pool is not None:
-            add_to_pool(ctx, pool, vmid)
+        new.after_create(host, number, [complete])
+
+    def complete(host: Host, number: int) -> None:
         if import_size is not None:
             grow_imported(host, number, values, import_size)
         if is_template:
             make_template(host, number)
-        if ha_managed:
-            add_to_ha(host, "qemu", number)
-        if start:
-            actions.start_in_task(host, number)
 
     return run_task(ctx, "qmcreate", vmid, work, exists=False)
-
-
-def _after_restore(
-    ctx: Context, host: Host, vmid: int, *, pool: str | None, ha_managed: bool, start: bool
-) -> None:
-    if pool is not None:
-        add_to_pool(ctx, pool, str(vmid))
-    if (ha_managed or start) and is_true(read_config(host, vmid).current.values.get("template")):
-        host.out.warning(f"VM {vmid} is a template, so it is neither started nor added to HA")
-        return
-    if ha_managed and find_managed(host, "qemu", vmid) is None:
-        add_to_ha(host, "qemu", vmid)
-    if start:
-        actions.start_in_task(host, vmid)
 
 
 def _destroy(
@@ -128,11 +100,6 @@ def _destroy(
         )
 
     return run_task(ctx, "qmdestroy", vmid, work)
-
-
-def _may_create(rights: Rights, values: Values) -> bool:
-    overwrites = bool(values.get("archive") and values.get("force"))
-    return may_create(rights, values) or (overwrites and rights.may(f"/vms/{values['vmid']}", "VM.Backup"))
 
 
 # -- declarations ---------------------------------------------------------------------------------------
@@ -176,24 +143,19 @@ OPERATIONS: Final = [
             **OPTIONS,
         },
         returns=UPID,
-        permission=Named(
-            "/vms/{vmid}, VM.Allocate",
+        permission=create_permission(
+            "archive",
             "VM.Allocate on /vms/ID or on the pool, or VM.Backup to restore over an existing VM; options,"
             " storages and bridges need their own",
-            _may_create,
-            frozenset({"vmid", "pool", "archive", "force"}),
         ),
         protected=True,
         proxyto_node=True,
     ),
-    Operation(
-        method="DELETE",
-        path=PATH,
-        name="destroy_vm",
-        description="Destroy a VM and its disks.",
-        handler=_destroy,
-        parameters={
-            **ONE,
+    API.declare(
+        "destroy",
+        "Destroy a VM and its disks.",
+        _destroy,
+        {
             "purge": Boolean(
                 description="Also remove the VM from all jobs and from HA, and delete its replicas.",
                 default=False,
@@ -211,9 +173,6 @@ OPERATIONS: Final = [
             ),
             "skiplock": SKIPLOCK,
         },
-        returns=UPID,
-        permission=Check("/vms/{vmid}", ("VM.Allocate",)),
-        protected=True,
-        proxyto_node=True,
+        name="destroy_vm",
     ),
 ]

@@ -11,7 +11,7 @@ from quorate.api.operations.nodes.guest.bulk_access import on_all_guests
 from quorate.api.operations.nodes.guest.common import UPID, host_of, refusing
 from quorate.api.operations.nodes.guest.migration_targets import ha_blockers, ha_previews, storage_map
 from quorate.api.operations.nodes.nodes import NODE
-from quorate.api.operations.nodes.qemu.common import ONE, PATH
+from quorate.api.operations.nodes.qemu.common import API
 from quorate.base.clock import Clock
 from quorate.cfs.client import Cfs
 from quorate.guests.core.config.sizes import parse_size
@@ -38,7 +38,6 @@ from quorate.schema import (
     ApiError,
     Array,
     Boolean,
-    Check,
     Context,
     Integer,
     Object,
@@ -210,19 +209,13 @@ def _wrong(errors: dict[str, str]) -> ApiError:
 
 # -- declarations ---------------------------------------------------------------------------------------
 
-_PERMISSION: Final = Check("/vms/{vmid}", ("VM.Migrate",))
 
 OPERATIONS: Final = [
-    Operation(
-        method="GET",
-        path=f"{PATH}/migrate",
-        name="migrate_vm_precondition",
-        description="Where a virtual machine can be migrated to, and what prevents it.",
-        handler=_preconditions,
-        parameters={
-            **ONE,
-            "target": String(description="Only look at this node.", format="pve-node", optional=True),
-        },
+    API.declare(
+        "migrate_vm_precondition",
+        "Where a virtual machine can be migrated to, and what prevents it.",
+        _preconditions,
+        {"target": String(description="Only look at this node.", format="pve-node", optional=True)},
         returns=Object(
             properties={
                 "running": Integer(description="Whether it runs.", enum=(0, 1)),
@@ -264,21 +257,13 @@ OPERATIONS: Final = [
                 ),
             }
         ),
-        permission=_PERMISSION,
-        protected=True,
-        proxyto_node=True,
     ),
-    Operation(
-        method="POST",
-        path=f"{PATH}/migrate",
-        name="migrate_vm",
-        description=(
-            "Migrate a virtual machine to another node, with 'online' while it runs. If the migration fails, "
-            "it continues to run on its node. For a VM that HA manages, the task requests the move from HA."
-        ),
-        handler=_migrate,
-        parameters={
-            **ONE,
+    API.declare(
+        "migrate_vm",
+        "Migrate a virtual machine to another node, with 'online' while it runs. If the migration fails, "
+        "it continues to run on its node. For a VM that HA manages, the task requests the move from HA.",
+        _migrate,
+        {
             "target": String(description="Target node.", format="pve-node"),
             "online": Boolean(description="Migrate it while it runs.", default=False, optional=True),
             "force": Boolean(
@@ -312,10 +297,6 @@ OPERATIONS: Final = [
                 optional=True,
             ),
         },
-        returns=UPID,
-        permission=_PERMISSION,
-        protected=True,
-        proxyto_node=True,
     ),
     Operation(
         method="POST",

@@ -7,15 +7,15 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
-from quorate.api.dispatch.caller import Caller
-from quorate.api.operations.nodes.guest.common import SKIPLOCK, UPID, refusing, require_privilege
-from quorate.api.operations.nodes.qemu.common import ONE, PATH, checked_host, ha_resource, run_task
+from quorate.api.operations.nodes.guest.common import SKIPLOCK, refusing, require_privilege
+from quorate.api.operations.nodes.guest.power import overrule_shutdowns
+from quorate.api.operations.nodes.qemu.common import API, checked_host, ha_resource, run_task
 from quorate.guests.core.guest import StartOptions
 from quorate.guests.qemu.config.configuration import read_config
 from quorate.guests.qemu.options import MACHINE
 from quorate.guests.qemu.run import control
 from quorate.guests.workflows import actions
-from quorate.schema import ApiError, Boolean, Check, Context, Integer, Operation, Parameter, String
+from quorate.schema import ApiError, Boolean, Context, Integer, String
 
 MAX_SECONDS: Final = 24 * 3600
 INCOMING: Final = (
@@ -53,11 +53,8 @@ def _stop(
     host = checked_host(ctx, vmid, exists=migratedfrom is None)
     with refusing():
         if overrule_shutdown:
-            if migratedfrom is None and ha_resource(ctx, vmid) is not None:
-                errors = {"overrule-shutdown": "Not applicable for HA resources."}
-                raise ApiError(400, "Parameter verification failed.", errors)
-            may_abort_all = Caller.of(ctx).may(f"/nodes/{ctx.node}", "Sys.Modify")
-            actions.abort_shutdowns(host, int(vmid), None if may_abort_all else ctx.user)
+            is_managed = migratedfrom is None and ha_resource(ctx, vmid) is not None
+            overrule_shutdowns(ctx, vmid, is_managed=is_managed)
         return str(
             actions.stop_task(
                 host, int(vmid), timeout=timeout, skiplock=skiplock, owner=migratedfrom, user=ctx.user
@@ -136,23 +133,6 @@ def _resume(ctx: Context, node: str, vmid: str, skiplock: bool = False, **option
 # -- declarations ---------------------------------------------------------------------------------------
 
 
-def _operation(
-    name: str, description: str, handler: Callable[..., object], **parameters: Parameter
-) -> Operation:
-    return Operation(
-        method="POST",
-        path=f"{PATH}/status/{name}",
-        name=f"vm_{name}",
-        description=description,
-        handler=handler,
-        parameters={**ONE, **parameters},
-        returns=UPID,
-        permission=Check("/vms/{vmid}", ("VM.PowerMgmt",)),
-        protected=True,
-        proxyto_node=True,
-    )
-
-
 def _timeout(description: str) -> Integer:
     return Integer(description=description, minimum=0, maximum=MAX_SECONDS, optional=True)
 
@@ -163,72 +143,85 @@ _KEEP_ACTIVE: Final = Boolean(
 )
 
 OPERATIONS: Final = [
-    _operation(
-        "start",
+    API.declare(
+        "vm_start",
         "Start a VM.",
         _start,
-        timeout=_timeout("Seconds that QEMU may take to start. Default: 30, more for large VMs."),
-        machine=replace(MACHINE, description="Machine type for this start only."),
-        **{"force-cpu": String(description="QEMU's -cpu argument.", root_only=True, optional=True)},
-        skiplock=SKIPLOCK,
-        **{name: String(root_only=True, optional=True, unsupported=_FOREIGN_MIGRATION) for name in INCOMING},
-    ),
-    _operation(
-        "stop",
-        "Stop a VM at once, as if its power failed. The guest may lose data.",
-        _stop,
-        timeout=_timeout("Seconds until its process is killed."),
-        skiplock=SKIPLOCK,
-        keepActive=_KEEP_ACTIVE,
-        migratedfrom=String(
-            description="Stop a VM that runs here, though this node has its configuration.",
-            root_only=True,
-            format="pve-node",
-            optional=True,
-        ),
-        **{
-            "overrule-shutdown": Boolean(
-                description="Abort the VM's running shutdown tasks.", default=False, optional=True
-            )
+        {
+            "timeout": _timeout("Seconds that QEMU may take to start. Default: 30, more for large VMs."),
+            "machine": replace(MACHINE, description="Machine type for this start only."),
+            "force-cpu": String(description="QEMU's -cpu argument.", root_only=True, optional=True),
+            "skiplock": SKIPLOCK,
+            **{
+                name: String(root_only=True, optional=True, unsupported=_FOREIGN_MIGRATION)
+                for name in INCOMING
+            },
         },
     ),
-    _operation(
-        "shutdown",
+    API.declare(
+        "vm_stop",
+        "Stop a VM at once, as if its power failed. The guest may lose data.",
+        _stop,
+        {
+            "timeout": _timeout("Seconds until its process is killed."),
+            "skiplock": SKIPLOCK,
+            "keepActive": _KEEP_ACTIVE,
+            "migratedfrom": String(
+                description="Stop a VM that runs here, though this node has its configuration.",
+                root_only=True,
+                format="pve-node",
+                optional=True,
+            ),
+            "overrule-shutdown": Boolean(
+                description="Abort the VM's running shutdown tasks.", default=False, optional=True
+            ),
+        },
+    ),
+    API.declare(
+        "vm_shutdown",
         "Ask the guest to shut down.",
         _shutdown,
-        timeout=_timeout("Seconds to wait. Default: 'down' of its 'startup' option, or 60."),
-        forceStop=Boolean(description="Stop the VM if it takes longer.", default=False, optional=True),
-        skiplock=SKIPLOCK,
-        keepActive=_KEEP_ACTIVE,
+        {
+            "timeout": _timeout("Seconds to wait. Default: 'down' of its 'startup' option, or 60."),
+            "forceStop": Boolean(description="Stop the VM if it takes longer.", default=False, optional=True),
+            "skiplock": SKIPLOCK,
+            "keepActive": _KEEP_ACTIVE,
+        },
     ),
-    _operation(
-        "reboot",
+    API.declare(
+        "vm_reboot",
         "Shut the guest down and start it again, which applies pending changes.",
         _reboot,
-        timeout=_timeout("Seconds to wait for the shutdown."),
+        {"timeout": _timeout("Seconds to wait for the shutdown.")},
     ),
-    _operation("reset", "Reset a VM.", partial(_simple, "qmreset", control.reset), skiplock=SKIPLOCK),
-    _operation(
-        "suspend",
+    API.declare(
+        "vm_reset", "Reset a VM.", partial(_simple, "qmreset", control.reset), {"skiplock": SKIPLOCK}
+    ),
+    API.declare(
+        "vm_suspend",
         "Pause a VM. Its memory stays in use, or is saved on a disk.",
         _suspend,
-        skiplock=SKIPLOCK,
-        todisk=Boolean(
-            description="Hibernate: save the RAM to disk and stop the VM. The next start resumes it.",
-            default=False,
-            optional=True,
-        ),
-        statestorage=String(
-            description="Storage for the memory. Default: that of a disk.",
-            format="pve-storage-id",
-            optional=True,
-        ),
+        {
+            "skiplock": SKIPLOCK,
+            "todisk": Boolean(
+                description="Hibernate: save the RAM to disk and stop the VM. The next start resumes it.",
+                default=False,
+                optional=True,
+            ),
+            "statestorage": String(
+                description="Storage for the memory. Default: that of a disk.",
+                format="pve-storage-id",
+                optional=True,
+            ),
+        },
     ),
-    _operation(
-        "resume",
+    API.declare(
+        "vm_resume",
         "Resume a paused or hibernated VM.",
         _resume,
-        skiplock=SKIPLOCK,
-        nocheck=Boolean(description="Do not check the config.", root_only=True, optional=True),
+        {
+            "skiplock": SKIPLOCK,
+            "nocheck": Boolean(description="Do not check the config.", root_only=True, optional=True),
+        },
     ),
 ]

@@ -5,15 +5,21 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from quorate.api.operations.nodes.guest.common import UPID, host_of, require_privilege
-from quorate.api.operations.nodes.qemu.common import ONE, PATH, run_task
+from quorate.api.operations.nodes.guest.snapshots import (
+    NAME_AND_NOTES,
+    SNAPSHOT_NAME,
+    delete_handler,
+    describe_handler,
+    rollback_handler,
+)
+from quorate.api.operations.nodes.qemu.common import API, run_task
 from quorate.api.operations.nodes.qemu.rights import require_state_storage, review_rollback
 from quorate.guests.core.managed import find_managed
 from quorate.guests.qemu.run import control
 from quorate.guests.qemu.state import snapshots
 from quorate.guests.workflows import actions
 from quorate.node.host import Host
-from quorate.schema import Boolean, Check, Context, Operation, Parameter, String
+from quorate.schema import Boolean, Context
 
 
 def _take(
@@ -30,110 +36,62 @@ def _take(
     return run_task(ctx, "qmsnapshot", vmid, work, quorum=True)
 
 
-def _remove(ctx: Context, node: str, vmid: str, snapname: str, force: bool = False) -> str:
-    work = partial(snapshots.remove, name=snapname, force=force)
-    return run_task(ctx, "qmdelsnapshot", vmid, work, quorum=True)
-
-
-def _roll_back(ctx: Context, node: str, vmid: str, snapname: str, start: bool = False) -> str:
-    if start:
-        require_privilege(ctx, f"/vms/{vmid}", "VM.PowerMgmt")
-
-    def work(host: Host, number: int) -> None:
-        state = snapshots.roll_back(host, number, snapname, review=partial(review_rollback, ctx, vmid))
-        managed = find_managed(host, "qemu", number)
-        if managed is None:
-            if start or state is not None:
-                control.start(host, number, state=state)
-            return
-        if state is not None:
-            control.hibernate_from(host, number, state)  # only HA may start it, under its watchdog
-        if start or state is not None:
-            actions.start_in_task(host, number)
-        elif managed.state == "started":
-            host.out.line(f"HA starts VM {number} again, since its requested state is 'started'")
-
-    return run_task(ctx, "qmrollback", vmid, work, quorum=True)
-
-
-def _describe(ctx: Context, node: str, vmid: str, snapname: str, description: str = "") -> None:
-    snapshots.describe(host_of(ctx), int(vmid), snapname, description)
+def _roll_back(ctx: Context, host: Host, vmid: int, name: str) -> bool:
+    state = snapshots.roll_back(host, vmid, name, review=partial(review_rollback, ctx, str(vmid)))
+    if state is None:
+        return False
+    if find_managed(host, "qemu", vmid) is None:
+        control.start(host, vmid, state=state)
+    else:
+        control.hibernate_from(host, vmid, state)  # only HA may start it, under its watchdog
+        actions.start_in_task(host, vmid)
+    return True
 
 
 # -- declarations ---------------------------------------------------------------------------------------
 
-_NAME: Final = String(
-    description="Name of the snapshot.", format="pve-configid", max_length=snapshots.MAX_NAME
-)
-_SNAPSHOT: Final[dict[str, Parameter]] = {**ONE, "snapname": _NAME}
-_DESCRIPTION: Final = String(description="Notes.", max_length=8192, optional=True)
-_CHANGE: Final = Check("/vms/{vmid}", ("VM.Snapshot",))
 
 OPERATIONS: Final = [
-    Operation(
-        method="POST",
-        path=f"{PATH}/snapshot",
-        name="snapshot",
-        description="Create a snapshot of a VM's disks and configuration. The VM may run. Every disk needs"
+    API.declare(
+        "snapshot",
+        "Create a snapshot of a VM's disks and configuration. The VM may run. Every disk needs"
         " format qcow2 or a storage with snapshots.",
-        handler=_take,
-        parameters={
-            **_SNAPSHOT,
-            "description": _DESCRIPTION,
+        _take,
+        {
+            **NAME_AND_NOTES,
             "vmstate": Boolean(
                 description="Save the memory as well: after a rollback, the VM resumes from it.",
                 optional=True,
             ),
         },
-        returns=UPID,
-        permission=_CHANGE,
-        protected=True,
-        proxyto_node=True,
     ),
-    Operation(
-        method="DELETE",
-        path=f"{PATH}/snapshot/{{snapname}}",
-        name="delsnapshot",
-        description="Delete a snapshot of a VM.",
-        handler=_remove,
-        parameters={
-            **_SNAPSHOT,
+    API.declare(
+        "delsnapshot",
+        "Delete a snapshot of a VM.",
+        delete_handler(API, snapshots.remove),
+        {
+            "snapname": SNAPSHOT_NAME,
             "force": Boolean(
                 description="Also if deleting it fails on a disk, or only the disks have it.",
                 default=False,
                 optional=True,
             ),
         },
-        returns=UPID,
-        permission=_CHANGE,
-        protected=True,
-        proxyto_node=True,
     ),
-    Operation(
-        method="POST",
-        path=f"{PATH}/snapshot/{{snapname}}/rollback",
-        name="rollback",
-        description="Roll a VM back to a snapshot. It is stopped at once; if the snapshot has its memory, it"
+    API.declare(
+        "rollback",
+        "Roll a VM back to a snapshot. It is stopped at once; if the snapshot has its memory, it"
         " resumes from it.",
-        handler=_roll_back,
-        parameters={
-            **_SNAPSHOT,
+        rollback_handler(API, _roll_back),
+        {
+            "snapname": SNAPSHOT_NAME,
             "start": Boolean(description="Start the VM afterwards.", default=False, optional=True),
         },
-        returns=UPID,
-        permission=Check("/vms/{vmid}", ("VM.Snapshot", "VM.Snapshot.Rollback")),
-        protected=True,
-        proxyto_node=True,
     ),
-    Operation(
-        method="PUT",
-        path=f"{PATH}/snapshot/{{snapname}}/config",
-        name="update_snapshot_config",
-        description="Change a snapshot's notes.",
-        handler=_describe,
-        parameters={**_SNAPSHOT, "description": _DESCRIPTION},
-        permission=_CHANGE,
-        protected=True,
-        proxyto_node=True,
+    API.declare(
+        "update_snapshot_config",
+        "Change a snapshot's notes.",
+        describe_handler(API, snapshots.describe),
+        NAME_AND_NOTES,
     ),
 ]
