@@ -14,9 +14,7 @@ from quorate.config.guest import GuestFile, is_true, path_of
 from quorate.guests.core.config.store import ConfigStore, taken
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.volumes.in_use import may_be_in_use
-from quorate.node.host import Host
-from quorate.storage.driver import Feature
-from quorate.storage.names import StorageError, VolumeInUseError, parse_any_name, parse_volume_id
+from quorate.storage.names import StorageError, VolumeInUseError
 from quorate.storage.storages import Storages
 
 VMID_TIMEOUT: Final = 5.0
@@ -110,15 +108,6 @@ def check_unneeded(
         for other in (each for each in references if each.vmid != config.vmid):
             text = f"its volume '{volume}' {other.describe(volume)}"
             raise GuestError(f"{refusal} - {text}. Remove that entry first, or {_FORCE}")
-
-
-def check_convertible_volume(host: Host, vmid: int, volid: str) -> None:
-    """A template's volume is renamed, so no other guest may have it. Raises StorageError."""
-    from quorate.guests.core.volumes.deletion import check_unshared
-
-    is_base = parse_any_name(parse_volume_id(volid).name).is_base
-    if not is_base and Feature.TEMPLATE in Storages(host).features(volid):
-        check_unshared(host, vmid, volid, "make a template of")
 
 
 def require_freed(config: ConfigStore, remaining: Iterable[str]) -> None:

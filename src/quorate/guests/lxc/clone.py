@@ -9,10 +9,9 @@ from typing import Final
 
 from quorate.config.guest import PENDING, GuestFile, is_true
 from quorate.config.keyvalue import KeyValues
-from quorate.guests.core import lifecycle
+from quorate.guests.core import templates
 from quorate.guests.core.bandwidth import copy_speed
 from quorate.guests.core.cloning import CloneRequest
-from quorate.guests.core.config.api_view import snapshots
 from quorate.guests.core.config.cluster_defaults import new_mac
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
@@ -27,7 +26,6 @@ from quorate.guests.lxc.disks.volumes import (
     attached_volumes,
     check_storage,
     failing,
-    volume_name,
 )
 from quorate.guests.lxc.run.runtime import is_running
 from quorate.node.host import Host
@@ -44,35 +42,29 @@ _NOT_COPIED: Final = frozenset((*UNUSED, *BOOKKEEPING, "template"))
 
 def make_template(host: Host, vmid: int) -> None:
     """Turn a stopped container into a template. An interrupted conversion can be repeated."""
-    config, storages = ConfigStore(host, vmid, "lxc"), Storages(host)
+    config = ConfigStore(host, vmid, "lxc")
     with config.opened() as file, failing():
         check_convertible(host, vmid, file)
         conf = file.current.values
         volumes = attached_volumes(conf)
-        for volid in volumes.values():
-            lifecycle.check_convertible_volume(host, vmid, volid)
-        if not any(volume_name(volid).is_base for volid in volumes.values()):
+        possible = templates.to_convert(config, volumes)
+        if not any(map(templates.is_base, volumes.values())):
             # Base images are read-only: replay their journals, and create the mount points, while possible
             with mounts.mounted(host, vmid, file.current, keys=volumes):
                 pass
-        for key, volid in volumes.items():
-            if volume_name(volid).is_base:
-                continue
-            if Feature.TEMPLATE in storages.features(volid):
-                conf[key] = MountPoint.parse(key, conf[key]).with_options(storages.make_base(volid)).to_text()
-                config.write(file)
-            if not _can_link(host, MountPoint.parse(key, conf[key]).volume, None):
+
+        def with_volume(key: str, volid: str) -> str:
+            return MountPoint.parse(key, conf[key]).with_options(volid).to_text()
+
+        templates.convert(config, file, possible, with_volume)
+        for key, volid in attached_volumes(conf).items():
+            if not _can_link(host, volid, None):
                 host.out.line(f"{key}: its storage has no linked clones of containers, so clones get a copy")
-        conf["template"] = "1"
-        config.write(file)
 
 
 def check_convertible(host: Host, vmid: int, file: GuestFile) -> None:
     """Raise unless the container can become a template."""
-    if snapshots(file):
-        raise GuestError("unable to create template, because CT contains snapshots")
-    if is_true(file.current.values.get("template")):
-        raise GuestError("you can't convert a template to a template")
+    templates.check_config("CT", file)
     if is_running(host.settings, vmid):
         raise GuestError("you can't convert a CT to template if the CT is running")
     if PENDING["lxc"] in file and file[PENDING["lxc"]].values:

@@ -10,15 +10,13 @@ from typing import Final
 
 from quorate.config.guest import GuestFile, is_true
 from quorate.config.keyvalue import KeyValues
+from quorate.guests.core import templates
 from quorate.guests.core.bandwidth import copy_speed
 from quorate.guests.core.cloning import CloneRequest
-from quorate.guests.core.config.api_view import snapshots
 from quorate.guests.core.config.sizes import size_text
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
-from quorate.guests.core.lifecycle import check_convertible_volume
 from quorate.guests.qemu.cloudinit import cloud_drive
-from quorate.guests.qemu.config.configuration import write_config
 from quorate.guests.qemu.config.drives import DRIVES, UNUSED, Drive, Nic, drive_of, drives, nics
 from quorate.guests.qemu.config.reconfigure import opened
 from quorate.guests.qemu.creation import copy_format, identity, new_mac
@@ -33,7 +31,6 @@ from quorate.guests.qemu.state.saved_state import KEYS as STATE
 from quorate.guests.qemu.state.snapshots import disks_of, failing
 from quorate.node.host import Host
 from quorate.storage.driver import Feature
-from quorate.storage.names import parse_any_name, parse_volume_id
 from quorate.storage.storages import Storages
 
 _NOT_COPIED: Final = (*UNUSED, "lock", "parent", "snapstate", "snaptime", "template", *STATE)
@@ -44,37 +41,28 @@ def make_template(host: Host, vmid: int, disk: str | None = None) -> None:
     with opened(host, vmid, None, skiplock=False) as file, without_views(host, vmid):
         check_convertible(host, vmid, file)
         with_pending(host, vmid, file)  # they name the disks as they are called now
-        disks = disks_of(file.current.values)
-        if disk is not None and disk not in disks:
+        config, conf = ConfigStore(host, vmid, "qemu"), file.current.values
+        disks = {key: volume for key, volume in disks_of(conf).items() if disk in (None, key)}
+        if disk is not None and not disks:
             raise GuestError(f"disk '{disk}' does not exist")
+
+        def with_volume(key: str, volid: str) -> str:
+            return Drive.parse(conf[key]).with_options(volid).to_text()
+
         with failing():
-            for volume in disks.values() if disk is None else [disks[disk]]:
-                check_convertible_volume(host, vmid, volume)
-        for key, volume in disks.items():
-            if disk not in (None, key):
-                continue
-            with failing():
-                if disk is None and parse_any_name(parse_volume_id(volume).name).is_base:
-                    continue  # converted by an interrupted or single-disk call
-                if disk is None and Feature.TEMPLATE not in Storages(host).features(volume):
+            possible = templates.to_convert(config, disks)
+            # A disk that was asked for by name is not skipped: its storage explains the refusal
+            templates.convert(config, file, disks if disk else possible, with_volume, is_complete=not disk)
+            for key, volume in disks.items():
+                if key not in possible and not templates.is_base(volume):
                     host.out.line(f"{key}: '{volume}' cannot have linked clones, so clones get a full copy")
-                    continue
-                base = Storages(host).make_base(volume)
-            file.current.values[key] = Drive.parse(file.current.values[key]).with_options(base).to_text()
-            write_config(host, vmid, file)  # save after each disk, so that an error loses none
-        if disk is None:
-            file.current.values["template"] = "1"
-            write_config(host, vmid, file)
 
 
 def check_convertible(host: Host, vmid: int, file: GuestFile) -> None:
     """Raise GuestError unless the VM can become a template."""
-    if snapshots(file):
-        raise GuestError("unable to create template, because VM contains snapshots")
+    templates.check_config("VM", file)
     if running_pid(host.settings, vmid) is not None:
         raise GuestError(f"unable to create template, because VM {vmid} is running")
-    if is_true(file.current.values.get("template")):
-        raise GuestError("you can't convert a template to a template")
 
 
 @dataclass(frozen=True, slots=True)
