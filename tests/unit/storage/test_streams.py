@@ -154,6 +154,12 @@ def test_a_node_without_the_tool_for_images(tmp_path, monkeypatch):
         next(read_image(Path("/x.qcow2"), "qcow2"))
 
 
+def test_unreadable_image_is_reported_in_the_words_of_qemu(tmp_path):
+    (tmp_path / "x.qcow2").write_bytes(bytes(4096))
+    with pytest.raises(StorageError, match=r"unable to read image .* not in qcow2 format"):
+        next(read_image(tmp_path / "x.qcow2", "qcow2"))
+
+
 def test_directories(world):
     place, storages = world
     volid = storages.allocate("files", 200, 0, format="subvol")

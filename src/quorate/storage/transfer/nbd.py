@@ -5,32 +5,23 @@
 
 from __future__ import annotations
 
-import socket
-import struct
 import subprocess
 import tempfile
 import time
 from collections.abc import Iterator
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
 
 from quorate.base.process.commands import CommandError, start
 from quorate.storage import stall
 from quorate.storage.names import StorageError
+from quorate.storage.transfer.libnbd import NbdClient, NbdError
 
 PIECE: Final = 1 << 20
 START_SECONDS: Final = 10.0
 POLL_SECONDS: Final = 0.01
-
-_GREETING: Final = struct.Struct(">8s8sH")
-_EXPORT: Final = struct.Struct(">I8sII")
-"""Client flags (fixed newstyle, no zeroes), then the option that chooses the only export, without a name."""
-_SIZE: Final = struct.Struct(">QH")
-_REQUEST: Final = struct.Struct(">IHHQQI")
-_REPLY: Final = struct.Struct(">IIQ")
-_REQUEST_MAGIC: Final = 0x25609513
-_REPLY_MAGIC: Final = 0x67446698
-_READ, _DISCONNECT = 0, 2
+_EXIT_SECONDS: Final = 1.0
 
 
 def read_image(path: Path, form: str, snapshot: str | None = None) -> Iterator[bytes]:
@@ -45,49 +36,29 @@ def read_image(path: Path, form: str, snapshot: str | None = None) -> Iterator[b
         except CommandError as err:
             raise StorageError(f"unable to read image '{path}': {command[0]}: {err.reason}") from err
         try:
-            with _connect(server, place) as connection:
-                yield from _pieces(connection)
-        except (OSError, struct.error) as err:
-            raise StorageError(f"unable to read image '{path}': {err}") from err
+            with closing(_connect(server, Path(place), f"image '{path}'")) as client:
+                for offset in range(0, client.size, PIECE):
+                    buffer = bytearray(min(PIECE, client.size - offset))
+                    client.read_into(buffer, [(offset, len(buffer))])
+                    yield bytes(buffer)
         finally:
             stall.kill_process(server)
             assert server.stderr is not None
             server.stderr.close()
 
 
-def _connect(server: subprocess.Popen[bytes], place: str) -> socket.socket:
-    connection = socket.socket(socket.AF_UNIX)
+def _connect(server: subprocess.Popen[bytes], socket: Path, label: str) -> NbdClient:
     deadline = time.monotonic() + START_SECONDS
     while True:
         try:
-            connection.connect(place)
-        except (FileNotFoundError, ConnectionRefusedError):
-            if server.poll() is not None and server.stderr is not None:
-                connection.close()
-                raise OSError(server.stderr.read().decode("utf-8", "replace").strip()) from None
-            if time.monotonic() >= deadline:
-                connection.close()
+            return NbdClient(socket, "", label)
+        except NbdError as err:
+            is_starting = isinstance(err.__cause__, FileNotFoundError | ConnectionRefusedError)
+            # It listens before it opens the image, so a connection may end with the server
+            with suppress(subprocess.TimeoutExpired):
+                errors = server.communicate(timeout=POLL_SECONDS if is_starting else _EXIT_SECONDS)[1]
+                raise StorageError(
+                    f"unable to read {label}: {errors.decode(errors='replace').strip() or err}"
+                ) from err
+            if not is_starting or time.monotonic() >= deadline:
                 raise
-            time.sleep(POLL_SECONDS)
-        else:
-            connection.settimeout(stall.STALL_TIMEOUT)
-            return connection
-
-
-def _pieces(connection: socket.socket) -> Iterator[bytes]:
-    with connection.makefile("rb") as answers:
-        if _GREETING.unpack(answers.read(_GREETING.size))[:2] != (b"NBDMAGIC", b"IHAVEOPT"):
-            raise OSError("'qemu-nbd' speaks another protocol")
-        connection.sendall(_EXPORT.pack(3, b"IHAVEOPT", 1, 0))
-        size, _ = _SIZE.unpack(answers.read(_SIZE.size))
-        for offset in range(0, size, PIECE):
-            length = min(PIECE, size - offset)
-            connection.sendall(_REQUEST.pack(_REQUEST_MAGIC, 0, _READ, offset, offset, length))
-            magic, error, handle = _REPLY.unpack(answers.read(_REPLY.size))
-            if (magic, error, handle) != (_REPLY_MAGIC, 0, offset):
-                raise OSError(f"'qemu-nbd' answered error {error} at offset {offset}")
-            data = answers.read(length)
-            if len(data) != length:
-                raise OSError("'qemu-nbd' ended too early")
-            yield data
-        connection.sendall(_REQUEST.pack(_REQUEST_MAGIC, 0, _DISCONNECT, 0, 0, 0))
