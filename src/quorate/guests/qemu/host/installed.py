@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from typing import Final
 
+from quorate.base.durable import write_file
 from quorate.base.process.commands import CommandError
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.hardware.machine_type import QemuVersion
@@ -14,6 +16,8 @@ from quorate.node.host import Host
 OLDEST: Final = (7, 2, 0)
 """That of Debian 12."""
 TIMEOUT: Final = 30.0
+_CACHE: Final = "/run/qemu-version"
+"""Asking QEMU takes half as long as starting a VM. An upgrade replaces its file, which outdates this one."""
 
 
 def qemu_version(host: Host) -> QemuVersion:
@@ -21,8 +25,22 @@ def qemu_version(host: Host) -> QemuVersion:
 
     A node without QEMU can still create and configure VMs; it counts as having the oldest supported one.
     """
-    if not host.settings.at(PROGRAM).exists():
+    try:
+        file = host.settings.at(PROGRAM).stat()
+    except FileNotFoundError:
         return OLDEST
+    cache, stamp = host.settings.at(_CACHE), f"{file.st_dev}:{file.st_ino}:{file.st_ctime_ns}"
+    with suppress(OSError, ValueError):
+        known, major, minor, micro = cache.read_text().split()
+        if known == stamp:
+            return int(major), int(minor), int(micro)
+    version = _ask(host)
+    with suppress(OSError):  # only root can write it
+        write_file(cache, " ".join(map(str, (stamp, *version))).encode(), mode=0o644, durable=False)
+    return version
+
+
+def _ask(host: Host) -> QemuVersion:
     try:
         output = host.run([PROGRAM, "--version"], timeout=TIMEOUT).stdout
     except CommandError as err:
