@@ -6,6 +6,7 @@ The exchange, in marshalled datagrams:
 2. A fork of the server replies with its PID, or closes the connection to decline.
 3. The client sends "go" with its descriptors. It no longer falls back, so nothing runs twice.
 4. The command sends its exit status; if a signal killed it, the server sends the negative number.
+   Or it sends a program for the client to execute: see `quorate.forkserver.execution.exec_in_caller`.
 
 Only modules built into the interpreter are imported: ``socket`` and ``signal`` would double the start time.
 """
@@ -22,6 +23,7 @@ MAX_DESCRIPTORS = 64
 MAX_REQUEST = 128 << 10
 FAILED = 255
 _SI_KERNEL = 0x80
+_CLONE_NEWNS = 0x20000
 _FORWARDED = {
     getattr(_signal, f"SIG{name}") for name in ("HUP", "INT", "QUIT", "TERM", "USR1", "USR2", "ALRM", "TSTP")
 }
@@ -86,7 +88,8 @@ def _wait(connection: _socket.socket, pid: int, process: int) -> int:
     alive = True
     while True:
         try:
-            return int(marshal.loads(connection.recv(64)))
+            result = marshal.loads(connection.recv(MAX_REQUEST))
+            return result if isinstance(result, int) else _execute(connection, process, *result)
         except BlockingIOError:
             if not alive:
                 return -killer
@@ -108,6 +111,24 @@ def _wait(connection: _socket.socket, pid: int, process: int) -> int:
                 posix.kill(-pid if received.si_code == _SI_KERNEL else pid, number)
         except ProcessLookupError:
             alive = False
+
+
+def _execute(connection: _socket.socket, process: int, argv: list[str], environment: dict[str, str]) -> int:
+    """Become a program in the command's mount namespace. This closes the lifeline, which ends the command."""
+    from quorate.base.process.syscalls import call_libc
+
+    connection.close()
+    _signal.sigtimedwait({_signal.SIGIO}, 0)  # a pending one would kill the program
+    errors, null = posix.dup(2), posix.open("/dev/null", posix.O_RDWR)
+    try:
+        call_libc("setns", process, _CLONE_NEWNS)
+        for fd in range(3):
+            posix.dup2(null, fd)
+        _signal.pthread_sigmask(_signal.SIG_UNBLOCK, {*_FORWARDED, _signal.SIGIO})
+        posix.execve(argv[0], argv, environment)
+    except OSError as err:
+        posix.write(errors, f"unable to execute '{argv[0]}': {err.strerror}\n".encode())
+    return FAILED
 
 
 def _has_exited(process: int) -> bool:

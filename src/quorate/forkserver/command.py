@@ -25,6 +25,7 @@ from quorate.base.process.ancestry import run_for
 from quorate.base.process.title import set_command_line
 from quorate.forkserver.attributes import DeclinedError, inherit_from
 from quorate.forkserver.client import MAX_REQUEST, build_id
+from quorate.forkserver.execution import set_client
 
 _log = logging.getLogger(__name__)
 
@@ -78,6 +79,7 @@ def serve_command(connection: socket.socket, programs: Mapping[str, Program]) ->
     reply, lifeline = _place_descriptors([connection.detach(), *received], request.descriptors)
     _die_with_client(lifeline)
     run_for(pid)
+    set_client(reply)
     _reset_interpreter(program.name, request)
     status = _run(program)
     # Release locks and pipes before the caller continues.

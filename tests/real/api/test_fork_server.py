@@ -24,7 +24,7 @@ import pathlib, sys, timeit
 from quorate.forkserver.command import Program
 from quorate.forkserver.server import ForkServer
 sys.served = True
-program = Program("probe", timeit.main, lambda arguments: "in_caller" in arguments[0])
+program = Program("probe", timeit.main, lambda arguments: "in_caller" in arguments[0].replace("exec_in", ""))
 ForkServer(pathlib.Path(sys.argv[1]), {"timeit": program}).start()
 print("ready", flush=True)
 sys.stdin.read()
@@ -197,3 +197,39 @@ def test_ctrl_c_reaches_the_commands_children(server):
         assert caller.wait(30) == signal.SIGINT
     os.close(master)
     os.close(terminal)
+
+
+def executing(server, argv):
+    code = (
+        "from quorate.forkserver.execution import exec_in_caller;"
+        "from quorate.guests.lxc.jail.namespaces import unshare_mounts; unshare_mounts();"
+        "print(os.getpid(), os.readlink('/proc/self/ns/mnt'), flush=True);"
+        f"exec_in_caller({argv}, {{'A': 'b'}})"
+    )
+    command = [sys.executable, "-I", "-m", client.__name__, server.path, "timeit", program(code)]
+    return subprocess.Popen(command, stderr=subprocess.PIPE, **PIPES)
+
+
+@pytest.mark.parametrize("is_served", [True, False])
+def test_program_replaces_the_caller_in_the_commands_mount_namespace(server, is_served):
+    if not is_served:
+        server.path.unlink()
+    with executing(server, ["/bin/sleep", "60"]) as caller:
+        pid, namespace = caller.stdout.read().split()
+        process = Path(f"/proc/{caller.pid}")
+        wait_for(lambda: "sleep" in (process / "wchan").read_text(), timeout=30, what="the program")
+        assert (int(pid) != caller.pid) == is_served
+        assert not is_served or wait_for_end(int(pid), 30)
+        assert str((process / "ns/mnt").readlink()) == namespace
+        assert [str(fd.readlink()) for fd in (process / "fd").iterdir()] == [os.devnull] * 3
+        assert (process / "environ").read_text() == "A=b\0"
+        caller.terminate()
+    assert caller.returncode == -signal.SIGTERM
+
+
+def test_missing_program_is_reported(server):
+    with executing(server, ["/missing"]) as caller:
+        assert (
+            caller.communicate(timeout=30)[1] == "unable to execute '/missing': No such file or directory\n"
+        )
+    assert caller.returncode == client.FAILED

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Sequence
 from functools import partial
 from importlib import import_module
@@ -9,12 +10,14 @@ from typing import Final
 
 from quorate.api.operations.all import make_router
 from quorate.base.settings import Settings
+from quorate.cli.daemons import pve_container
 from quorate.cli.framework.commandtree import CommandTree
 from quorate.cli.framework.operation_commands import ASK, PASSWORDS
 from quorate.forkserver.command import Program
 from quorate.forkserver.launcher import PROGRAMS
 
 _PRELOADED: Final = (
+    "quorate.guests.lxc.run.launch",
     "quorate.guests.qemu.run.live_status",
     "quorate.guests.workflows.container",
     "quorate.guests.workflows.virtual_machine",
@@ -27,7 +30,8 @@ def load_programs(settings: Settings) -> dict[str, Program]:
     """Return the programs by module."""
     for path in _PRELOADED:
         import_module(path)
-    programs = {}
+    launcher = Program("pve-container", lambda: sys.exit(pve_container.main(sys.argv[1:])), lambda _: False)
+    programs = {pve_container.__name__: launcher}
     for name, path in PROGRAMS.items():
         module = import_module(path)
         tree = module.build_tree(settings) if hasattr(module, "build_tree") else None

@@ -14,6 +14,7 @@ from quorate.base.durable import write_file
 from quorate.base.process.commands import COMMAND_PATH
 from quorate.config.guest import is_true
 from quorate.config.keyvalue import KeyValues
+from quorate.forkserver.execution import exec_in_caller
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc import setup
 from quorate.guests.lxc.config import limits, options
@@ -48,12 +49,9 @@ def launch(host: Host, vmid: int, section: KeyValues, helper: str, *, debug: boo
         files.lxc_log.unlink(missing_ok=True)
         argv = [LXC_START, "--foreground", "--name", str(vmid), "--logpriority", level]
         argv += ["--logfile", str(files.lxc_log), *(["--", *config.argv] if config.argv else [])]
-        # Without a console, init inherits these and could fill what is behind them.
-        null = os.open(os.devnull, os.O_RDWR)
         files.launched.touch()
-        for fd in range(3):
-            os.dup2(null, fd)
-        os.execve(LXC_START, argv, {"PATH": COMMAND_PATH, "PVE_CONTAINER": str(vmid)})
+        # With /dev/null as its streams: without a console, init inherits them and could fill a log
+        exec_in_caller(argv, {"PATH": COMMAND_PATH, "PVE_CONTAINER": str(vmid)})
 
 
 def _prepare(host: Host, vmid: int, section: KeyValues, helper: str) -> LxcConfig:
