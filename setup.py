@@ -19,9 +19,9 @@ class BuildWithData(build_py):
             super().run()
             return
         sys.path.insert(0, str(ROOT))
+        from lab.building.web import DIST, ensure_web
         from lab.errors import LabError
-        from lab.layer import install_files, read_depends
-        from lab.web import DIST, ensure_web
+        from lab.roots.layer import install_files, read_depends
 
         try:
             ensure_web()

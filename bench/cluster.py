@@ -12,7 +12,7 @@ from pathlib import Path
 from lab import Lab, Node, wait_for
 from lab.cluster import wait_mounted, wait_writable
 from lab.handmade import corosync_conf, wait_quorate
-from lab.layer import ROOT
+from lab.roots.layer import ROOT
 
 TOKEN = 3000
 """ms, as pvecm's default for small clusters: the bench loads the machine, and membership must not flap."""

@@ -22,7 +22,7 @@ from bench.measure import TREE, Figures, Side, rounds
 from bench.priorities import place, prefer
 from bench.table import render_differences
 from lab import LabError
-from lab.layer import ROOT
+from lab.roots.layer import ROOT
 from quorate.base import compiled
 
 LEAST_ROUNDS = 3

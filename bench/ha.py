@@ -11,9 +11,9 @@ from pathlib import Path
 from bench import lines
 from bench.measure import Figures, Report
 from lab import Lab, LabError, Node, wait_for
-from lab.bmc import enable_power_fencing
 from lab.cluster import form_cluster, wait_started
-from lab.ha import SETTLE_SECONDS, HaCluster, HaVM
+from lab.guests.ha import SETTLE_SECONDS, HaCluster, HaVM
+from lab.nodes.bmc import enable_power_fencing
 
 VMID = 100
 QUIET_SECONDS = 35.0

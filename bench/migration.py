@@ -5,8 +5,8 @@ from __future__ import annotations
 from bench import lines, migration_disks, migration_ram
 from bench.measure import Figures, Report
 from lab import Lab, LabError
-from lab.checking_guest import NO_KVM, kvm_runs_guest
 from lab.cluster import form_cluster
+from lab.guests.checking_guest import NO_KVM, kvm_runs_guest
 
 
 def migration(figures: Figures, rounds: int, report: Report, *, only: str = "") -> None:

@@ -15,8 +15,8 @@ from bench.measure import Figures, Report
 from bench.observed_vm import ObservedVM, observed_vm
 from bench.plain_qemu import SECONDS
 from lab import LabError, Node
-from lab.checking_guest import Pace
-from lab.shared import share
+from lab.guests.checking_guest import Pace
+from lab.storage.shared import share
 
 STORAGE = "bench"
 MOUNTPOINT = "/mnt/bench"

@@ -14,8 +14,8 @@ from bench.measure import Figures, Report
 from bench.observed_vm import ObservedVM, observed_vm
 from bench.plain_qemu import DIRECTORY, SECONDS, Monitor, link_certificates, qemu, use_tls
 from lab import Node, wait_for
-from lab.checking_guest import Pace, qemu_arguments
-from lab.checking_vm import ROM, CheckingVM
+from lab.guests.checking_guest import Pace, qemu_arguments
+from lab.guests.checking_vm import ROM, CheckingVM
 from quorate.guests.migration.vm.memory import CHANNELS, DEFAULT_DOWNTIME, UNLIMITED
 
 VMID = 900

@@ -10,9 +10,9 @@ from pathlib import Path
 
 from bench.plain_qemu import Monitor, listener
 from lab import Node
-from lab.checking_guest import Pace
-from lab.checking_vm import CheckingVM
-from lab.shared import share
+from lab.guests.checking_guest import Pace
+from lab.guests.checking_vm import CheckingVM
+from lab.storage.shared import share
 
 COMMAND_SECONDS = 1800.0
 """QEMU 7.2 reads all holes of a qcow2 image with preallocated metadata, which takes minutes for 1 TiB."""

@@ -13,7 +13,7 @@ from bench.measure import Figures, Report
 from bench.pct_migration import measure_downtime
 from lab import Lab, Node, wait_for
 from lab.cluster import form_cluster
-from lab.debian_container import ensure_busybox_template, ensure_debian_template
+from lab.guests.debian_container import ensure_busybox_template, ensure_debian_template
 from quorate.guests.lxc.jail.unpack import TAR_FLAGS
 
 CONTAINERS = 100

@@ -15,8 +15,8 @@ from bench.measure import Figures, Report
 from bench.migration_disks import STORAGE, add_storage
 from lab import Lab, LabError, Node
 from lab.cluster import form_cluster
-from lab.debian_container import ensure_debian_template
-from lab.shared import share
+from lab.guests.debian_container import ensure_debian_template
+from lab.storage.shared import share
 
 DATA_FILES, FILE_MIB = 512, 4
 """2 GiB of random data that does not change, beside Debian's own files."""

@@ -14,9 +14,9 @@ from bench.cluster import used_by_nodes
 from bench.measure import Figures, Report
 from bench.plain_qemu import Monitor
 from lab import Lab, LabError, Node, wait_for
-from lab.checking_guest import Pace, qemu_arguments
-from lab.checking_vm import PYTHON, ROM, CheckingVM
 from lab.cluster import form_cluster
+from lab.guests.checking_guest import Pace, qemu_arguments
+from lab.guests.checking_vm import PYTHON, ROM, CheckingVM
 
 MIB = 1 << 20
 TIMEOUT = 600.0

@@ -15,10 +15,10 @@ from typing import Any
 from bench import lines
 from bench.measure import Figures, Report
 from lab import Lab, LabError
-from lab.btrfs import mount_btrfs
-from lab.ceph import ADMIN_KEYRING, CONFIG, ExternalCeph
-from lab.checking_vm import PYTHON
 from lab.cluster import wait_mounted
+from lab.guests.checking_vm import PYTHON
+from lab.storage.btrfs import mount_btrfs
+from lab.storage.ceph import ADMIN_KEYRING, CONFIG, ExternalCeph
 
 DATA_MIB = {"dir": 1024, "btrfs": 1024, "rbd": 256, "lvmthin": 768}
 MAX_ROUNDS = 5

@@ -17,9 +17,9 @@ from bench.lines import GUESTS, MANY_GUESTS, Line
 from bench.measure import Figures, Report
 from bench.priorities import FIRST, place, prefer
 from lab import Lab, LabError, Node
-from lab.base import ROOT_PASSWORD
 from lab.browser import CHROMIUM
 from lab.cluster import wait_api
+from lab.roots.base import ROOT_PASSWORD
 from lab.setup import ROOT, VENV
 
 SERVED = tuple(unit for unit in QUIET_UNITS if unit != "pvestatd")

@@ -12,15 +12,15 @@ import traceback
 from collections.abc import Callable, Sequence
 
 from bench.arguments import add_arguments
-from lab import labcommands, lifetime
-from lab.backends import BACKENDS
-from lab.checks import format_files
+from lab.commands import labcommands, lifetime
+from lab.commands.checks import format_files
+from lab.commands.move import move
 from lab.errors import LabError
-from lab.hardware import DEFAULT_MEMORY_MIB, SHARED_KERNEL
 from lab.host import require_machine
-from lab.move import move
+from lab.nodes.backends import BACKENDS
+from lab.nodes.hardware import DEFAULT_MEMORY_MIB, SHARED_KERNEL
 from lab.progress import say
-from lab.releases import RELEASES
+from lab.roots.releases import RELEASES
 from lab.setup import ROOT, ensure_venv
 
 Handler = Callable[[argparse.Namespace], int]
@@ -266,7 +266,7 @@ def _setup(_: argparse.Namespace) -> int:
 
 
 def _demo(arguments: argparse.Namespace) -> int:
-    from lab.demo import demo
+    from lab.commands.demo import demo
     from lab.setup import GUESTS, ensure_setup
 
     require_machine()
@@ -281,7 +281,7 @@ def _test(arguments: argparse.Namespace) -> int:
 
 
 def _docs(_: argparse.Namespace) -> int:
-    from lab.checks import write_reference
+    from lab.commands.checks import write_reference
     from lab.setup import ensure_setup
 
     ensure_setup(base=False)
@@ -298,7 +298,7 @@ def _move(arguments: argparse.Namespace) -> int:
 
 
 def _compile(_: argparse.Namespace) -> int:
-    from lab.compiling import ensure_compiled
+    from lab.building.compiling import ensure_compiled
     from lab.setup import ensure_setup
 
     ensure_setup(base=False)
@@ -310,7 +310,7 @@ def _package(arguments: argparse.Namespace) -> int:
     from lab.setup import ensure_setup
 
     ensure_setup(base=False)
-    from lab.package import INSTALL, ensure_package, place_in_clone
+    from lab.building.package import INSTALL, ensure_package, place_in_clone
 
     package = place_in_clone(ensure_package(arguments.release, check=True))
     print(*sorted(package.parent.glob(f"*_{package.name.split('_')[1]}_*.deb")), sep="\n")
@@ -319,9 +319,9 @@ def _package(arguments: argparse.Namespace) -> int:
 
 
 def _check(_: argparse.Namespace) -> int:
-    from lab.checks import check
+    from lab.building.web import ensure_node_modules
+    from lab.commands.checks import check
     from lab.setup import UNIT_TESTS, ensure_setup
-    from lab.web import ensure_node_modules
 
     ensure_setup(base=False, packages=UNIT_TESTS)
     ensure_node_modules()
@@ -340,7 +340,7 @@ def _bench(arguments: argparse.Namespace) -> int:
 
 
 def _fuzz(arguments: argparse.Namespace) -> int:
-    from lab.fuzz import fuzz
+    from lab.commands.fuzz import fuzz
     from lab.setup import ensure_setup
 
     ensure_setup(base=False)
@@ -348,7 +348,7 @@ def _fuzz(arguments: argparse.Namespace) -> int:
 
 
 def _history(arguments: argparse.Namespace) -> int:
-    from lab.history import history
+    from lab.commands.history import history
     from lab.setup import ensure_setup
 
     require_machine()

@@ -6,11 +6,11 @@ import re
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
-from lab.base import ROOT_PASSWORD
 from lab.handmade import RESTS_AFTER, TEST_TOKEN, wait_quorate
 from lab.laboratory import Lab
 from lab.node import Node
 from lab.record import address
+from lab.roots.base import ROOT_PASSWORD
 from lab.waiting import wait_for
 
 CREATE_SECONDS = 120.0  # makes RSA keys of 4096 bits, on a machine that may be busy

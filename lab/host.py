@@ -10,7 +10,7 @@ from functools import lru_cache
 from pathlib import Path
 
 from lab.errors import LabError
-from lab.processes import cgroup_root
+from lab.nodes.processes import cgroup_root
 
 TOOLS = {
     "mmdebstrap": "mmdebstrap",

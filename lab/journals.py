@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from itertools import product
 
 from lab.laboratory import Lab
-from lab.layer import DAEMONS, GUESTS, HA_DAEMONS
 from lab.node import Node
+from lab.roots.layer import DAEMONS, GUESTS, HA_DAEMONS
 
 WARNING = 4
 """syslog's priority: this and everything more severe is a complaint."""

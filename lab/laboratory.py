@@ -14,24 +14,24 @@ from pathlib import Path
 from types import TracebackType
 
 from lab import record as records
-from lab.backend import BINDS_FILE
-from lab.backends import backend_for, check_hardware
-from lab.base import ensure_base
-from lab.disk import add_disk, remove_disk
 from lab.errors import LabError
-from lab.faults import Faults, check_groups
-from lab.hardware import SHARED_KERNEL, Hardware
 from lab.host import require_host
-from lab.keys import ssh_key
-from lab.layer import DAEMONS, GUESTS, HA_DAEMONS, ROOT, binds, make_layer
+from lab.network.faults import Faults, check_groups
+from lab.network.switch import Switch, delete_netns
 from lab.node import Node
-from lab.node_python import prepare_python
-from lab.plain import ensure_plain_root
-from lab.processes import kill_cgroup, make_cgroup, remove_cgroup
+from lab.nodes.backend import BINDS_FILE
+from lab.nodes.backends import backend_for, check_hardware
+from lab.nodes.hardware import SHARED_KERNEL, Hardware
+from lab.nodes.keys import ssh_key
+from lab.nodes.processes import kill_cgroup, make_cgroup, remove_cgroup
 from lab.readable import make_readable
 from lab.record import Record
-from lab.releases import node_suite, own_suite
-from lab.switch import Switch, delete_netns
+from lab.roots.base import ensure_base
+from lab.roots.layer import DAEMONS, GUESTS, HA_DAEMONS, ROOT, binds, make_layer
+from lab.roots.node_python import prepare_python
+from lab.roots.plain import ensure_plain_root
+from lab.roots.releases import node_suite, own_suite
+from lab.storage.disk import add_disk, remove_disk
 
 KEY_TYPES = ("rsa", "ed25519")
 GONE = ".gone-"

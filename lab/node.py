@@ -15,17 +15,17 @@ from pathlib import Path
 from types import TracebackType
 from typing import IO
 
-from lab.backend import SHARES_FILE, Backend, read_shares
-from lab.backends import backend_for
-from lab.disk import fill_disk, free_disk
 from lab.errors import LabError, NodeOffError
-from lab.layer import GUESTS
-from lab.power import Power
-from lab.processes import kill_cgroup
+from lab.network.switch import Switch
+from lab.nodes.backend import SHARES_FILE, Backend, read_shares
+from lab.nodes.backends import backend_for
+from lab.nodes.power import Power
+from lab.nodes.processes import kill_cgroup
+from lab.nodes.watchdog import STAY_OFF_FILE, read_resets
 from lab.record import Record, address, write_atomically
-from lab.switch import Switch
+from lab.roots.layer import GUESTS
+from lab.storage.disk import fill_disk, free_disk
 from lab.waiting import WaitTimeoutError, wait_for
-from lab.watchdog import STAY_OFF_FILE, read_resets
 
 COMMAND_SECONDS = 60.0
 BOOT_SECONDS = 240.0  # seconds on a quiet machine; a dozen nodes may boot at once
@@ -412,7 +412,7 @@ class Node:
                     "--fork",
                     sys.executable,
                     "-m",
-                    "lab.power",
+                    "lab.nodes.power",
                     self._record.name,
                     self.name,
                     str(lock),

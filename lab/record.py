@@ -15,7 +15,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
 from lab.errors import LabError
-from lab.processes import cgroup_root, is_alive, machine_boot_id, start_time
+from lab.nodes.processes import cgroup_root, is_alive, machine_boot_id, start_time
 
 STATE = Path(os.environ.get("QUORATE_LAB_STATE", "/var/lib/quorate-lab"))
 NAME_PATTERN = re.compile(r"[a-z][a-z0-9-]{0,23}")

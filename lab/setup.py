@@ -16,15 +16,15 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from lab.alone import alone, require_room, require_room_together
-from lab.base import BASE_MIB, base_dir, ensure_base
+from lab.building.compiling import PACKAGES as COMPILERS
+from lab.building.web import MODULES_MIB, NODE_MODULES, ensure_web, missing_packages
 from lab.collection import ensure_collection
-from lab.compiling import PACKAGES as COMPILERS
 from lab.errors import LabError
-from lab.layer import read_commands
 from lab.packages import ensure_packages, require_root
 from lab.progress import run_step, say
-from lab.releases import own_suite
-from lab.web import MODULES_MIB, NODE_MODULES, ensure_web, missing_packages
+from lab.roots.base import BASE_MIB, base_dir, ensure_base
+from lab.roots.layer import read_commands
+from lab.roots.releases import own_suite
 
 ROOT = Path(__file__).resolve().parent.parent
 VENV = ROOT / ".venv"

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from lab.readable import UMASK
-from lab.releases import NODE_RELEASE, RELEASES
+from lab.roots.releases import NODE_RELEASE, RELEASES
 from quorate.base import compiled
 from tests.support import ci_rules, tiers
 from tests.support.run_report import RunReport

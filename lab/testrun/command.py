@@ -6,10 +6,10 @@ import argparse
 import math
 from collections.abc import Sequence
 
-from lab import checks
-from lab.compiling import ensure_compiled
+from lab.building.compiling import ensure_compiled
+from lab.commands import checks
 from lab.host import require_machine
-from lab.releases import RELEASES
+from lab.roots.releases import RELEASES
 from lab.setup import ensure_setup
 from lab.testrun import shards, times
 from lab.testrun.plan import read_plan

@@ -16,7 +16,7 @@ from typing import Any
 
 from lab.errors import LabError
 from lab.record import write_atomically
-from lab.releases import own_suite
+from lab.roots.releases import own_suite
 from lab.testrun.plan import Plan, Shard
 
 PASSED = "tests/passed"

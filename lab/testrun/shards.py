@@ -12,7 +12,7 @@ import time
 from collections.abc import Sequence
 
 from lab.errors import LabError
-from lab.releases import own_suite
+from lab.roots.releases import own_suite
 from lab.setup import VENV
 from lab.testrun import times
 from lab.testrun.plan import SLOW, Plan

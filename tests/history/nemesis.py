@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from lab import Lab, Node
-from lab.disk import disk_of
+from lab.storage.disk import disk_of
 from tests.history.plan import Fault
 from tests.history.records import Fault as Recorded
 

@@ -18,9 +18,9 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from lab import Lab, LabError, Node, Process, WaitTimeoutError, wait_for
-from lab.disk import disk_of
 from lab.journals import TRACEBACK, JournalWatch
 from lab.record import node_number
+from lab.storage.disk import disk_of
 from tests.history.checker import check
 from tests.history.evidence import JOURNAL_FIELDS, Evidence
 from tests.history.figures import Figures, figures, table, too_little

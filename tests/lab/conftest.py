@@ -23,13 +23,13 @@ import pytest
 from lab import Lab
 from lab.alone import alone
 from lab.cluster import form_cluster, wait_api, wait_mounted, wait_started
-from lab.disks import keep_disks, put_disks
 from lab.errors import LabError
 from lab.handmade import TEST_TOKEN
 from lab.journals import Announcements, Complaint, JournalWatch
-from lab.layer import ROOT
-from lab.node_python import prepare_python
-from lab.releases import node_suite, own_suite
+from lab.roots.layer import ROOT
+from lab.roots.node_python import prepare_python
+from lab.roots.releases import node_suite, own_suite
+from lab.storage.disks import keep_disks, put_disks
 from lab.testrun.pool import KEPT_DISKS
 from tests.conftest import RETRIED_SETUP
 from tests.support.run_report import USED

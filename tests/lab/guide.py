@@ -17,9 +17,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from lab.base import ROOT_PASSWORD
 from lab.cluster import wait_api, wait_mounted
 from lab.laboratory import Lab
+from lab.roots.base import ROOT_PASSWORD
 from lab.waiting import wait_for
 from tests.conftest import STEPS
 from tests.lab.support_pvecm import JOIN_LIMIT, Terminal, let_in

@@ -8,8 +8,8 @@ from pathlib import Path
 
 from bench.plain_qemu import Monitor
 from lab import wait_for
-from lab.checking_guest import USED_BYTES, Pace
-from lab.checking_vm import CheckingVM
+from lab.guests.checking_guest import USED_BYTES, Pace
+from lab.guests.checking_vm import CheckingVM
 from tests.lab.support_counting import left_behind
 
 MIB = 1 << 20

@@ -9,9 +9,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from lab import Lab, wait_for
+from lab.guests.tiny_guest import config, count_file, install
 from lab.node import Node
-from lab.shared import share
-from lab.tiny_guest import config, count_file, install
+from lab.storage.shared import share
 from tests.lab.conftest import Laboratories
 
 BOOT_SECONDS = 180.0

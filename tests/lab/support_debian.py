@@ -12,7 +12,7 @@ from itertools import pairwise
 from pathlib import Path
 
 from lab import Lab, wait_for
-from lab.debian_guest import ROOT_OFFSET
+from lab.guests.debian_guest import ROOT_OFFSET
 from lab.node import Node
 from tests.lab import support_debian_workload as workload
 

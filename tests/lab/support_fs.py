@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 from lab import Lab, LabError, Node, Process, WaitTimeoutError, wait_for
 from lab.cluster import READY_SECONDS, wait_mounted, wait_writable
 from lab.handmade import TEST_TOKEN, corosync_conf, wait_quorate
-from lab.layer import DAEMONS, GUESTS, HA_DAEMONS
+from lab.roots.layer import DAEMONS, GUESTS, HA_DAEMONS
 from quorate.pmxcfs.tree.entry import DIRECTORY
 from quorate.pmxcfs.tree.rows import Row
 from quorate.pmxcfs.tree.tree import Tree

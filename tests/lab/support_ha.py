@@ -1,10 +1,10 @@
-"""A cluster for HA tests: shared storage, and guests that are observed from outside (`lab.ha`)."""
+"""A cluster for HA tests: shared storage, and guests that are observed from outside (`lab.guests.ha`)."""
 
 from __future__ import annotations
 
 from contextlib import contextmanager
 
-from lab.ha import HaCluster
+from lab.guests.ha import HaCluster
 from tests.lab.conftest import STEADY_TOKEN
 from tests.lab.support_warnings import KILLED_PMXCFS, MEMBERSHIP_CHANGE, SERVICE_RESTART
 

@@ -7,10 +7,10 @@ import re
 import shlex
 
 from lab import wait_for
-from lab.btrfs import mount_btrfs
-from lab.ceph import ADMIN_KEYRING, ExternalCeph
-from lab.checking_guest import USED_BYTES, Pace, qemu_arguments
-from lab.checking_vm import PYTHON, ROM, CheckingVM
+from lab.guests.checking_guest import USED_BYTES, Pace, qemu_arguments
+from lab.guests.checking_vm import PYTHON, ROM, CheckingVM
+from lab.storage.btrfs import mount_btrfs
+from lab.storage.ceph import ADMIN_KEYRING, ExternalCeph
 from quorate.guests.core.config.sizes import parse_size
 from tests.lab.support_counting import left_behind
 

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from lab import Lab, Node
-from lab.base import ROOT_PASSWORD
+from lab.roots.base import ROOT_PASSWORD
 
 _CLONE_NEWNET: Final = 0x40000000
 _libc = ctypes.CDLL(None, use_errno=True)

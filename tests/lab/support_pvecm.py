@@ -11,9 +11,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from lab.base import ROOT_PASSWORD
 from lab.cluster import JOIN_SECONDS, fingerprint
 from lab.node import Node, Process
+from lab.roots.base import ROOT_PASSWORD
 from lab.waiting import WaitTimeoutError, wait_for
 
 JOIN_LIMIT = 240.0

@@ -4,7 +4,7 @@ import json
 import textwrap
 from contextlib import contextmanager
 
-from lab.ceph import ADMIN_KEYRING
+from lab.storage.ceph import ADMIN_KEYRING
 
 MIB = 1 << 20
 _PRELUDE = """

@@ -8,9 +8,9 @@ import shlex
 import pytest
 
 from lab import wait_for
-from lab.checking_guest import CorruptionError, check_disks, qemu_arguments
-from lab.checking_vm import PYTHON, ROM, CheckingVM
-from lab.debian_container import ensure_busybox_template
+from lab.guests.checking_guest import CorruptionError, check_disks, qemu_arguments
+from lab.guests.checking_vm import PYTHON, ROM, CheckingVM
+from lab.guests.debian_container import ensure_busybox_template
 from tests.lab.support_moves import PACE, TASK_SECONDS
 from tests.lab.support_running_containers import BUSYBOX, Ct, upload_template
 

@@ -5,7 +5,7 @@ from contextlib import contextmanager
 
 from lab import wait_for
 from lab.cluster import wait_mounted
-from lab.debian_container import ensure_busybox_template
+from lab.guests.debian_container import ensure_busybox_template
 
 BUSYBOX = "local:vztmpl/busybox.tar.zst"
 NODE_ADDRESS = "10.9.0.1"

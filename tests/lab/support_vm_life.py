@@ -5,8 +5,8 @@ import base64
 import subprocess
 from pathlib import Path
 
-from lab.ceph import ADMIN_KEYRING, ExternalCeph
 from lab.cluster import wait_mounted
+from lab.storage.ceph import ADMIN_KEYRING, ExternalCeph
 from tests.lab.support_contract import Contract
 from tests.lab.support_lvm import speed_up
 

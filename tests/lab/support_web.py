@@ -13,8 +13,8 @@ from pathlib import Path
 from playwright.sync_api import Browser, BrowserContext, ConsoleMessage, Locator, Page, expect
 
 from lab import Lab, Node
-from lab.base import ROOT_PASSWORD
 from lab.browser import chromium_in, submit_login
+from lab.roots.base import ROOT_PASSWORD
 
 ROOT = Path(__file__).resolve().parents[2]
 PICTURES = ROOT / "artifacts/web"

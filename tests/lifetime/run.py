@@ -10,9 +10,9 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from lab import LabError
-from lab.layer import ROOT
-from lab.lifetime import add_options
+from lab.commands.lifetime import add_options
 from lab.progress import Step as Progress
+from lab.roots.layer import ROOT
 from tests.lifetime import admin, site
 from tests.lifetime.ending import finish
 from tests.lifetime.model import ViolationError

@@ -7,10 +7,10 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from lab import Lab
-from lab.bmc import add_fence_devices
 from lab.cluster import form_cluster
-from lab.debian_container import ensure_busybox_template
-from lab.shared import share
+from lab.guests.debian_container import ensure_busybox_template
+from lab.nodes.bmc import add_fence_devices
+from lab.storage.shared import share
 from tests.lab.support_ceph import wait_clean
 from tests.lab.support_lvm import speed_up
 from tests.lab.support_running_containers import upload_template

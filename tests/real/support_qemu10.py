@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from lab.qemu_release import PROGRAM, VERSIONS, ensure_qemu_root, launcher
-from lab.releases import own_suite
+from lab.roots.qemu_release import PROGRAM, VERSIONS, ensure_qemu_root, launcher
+from lab.roots.releases import own_suite
 from quorate.guests.qemu.host.installed import qemu_version
 from tests.support.private_mounts import MS_BIND, mount
 

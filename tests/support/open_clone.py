@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from lab.layer import binds
 from lab.readable import closed_to_others, make_readable
+from lab.roots.layer import binds
 from tests.support.private_mounts import MS_BIND, mount, private_mounts
 
 ROOT = Path(__file__).resolve().parents[2]

@@ -11,9 +11,10 @@ from urllib.parse import quote
 
 import pytest
 
-from lab import tiny_guest, wait_for
-from lab.base import ROOT_PASSWORD
+from lab import wait_for
 from lab.cluster import wait_api, wait_mounted
+from lab.guests import tiny_guest
+from lab.roots.base import ROOT_PASSWORD
 from tests.lab.support_clients import NODE, TASK_SECONDS, Client, differences, sub_keys
 from tests.real.support_agent import sandboxed_agent
 from tests.support.clients.lab_token import token as token

@@ -8,8 +8,8 @@ import pytest
 
 from lab import wait_for
 from lab.cluster import wait_mounted
-from lab.plain import ensure_archive
-from lab.shared import share
+from lab.roots.plain import ensure_archive
+from lab.storage.shared import share
 
 FILE = "/etc/network/interfaces"
 ADDRESS, OTHER = "10.77.0.2", "10.77.0.102"

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from lab import Lab, Node, wait_for
-from lab.btrfs import mount_btrfs
+from lab.storage.btrfs import mount_btrfs
 
 pytestmark = pytest.mark.lab
 

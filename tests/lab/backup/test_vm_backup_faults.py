@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 
 from lab.cluster import wait_mounted
-from lab.qemu_release import PROGRAM, VERSIONS, ensure_qemu_root, launcher
-from lab.releases import node_suite
+from lab.roots.qemu_release import PROGRAM, VERSIONS, ensure_qemu_root, launcher
+from lab.roots.releases import node_suite
 from lab.waiting import wait_for
 from quorate.tasks import Upid
 from tests.real.support_backup import unpack

@@ -10,7 +10,7 @@ import re
 import pytest
 
 from lab.cluster import wait_writable
-from lab.ha import HaCluster
+from lab.guests.ha import HaCluster
 from tests.lab.guide import PAGES, perform, read_guide
 from tests.lab.support_ceph import TIMEOUT, query, refused, run, troubles, wait_clean, wait_until
 from tests.lab.support_ha import NODE_FAILURE

@@ -5,8 +5,8 @@ from contextlib import contextmanager
 
 import pytest
 
-from lab.ceph import ADMIN_KEYRING, CONFIG, ExternalCeph
 from lab.cluster import wait_mounted
+from lab.storage.ceph import ADMIN_KEYRING, CONFIG, ExternalCeph
 from lab.waiting import wait_for
 from tests.lab.guide import PAGES, perform_and_count, read_guide
 from tests.lab.support_contract import CASES, Contract

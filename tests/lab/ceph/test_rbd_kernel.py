@@ -2,8 +2,8 @@
 
 import pytest
 
-from lab.ceph import ExternalCeph
 from lab.cluster import wait_mounted
+from lab.storage.ceph import ExternalCeph
 from tests.lab.support_contract import CASES, Contract
 from tests.lab.support_rbd import add_storage, rbd, rbd_json, use_storages
 

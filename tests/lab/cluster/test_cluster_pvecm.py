@@ -9,10 +9,10 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from lab import Lab, wait_for
-from lab.base import ROOT_PASSWORD
 from lab.cluster import create, fingerprint, is_writable, set_token, wait_api, wait_mounted, wait_read_only
 from lab.handmade import TEST_TOKEN, wait_quorate
 from lab.node import Node
+from lab.roots.base import ROOT_PASSWORD
 from tests.lab.conftest import Laboratories
 from tests.lab.support_pvecm import (
     Terminal,

@@ -10,7 +10,6 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from lab import Lab, Node, wait_for
-from lab.base import ROOT_PASSWORD
 from lab.cluster import (
     fingerprint,
     is_writable,
@@ -22,6 +21,7 @@ from lab.cluster import (
 )
 from lab.handmade import TEST_TOKEN
 from lab.record import node_number
+from lab.roots.base import ROOT_PASSWORD
 from tests.lab.conftest import Laboratories
 from tests.lab.support_pvecm import JOIN_LIMIT, configured, wait_members
 from tests.lab.support_warnings import COROSYNC_CONF_CHANGE, MEMBERSHIP_CHANGE, REPLACED_KEYS, SERVICE_RESTART

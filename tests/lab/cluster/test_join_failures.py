@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from lab import Lab, wait_for
-from lab.base import ROOT_PASSWORD
 from lab.cluster import (
     CREATE_SECONDS,
     fingerprint,
@@ -23,6 +22,7 @@ from lab.cluster import (
 )
 from lab.handmade import TEST_TOKEN
 from lab.node import Node
+from lab.roots.base import ROOT_PASSWORD
 from tests.lab.conftest import Laboratories
 from tests.lab.support_corosync import wait_reloaded
 from tests.lab.support_pvecm import (

@@ -8,9 +8,9 @@ import pytest
 from proxmoxer import ProxmoxAPI
 
 from lab import Lab, Node, wait_for
-from lab.base import ROOT_PASSWORD
 from lab.cluster import fingerprint, is_writable, set_token, wait_api, wait_mounted, wait_writable
 from lab.handmade import TEST_TOKEN, wait_quorate
+from lab.roots.base import ROOT_PASSWORD
 from tests.lab.conftest import Laboratories
 from tests.lab.support_network import outside, proxmoxer_of
 from tests.lab.support_pvecm import (

@@ -8,9 +8,9 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from lab import Lab
-from lab.base import ROOT_PASSWORD
 from lab.cluster import create, fingerprint, join, wait_api, wait_mounted
 from lab.node import Node
+from lab.roots.base import ROOT_PASSWORD
 from lab.waiting import wait_for
 from tests.lab.conftest import Laboratories
 from tests.lab.support_pvecm import assert_login_works

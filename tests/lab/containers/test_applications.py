@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from lab.cluster import wait_api
-from lab.debian_container import ensure_debian_template
+from lab.guests.debian_container import ensure_debian_template
 from quorate.guests.lxc.run.output_log import DIRECTORY, MAX_BYTES
 from tests.lab.support_running_containers import Ct, prepare_node, upload_template
 from tests.real.support_templates import directory, member, oci, symlink, tar

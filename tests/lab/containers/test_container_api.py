@@ -2,7 +2,7 @@
 
 import pytest
 
-from lab.btrfs import mount_btrfs
+from lab.storage.btrfs import mount_btrfs
 from tests.lab.support_pvecm import Api
 from tests.lab.support_running_containers import Ct, prepare_node
 

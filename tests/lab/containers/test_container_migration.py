@@ -5,9 +5,9 @@ import re
 import pytest
 
 from lab import wait_for
-from lab.btrfs import mount_btrfs
-from lab.debian_container import ensure_debian_template
-from lab.ha import FAILOVER_SECONDS, STORAGE, HaCluster
+from lab.guests.debian_container import ensure_debian_template
+from lab.guests.ha import FAILOVER_SECONDS, STORAGE, HaCluster
+from lab.storage.btrfs import mount_btrfs
 from tests.lab.conftest import STEADY_TOKEN
 from tests.lab.support_ha import NODE_FAILURE
 from tests.lab.support_replication import wait_for_replica

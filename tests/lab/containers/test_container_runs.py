@@ -7,7 +7,7 @@ from urllib.parse import urlencode
 import pytest
 
 from lab.cluster import wait_read_only
-from lab.debian_container import ensure_debian_template
+from lab.guests.debian_container import ensure_debian_template
 from tests.lab import support_warnings as warnings
 from tests.lab.support_pvecm import Api, Terminal
 from tests.lab.support_running_containers import NODE_ADDRESS, Ct, prepare_node, upload_template

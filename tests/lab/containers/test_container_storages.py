@@ -2,7 +2,7 @@
 
 import pytest
 
-from lab.ceph import ExternalCeph
+from lab.storage.ceph import ExternalCeph
 from tests.lab.support_lvm import sh, speed_up
 from tests.lab.support_rbd import add_storage
 from tests.lab.support_running_containers import BUSYBOX, Ct, single_node

@@ -5,9 +5,9 @@ import shutil
 
 import pytest
 
-from lab.archive import Archive, building
-from lab.base import CACHE
-from lab.releases import own_suite
+from lab.roots.archive import Archive, building
+from lab.roots.base import CACHE
+from lab.roots.releases import own_suite
 from tests.lab.support_running_containers import Ct, single_node
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(7200)]

@@ -6,7 +6,7 @@ import pytest
 
 from lab import wait_for
 from lab.cluster import wait_api
-from lab.local_mirror import NODE_PATH, seen_mirror, use_mirror
+from lab.roots.local_mirror import NODE_PATH, seen_mirror, use_mirror
 from quorate.storage.content.template_build import WORK_DIRECTORY
 from tests.lab.support_running_containers import PREPARE, Ct
 

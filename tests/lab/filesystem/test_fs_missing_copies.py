@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from lab import Lab, Node, wait_for
-from lab.checking_vm import PYTHON
 from lab.cluster import wait_mounted, wait_writable
+from lab.guests.checking_vm import PYTHON
 from tests.lab.conftest import STEADY_TOKEN
 from tests.lab.support_fs import PVE, agents, file_system_cluster, wait_converged, wait_ready
 

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from lab.history import history
+from lab.commands.history import history
 from tests.history.figures import table
 from tests.history.run import ARTIFACTS, run
 from tests.lab.support_warnings import COROSYNC_CONF_CHANGE, FULL_DISK, KILLED_PMXCFS, MEMBERSHIP_CHANGE

@@ -8,11 +8,11 @@ import re
 import pytest
 
 from lab import wait_for
-from lab.base import ROOT_PASSWORD
-from lab.bmc import PASSWORD, Bmc
-from lab.ceph import ExternalCeph
 from lab.cluster import fingerprint, link_options, wait_api, wait_writable
 from lab.handmade import wait_quorate
+from lab.nodes.bmc import PASSWORD, Bmc
+from lab.roots.base import ROOT_PASSWORD
+from lab.storage.ceph import ExternalCeph
 from tests.lab.support_firewall import (
     CLOSED,
     CLUSTER_FW,

@@ -3,9 +3,9 @@
 import pytest
 
 from lab import wait_for
-from lab.base import ROOT_PASSWORD
 from lab.cluster import fingerprint, wait_api, wait_mounted, wait_writable
 from lab.handmade import wait_quorate
+from lab.roots.base import ROOT_PASSWORD
 from tests.lab.guide import PAGES, perform_and_count, place, read_guide
 from tests.lab.support_firewall import CLOSED, CLUSTER_FW, has_table, is_loaded, probe, sh, wait_until_kept
 

@@ -12,9 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from lab import tiny_guest, wait_for
+from lab import wait_for
 from lab.cluster import wait_writable
-from lab.debian_container import ensure_busybox_template
+from lab.guests import tiny_guest
+from lab.guests.debian_container import ensure_busybox_template
 from lab.handmade import form_by_hand
 from tests.lab.support_firewall import sh
 from tests.lab.support_ha import NODE_FAILURE

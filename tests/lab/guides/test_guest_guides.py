@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from lab import Lab
-from lab.debian_container import ensure_busybox_template
-from lab.shared import share
+from lab.guests.debian_container import ensure_busybox_template
+from lab.storage.shared import share
 from tests.lab.conftest import Laboratories
 from tests.lab.guide import GUESTS, Guide, perform_and_count, read_guides
 from tests.lab.support_running_containers import upload_template

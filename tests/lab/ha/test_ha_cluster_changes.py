@@ -2,9 +2,9 @@
 
 import pytest
 
-from lab.bmc import PASSWORD, Bmc
 from lab.cluster import join, wait_writable
-from lab.ha import HaCluster
+from lab.guests.ha import HaCluster
+from lab.nodes.bmc import PASSWORD, Bmc
 from lab.waiting import wait_for
 from tests.lab.support_ha import NODE_FAILURE
 from tests.lab.support_pvecm import let_in

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from lab.checking_guest import Pace
 from lab.cluster import wait_api
-from lab.ha import STORAGE, HaCluster
+from lab.guests.checking_guest import Pace
+from lab.guests.ha import STORAGE, HaCluster
 from tests.lab.support_ha import NODE_FAILURE
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3000)]

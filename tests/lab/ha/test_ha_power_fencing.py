@@ -4,9 +4,9 @@ import time
 
 import pytest
 
-from lab.base import ROOT_PASSWORD
-from lab.bmc import Bmc, enable_power_fencing
 from lab.cluster import wait_read_only, wait_writable
+from lab.nodes.bmc import Bmc, enable_power_fencing
+from lab.roots.base import ROOT_PASSWORD
 from lab.waiting import wait_for
 from quorate.ha.engine.fencer import SETTLE_SECONDS
 from tests.lab.guide import PAGES, Action, perform, read_guide

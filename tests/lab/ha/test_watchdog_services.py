@@ -3,7 +3,7 @@
 import pytest
 
 from lab.cluster import wait_writable
-from lab.layer import ROOT, enabled_units
+from lab.roots.layer import ROOT, enabled_units
 from lab.waiting import wait_for
 from tests.lab.support_ha import ha_cluster
 from tests.lab.support_warnings import MEMBERSHIP_CHANGE, SERVICE_RESTART

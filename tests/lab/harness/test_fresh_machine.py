@@ -2,7 +2,7 @@
 
 import pytest
 
-from lab.fresh_machine import CLONE, ensure_minimal_root, fresh_machine
+from lab.roots.fresh_machine import CLONE, ensure_minimal_root, fresh_machine
 from lab.setup import ROOT
 
 SECONDS = 5400

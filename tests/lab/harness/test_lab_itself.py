@@ -19,7 +19,7 @@ import pytest
 
 from lab import Lab, LabError, Node, NodeOffError, WaitTimeoutError, record as records, wait_for
 from lab.handmade import form_by_hand, wait_not_quorate, wait_quorate
-from lab.processes import cgroup_root, is_alive, start_time
+from lab.nodes.processes import cgroup_root, is_alive, start_time
 
 ROOT = Path(__file__).resolve().parents[3]
 

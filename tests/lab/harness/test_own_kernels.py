@@ -9,7 +9,7 @@ import pytest
 
 from lab import WaitTimeoutError, wait_for
 from lab.cluster import wait_mounted
-from lab.shared import share
+from lab.storage.shared import share
 
 pytestmark = pytest.mark.timeout(7200)  # a first run builds images, and may compile ZFS
 long = pytest.mark.long

@@ -2,8 +2,8 @@
 
 import inspect
 
-from lab.btrfs import mount_btrfs
-from lab.fresh_machine import remove_tree
+from lab.roots.fresh_machine import remove_tree
+from lab.storage.btrfs import mount_btrfs
 
 PREPARE = (
     "mkdir tree; touch tree/base other; ln -s ../other tree/link; chattr +i tree/base other; ! rm tree/base"

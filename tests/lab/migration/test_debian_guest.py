@@ -15,9 +15,9 @@ from pathlib import Path
 import pytest
 
 from lab import Lab, wait_for
-from lab.debian_guest import ensure_debian_guest
+from lab.guests.debian_guest import ensure_debian_guest
 from lab.node import Node
-from lab.shared import share
+from lab.storage.shared import share
 from tests.lab.conftest import Laboratories
 from tests.lab.support_debian import STALL_SECONDS, DiskCopy, Observer, follow, observed_workload
 from tests.lab.support_debian_workload import (

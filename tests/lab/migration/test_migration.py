@@ -11,7 +11,7 @@ import pytest
 
 from lab import Lab, wait_for
 from lab.node import Node
-from lab.shared import share
+from lab.storage.shared import share
 from tests.lab.conftest import Laboratories
 from tests.lab.support_counting import Counting, create, left_behind, running_on
 

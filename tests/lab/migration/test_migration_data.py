@@ -11,8 +11,8 @@ import re
 import pytest
 
 from lab import wait_for
-from lab.checking_guest import NO_KVM, check_disks, kvm_runs_guest
-from lab.shared import share
+from lab.guests.checking_guest import NO_KVM, check_disks, kvm_runs_guest
+from lab.storage.shared import share
 from tests.lab.support_checked import (
     DATA,
     MIB,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from lab.checking_guest import Pace
-from lab.checking_vm import CheckingVM
+from lab.guests.checking_guest import Pace
+from lab.guests.checking_vm import CheckingVM
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(7200)]
 

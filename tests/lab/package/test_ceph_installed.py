@@ -2,12 +2,12 @@
 
 import pytest
 
+from lab.building.package import ensure_package
 from lab.cluster import wait_mounted
-from lab.debian_container import ensure_busybox_template
-from lab.local_mirror import seen_mirror, use_mirror
-from lab.package import ensure_package
-from lab.plain import OFFERED, ensure_plain_root
-from lab.releases import node_suite
+from lab.guests.debian_container import ensure_busybox_template
+from lab.roots.local_mirror import seen_mirror, use_mirror
+from lab.roots.plain import OFFERED, ensure_plain_root
+from lab.roots.releases import node_suite
 from quorate.ceph.setup import DISK_PACKAGES, PACKAGES
 from tests.lab.support_ceph import query, refused, run, troubles, wait_clean, wait_until
 from tests.lab.support_installed import IDLE_VM, has_pattern, sh, write_pattern

@@ -7,10 +7,10 @@ from dataclasses import replace
 
 import pytest
 
-from lab.local_mirror import seen_mirror, use_mirror
-from lab.package import ensure_package
-from lab.plain import OFFERED, ensure_plain_root
-from lab.releases import RELEASES
+from lab.building.package import ensure_package
+from lab.roots.local_mirror import seen_mirror, use_mirror
+from lab.roots.plain import OFFERED, ensure_plain_root
+from lab.roots.releases import RELEASES
 from quorate.base.packages import PACKAGES
 from tests.lab.guide import PAGES, perform, perform_and_count, read_guide
 from tests.lab.support_package import APT_SECONDS, SEEN, UNATTENDED, apt

@@ -11,10 +11,10 @@ from dataclasses import replace
 import pytest
 
 from lab import wait_for
+from lab.building.package import ensure_package
 from lab.cluster import wait_api
-from lab.package import ensure_package
-from lab.plain import ensure_plain_root
-from lab.releases import RELEASES, node_suite, own_suite
+from lab.roots.plain import ensure_plain_root
+from lab.roots.releases import RELEASES, node_suite, own_suite
 from lab.setup import ROOT, VENV
 from tests.lab.guide import PAGES, Action, perform, perform_and_count, read_guide
 from tests.lab.support_package import APT_SECONDS, SEEN, UNATTENDED, page

@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from lab import Lab, Node
+from lab.building.package import ensure_package
 from lab.cluster import form_cluster, wait_api, wait_writable
 from lab.handmade import is_quorate, wait_quorate
-from lab.package import ensure_package
-from lab.plain import ensure_plain_root
+from lab.roots.plain import ensure_plain_root
 from tests.lab.conftest import Laboratories
 from tests.lab.support_counting import create, running_on
 from tests.lab.support_package import SEEN, apt, install, next_version, page

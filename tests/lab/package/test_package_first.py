@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from lab.base import ensure_base
+from lab.building.package import ensure_package
 from lab.cluster import create, wait_api
-from lab.package import ensure_package
-from lab.plain import ensure_archive
-from lab.releases import node_suite, own_suite
+from lab.roots.base import ensure_base
+from lab.roots.plain import ensure_archive
+from lab.roots.releases import node_suite, own_suite
 from tests.lab.conftest import Laboratories
 from tests.lab.support_package import SEEN, apt, page
 

@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from lab import Node
+from lab.building.package import ensure_package
 from lab.cluster import form_cluster, wait_api
-from lab.debian_container import ensure_debian_template
-from lab.package import ensure_package
-from lab.plain import ensure_plain_root
+from lab.guests.debian_container import ensure_debian_template
+from lab.roots.plain import ensure_plain_root
 from tests.lab.conftest import Laboratories
 from tests.lab.support_package import SEEN, install, page
 from tests.lab.support_pvecm import assert_login_works

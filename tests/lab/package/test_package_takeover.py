@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 
 from lab import Node, wait_for
+from lab.building.package import ensure_package
 from lab.cluster import wait_writable
 from lab.handmade import wait_quorate
-from lab.package import ensure_package
-from lab.plain import ensure_plain_root
+from lab.roots.plain import ensure_plain_root
 from tests.lab.conftest import Laboratories
 from tests.lab.support_package import SEEN, install
 

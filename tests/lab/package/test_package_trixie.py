@@ -2,9 +2,9 @@
 
 import pytest
 
+from lab.building.package import ensure_package
 from lab.cluster import form_cluster
-from lab.package import ensure_package
-from lab.plain import ensure_plain_root
+from lab.roots.plain import ensure_plain_root
 from tests.lab.support_package import SEEN, install_by_readme
 from tests.lab.support_pvecm import assert_login_works
 

@@ -9,10 +9,10 @@ import pytest
 
 from bench.compare import clone_of
 from lab import Lab, Node, wait_for
+from lab.building.package import ensure_package
 from lab.cluster import form_cluster, wait_api, wait_writable
 from lab.handmade import is_quorate
-from lab.package import ensure_package
-from lab.plain import ensure_archive
+from lab.roots.plain import ensure_archive
 from tests.lab.conftest import Laboratories
 from tests.lab.support_package import SEEN, apt
 from tests.lab.support_pvecm import assert_login_works

@@ -8,7 +8,7 @@ import pytest
 from bench.compare import clone_of
 from lab import wait_for
 from lab.cluster import wait_api, wait_writable
-from lab.layer import DAEMONS, INSTALLED, ROOT, compile_sources, make_layer
+from lab.roots.layer import DAEMONS, INSTALLED, ROOT, compile_sources, make_layer
 from quorate import __version__
 from tests.lab.support_counting import BOOT_SECONDS, create, left_behind
 from tests.lab.support_warnings import SERVICE_RESTART

@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from lab import Lab, Node
+from lab.building.package import ensure_package
 from lab.cluster import form_cluster, wait_api, wait_writable
-from lab.layer import read_commands
-from lab.package import ensure_package
-from lab.plain import ensure_plain_root
-from lab.releases import RELEASES, node_suite
+from lab.roots.layer import read_commands
+from lab.roots.plain import ensure_plain_root
+from lab.roots.releases import RELEASES, node_suite
 from lab.setup import ROOT, VENV
 from tests.lab.conftest import Laboratories
 from tests.lab.support_package import SEEN, apt, page

@@ -5,11 +5,11 @@ import re
 import pytest
 
 from lab import wait_for
+from lab.building.package import ensure_package
 from lab.cluster import form_cluster, wait_writable
-from lab.images import ensure_root_with
-from lab.package import ensure_package
-from lab.plain import ensure_plain_root
-from lab.releases import node_suite
+from lab.roots.images import ensure_root_with
+from lab.roots.plain import ensure_plain_root
+from lab.roots.releases import node_suite
 from tests.lab.support_ceph import refused
 from tests.lab.support_installed import IDLE_VM, TIMEOUT, has_pattern, sh, write_pattern
 from tests.lab.support_package import SEEN, install

@@ -1,7 +1,7 @@
 """The scheduler deletes expired volumes with lost writes, and nothing else."""
 
 from lab import wait_for
-from lab.btrfs import mount_btrfs
+from lab.storage.btrfs import mount_btrfs
 from tests.lab.support_replication import sh
 
 SET_ASIDE = """

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from lab import wait_for
-from lab.ha import FAILOVER_SECONDS, HaCluster
+from lab.guests.ha import FAILOVER_SECONDS, HaCluster
 from tests.lab.support_ha import NODE_FAILURE
 from tests.lab.support_replication import sh, snapshots, wait_for_replica
 

@@ -11,8 +11,8 @@ from dataclasses import replace
 import pytest
 
 from lab import wait_for
-from lab.checking_guest import check_disks, qemu_arguments
-from lab.checking_vm import ROM
+from lab.guests.checking_guest import check_disks, qemu_arguments
+from lab.guests.checking_vm import ROM
 from tests.lab.guide import PAGES, perform_and_count, read_guide
 from tests.lab.support_checked import finish
 from tests.lab.support_moves import PACE, TASK_SECONDS, MovingVM, add_btrfs, listed, sh

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from lab import wait_for
-from lab.btrfs import mount_btrfs
+from lab.storage.btrfs import mount_btrfs
 from tests.lab.support_replication import (
     ReplicatedVM,
     fail_over_container_and_migrate_back,

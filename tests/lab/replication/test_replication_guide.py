@@ -2,9 +2,9 @@
 
 import pytest
 
-from lab.checking_guest import check_disks, check_reports
-from lab.ha import FAILOVER_SECONDS, HaCluster, HaVM
-from lab.layer import HA_DAEMONS
+from lab.guests.checking_guest import check_disks, check_reports
+from lab.guests.ha import FAILOVER_SECONDS, HaCluster, HaVM
+from lab.roots.layer import HA_DAEMONS
 from tests.lab.guide import PAGES, Command, perform_and_count, read_guide
 from tests.lab.support_ha import NODE_FAILURE
 from tests.lab.support_lvm import speed_up

@@ -6,8 +6,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from lab.debian_container import ensure_busybox_template
-from lab.layer import HA_DAEMONS
+from lab.guests.debian_container import ensure_busybox_template
+from lab.roots.layer import HA_DAEMONS
 from tests.lab.support_moves import add_zfs
 from tests.lab.support_replication import ReplicatedVM, sh
 from tests.lab.support_running_containers import BUSYBOX, Ct, upload_template

@@ -6,7 +6,7 @@ import itertools
 
 import pytest
 
-from lab.checking_guest import NO_KVM, check_disks, kvm_runs_guest
+from lab.guests.checking_guest import NO_KVM, check_disks, kvm_runs_guest
 from tests.lab.support_moves import MIB, ODD_SIZE, MovingVM, add_btrfs, add_rbd, listed, sh
 
 pytestmark = pytest.mark.timeout(1800)

@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from lab.checking_guest import NO_KVM, kvm_runs_guest
-from lab.checking_vm import CheckingVM
+from lab.guests.checking_guest import NO_KVM, kvm_runs_guest
+from lab.guests.checking_vm import CheckingVM
 from tests.lab.support_vm_life import (
     CASES,
     VmLife,

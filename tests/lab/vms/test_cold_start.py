@@ -12,7 +12,7 @@ import pytest
 
 from lab import Lab, Node, wait_for
 from lab.cluster import wait_api
-from lab.shared import share
+from lab.storage.shared import share
 from tests.lab.conftest import Laboratories
 from tests.lab.support_network import outside, proxmoxer_of
 

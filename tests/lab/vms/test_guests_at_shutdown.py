@@ -8,10 +8,10 @@ import pytest
 
 from bench.compare import clone_of
 from lab import wait_for
-from lab.base import ensure_base
+from lab.building.package import ensure_package
 from lab.cluster import wait_api, wait_writable
-from lab.package import ensure_package
-from lab.plain import ensure_archive
+from lab.roots.base import ensure_base
+from lab.roots.plain import ensure_archive
 from tests.lab.support_package import SEEN, apt
 
 pytestmark = pytest.mark.timeout(1800)  # it may have to build the package

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from lab import wait_for
-from lab.shared import share
+from lab.storage.shared import share
 
 pytestmark = pytest.mark.long
 

@@ -13,8 +13,8 @@ import pytest
 
 from lab import Lab, wait_for
 from lab.cluster import wait_read_only, wait_writable
+from lab.guests.tiny_guest import config, count_file, install
 from lab.node import Node
-from lab.tiny_guest import config, count_file, install
 from tests.lab.conftest import Laboratories
 
 START_SECONDS = 120.0

@@ -3,7 +3,7 @@
 import pytest
 from playwright.sync_api import expect
 
-from lab.bmc import PASSWORD, USER, Bmc
+from lab.nodes.bmc import PASSWORD, USER, Bmc
 from tests.lab.support_ha import NODE_FAILURE, ha_cluster
 from tests.lab.support_web import Person, browser_in
 from tests.real.web_forms import fill, open_dialog, row_action, submit, table_row

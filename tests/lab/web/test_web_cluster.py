@@ -14,8 +14,8 @@ import pytest
 from playwright.sync_api import Browser, Locator, Response, expect
 
 from lab import Lab, Node
-from lab.base import ROOT_PASSWORD
 from lab.record import address
+from lab.roots.base import ROOT_PASSWORD
 from tests.lab.support_warnings import (
     COROSYNC_CONF_CHANGE,
     FAILED_JOIN,

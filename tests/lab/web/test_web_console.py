@@ -14,7 +14,7 @@ import pytest
 from playwright.sync_api import Browser, Locator, expect
 
 from lab import Lab, Node
-from lab.base import ROOT_PASSWORD
+from lab.roots.base import ROOT_PASSWORD
 from lab.waiting import wait_for
 from tests.lab.support_web import PATIENCE, PHONE, Person, browser_in
 

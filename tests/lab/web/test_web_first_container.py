@@ -6,7 +6,7 @@ import pytest
 from playwright.sync_api import expect
 
 from lab.cluster import wait_api
-from lab.local_mirror import seen_mirror, use_mirror
+from lab.roots.local_mirror import seen_mirror, use_mirror
 from tests.lab.support_running_containers import PREPARE
 from tests.real.web_forms import fill, open_dialog, submit
 from tests.support.web import guest_tasks as shared

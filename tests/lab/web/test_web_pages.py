@@ -15,9 +15,9 @@ import pytest
 from playwright.sync_api import Browser, Locator, Response, expect
 
 from lab import Lab, Node
-from lab.base import ROOT_PASSWORD
 from lab.cluster import create, fingerprint, join, set_token, wait_api, wait_mounted
 from lab.handmade import TEST_TOKEN, members_seen, wait_quorate
+from lab.roots.base import ROOT_PASSWORD
 from lab.waiting import wait_for
 from tests.lab.conftest import Laboratories
 from tests.lab.support_warnings import (

@@ -10,7 +10,7 @@ from contextlib import suppress
 
 import pytest
 
-from lab.debian_container import ensure_busybox_template
+from lab.guests.debian_container import ensure_busybox_template
 from quorate.access.crypt import check_password
 from quorate.config.guest import GuestFile
 from quorate.guests.core.errors import GuestError

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from lab.layer import ROOT
+from lab.roots.layer import ROOT
 from quorate.base.settings import GROUP, Settings
 
 LOGROTATE = shutil.which("logrotate")

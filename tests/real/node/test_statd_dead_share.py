@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from lab.layer import ROOT
+from lab.roots.layer import ROOT
 from lab.waiting import wait_for
 from quorate.base.process.prober import Prober
 from quorate.base.settings import Settings

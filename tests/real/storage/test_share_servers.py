@@ -18,8 +18,8 @@ from pathlib import Path
 
 import pytest
 
-from lab.base import ensure_base
-from lab.tiny_guest import archive, load_kernel
+from lab.guests.tiny_guest import archive, load_kernel
+from lab.roots.base import ensure_base
 from quorate.base.settings import PACKAGE_DIR
 from tests.support.samba import SAMBA
 

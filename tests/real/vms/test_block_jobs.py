@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from lab import wait_for
-from lab.checking_guest import (
+from lab.guests.checking_guest import (
     NO_KVM,
     USED_BYTES,
     Pace,

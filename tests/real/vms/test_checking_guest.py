@@ -10,7 +10,7 @@ import pytest
 
 from bench.plain_qemu import Monitor
 from lab import wait_for
-from lab.checking_guest import (
+from lab.guests.checking_guest import (
     BLOCK_BYTES,
     NO_KVM,
     RAM_ADDRESS,
@@ -26,7 +26,7 @@ from lab.checking_guest import (
     parse_reports,
     qemu_arguments,
 )
-from lab.qemu_release import PROGRAM, launcher
+from lab.roots.qemu_release import PROGRAM, launcher
 from tests.real.support_qemu10 import qemu_suite as qemu_suite
 
 pytestmark = pytest.mark.real

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from lab.debian_guest import ROOT_OFFSET, ensure_debian_guest
-from lab.hardware_guest import HARDWARE_GUEST
+from lab.guests.debian_guest import ROOT_OFFSET, ensure_debian_guest
+from lab.guests.hardware_guest import HARDWARE_GUEST
 from lab.waiting import wait_for
 from quorate.guests.qemu.config.configuration import write_config
 from quorate.schema import ApiError

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from lab.base import ensure_base
-from lab.machine_qemu import ensure_debian_kernel
+from lab.nodes.machine_qemu import ensure_debian_kernel
+from lab.roots.base import ensure_base
 from lab.waiting import wait_for
 from quorate.guests.qemu.passthrough.virtiofs import C_DAEMON, RUST_DAEMON
 from quorate.guests.qemu.qmp.monitor import human_command

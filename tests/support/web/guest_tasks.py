@@ -5,7 +5,7 @@ import re
 import pytest
 from playwright.sync_api import expect
 
-from lab.base import ROOT_PASSWORD
+from lab.roots.base import ROOT_PASSWORD
 from tests.lab.support_web import DESK, PATIENCE, PHONE, Person, browser_in
 
 TASK_MS = 240_000.0

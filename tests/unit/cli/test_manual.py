@@ -8,7 +8,7 @@ from importlib import import_module
 
 import pytest
 
-from lab.layer import ROOT, read_commands
+from lab.roots.layer import ROOT, read_commands
 from quorate.cli.commands import vma
 from quorate.cli.manual import files, man_page, offered_words, summary
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from lab.layer import read_commands
+from lab.roots.layer import read_commands
 from quorate.api.documents.reference import reference
 from quorate.api.operations.all import all_operations
 from quorate.cli.reference import pages

@@ -2,7 +2,7 @@
 
 import pytest
 
-from lab.layer import read_commands
+from lab.roots.layer import read_commands
 from quorate.base.settings import Settings
 from quorate.cli.daemons.served_programs import load_programs
 from quorate.forkserver.launcher import PROGRAMS

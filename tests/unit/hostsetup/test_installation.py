@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from lab.layer import install_files, read_depends
+from lab.roots.layer import install_files, read_depends
 from quorate.base.durable import write_file
 from quorate.base.process.commands import Result
 from quorate.base.settings import Settings

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from lab.layer import enabled_units
+from lab.roots.layer import enabled_units
 
 DEBIAN = Path(__file__).resolve().parents[3] / "debian"
 GUEST_UNITS = ["start pve-guests-cleanup.service", "start pve-guests-stop.service"]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 from pathlib import Path
 
-from lab.boot import DROPPED, RootPlan, boot_script, enter_argv
+from lab.nodes.boot import DROPPED, RootPlan, boot_script, enter_argv
 
 PLAN = RootPlan(
     hostname="n3",

@@ -11,7 +11,7 @@ from typing import IO
 
 import pytest
 
-from lab import checks
+from lab.commands import checks
 from lab.testrun import times
 
 PART = ("pytest", "-v", "somewhere")

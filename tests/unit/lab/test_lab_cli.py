@@ -11,7 +11,7 @@ import pytest
 
 from lab.cli import main
 from lab.handmade import corosync_conf
-from lab.layer import ROOT, make_layer, read_commands, read_depends, read_install
+from lab.roots.layer import ROOT, make_layer, read_commands, read_depends, read_install
 from lab.waiting import WaitTimeoutError, wait_for
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from lab import LabError
-from lab.disk import disk_of, fill_disk, free_disk, remove_disk
+from lab.storage.disk import disk_of, fill_disk, free_disk, remove_disk
 
 
 def test_a_node_without_a_disk(tmp_path: Path) -> None:

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from lab.errors import LabError
-from lab.faults import Faults, check_groups, ruleset
+from lab.network.faults import Faults, check_groups, ruleset
 
 NODES = st.sampled_from(["n1", "n2", "n3", "n4"])
 LINKS = st.integers(0, 3)

@@ -10,9 +10,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from lab import Lab, labcommands
+from lab import Lab
 from lab.cli import main
-from lab.forward import forward
+from lab.commands import labcommands
+from lab.network.forward import forward
 
 SECONDS = 30.0
 BIG = bytes(range(256)) * 4096

@@ -4,8 +4,9 @@ import itertools
 
 import pytest
 
-from lab import Lab, LabError, WaitTimeoutError, archive, wait_for
-from lab.machine_boot import node_files
+from lab import Lab, LabError, WaitTimeoutError, wait_for
+from lab.nodes.machine_boot import node_files
+from lab.roots import archive
 
 
 @pytest.mark.parametrize(

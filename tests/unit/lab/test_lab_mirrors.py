@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from lab.mirrors import debian_sources
+from lab.roots.mirrors import debian_sources
 
 KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
 

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from lab.layer import ROOT, enabled_units
-from lab.libraries import needed_lines
-from lab.package import content_key, package_version
+from lab.building.libraries import needed_lines
+from lab.building.package import content_key, package_version
+from lab.roots.layer import ROOT, enabled_units
 
 LOCK = """\
 #
@@ -51,7 +51,7 @@ def test_dpkg_takes_a_newer_debians_package_for_an_upgrade() -> None:
 
 
 def test_another_content_is_another_package(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("lab.package.ROOT", tmp_path)
+    monkeypatch.setattr("lab.building.package.ROOT", tmp_path)
     (tmp_path / "src").mkdir()
     before = content_key()
     (tmp_path / "src/new.py").touch()

@@ -10,7 +10,7 @@ import pytest
 from lab import record
 from lab.errors import LabError
 from lab.laboratory import end_stale_labs
-from lab.processes import start_time
+from lab.nodes.processes import start_time
 from lab.record import Record, address, node_number
 
 

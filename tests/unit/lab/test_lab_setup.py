@@ -13,9 +13,11 @@ from threading import Event, Thread
 
 import pytest
 
-from lab import checks, host, record, setup, web
+from lab import host, record, setup
 from lab.alone import MIB, alone, at_once, require_room, require_room_together
+from lab.building import web
 from lab.cli import main
+from lab.commands import checks
 from lab.errors import LabError
 from lab.host import missing_of_machine
 from lab.progress import COLUMNS, Step, run_step, say

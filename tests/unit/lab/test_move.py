@@ -4,8 +4,8 @@ import subprocess
 
 import pytest
 
+from lab.commands.move import TABLE, move, rewrite
 from lab.errors import LabError
-from lab.move import TABLE, move, rewrite
 
 FILES = {
     TABLE: 'MODULES: Final = {\n    "quorate.gone": "quorate.a.one",\n}\nNAMES: Final = {\n}\n',

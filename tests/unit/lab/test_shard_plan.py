@@ -2,8 +2,8 @@
 
 import re
 
-from lab.backends import BACKENDS
-from lab.releases import RELEASES
+from lab.nodes.backends import BACKENDS
+from lab.roots.releases import RELEASES
 from lab.testrun import times
 from lab.testrun.plan import ROOT, SLOW, read_plan
 

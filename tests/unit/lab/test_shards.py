@@ -6,7 +6,7 @@ import subprocess
 import pytest
 
 from lab.errors import LabError
-from lab.releases import own_suite
+from lab.roots.releases import own_suite
 from lab.testrun import shards, times
 from lab.testrun.plan import ROOT, read_plan
 from lab.testrun.pool import SEED

@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from lab.web import OLDEST_NODE, WEB
+from lab.building.web import OLDEST_NODE, WEB
 
 NODES = [(18, 20, 4), (20, 20, 2), (22, 20, 0)]
 """Debian 12's, and those that developers have."""

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from lab.nodes.watchdog import StandIn, install_watchdog
 from lab.waiting import wait_for
-from lab.watchdog import StandIn, install_watchdog
 from quorate.base.process.commands import CommandError, Result
 from quorate.base.settings import Settings
 from quorate.ha.watchdog.client import WatchdogClient, WatchdogError
@@ -23,7 +23,7 @@ ROOT = Path(__file__).resolve().parents[4]
 PROGRAM = """
 import sys, time
 from pathlib import Path
-from lab.watchdog_driver import StandInKernel, Settings, main
+from lab.nodes.watchdog_driver import StandInKernel, Settings, main
 from quorate.ha.watchdog import mux
 mux.TICK_SECONDS = 0.02
 {patch}

@@ -1,0 +1,1 @@
+"""Builds the product: its compiled modules, web interface and Debian package."""

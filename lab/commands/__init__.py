@@ -1,0 +1,1 @@
+"""The commands of ./dev, which `lab.cli` dispatches to."""

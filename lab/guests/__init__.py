@@ -1,0 +1,1 @@
+"""The VMs and containers that tests run."""

@@ -1,0 +1,1 @@
+"""What runs a node: namespaces or a kernel of its own, its power supply and its watchdog."""

@@ -1,0 +1,1 @@
+"""Builds and caches the Debian roots, images and mirrors of nodes."""
