@@ -1,6 +1,6 @@
 """A firmware guest that keeps rewriting and verifying its RAM and its virtio disks (``lab/guests/firmware``).
 
-This module builds it and interprets its reports and disk images; `lab.guests.checking_vm` runs it in lab nodes.
+This module builds it and interprets its reports and disk images; `lab.guests.checking_vm` runs it in nodes.
 
 The guest counts steps from 1. With D disks, step N writes and flushes one block on disk ``N % D``, in slot
 ``N // D % SLOTS``, and is reported afterwards. One write is in flight at a time, so the disks of any single

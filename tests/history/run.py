@@ -31,7 +31,7 @@ from tests.history.node_worker import LOCKS, TOP
 from tests.history.plan import FIRST, KINDS, LONG_SECONDS, moves
 from tests.history.records import History
 from tests.history.watch import DIRECTORY, Watch, directory_of
-from tests.lab.support_fs import PVE, PYTHON, prepare, wait_converged, wait_ready
+from tests.lab.filesystem.support_fs import PVE, PYTHON, prepare, wait_converged, wait_ready
 
 HERE = Path(__file__).parent
 PROGRAMS = ("node_client.py", "node_worker.py", "node_status.py", "node_calls.py", "node_values.py")

@@ -22,7 +22,7 @@ from lab.laboratory import Lab
 from lab.roots.base import ROOT_PASSWORD
 from lab.waiting import wait_for
 from tests.conftest import STEPS
-from tests.lab.support_pvecm import JOIN_LIMIT, Terminal, let_in
+from tests.lab.cluster.support_pvecm import JOIN_LIMIT, Terminal, let_in
 
 PAGES = Path(__file__).resolve().parents[2] / "docs/guide"
 SETTLE_SECONDS = 60.0

@@ -11,7 +11,7 @@ from contextlib import contextmanager, suppress
 from lab import LabError, WaitTimeoutError, wait_for
 from lab.cluster import wait_writable
 from quorate.guests.core.config.sizes import parse_size
-from tests.lab.support_ceph import wait_clean, wait_until
+from tests.lab.ceph.support_ceph import wait_clean, wait_until
 from tests.lifetime import site
 from tests.lifetime.bystanders import Bystanders
 from tests.lifetime.model import ViolationError, Write

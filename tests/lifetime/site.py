@@ -11,9 +11,9 @@ from lab.cluster import form_cluster
 from lab.guests.debian_container import ensure_busybox_template
 from lab.nodes.bmc import add_fence_devices
 from lab.storage.shared import share
-from tests.lab.support_ceph import wait_clean
-from tests.lab.support_lvm import speed_up
-from tests.lab.support_running_containers import upload_template
+from tests.lab.ceph.support_ceph import wait_clean
+from tests.lab.containers.support_running_containers import upload_template
+from tests.lab.storage.support_lvm import speed_up
 from tests.lifetime import node_agent
 from tests.lifetime.operations import ROM, TEMPLATE
 

@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.real.api_host import ApiHost, Session
+from tests.real.api.api_host import ApiHost, Session
 from tests.support.open_clone import open_clone
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser
 
-    from tests.real.web_page import Visitor
+    from tests.real.web.web_page import Visitor
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -42,7 +42,7 @@ def root(host: ApiHost) -> Session:
 
 @pytest.fixture(scope="module")
 def browser() -> Iterator[Browser]:
-    from tests.real.web_page import a_browser  # most tests of this directory need none
+    from tests.real.web.web_page import a_browser  # most tests of this directory need none
 
     with a_browser() as found:
         yield found
@@ -50,7 +50,7 @@ def browser() -> Iterator[Browser]:
 
 @pytest.fixture
 def visitor(host: ApiHost, browser: Browser) -> Iterator[Visitor]:
-    from tests.real.web_page import a_visitor
+    from tests.real.web.web_page import a_visitor
 
     with a_visitor(host, browser) as found:
         yield found

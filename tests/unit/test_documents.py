@@ -10,7 +10,7 @@ import pytest
 from quorate import released
 from tests import citations
 from tests.callers import operations_called
-from tests.real.generated_calls import WITHOUT_SUCCESS
+from tests.real.api.generated_calls import WITHOUT_SUCCESS
 
 ROOT = Path(__file__).resolve().parents[2]
 DOCUMENTS = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")])

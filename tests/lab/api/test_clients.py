@@ -15,8 +15,8 @@ from lab import wait_for
 from lab.cluster import wait_api, wait_mounted
 from lab.guests import tiny_guest
 from lab.roots.base import ROOT_PASSWORD
-from tests.lab.support_clients import NODE, TASK_SECONDS, Client, differences, sub_keys
-from tests.real.support_agent import sandboxed_agent
+from tests.lab.api.support_clients import NODE, TASK_SECONDS, Client, differences, sub_keys
+from tests.real.vms.support_agent import sandboxed_agent
 from tests.support.clients.lab_token import token as token
 
 pytestmark = pytest.mark.long

@@ -17,9 +17,9 @@ from proxmoxer.tools import Tasks
 from lab import Lab, Node, wait_for
 from lab.cluster import wait_api
 from quorate.access.totp import TotpKey
+from tests.lab.cluster.support_keys import keys_of, renew_on, sees
+from tests.lab.cluster.support_network import Answer, ask, open_connection, outside, proxmoxer_of
 from tests.lab.conftest import Laboratories
-from tests.lab.support_keys import keys_of, renew_on, sees
-from tests.lab.support_network import Answer, ask, open_connection, outside, proxmoxer_of
 from tests.support.seeds import FRESH
 
 pytestmark = [

@@ -3,7 +3,7 @@
 import pytest
 
 from lab.cluster import wait_mounted
-from tests.lab.support_running_containers import Ct, prepare_node
+from tests.lab.containers.support_running_containers import Ct, prepare_node
 
 long = pytest.mark.long
 DUMP = "/var/lib/vz/dump"

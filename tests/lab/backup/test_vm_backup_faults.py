@@ -18,8 +18,8 @@ from lab.roots.qemu_release import PROGRAM, VERSIONS, ensure_qemu_root, launcher
 from lab.roots.releases import node_suite
 from lab.waiting import wait_for
 from quorate.tasks import Upid
-from tests.real.support_backup import unpack
-from tests.real.support_writer import CLUSTER, Writer
+from tests.real.backup.support_backup import unpack
+from tests.real.vms.support_writer import CLUSTER, Writer
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 

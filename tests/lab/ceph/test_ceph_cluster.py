@@ -11,9 +11,9 @@ import pytest
 
 from lab.cluster import wait_writable
 from lab.guests.ha import HaCluster
+from tests.lab.ceph.support_ceph import TIMEOUT, query, refused, run, troubles, wait_clean, wait_until
 from tests.lab.guide import PAGES, perform, read_guide
-from tests.lab.support_ceph import TIMEOUT, query, refused, run, troubles, wait_clean, wait_until
-from tests.lab.support_ha import NODE_FAILURE
+from tests.lab.ha.support_ha import NODE_FAILURE
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from lab.cluster import wait_mounted
-from tests.lab.support_ceph import query, refused, run, wait_until
+from tests.lab.ceph.support_ceph import query, refused, run, wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from lab.cluster import wait_mounted
-from tests.lab.support_ceph import query, refused, run, troubles, wait_clean, wait_until
+from tests.lab.ceph.support_ceph import query, refused, run, troubles, wait_clean, wait_until
 
 long = pytest.mark.long
 pytestmark = pytest.mark.timeout(1800)

@@ -8,9 +8,7 @@ import pytest
 from lab.cluster import wait_mounted
 from lab.storage.ceph import ADMIN_KEYRING, CONFIG, ExternalCeph
 from lab.waiting import wait_for
-from tests.lab.guide import PAGES, perform_and_count, read_guide
-from tests.lab.support_contract import CASES, Contract
-from tests.lab.support_rbd import (
+from tests.lab.ceph.support_rbd import (
     MIB,
     add_storage,
     listed,
@@ -21,6 +19,8 @@ from tests.lab.support_rbd import (
     rbd_json,
     use_storages,
 )
+from tests.lab.guide import PAGES, perform_and_count, read_guide
+from tests.lab.storage.support_contract import CASES, Contract
 
 OPEN_BLOCK_NODE = """
 from quorate.storage.location import block_node

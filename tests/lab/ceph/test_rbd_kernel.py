@@ -4,8 +4,8 @@ import pytest
 
 from lab.cluster import wait_mounted
 from lab.storage.ceph import ExternalCeph
-from tests.lab.support_contract import CASES, Contract
-from tests.lab.support_rbd import add_storage, rbd, rbd_json, use_storages
+from tests.lab.ceph.support_rbd import add_storage, rbd, rbd_json, use_storages
+from tests.lab.storage.support_contract import CASES, Contract
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 

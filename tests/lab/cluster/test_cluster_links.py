@@ -18,8 +18,8 @@ from lab.cluster import (
 )
 from lab.handmade import TEST_TOKEN, is_quorate
 from lab.node import Node
+from tests.lab.cluster.support_pvecm import add, configured, members, wait_members
 from tests.lab.conftest import Laboratories
-from tests.lab.support_pvecm import add, configured, members, wait_members
 
 
 @pytest.fixture(scope="module")

@@ -13,8 +13,7 @@ from lab.cluster import create, fingerprint, is_writable, set_token, wait_api, w
 from lab.handmade import TEST_TOKEN, wait_quorate
 from lab.node import Node
 from lab.roots.base import ROOT_PASSWORD
-from tests.lab.conftest import Laboratories
-from tests.lab.support_pvecm import (
+from tests.lab.cluster.support_pvecm import (
     Terminal,
     add,
     assert_as_before,
@@ -25,6 +24,7 @@ from tests.lab.support_pvecm import (
     tree_digest,
     wait_members,
 )
+from tests.lab.conftest import Laboratories
 
 USAGE_STATUS = 255
 

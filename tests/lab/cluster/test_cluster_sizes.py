@@ -22,8 +22,8 @@ from lab.cluster import (
 from lab.handmade import TEST_TOKEN
 from lab.record import node_number
 from lab.roots.base import ROOT_PASSWORD
+from tests.lab.cluster.support_pvecm import JOIN_LIMIT, configured, wait_members
 from tests.lab.conftest import Laboratories
-from tests.lab.support_pvecm import JOIN_LIMIT, configured, wait_members
 from tests.lab.support_warnings import COROSYNC_CONF_CHANGE, MEMBERSHIP_CHANGE, REPLACED_KEYS, SERVICE_RESTART
 
 pytestmark = pytest.mark.long

@@ -14,8 +14,8 @@ import pytest
 from lab import Lab, wait_for
 from lab.handmade import wait_quorate
 from quorate.corosync.conf_changes import mark_of
+from tests.lab.cluster.support_corosync import CONF, running_version, version_of
 from tests.lab.conftest import Laboratories
-from tests.lab.support_corosync import CONF, running_version, version_of
 from tests.lab.support_warnings import COROSYNC_CONF_CHANGE, COROSYNC_CONF_MISTAKE, MEMBERSHIP_CHANGE
 from tests.support.conf_mistakes import KEPT, MISTAKES, MOMENT, USED, Mistake
 

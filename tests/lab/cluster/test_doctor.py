@@ -12,7 +12,7 @@ import pytest
 from lab import Lab, wait_for
 from lab.cluster import wait_writable
 from lab.node import Node
-from tests.lab.support_pvecm import wait_members
+from tests.lab.cluster.support_pvecm import wait_members
 
 SECONDS = 60.0
 CONF = "/etc/corosync/corosync.conf"

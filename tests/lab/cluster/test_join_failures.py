@@ -23,9 +23,8 @@ from lab.cluster import (
 from lab.handmade import TEST_TOKEN
 from lab.node import Node
 from lab.roots.base import ROOT_PASSWORD
-from tests.lab.conftest import Laboratories
-from tests.lab.support_corosync import wait_reloaded
-from tests.lab.support_pvecm import (
+from tests.lab.cluster.support_corosync import wait_reloaded
+from tests.lab.cluster.support_pvecm import (
     Terminal,
     add,
     assert_as_before,
@@ -34,6 +33,7 @@ from tests.lab.support_pvecm import (
     state,
     wait_members,
 )
+from tests.lab.conftest import Laboratories
 
 LINK = ("--link0", "10.77.1.2")
 LOCK = "/etc/pve/priv/lock/file-corosync_conf"

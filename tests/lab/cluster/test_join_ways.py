@@ -11,9 +11,8 @@ from lab import Lab, Node, wait_for
 from lab.cluster import fingerprint, is_writable, set_token, wait_api, wait_mounted, wait_writable
 from lab.handmade import TEST_TOKEN, wait_quorate
 from lab.roots.base import ROOT_PASSWORD
-from tests.lab.conftest import Laboratories
-from tests.lab.support_network import outside, proxmoxer_of
-from tests.lab.support_pvecm import (
+from tests.lab.cluster.support_network import outside, proxmoxer_of
+from tests.lab.cluster.support_pvecm import (
     JOIN_LIMIT,
     Api,
     Terminal,
@@ -25,6 +24,7 @@ from tests.lab.support_pvecm import (
     tree_digest,
     wait_members,
 )
+from tests.lab.conftest import Laboratories
 from tests.lab.support_warnings import MEMBERSHIP_CHANGE
 
 # the certificates are the cluster's own

@@ -12,8 +12,8 @@ from lab.cluster import create, fingerprint, join, wait_api, wait_mounted
 from lab.node import Node
 from lab.roots.base import ROOT_PASSWORD
 from lab.waiting import wait_for
+from tests.lab.cluster.support_pvecm import assert_login_works
 from tests.lab.conftest import Laboratories
-from tests.lab.support_pvecm import assert_login_works
 
 JOIN_SECONDS = 240.0
 FILES = (

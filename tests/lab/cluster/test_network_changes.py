@@ -13,11 +13,11 @@ from lab import Lab, Node, wait_for
 from lab.cluster import set_token
 from quorate.corosync.conf import node_links, parse
 from quorate.pmxcfs.daemon.corosync_conf_restart import STALLED_SECONDS
+from tests.lab.cluster.support_corosync import CONF, running_version, version_of
+from tests.lab.cluster.support_pvecm import wait_members
 from tests.lab.conftest import Laboratories
-from tests.lab.support_corosync import CONF, running_version, version_of
-from tests.lab.support_fs import LOST_QUORUM, wait_ready
-from tests.lab.support_ledger import writing
-from tests.lab.support_pvecm import wait_members
+from tests.lab.filesystem.support_fs import LOST_QUORUM, wait_ready
+from tests.lab.replication.support_ledger import writing
 from tests.lab.support_warnings import COROSYNC_CONF_CHANGE, MEMBERSHIP_CHANGE
 
 CONFIRMED = "/var/lib/pve-cluster/corosync.conf.confirmed"

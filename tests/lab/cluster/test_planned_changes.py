@@ -9,9 +9,9 @@ import pytest
 
 from lab import Lab, Node, wait_for
 from lab.cluster import form_cluster, is_writable, wait_api, wait_mounted
+from tests.lab.cluster.support_pvecm import add, configured, let_in
 from tests.lab.conftest import Laboratories
-from tests.lab.support_fs import LOST_QUORUM
-from tests.lab.support_pvecm import add, configured, let_in
+from tests.lab.filesystem.support_fs import LOST_QUORUM
 from tests.lab.support_warnings import COROSYNC_CONF_CHANGE, FAILED_JOIN, MEMBERSHIP_CHANGE, SERVICE_RESTART
 
 SETUP_SECONDS = 240

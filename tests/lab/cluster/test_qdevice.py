@@ -9,7 +9,7 @@ import pytest
 from lab import Lab, wait_for
 from lab.cluster import form_cluster, is_writable, wait_mounted
 from lab.roots.plain import ensure_archive
-from tests.lab.support_package import SEEN, apt
+from tests.lab.package.support_package import SEEN, apt
 from tests.support.cluster.qdevice import SETUP_SECONDS, set_up_by_file
 
 CAPTURE_MAIL = """

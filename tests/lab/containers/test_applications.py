@@ -8,8 +8,8 @@ import pytest
 from lab.cluster import wait_api
 from lab.guests.debian_container import ensure_debian_template
 from quorate.guests.lxc.run.output_log import DIRECTORY, MAX_BYTES
-from tests.lab.support_running_containers import Ct, prepare_node, upload_template
-from tests.real.support_templates import directory, member, oci, symlink, tar
+from tests.lab.containers.support_running_containers import Ct, prepare_node, upload_template
+from tests.real.containers.support_templates import directory, member, oci, symlink, tar
 
 IMAGE = "local:vztmpl/app.tar"
 NIC = "name=eth0,bridge=vmbr0,ip=10.9.0.100/24"

@@ -3,8 +3,8 @@
 import pytest
 
 from lab.storage.btrfs import mount_btrfs
-from tests.lab.support_pvecm import Api
-from tests.lab.support_running_containers import Ct, prepare_node
+from tests.lab.cluster.support_pvecm import Api
+from tests.lab.containers.support_running_containers import Ct, prepare_node
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 

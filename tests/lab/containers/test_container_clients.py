@@ -11,8 +11,8 @@ import re
 import pytest
 
 from lab.cluster import wait_api, wait_mounted
-from tests.lab.support_clients import NODE, Client, sub_keys
-from tests.lab.support_running_containers import BUSYBOX, Ct, prepare_node
+from tests.lab.api.support_clients import NODE, Client, sub_keys
+from tests.lab.containers.support_running_containers import BUSYBOX, Ct, prepare_node
 from tests.support.clients.ansible import SECONDS, play as play, task
 from tests.support.clients.lab_token import token as token
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.lab.support_running_containers import Ct, single_node
+from tests.lab.containers.support_running_containers import Ct, single_node
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(7200)]
 

@@ -9,9 +9,9 @@ from lab.guests.debian_container import ensure_debian_template
 from lab.guests.ha import FAILOVER_SECONDS, STORAGE, HaCluster
 from lab.storage.btrfs import mount_btrfs
 from tests.lab.conftest import STEADY_TOKEN
-from tests.lab.support_ha import NODE_FAILURE
-from tests.lab.support_replication import wait_for_replica
-from tests.lab.support_running_containers import Ct, prepare_node, upload_template
+from tests.lab.containers.support_running_containers import Ct, prepare_node, upload_template
+from tests.lab.ha.support_ha import NODE_FAILURE
+from tests.lab.replication.support_replication import wait_for_replica
 
 long = pytest.mark.long
 DEBIAN = "local:vztmpl/debian.tar.zst"

@@ -9,9 +9,9 @@ import pytest
 from lab.cluster import wait_read_only
 from lab.guests.debian_container import ensure_debian_template
 from tests.lab import support_warnings as warnings
-from tests.lab.support_pvecm import Api, Terminal
-from tests.lab.support_running_containers import NODE_ADDRESS, Ct, prepare_node, upload_template
-from tests.real import console_client
+from tests.lab.cluster.support_pvecm import Api, Terminal
+from tests.lab.containers.support_running_containers import NODE_ADDRESS, Ct, prepare_node, upload_template
+from tests.real.api import console_client
 
 long = pytest.mark.long
 NIC = "name=eth0,bridge=vmbr0,ip=10.9.0.100/24"

@@ -3,9 +3,9 @@
 import pytest
 
 from lab.storage.ceph import ExternalCeph
-from tests.lab.support_lvm import sh, speed_up
-from tests.lab.support_rbd import add_storage
-from tests.lab.support_running_containers import BUSYBOX, Ct, single_node
+from tests.lab.ceph.support_rbd import add_storage
+from tests.lab.containers.support_running_containers import BUSYBOX, Ct, single_node
+from tests.lab.storage.support_lvm import sh, speed_up
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(7200)]
 

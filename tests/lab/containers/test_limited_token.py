@@ -7,7 +7,7 @@ import pytest
 from lab import wait_for
 from lab.cluster import wait_api
 from lab.storage.btrfs import mount_btrfs
-from tests.lab.support_running_containers import Ct, prepare_node
+from tests.lab.containers.support_running_containers import Ct, prepare_node
 
 pytestmark = pytest.mark.timeout(600)
 

@@ -8,7 +8,7 @@ import pytest
 from lab.roots.archive import Archive, building
 from lab.roots.base import CACHE
 from lab.roots.releases import own_suite
-from tests.lab.support_running_containers import Ct, single_node
+from tests.lab.containers.support_running_containers import Ct, single_node
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(7200)]
 

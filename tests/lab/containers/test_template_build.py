@@ -8,7 +8,7 @@ from lab import wait_for
 from lab.cluster import wait_api
 from lab.roots.local_mirror import NODE_PATH, seen_mirror, use_mirror
 from quorate.storage.content.template_build import WORK_DIRECTORY
-from tests.lab.support_running_containers import PREPARE, Ct
+from tests.lab.containers.support_running_containers import PREPARE, Ct
 
 pytestmark = pytest.mark.timeout(1200)
 

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from lab import Lab, Node, wait_for
+from tests.lab.cluster.support_corosync import RELOAD_SECONDS, running_version, version_of
 from tests.lab.conftest import STEADY_TOKEN
-from tests.lab.support_corosync import RELOAD_SECONDS, running_version, version_of
-from tests.lab.support_fs import PVE, agents, file_system_cluster, wait_converged, wait_ready
+from tests.lab.filesystem.support_fs import PVE, agents, file_system_cluster, wait_converged, wait_ready
 
 HOST_COPY = "/etc/corosync/corosync.conf"
 

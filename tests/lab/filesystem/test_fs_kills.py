@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.lab.conftest import STEADY_TOKEN
-from tests.lab.support_fs import (
+from tests.lab.filesystem.support_fs import (
     PVE,
     agents,
     file_system_cluster,
@@ -17,7 +17,7 @@ from tests.lab.support_fs import (
     wait_converged,
     wait_ready,
 )
-from tests.lab.support_node_acks import BURST, PERIOD, content
+from tests.lab.filesystem.support_node_acks import BURST, PERIOD, content
 from tests.support.filesystem.restarts import (
     KILLED,
     REPLACED,

@@ -11,7 +11,7 @@ from lab import Lab, Node, wait_for
 from lab.cluster import wait_mounted, wait_writable
 from lab.guests.checking_vm import PYTHON
 from tests.lab.conftest import STEADY_TOKEN
-from tests.lab.support_fs import PVE, agents, file_system_cluster, wait_converged, wait_ready
+from tests.lab.filesystem.support_fs import PVE, agents, file_system_cluster, wait_converged, wait_ready
 
 KILLED = r"pve-cluster\.service: (Main process exited, code=killed|Failed with result 'signal')"
 READ_ONLY = r"/etc/pve is read-only: pmxcfs does not run on n1, whose votes make the quorum"

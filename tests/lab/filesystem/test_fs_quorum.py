@@ -10,7 +10,7 @@ import pytest
 
 from lab import Lab
 from lab.handmade import wait_not_quorate, wait_quorate
-from tests.lab.support_fs import (
+from tests.lab.filesystem.support_fs import (
     PVE,
     Agent,
     agents,

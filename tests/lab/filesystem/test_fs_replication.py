@@ -10,7 +10,7 @@ import pytest
 
 from lab import Lab, wait_for
 from tests.lab.conftest import STEADY_TOKEN
-from tests.lab.support_fs import (
+from tests.lab.filesystem.support_fs import (
     PVE,
     Agent,
     agents,

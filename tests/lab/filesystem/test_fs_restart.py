@@ -11,7 +11,7 @@ import pytest
 
 from lab import Lab, Node, wait_for
 from lab.handmade import wait_quorate
-from tests.lab.support_fs import (
+from tests.lab.filesystem.support_fs import (
     PVE,
     Agent,
     agents,
@@ -24,8 +24,8 @@ from tests.lab.support_fs import (
     wait_converged,
     wait_ready,
 )
-from tests.lab.support_node_acks import content
-from tests.lab.support_node_names import BURST, PERIOD
+from tests.lab.filesystem.support_node_acks import content
+from tests.lab.filesystem.support_node_names import BURST, PERIOD
 from tests.support.filesystem.restarts import (
     ANSWER_SECONDS,
     KILLED,

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from lab import Lab, Node, Process, wait_for
-from tests.lab.support_fs import (
+from tests.lab.filesystem.support_fs import (
     PVE,
     Agent,
     file_system_cluster,

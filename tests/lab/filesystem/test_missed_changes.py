@@ -10,8 +10,8 @@ import pytest
 from lab import Lab, Node, wait_for
 from lab.cluster import is_writable, join, wait_api, wait_mounted, wait_read_only, wait_writable
 from lab.handmade import wait_quorate
+from tests.lab.cluster.support_corosync import CONF, running_version, version_of
 from tests.lab.conftest import Laboratories
-from tests.lab.support_corosync import CONF, running_version, version_of
 
 FORMED = "A new membership"
 CALM_MEMBERSHIPS = 3

@@ -13,7 +13,10 @@ from lab.handmade import wait_quorate
 from lab.nodes.bmc import PASSWORD, Bmc
 from lab.roots.base import ROOT_PASSWORD
 from lab.storage.ceph import ExternalCeph
-from tests.lab.support_firewall import (
+from tests.lab.ceph.support_rbd import add_storage
+from tests.lab.cluster.support_pvecm import let_in
+from tests.lab.containers.support_running_containers import BUSYBOX, prepare_node
+from tests.lab.firewall.support_firewall import (
     CLOSED,
     CLUSTER_FW,
     close,
@@ -23,10 +26,7 @@ from tests.lab.support_firewall import (
     sh,
     wait_until_kept,
 )
-from tests.lab.support_ha import NODE_FAILURE
-from tests.lab.support_pvecm import let_in
-from tests.lab.support_rbd import add_storage
-from tests.lab.support_running_containers import BUSYBOX, prepare_node
+from tests.lab.ha.support_ha import NODE_FAILURE
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1500)]
 

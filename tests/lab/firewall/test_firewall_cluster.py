@@ -6,8 +6,16 @@ from lab import wait_for
 from lab.cluster import fingerprint, wait_api, wait_mounted, wait_writable
 from lab.handmade import wait_quorate
 from lab.roots.base import ROOT_PASSWORD
+from tests.lab.firewall.support_firewall import (
+    CLOSED,
+    CLUSTER_FW,
+    has_table,
+    is_loaded,
+    probe,
+    sh,
+    wait_until_kept,
+)
 from tests.lab.guide import PAGES, perform_and_count, place, read_guide
-from tests.lab.support_firewall import CLOSED, CLUSTER_FW, has_table, is_loaded, probe, sh, wait_until_kept
 
 
 def test_firewall_guide(laboratories, allow_warnings, record_property):

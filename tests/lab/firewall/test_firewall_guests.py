@@ -17,9 +17,9 @@ from lab.cluster import wait_writable
 from lab.guests import tiny_guest
 from lab.guests.debian_container import ensure_busybox_template
 from lab.handmade import form_by_hand
-from tests.lab.support_firewall import sh
-from tests.lab.support_ha import NODE_FAILURE
-from tests.lab.support_running_containers import BUSYBOX, upload_template
+from tests.lab.containers.support_running_containers import BUSYBOX, upload_template
+from tests.lab.firewall.support_firewall import sh
+from tests.lab.ha.support_ha import NODE_FAILURE
 from tests.support import firewall_packets
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]

@@ -4,7 +4,7 @@ import pytest
 
 from lab import wait_for
 from lab.cluster import wait_mounted
-from tests.lab.support_firewall import CLOSED, CLUSTER_FW, close, is_loaded, sh
+from tests.lab.firewall.support_firewall import CLOSED, CLUSTER_FW, close, is_loaded, sh
 
 pytestmark = pytest.mark.long
 

@@ -4,7 +4,7 @@ import pytest
 
 from lab import wait_for
 from lab.cluster import wait_mounted
-from tests.lab.support_replication import sh
+from tests.lab.replication.support_replication import sh
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 

@@ -11,8 +11,8 @@ from lab import Lab
 from lab.guests.debian_container import ensure_busybox_template
 from lab.storage.shared import share
 from tests.lab.conftest import Laboratories
+from tests.lab.containers.support_running_containers import upload_template
 from tests.lab.guide import GUESTS, Guide, perform_and_count, read_guides
-from tests.lab.support_running_containers import upload_template
 from tests.support.guests.ovf_samples import VMWARE
 
 GUIDES = [guide for guide in read_guides() if GUESTS in guide.setting]

@@ -6,8 +6,8 @@ from lab.cluster import join, wait_writable
 from lab.guests.ha import HaCluster
 from lab.nodes.bmc import PASSWORD, Bmc
 from lab.waiting import wait_for
-from tests.lab.support_ha import NODE_FAILURE
-from tests.lab.support_pvecm import let_in
+from tests.lab.cluster.support_pvecm import let_in
+from tests.lab.ha.support_ha import NODE_FAILURE
 from tests.lab.support_warnings import COROSYNC_CONF_CHANGE, REPLACED_KEYS
 
 CHANGE_SECONDS = 300

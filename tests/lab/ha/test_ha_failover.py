@@ -14,7 +14,7 @@ from lab import wait_for
 from lab.cluster import form_cluster, wait_mounted, wait_read_only, wait_writable
 from lab.guests.ha import FAILOVER_SECONDS, LIGHT, SETTLE_SECONDS, HaCluster
 from tests.lab.conftest import STEADY_TOKEN
-from tests.lab.support_ha import NODE_FAILURE
+from tests.lab.ha.support_ha import NODE_FAILURE
 from tests.support.cluster.qdevice import set_up_by_file
 
 long = pytest.mark.long

@@ -7,7 +7,7 @@ import pytest
 from lab.cluster import wait_api
 from lab.guests.checking_guest import Pace
 from lab.guests.ha import STORAGE, HaCluster
-from tests.lab.support_ha import NODE_FAILURE
+from tests.lab.ha.support_ha import NODE_FAILURE
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3000)]
 

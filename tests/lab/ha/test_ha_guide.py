@@ -1,7 +1,7 @@
 """Runs the commands of docs/guide/ha.md on three nodes with shared storage."""
 
 from tests.lab.guide import PAGES, perform_and_count, read_guide
-from tests.lab.support_ha import ha_cluster
+from tests.lab.ha.support_ha import ha_cluster
 
 PROVOKED = r"vm:101.*(vmbr9|set aside|error)|vmbr9|ha/resources\.cfg.*'stoped'"
 """The page makes a start fail, and breaks a line of resources.cfg."""

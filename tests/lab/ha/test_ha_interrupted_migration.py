@@ -7,9 +7,9 @@ import pytest
 
 from lab import wait_for
 from lab.cluster import wait_started
-from tests.lab.support_breaking import Case, handing_over, undo
-from tests.lab.support_counting import left_behind
-from tests.lab.support_ha import NODE_FAILURE, ha_cluster
+from tests.lab.ha.support_ha import NODE_FAILURE, ha_cluster
+from tests.lab.migration.support_breaking import Case, handing_over, undo
+from tests.lab.vms.support_counting import left_behind
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 

@@ -10,7 +10,7 @@ from lab.roots.base import ROOT_PASSWORD
 from lab.waiting import wait_for
 from quorate.ha.engine.fencer import SETTLE_SECONDS
 from tests.lab.guide import PAGES, Action, perform, read_guide
-from tests.lab.support_ha import NODE_FAILURE, ha_cluster
+from tests.lab.ha.support_ha import NODE_FAILURE, ha_cluster
 
 DEAD_BMC = r"pve-ha-crm\S*: .*Connection timed out"
 NO_MAJORITY = r"only 1 of . configured votes are present"

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.lab.guide import PAGES, perform_and_count, read_guide
-from tests.lab.support_ha import ha_cluster
+from tests.lab.ha.support_ha import ha_cluster
 
 
 @pytest.mark.long

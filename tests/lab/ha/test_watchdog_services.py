@@ -5,7 +5,7 @@ import pytest
 from lab.cluster import wait_writable
 from lab.roots.layer import ROOT, enabled_units
 from lab.waiting import wait_for
-from tests.lab.support_ha import ha_cluster
+from tests.lab.ha.support_ha import ha_cluster
 from tests.lab.support_warnings import MEMBERSHIP_CHANGE, SERVICE_RESTART
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]

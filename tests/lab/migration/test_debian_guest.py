@@ -19,8 +19,8 @@ from lab.guests.debian_guest import ensure_debian_guest
 from lab.node import Node
 from lab.storage.shared import share
 from tests.lab.conftest import Laboratories
-from tests.lab.support_debian import STALL_SECONDS, DiskCopy, Observer, follow, observed_workload
-from tests.lab.support_debian_workload import (
+from tests.lab.vms.support_debian import STALL_SECONDS, DiskCopy, Observer, follow, observed_workload
+from tests.lab.vms.support_debian_workload import (
     BLOCK,
     LOG,
     MEMORY_PAGES,

@@ -13,7 +13,7 @@ from lab import Lab, wait_for
 from lab.node import Node
 from lab.storage.shared import share
 from tests.lab.conftest import Laboratories
-from tests.lab.support_counting import Counting, create, left_behind, running_on
+from tests.lab.vms.support_counting import Counting, create, left_behind, running_on
 
 VMID = 106
 TYPES = ("secure", "insecure", "tls")

@@ -13,15 +13,7 @@ import pytest
 from lab import wait_for
 from lab.guests.checking_guest import NO_KVM, check_disks, kvm_runs_guest
 from lab.storage.shared import share
-from tests.lab.support_checked import (
-    DATA,
-    MIB,
-    TASK_SECONDS,
-    TestedVM,
-    assert_burst,
-    finish,
-    write_burst,
-)
+from tests.lab.vms.support_checked import DATA, MIB, TASK_SECONDS, TestedVM, assert_burst, finish, write_burst
 from tests.support.faulty_storage import faulty_storage
 
 RAW, QCOW2 = "local:0.03125", "local:0.03125,format=qcow2"

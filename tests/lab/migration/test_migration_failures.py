@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from tests.lab.conftest import Laboratories
-from tests.lab.support_breaking import FAULTS, PHASES, Case, small_storage
-from tests.lab.support_counting import Counting, moving_guest
+from tests.lab.migration.support_breaking import FAULTS, PHASES, Case, small_storage
 from tests.lab.support_warnings import KILLED_PMXCFS, MEMBERSHIP_CHANGE, SERVICE_RESTART
+from tests.lab.vms.support_counting import Counting, moving_guest
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
 

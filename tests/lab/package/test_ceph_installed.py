@@ -9,10 +9,10 @@ from lab.roots.local_mirror import seen_mirror, use_mirror
 from lab.roots.plain import OFFERED, ensure_plain_root
 from lab.roots.releases import node_suite
 from quorate.ceph.setup import DISK_PACKAGES, PACKAGES
-from tests.lab.support_ceph import query, refused, run, troubles, wait_clean, wait_until
-from tests.lab.support_installed import IDLE_VM, has_pattern, sh, write_pattern
-from tests.lab.support_package import APT_SECONDS, SEEN, install_by_readme
-from tests.lab.support_running_containers import BUSYBOX, Ct, upload_template
+from tests.lab.ceph.support_ceph import query, refused, run, troubles, wait_clean, wait_until
+from tests.lab.containers.support_running_containers import BUSYBOX, Ct, upload_template
+from tests.lab.package.support_installed import IDLE_VM, has_pattern, sh, write_pattern
+from tests.lab.package.support_package import APT_SECONDS, SEEN, install_by_readme
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(7200)]
 

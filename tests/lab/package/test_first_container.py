@@ -12,10 +12,10 @@ from lab.roots.local_mirror import seen_mirror, use_mirror
 from lab.roots.plain import OFFERED, ensure_plain_root
 from lab.roots.releases import RELEASES
 from quorate.base.packages import PACKAGES
+from tests.lab.cluster.support_pvecm import assert_login_works
+from tests.lab.containers.support_running_containers import Ct
 from tests.lab.guide import PAGES, perform, perform_and_count, read_guide
-from tests.lab.support_package import APT_SECONDS, SEEN, UNATTENDED, apt
-from tests.lab.support_pvecm import assert_login_works
-from tests.lab.support_running_containers import Ct
+from tests.lab.package.support_package import APT_SECONDS, SEEN, UNATTENDED, apt
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(2400)]
 

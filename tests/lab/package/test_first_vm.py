@@ -16,9 +16,9 @@ from lab.cluster import wait_api
 from lab.roots.plain import ensure_plain_root
 from lab.roots.releases import RELEASES, node_suite, own_suite
 from lab.setup import ROOT, VENV
+from tests.lab.cluster.support_pvecm import assert_login_works
 from tests.lab.guide import PAGES, Action, perform, perform_and_count, read_guide
-from tests.lab.support_package import APT_SECONDS, SEEN, UNATTENDED, page
-from tests.lab.support_pvecm import assert_login_works
+from tests.lab.package.support_package import APT_SECONDS, SEEN, UNATTENDED, page
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(2400)]
 

@@ -14,11 +14,11 @@ from lab.building.package import ensure_package
 from lab.cluster import form_cluster, wait_api, wait_writable
 from lab.handmade import is_quorate, wait_quorate
 from lab.roots.plain import ensure_plain_root
+from tests.lab.cluster.support_pvecm import assert_login_works
 from tests.lab.conftest import Laboratories
-from tests.lab.support_counting import create, running_on
-from tests.lab.support_package import SEEN, apt, install, next_version, page
-from tests.lab.support_pvecm import assert_login_works
-from tests.lab.support_upgrade import Clients
+from tests.lab.package.support_package import SEEN, apt, install, next_version, page
+from tests.lab.package.support_upgrade import Clients
+from tests.lab.vms.support_counting import create, running_on
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 

@@ -10,7 +10,7 @@ from lab.roots.base import ensure_base
 from lab.roots.plain import ensure_archive
 from lab.roots.releases import node_suite, own_suite
 from tests.lab.conftest import Laboratories
-from tests.lab.support_package import SEEN, apt, page
+from tests.lab.package.support_package import SEEN, apt, page
 
 pytestmark = pytest.mark.timeout(1200)  # it may have to build the package
 

@@ -11,10 +11,10 @@ from lab.building.package import ensure_package
 from lab.cluster import form_cluster, wait_api
 from lab.guests.debian_container import ensure_debian_template
 from lab.roots.plain import ensure_plain_root
+from tests.lab.cluster.support_pvecm import assert_login_works
 from tests.lab.conftest import Laboratories
-from tests.lab.support_package import SEEN, install, page
-from tests.lab.support_pvecm import assert_login_works
-from tests.lab.support_running_containers import Ct, prepare_node, upload_template
+from tests.lab.containers.support_running_containers import Ct, prepare_node, upload_template
+from tests.lab.package.support_package import SEEN, install, page
 
 DATABASE = "/var/lib/pve-cluster/config.db"
 OLDER_PYTHON = "/usr/lib/quorate/lib/python3.11"

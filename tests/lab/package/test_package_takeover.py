@@ -17,7 +17,7 @@ from lab.cluster import wait_writable
 from lab.handmade import wait_quorate
 from lab.roots.plain import ensure_plain_root
 from tests.lab.conftest import Laboratories
-from tests.lab.support_package import SEEN, install
+from tests.lab.package.support_package import SEEN, install
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 

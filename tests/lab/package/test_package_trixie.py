@@ -5,8 +5,8 @@ import pytest
 from lab.building.package import ensure_package
 from lab.cluster import form_cluster
 from lab.roots.plain import ensure_plain_root
-from tests.lab.support_package import SEEN, install_by_readme
-from tests.lab.support_pvecm import assert_login_works
+from tests.lab.cluster.support_pvecm import assert_login_works
+from tests.lab.package.support_package import SEEN, install_by_readme
 
 pytestmark = pytest.mark.timeout(2400)  # it may have to build two roots and the package
 

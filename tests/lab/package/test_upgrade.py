@@ -13,10 +13,10 @@ from lab.building.package import ensure_package
 from lab.cluster import form_cluster, wait_api, wait_writable
 from lab.handmade import is_quorate
 from lab.roots.plain import ensure_archive
+from tests.lab.cluster.support_pvecm import assert_login_works
 from tests.lab.conftest import Laboratories
-from tests.lab.support_package import SEEN, apt
-from tests.lab.support_pvecm import assert_login_works
-from tests.lab.support_upgrade import Clients
+from tests.lab.package.support_package import SEEN, apt
+from tests.lab.package.support_upgrade import Clients
 from tests.lab.support_warnings import SERVICE_RESTART
 from tests.unit.released.releases import RELEASES
 

@@ -10,8 +10,8 @@ from lab import wait_for
 from lab.cluster import wait_api, wait_writable
 from lab.roots.layer import DAEMONS, INSTALLED, ROOT, compile_sources, make_layer
 from quorate import __version__
-from tests.lab.support_counting import BOOT_SECONDS, create, left_behind
 from tests.lab.support_warnings import SERVICE_RESTART
+from tests.lab.vms.support_counting import BOOT_SECONDS, create, left_behind
 
 pytestmark = pytest.mark.timeout(1200)  # the first test also forms the cluster and boots three guests
 

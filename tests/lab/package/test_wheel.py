@@ -17,7 +17,7 @@ from lab.roots.plain import ensure_plain_root
 from lab.roots.releases import RELEASES, node_suite
 from lab.setup import ROOT, VENV
 from tests.lab.conftest import Laboratories
-from tests.lab.support_package import SEEN, apt, page
+from tests.lab.package.support_package import SEEN, apt, page
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 

@@ -10,9 +10,9 @@ from lab.cluster import form_cluster, wait_writable
 from lab.roots.images import ensure_root_with
 from lab.roots.plain import ensure_plain_root
 from lab.roots.releases import node_suite
-from tests.lab.support_ceph import refused
-from tests.lab.support_installed import IDLE_VM, TIMEOUT, has_pattern, sh, write_pattern
-from tests.lab.support_package import SEEN, install
+from tests.lab.ceph.support_ceph import refused
+from tests.lab.package.support_installed import IDLE_VM, TIMEOUT, has_pattern, sh, write_pattern
+from tests.lab.package.support_package import SEEN, install
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(4 * 3600)]
 

@@ -2,7 +2,7 @@
 
 from lab import wait_for
 from lab.storage.btrfs import mount_btrfs
-from tests.lab.support_replication import sh
+from tests.lab.replication.support_replication import sh
 
 SET_ASIDE = """
 import time

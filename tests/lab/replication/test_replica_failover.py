@@ -6,8 +6,8 @@ import pytest
 
 from lab import wait_for
 from lab.guests.ha import FAILOVER_SECONDS, HaCluster
-from tests.lab.support_ha import NODE_FAILURE
-from tests.lab.support_replication import sh, snapshots, wait_for_replica
+from tests.lab.ha.support_ha import NODE_FAILURE
+from tests.lab.replication.support_replication import sh, snapshots, wait_for_replica
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 PROVOKED = (

@@ -14,10 +14,10 @@ from lab import wait_for
 from lab.guests.checking_guest import check_disks, qemu_arguments
 from lab.guests.checking_vm import ROM
 from tests.lab.guide import PAGES, perform_and_count, read_guide
-from tests.lab.support_checked import finish
-from tests.lab.support_moves import PACE, TASK_SECONDS, MovingVM, add_btrfs, listed, sh
-from tests.lab.support_vm_life import install_swtpm
+from tests.lab.storage.support_moves import PACE, TASK_SECONDS, MovingVM, add_btrfs, listed, sh
+from tests.lab.storage.support_vm_life import install_swtpm
 from tests.lab.support_warnings import MEMBERSHIP_CHANGE
+from tests.lab.vms.support_checked import finish
 
 RAW, QCOW2 = "local:0.015625", "local:0.015625,format=qcow2"
 SLOW_RAM = {"pace": replace(PACE, ballast_mib=48), "memory": 64, "migrate_speed": 1}

@@ -6,7 +6,7 @@ import pytest
 
 from lab import wait_for
 from lab.storage.btrfs import mount_btrfs
-from tests.lab.support_replication import (
+from tests.lab.replication.support_replication import (
     ReplicatedVM,
     fail_over_container_and_migrate_back,
     sh,

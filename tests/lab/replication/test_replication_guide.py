@@ -6,9 +6,9 @@ from lab.guests.checking_guest import check_disks, check_reports
 from lab.guests.ha import FAILOVER_SECONDS, HaCluster, HaVM
 from lab.roots.layer import HA_DAEMONS
 from tests.lab.guide import PAGES, Command, perform_and_count, read_guide
-from tests.lab.support_ha import NODE_FAILURE
-from tests.lab.support_lvm import speed_up
-from tests.lab.support_replication import sh, wait_for_replica
+from tests.lab.ha.support_ha import NODE_FAILURE
+from tests.lab.replication.support_replication import sh, wait_for_replica
+from tests.lab.storage.support_lvm import speed_up
 
 PROVOKED = "corosync-qdevice|space of storage|100-0: got unexpected replication job error"
 UNUSED_SERVICES = ("pvestatd", "pveproxy", "pvedaemon", "pve-firewall")

@@ -8,7 +8,7 @@ import time
 import pytest
 
 from lab import wait_for
-from tests.lab.support_replication import sh, wait_for_removal, wait_for_replica
+from tests.lab.replication.support_replication import sh, wait_for_removal, wait_for_replica
 from tests.lab.support_warnings import MEMBERSHIP_CHANGE
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]

@@ -8,9 +8,9 @@ import pytest
 
 from lab.guests.debian_container import ensure_busybox_template
 from lab.roots.layer import HA_DAEMONS
-from tests.lab.support_moves import add_zfs
-from tests.lab.support_replication import ReplicatedVM, sh
-from tests.lab.support_running_containers import BUSYBOX, Ct, upload_template
+from tests.lab.containers.support_running_containers import BUSYBOX, Ct, upload_template
+from tests.lab.replication.support_replication import ReplicatedVM, sh
+from tests.lab.storage.support_moves import add_zfs
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(7200)]
 

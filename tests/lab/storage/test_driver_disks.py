@@ -7,7 +7,7 @@ import pytest
 
 from lab import wait_for
 from tests.lab.guide import perform_and_count
-from tests.lab.support_disks import DISKS, NodeApi, RefusedError, disks_guide, prepare, sh, troubles
+from tests.lab.storage.support_disks import DISKS, NodeApi, RefusedError, disks_guide, prepare, sh, troubles
 
 pytestmark = pytest.mark.timeout(3600)
 long = pytest.mark.long

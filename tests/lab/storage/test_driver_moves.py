@@ -7,7 +7,7 @@ import itertools
 import pytest
 
 from lab.guests.checking_guest import NO_KVM, check_disks, kvm_runs_guest
-from tests.lab.support_moves import MIB, ODD_SIZE, MovingVM, add_btrfs, add_rbd, listed, sh
+from tests.lab.storage.support_moves import MIB, ODD_SIZE, MovingVM, add_btrfs, add_rbd, listed, sh
 
 pytestmark = pytest.mark.timeout(1800)
 long = pytest.mark.long

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from lab.cluster import wait_mounted
-from tests.lab.support_moves import (
+from tests.lab.storage.support_moves import (
     MIB,
     ODD_SIZE,
     MovingVM,

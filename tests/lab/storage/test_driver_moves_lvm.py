@@ -7,8 +7,7 @@ import itertools
 import pytest
 
 from lab import wait_for
-from tests.lab.support_counting import left_behind
-from tests.lab.support_moves import (
+from tests.lab.storage.support_moves import (
     MIB,
     ODD_SIZE,
     TASK_SECONDS,
@@ -18,6 +17,7 @@ from tests.lab.support_moves import (
     add_shared_lvm,
     sh,
 )
+from tests.lab.vms.support_counting import left_behind
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(7200)]
 ONLINE = ("--online", "--with-local-disks")

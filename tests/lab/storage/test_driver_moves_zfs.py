@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.lab.support_moves import MIB, ODD_SIZE, MovingVM, add_zfs, listed, sh
+from tests.lab.storage.support_moves import MIB, ODD_SIZE, MovingVM, add_zfs, listed, sh
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(7200)]
 ROUNDED_SIZE = 50 * MIB

@@ -6,7 +6,7 @@ import pytest
 
 from lab.guests.checking_guest import NO_KVM, kvm_runs_guest
 from lab.guests.checking_vm import CheckingVM
-from tests.lab.support_vm_life import (
+from tests.lab.storage.support_vm_life import (
     CASES,
     VmLife,
     add_local_storages,

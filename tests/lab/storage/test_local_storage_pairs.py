@@ -6,10 +6,10 @@ import pytest
 
 from lab.cluster import wait_writable
 from lab.handmade import form_by_hand
-from tests.lab.support_lvm import speed_up
-from tests.lab.support_moves import add_lvm, add_zfs
-from tests.lab.support_replication import sh
-from tests.lab.support_running_containers import Ct, prepare_node
+from tests.lab.containers.support_running_containers import Ct, prepare_node
+from tests.lab.replication.support_replication import sh
+from tests.lab.storage.support_lvm import speed_up
+from tests.lab.storage.support_moves import add_lvm, add_zfs
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 

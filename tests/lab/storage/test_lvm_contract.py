@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.lab.support_contract import CASES, Contract
-from tests.lab.support_lvm import sh, speed_up
+from tests.lab.storage.support_contract import CASES, Contract
+from tests.lab.storage.support_lvm import sh, speed_up
 
 pytestmark = pytest.mark.timeout(3600)  # a first run builds the image
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.lab.support_lvm import Interpreter, sh, speed_up
+from tests.lab.storage.support_lvm import Interpreter, sh, speed_up
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 

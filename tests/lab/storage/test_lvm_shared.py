@@ -9,8 +9,8 @@ import pytest
 from lab.cluster import wait_writable
 from lab.handmade import form_by_hand
 from tests.lab.guide import PAGES, perform_and_count, read_guide
-from tests.lab.support_contract import CASES, Contract
-from tests.lab.support_lvm import Interpreter, sh, speed_up
+from tests.lab.storage.support_contract import CASES, Contract
+from tests.lab.storage.support_lvm import Interpreter, sh, speed_up
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(7200)]
 

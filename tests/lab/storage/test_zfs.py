@@ -6,9 +6,9 @@ import pytest
 
 from lab import wait_for
 from lab.cluster import wait_mounted
-from tests.lab import support_node_contract, support_node_replication, support_node_zfs
 from tests.lab.guide import PAGES, perform_and_count, read_guide
-from tests.lab.support_contract import CASES, Contract
+from tests.lab.storage import support_node_contract, support_node_replication, support_node_zfs
+from tests.lab.storage.support_contract import CASES, Contract
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(7200)]  # a first run may compile ZFS
 
@@ -18,10 +18,10 @@ class ZfsContract(Contract):
 
     def __init__(self, node):
         super().__init__(node, "tank")
-        node.run(["mkdir", "-p", "/root/tests/lab"])
+        node.run(["mkdir", "-p", "/root/tests/lab/storage"])
         for file in (Path(support_node_contract.__file__), Path(support_node_zfs.__file__)):
-            node.write_file(f"/root/tests/lab/{file.name}", file.read_text())
-        argv = ["/opt/quorate/.venv/bin/python", "-m", "tests.lab.support_node_zfs"]
+            node.write_file(f"/root/tests/lab/storage/{file.name}", file.read_text())
+        argv = ["/opt/quorate/.venv/bin/python", "-m", "tests.lab.storage.support_node_zfs"]
         self._start = lambda: node.start_process(argv)
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.lab.guide import perform_and_count
-from tests.lab.support_disks import DISKS, NodeApi, RefusedError, disks_guide, prepare, sh, troubles
+from tests.lab.storage.support_disks import DISKS, NodeApi, RefusedError, disks_guide, prepare, sh, troubles
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(7200)]
 

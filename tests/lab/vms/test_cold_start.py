@@ -13,8 +13,8 @@ import pytest
 from lab import Lab, Node, wait_for
 from lab.cluster import wait_api
 from lab.storage.shared import share
+from tests.lab.cluster.support_network import outside, proxmoxer_of
 from tests.lab.conftest import Laboratories
-from tests.lab.support_network import outside, proxmoxer_of
 
 pytestmark = [
     pytest.mark.timeout(600),

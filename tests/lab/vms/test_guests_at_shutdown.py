@@ -12,7 +12,7 @@ from lab.building.package import ensure_package
 from lab.cluster import wait_api, wait_writable
 from lab.roots.base import ensure_base
 from lab.roots.plain import ensure_archive
-from tests.lab.support_package import SEEN, apt
+from tests.lab.package.support_package import SEEN, apt
 
 pytestmark = pytest.mark.timeout(1800)  # it may have to build the package
 

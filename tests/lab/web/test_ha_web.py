@@ -4,9 +4,9 @@ import pytest
 from playwright.sync_api import expect
 
 from lab.nodes.bmc import PASSWORD, USER, Bmc
-from tests.lab.support_ha import NODE_FAILURE, ha_cluster
-from tests.lab.support_web import Person, browser_in
-from tests.real.web_forms import fill, open_dialog, row_action, submit, table_row
+from tests.lab.ha.support_ha import NODE_FAILURE, ha_cluster
+from tests.lab.web.support_web import Person, browser_in
+from tests.real.web.web_forms import fill, open_dialog, row_action, submit, table_row
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 

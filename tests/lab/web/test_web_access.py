@@ -14,7 +14,7 @@ from lab import Lab, Node
 from lab.cluster import wait_api, wait_writable
 from quorate.access.totp import TotpKey, parse_uri
 from tests.lab.conftest import Laboratories
-from tests.lab.support_web import Person, browser_in
+from tests.lab.web.support_web import Person, browser_in
 
 PASSWORD = "a-password-of-tests"
 NO_SUCH_CODE = "000000"

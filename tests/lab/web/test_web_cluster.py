@@ -23,7 +23,7 @@ from tests.lab.support_warnings import (
     REPLACED_KEYS,
     SERVICE_RESTART,
 )
-from tests.lab.support_web import DESK, JOIN_MS, PATIENCE, SMALL_PHONE, Person, browser_in
+from tests.lab.web.support_web import DESK, JOIN_MS, PATIENCE, SMALL_PHONE, Person, browser_in
 
 CLUSTER = "weblab"
 LINKS = (0, 1)

@@ -16,7 +16,7 @@ from playwright.sync_api import Browser, Locator, expect
 from lab import Lab, Node
 from lab.roots.base import ROOT_PASSWORD
 from lab.waiting import wait_for
-from tests.lab.support_web import PATIENCE, PHONE, Person, browser_in
+from tests.lab.web.support_web import PATIENCE, PHONE, Person, browser_in
 
 PASSWORD = "a long password"
 END_SECONDS = 30.0

@@ -7,7 +7,7 @@ from playwright.sync_api import expect
 
 from lab.guests.debian_container import ensure_busybox_template
 from lab.storage.shared import share
-from tests.real.web_forms import fill, open_dialog, submit, table_row
+from tests.real.web.web_forms import fill, open_dialog, submit, table_row
 from tests.support.web import guest_tasks as shared
 from tests.support.web.guest_tasks import PASSWORD, TASK_MS, choose, expect_done, look_at, tree_row
 

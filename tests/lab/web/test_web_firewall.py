@@ -4,7 +4,7 @@ import pytest
 from playwright.sync_api import expect
 
 from lab import wait_for
-from tests.real.web_forms import fill, open_dialog, submit, table_row
+from tests.real.web.web_forms import fill, open_dialog, submit, table_row
 from tests.support.web import guest_tasks as shared
 from tests.support.web.guest_tasks import create_vm, look_at
 

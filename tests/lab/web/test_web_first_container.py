@@ -7,8 +7,8 @@ from playwright.sync_api import expect
 
 from lab.cluster import wait_api
 from lab.roots.local_mirror import seen_mirror, use_mirror
-from tests.lab.support_running_containers import PREPARE
-from tests.real.web_forms import fill, open_dialog, submit
+from tests.lab.containers.support_running_containers import PREPARE
+from tests.real.web.web_forms import fill, open_dialog, submit
 from tests.support.web import guest_tasks as shared
 from tests.support.web.guest_tasks import TASK_MS, look_at
 

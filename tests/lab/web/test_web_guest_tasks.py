@@ -5,7 +5,7 @@ import json
 import pytest
 from playwright.sync_api import expect
 
-from tests.real.web_forms import fill, open_dialog, submit, table_row
+from tests.real.web.web_forms import fill, open_dialog, submit, table_row
 from tests.support.web.guest_tasks import (
     TASK_MS,
     USERS,

@@ -13,7 +13,7 @@ from playwright.sync_api import Browser, Locator, expect
 
 from lab import Lab
 from tests.lab.support_warnings import COROSYNC_CONF_CHANGE, MEMBERSHIP_CHANGE, SERVICE_RESTART
-from tests.lab.support_web import JOIN_MS, PHONE, Person, browser_in
+from tests.lab.web.support_web import JOIN_MS, PHONE, Person, browser_in
 
 
 @pytest.fixture

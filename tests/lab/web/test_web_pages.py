@@ -27,7 +27,7 @@ from tests.lab.support_warnings import (
     REPLACED_KEYS,
     SERVICE_RESTART,
 )
-from tests.lab.support_web import JOIN_MS, PHONE, Person, browser_in, tab_to
+from tests.lab.web.support_web import JOIN_MS, PHONE, Person, browser_in, tab_to
 
 CLUSTER = "pages"
 DATACENTER = (

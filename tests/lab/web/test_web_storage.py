@@ -5,7 +5,7 @@ import re
 import pytest
 from playwright.sync_api import expect
 
-from tests.lab.support_web import Person, browser_in
+from tests.lab.web.support_web import Person, browser_in
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 TASK_MS = 900_000.0

@@ -13,7 +13,7 @@ import pytest
 from playwright.sync_api import Browser, Locator, expect
 
 from lab import Lab
-from tests.lab.support_web import Person, browser_in
+from tests.lab.web.support_web import Person, browser_in
 
 TASK_MS = 240_000.0
 """A migration on a machine that may be busy."""

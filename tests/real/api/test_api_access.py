@@ -9,7 +9,7 @@ import pytest
 
 from quorate.access.keys import TicketKeys
 from quorate.access.totp import TotpKey
-from tests.real.api_host import PASSWORDS, ApiHost, Reply, Session
+from tests.real.api.api_host import PASSWORDS, ApiHost, Reply, Session
 
 pytestmark = [
     pytest.mark.real,

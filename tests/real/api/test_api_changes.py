@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from tests.real.pmxcfs_world import CLONE, World, a_world
+from tests.real.filesystem.pmxcfs_world import CLONE, World, a_world
 
 pytestmark = [
     pytest.mark.real,

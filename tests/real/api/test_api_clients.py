@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 
 from lab.collection import COLLECTIONS
-from tests.real.api_world import ADMIN_PASSWORD, an_api_on_pmxcfs
-from tests.real.pmxcfs_world import NODE
+from tests.real.api.api_world import ADMIN_PASSWORD, an_api_on_pmxcfs
+from tests.real.filesystem.pmxcfs_world import NODE
 
 pytestmark = [
     pytest.mark.real,

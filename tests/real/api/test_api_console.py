@@ -15,8 +15,8 @@ import pytest
 
 from lab.waiting import wait_for
 from quorate.access.keys import TicketKeys
-from tests.real.api_host import PASSWORDS, TOKEN_SECRET, USERS, ApiHost, Session
-from tests.real.console_client import BINARY, PING, PONG, TEXT, Console, WebSocketClient, frame, typed
+from tests.real.api.api_host import PASSWORDS, TOKEN_SECRET, USERS, ApiHost, Session
+from tests.real.api.console_client import BINARY, PING, PONG, TEXT, Console, WebSocketClient, frame, typed
 
 pytestmark = [
     pytest.mark.real,

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 import pytest
 
 from quorate.api.pveproxy.clients import MAX_PER_CLIENT
-from tests.real.api_host import PASSWORDS, TOKEN_SECRET, ApiHost, Session
+from tests.real.api.api_host import PASSWORDS, TOKEN_SECRET, ApiHost, Session
 
 pytestmark = [
     pytest.mark.real,

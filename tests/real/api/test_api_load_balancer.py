@@ -11,8 +11,8 @@ import pytest
 
 from quorate.base.nodename import node_name
 from quorate.rrd import layout as rrd, librrd
-from tests.real.api_host import ApiHost
-from tests.real.api_load import a_host
+from tests.real.api.api_host import ApiHost
+from tests.real.api.api_load import a_host
 
 pytestmark = [
     pytest.mark.real,

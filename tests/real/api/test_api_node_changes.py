@@ -14,7 +14,7 @@ from urllib.parse import quote
 import pytest
 
 from quorate.rrd import layout as rrd, librrd
-from tests.real.api_host import PASSWORDS, ApiHost, Session
+from tests.real.api.api_host import PASSWORDS, ApiHost, Session
 
 pytestmark = [
     pytest.mark.real,

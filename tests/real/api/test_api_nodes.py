@@ -12,8 +12,8 @@ from urllib.parse import quote
 
 import pytest
 
-from tests.real.api_host import ApiHost, Session
-from tests.real.api_load import a_host
+from tests.real.api.api_host import ApiHost, Session
+from tests.real.api.api_load import a_host
 
 pytestmark = [
     pytest.mark.real,

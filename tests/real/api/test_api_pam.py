@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from quorate.access import pam
-from tests.real.api_host import ApiHost
+from tests.real.api.api_host import ApiHost
 
 pytestmark = [
     pytest.mark.real,

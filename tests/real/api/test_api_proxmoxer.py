@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from quorate.access.crypt import hash_password
-from tests.real.api_host import TOKEN_SECRET, USERS, ApiHost
+from tests.real.api.api_host import TOKEN_SECRET, USERS, ApiHost
 
 pytestmark = [
     pytest.mark.real,

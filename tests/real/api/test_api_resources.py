@@ -10,8 +10,8 @@ from contextlib import closing
 
 import pytest
 
-from tests.real.api_host import PASSWORDS, ApiHost, Session
-from tests.real.api_load import NODES, a_host, client
+from tests.real.api.api_host import PASSWORDS, ApiHost, Session
+from tests.real.api.api_load import NODES, a_host, client
 
 pytestmark = [
     pytest.mark.real,

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from tests.real.api_host import PASSWORDS, ApiHost, Reply, Session
+from tests.real.api.api_host import PASSWORDS, ApiHost, Reply, Session
 
 pytestmark = [
     pytest.mark.real,

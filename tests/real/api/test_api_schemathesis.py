@@ -26,9 +26,9 @@ from quorate.access.keys import TicketKeys
 from quorate.api.documents.openapi import openapi
 from quorate.api.operations.all import all_operations
 from quorate.schema import Operation
-from tests.real.api_host import PASSWORDS, Reply, Session
-from tests.real.api_world import ADMIN_PASSWORD, WorldHost, an_api_on_pmxcfs
-from tests.real.generated_calls import (
+from tests.real.api.api_host import PASSWORDS, Reply, Session
+from tests.real.api.api_world import ADMIN_PASSWORD, WorldHost, an_api_on_pmxcfs
+from tests.real.api.generated_calls import (
     PLACES,
     PROBES,
     QUERIES,
@@ -40,7 +40,7 @@ from tests.real.generated_calls import (
     WRITES,
     right_calls,
 )
-from tests.real.pmxcfs_world import NODE
+from tests.real.filesystem.pmxcfs_world import NODE
 from tests.support.seeds import FRESH
 
 pytestmark = [

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.real.api_host import PASSWORDS, TOKEN_SECRET, ApiHost, Session
+from tests.real.api.api_host import PASSWORDS, TOKEN_SECRET, ApiHost, Session
 
 pytestmark = [
     pytest.mark.real,

@@ -11,7 +11,7 @@ from urllib.parse import quote
 import pytest
 
 from quorate.tasks import TaskStore, Upid
-from tests.real.api_host import PASSWORDS, ApiHost, Session
+from tests.real.api.api_host import PASSWORDS, ApiHost, Session
 
 pytestmark = [
     pytest.mark.real,

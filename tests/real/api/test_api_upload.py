@@ -10,7 +10,7 @@ import signal
 import pytest
 
 from lab.waiting import wait_for
-from tests.real.api_host import ApiHost
+from tests.real.api.api_host import ApiHost
 from tests.support.private_mounts import mount, private_mounts
 
 pytestmark = [pytest.mark.real, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]

@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.real.api_world import an_api_on_pmxcfs
-from tests.real.pmxcfs_world import NODE
+from tests.real.api.api_world import an_api_on_pmxcfs
+from tests.real.filesystem.pmxcfs_world import NODE
 
 pytestmark = pytest.mark.real
 

@@ -15,8 +15,8 @@ from quorate.guests.core.errors import GuestError
 from quorate.guests.core.replicas.records import Replica, record_replica, replicas_of
 from quorate.guests.workflows.container import Container
 from quorate.schema import ApiError
-from tests.real.support_templates import BASE, tar
-from tests.real.support_volumes import DESCRIBE, SAMPLES, api as api, node as node
+from tests.real.containers.support_templates import BASE, tar
+from tests.real.containers.support_volumes import DESCRIBE, SAMPLES, api as api, node as node
 
 # This machine knows the user 1 as 'daemon', and the archive must not
 FILES = SAMPLES + "setfacl -m u:100001:r srv/acl; chown 100000:100000 etc srv srv/[!ol]* -h"

@@ -13,10 +13,10 @@ from quorate.guests.qemu.disk_view.disk import BATCH, CLUSTER
 from quorate.guests.qemu.disk_view.locks import Purpose, ViewError, open_purposes
 from quorate.guests.qemu.disk_view.view import open_view
 from quorate.guests.qemu.qmp.monitor import ask
-from tests.real.support_qemu10 import qemu_release as qemu_release, qemu_suite as qemu_suite
-from tests.real.support_view import DISKS, MIB, add_disks, content, only_child, stored, view_remains
-from tests.real.support_vm import VMID, api as api, vm as vm
-from tests.real.support_writer import FORK_WITH_WRITER, Writer
+from tests.real.backup.support_view import DISKS, MIB, add_disks, content, only_child, stored, view_remains
+from tests.real.vms.support_qemu10 import qemu_release as qemu_release, qemu_suite as qemu_suite
+from tests.real.vms.support_vm import VMID, api as api, vm as vm
+from tests.real.vms.support_writer import FORK_WITH_WRITER, Writer
 from tests.support.private_mounts import mount
 
 pytestmark = [pytest.mark.real, pytest.mark.timeout(900), FORK_WITH_WRITER]

@@ -21,11 +21,11 @@ from quorate.guests.qemu.disk_view.running import RunningView
 from quorate.guests.qemu.qmp.monitor import ask
 from quorate.guests.qemu.run import control
 from quorate.guests.qemu.run.events import EventServer
-from tests.real.support_backup import Session, back_up, kill_self, run_until_killed, unpack
-from tests.real.support_qemu10 import qemu_release as qemu_release, qemu_suite as qemu_suite
-from tests.real.support_view import DISKS, add_disks, children, stored, view_remains
-from tests.real.support_vm import PM_CONTROL, POWER_OFF, SECONDS, VMID, api as api, vm as vm
-from tests.real.support_writer import FORK_WITH_WRITER, Writer
+from tests.real.backup.support_backup import Session, back_up, kill_self, run_until_killed, unpack
+from tests.real.backup.support_view import DISKS, add_disks, children, stored, view_remains
+from tests.real.vms.support_qemu10 import qemu_release as qemu_release, qemu_suite as qemu_suite
+from tests.real.vms.support_vm import PM_CONTROL, POWER_OFF, SECONDS, VMID, api as api, vm as vm
+from tests.real.vms.support_writer import FORK_WITH_WRITER, Writer
 
 pytestmark = [pytest.mark.real, pytest.mark.timeout(900), FORK_WITH_WRITER]
 

@@ -17,8 +17,8 @@ from quorate.guests.qemu.config.configuration import is_locked, read_config
 from quorate.node.host import Host
 from quorate.schema import ApiError
 from quorate.storage.storages import Storages
-from tests.real.support_backup import kill_self, run_until_killed
-from tests.real.support_view import stored
+from tests.real.backup.support_backup import kill_self, run_until_killed
+from tests.real.backup.support_view import stored
 from tests.support.guests.vm_api import api as api
 from tests.support.private_mounts import mount, private_mounts
 

@@ -20,7 +20,7 @@ from quorate.guests.lxc.jail import unpack
 from quorate.guests.workflows.container import Container
 from quorate.guests.workflows.destroy import destroy_guest
 from quorate.storage import stall
-from tests.real.support_templates import (
+from tests.real.containers.support_templates import (
     BASE,
     compressed,
     directory,
@@ -33,7 +33,7 @@ from tests.real.support_templates import (
     symlink,
     tar,
 )
-from tests.real.support_volumes import api as api, node as node, sh
+from tests.real.containers.support_volumes import api as api, node as node, sh
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAABAgMEBQYHCAkKCwwNDg8QERITFBUWFxgZGhscHR4f me@example"
 NOISE = random.Random(1).randbytes(1 << 20)

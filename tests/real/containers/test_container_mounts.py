@@ -13,7 +13,7 @@ from quorate.cfs.client import Cfs, Member, Members
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.recovery_notes import Note, Role, write_note
 from quorate.guests.lxc.disks import file_systems, mounts, volumes
-from tests.real.support_volumes import api as api, node as node, sh
+from tests.real.containers.support_volumes import api as api, node as node, sh
 
 IMAGE = "/disks/images/100/vm-100-disk-0.raw"
 

@@ -12,7 +12,7 @@ from quorate.guests.lxc.config.options import mount_points
 from quorate.guests.lxc.disks import tree_changes
 from quorate.guests.lxc.disks.tree_copy import SOURCE, TARGET, TreeCopy, opened_volume
 from quorate.guests.lxc.jail.sandbox import sandbox
-from tests.real.support_volumes import (
+from tests.real.containers.support_volumes import (
     DESCRIBE,
     SAMPLES,
     api as api,

@@ -10,7 +10,7 @@ from quorate.guests.lxc.disks import file_systems, tree_copy
 from quorate.guests.lxc.disks.snapshots import snapshot_volumes
 from quorate.guests.lxc.run.freezing import frozen_file_systems
 from quorate.schema import ApiError
-from tests.real.support_volumes import (
+from tests.real.containers.support_volumes import (
     DESCRIBE,
     SAMPLES,
     api as api,

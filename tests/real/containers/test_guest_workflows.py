@@ -10,7 +10,11 @@ from quorate.base.process.fork import fork_child
 from quorate.cfs.client import Cfs
 from quorate.guests.workflows.registry import TYPES
 from quorate.schema import ApiError
-from tests.real.support_volumes import api as api, node as node, read_only_machine as read_only_machine
+from tests.real.containers.support_volumes import (
+    api as api,
+    node as node,
+    read_only_machine as read_only_machine,
+)
 
 pytestmark = [
     pytest.mark.usefixtures("read_only_machine"),

@@ -20,8 +20,15 @@ from quorate.doctor.checks.templates import check_template_indexes
 from quorate.guests.lxc import create
 from quorate.schema import ApiError
 from quorate.storage.content import template_index
-from tests.real.support_templates import BASE, index_record, oci_files, publisher, signed_index, tar
-from tests.real.support_volumes import api as api, node as node
+from tests.real.containers.support_templates import (
+    BASE,
+    index_record,
+    oci_files,
+    publisher,
+    signed_index,
+    tar,
+)
+from tests.real.containers.support_volumes import api as api, node as node
 
 CONTENT = gzip.compress(tar(files=BASE), mtime=0)
 INDEX = "".join(

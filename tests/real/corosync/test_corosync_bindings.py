@@ -26,7 +26,14 @@ from quorate.corosync.errors import (
 )
 from quorate.corosync.quorum import Quorum
 from quorate.corosync.votequorum import Flag, NodeState, Votequorum
-from tests.real.corosync_host import CorosyncHost, config, connect, corosync_host, set_link, wait_until
+from tests.real.corosync.corosync_host import (
+    CorosyncHost,
+    config,
+    connect,
+    corosync_host,
+    set_link,
+    wait_until,
+)
 
 pytestmark = [
     pytest.mark.real,

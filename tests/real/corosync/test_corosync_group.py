@@ -23,7 +23,14 @@ from quorate.pmxcfs.dfsm.machine import Machine
 from quorate.pmxcfs.status import clinfo, status
 from quorate.pmxcfs.status.status import Status
 from quorate.pmxcfs.tree.tree import Tree
-from tests.real.corosync_host import CorosyncHost, config, connect, corosync_host, set_link, wait_until
+from tests.real.corosync.corosync_host import (
+    CorosyncHost,
+    config,
+    connect,
+    corosync_host,
+    set_link,
+    wait_until,
+)
 
 pytestmark = [
     pytest.mark.real,

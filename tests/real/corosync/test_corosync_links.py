@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from quorate.corosync.links import read_links, read_quorum
-from tests.real.corosync_host import config, connect, corosync_host, set_link, wait_until
+from tests.real.corosync.corosync_host import config, connect, corosync_host, set_link, wait_until
 
 pytestmark = [
     pytest.mark.real,

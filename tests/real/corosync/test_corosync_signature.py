@@ -9,7 +9,7 @@ import pytest
 
 from quorate.corosync.signature import is_signed_with
 from quorate.node.net.udp_echo import Echo, Place
-from tests.real.corosync_host import config, corosync_host, wait_until
+from tests.real.corosync.corosync_host import config, corosync_host, wait_until
 
 pytestmark = [
     pytest.mark.real,

@@ -11,7 +11,7 @@ import pytest
 from quorate.base.process.commands import run_command
 from quorate.cluster.votes import plan_expected
 from quorate.corosync.expected_votes import STATUS, Count, lower_again, lowered, parse_status
-from tests.real.corosync_host import CorosyncHost, config, corosync_host, wait_until
+from tests.real.corosync.corosync_host import CorosyncHost, config, corosync_host, wait_until
 
 pytestmark = [
     pytest.mark.real,

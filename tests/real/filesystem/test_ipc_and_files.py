@@ -12,7 +12,7 @@ import pytest
 
 from quorate.base.settings import Settings
 from quorate.ipc.client import Client
-from tests.real.pmxcfs_world import NODE, World, a_world
+from tests.real.filesystem.pmxcfs_world import NODE, World, a_world
 
 pytestmark = pytest.mark.real
 

@@ -28,8 +28,8 @@ from quorate.pmxcfs.ipc.server import MAX_CLIENTS
 from quorate.statd.cycle import Cycle, Readers
 from quorate.statd.guestreader import GuestReader
 from quorate.tasks import run_foreground
-from tests.real.libqb import QbClient
-from tests.real.pmxcfs_world import NODE, World, a_world
+from tests.real.filesystem.libqb import QbClient
+from tests.real.filesystem.pmxcfs_world import NODE, World, a_world
 
 pytestmark = pytest.mark.real
 

@@ -18,7 +18,7 @@ import pytest
 from quorate.ipc import codec, operations
 from quorate.ipc.client import Client
 from quorate.ipc.operations import Op
-from tests.real.ipc_host import (
+from tests.real.filesystem.ipc_host import (
     DEAR_PORTIONS,
     OP_BYTES,
     OP_DEAR,
@@ -33,7 +33,7 @@ from tests.real.ipc_host import (
     user,
     wait_for,
 )
-from tests.real.libqb import QbClient
+from tests.real.filesystem.libqb import QbClient
 
 pytestmark = pytest.mark.real
 

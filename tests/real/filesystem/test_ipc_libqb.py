@@ -14,8 +14,18 @@ from typing import Any
 import pytest
 
 from quorate.ipc import codec
-from tests.real.ipc_host import OP_BYTES, OP_STATE, WWW_DATA, Host, an_ipc_host, as_user, end, user, wait_for
-from tests.real.libqb import QbClient, QbError
+from tests.real.filesystem.ipc_host import (
+    OP_BYTES,
+    OP_STATE,
+    WWW_DATA,
+    Host,
+    an_ipc_host,
+    as_user,
+    end,
+    user,
+    wait_for,
+)
+from tests.real.filesystem.libqb import QbClient, QbError
 from tests.support.ipc_vectors import CLIENT_PID, IPC, exchanges
 
 pytestmark = pytest.mark.real

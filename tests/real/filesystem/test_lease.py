@@ -35,7 +35,7 @@ from quorate.pmxcfs.mount.cluster_submitter import ClusterSubmitter
 from quorate.pmxcfs.mount.mount import Mount
 from quorate.pmxcfs.mount.virtual import VirtualEntries
 from quorate.pmxcfs.tree.tree import Tree
-from tests.real.pmxcfs_world import a_world
+from tests.real.filesystem.pmxcfs_world import a_world
 from tests.simulation.node import rows_of
 from tests.support.filesystem.fake_kernel import NOW, Texts
 from tests.support.private_mounts import private_mounts

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.real.pmxcfs_calls import Call, create, local_mode, outcome, without_quorum, write
-from tests.real.pmxcfs_world import World, a_world
+from tests.real.filesystem.pmxcfs_calls import Call, create, local_mode, outcome, without_quorum, write
+from tests.real.filesystem.pmxcfs_world import World, a_world
 
 pytestmark = pytest.mark.real
 

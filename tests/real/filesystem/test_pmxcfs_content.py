@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from quorate.pmxcfs.mount.write_back import MAX_AGE
-from tests.real.pmxcfs_calls import create, names, read, write
-from tests.real.pmxcfs_world import World, a_world
+from tests.real.filesystem.pmxcfs_calls import create, names, read, write
+from tests.real.filesystem.pmxcfs_world import World, a_world
 
 pytestmark = pytest.mark.real
 

@@ -16,8 +16,8 @@ import pytest
 
 from quorate.base.settings import Settings
 from quorate.cli.commands import pmxcfs_check
-from tests.real.crash_writers import Writer, difference
-from tests.real.pmxcfs_world import World, a_world
+from tests.real.filesystem.crash_writers import Writer, difference
+from tests.real.filesystem.pmxcfs_world import World, a_world
 from tests.support.seeds import seed_of_run
 
 KILLS = int(os.environ.get("QUORATE_TEST_KILLS", "40"))

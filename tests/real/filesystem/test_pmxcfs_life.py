@@ -15,8 +15,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.real.pmxcfs_calls import write
-from tests.real.pmxcfs_world import LIMIT, NODE, World, a_world
+from tests.real.filesystem.pmxcfs_calls import write
+from tests.real.filesystem.pmxcfs_world import LIMIT, NODE, World, a_world
 
 pytestmark = pytest.mark.real
 

@@ -18,7 +18,7 @@ from quorate.access.second_factor import SecondFactorError
 from quorate.access.totp import TotpKey
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
-from tests.real.pmxcfs_world import CLONE, NODE, World, a_world
+from tests.real.filesystem.pmxcfs_world import CLONE, NODE, World, a_world
 
 pytestmark = [
     pytest.mark.real,

@@ -15,7 +15,7 @@ import pytest
 
 from quorate.pmxcfs.store.sqlite import Store
 from quorate.pmxcfs.tree.tree import Tree
-from tests.real.store_victim import NOW, VERSION_BYTES, run, step
+from tests.real.filesystem.store_victim import NOW, VERSION_BYTES, run, step
 from tests.support.seeds import seed_of_run
 
 pytestmark = [pytest.mark.real, pytest.mark.timeout(300)]

@@ -17,10 +17,10 @@ from quorate.guests.replication.bitmaps.remote import RemoteTarget
 from quorate.guests.replication.bitmaps.sender import Offer
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
-from tests.real.support_replica import JOB, ReplicaNode
-from tests.real.support_view import MIB, add_disks, path_of, stored, view_remains
-from tests.real.support_vm import PM_CONTROL, POWER_OFF, VMID, api as api, vm as vm
-from tests.real.support_writer import CLUSTER, Writer
+from tests.real.backup.support_view import MIB, add_disks, path_of, stored, view_remains
+from tests.real.replication.support_replica import JOB, ReplicaNode
+from tests.real.vms.support_vm import PM_CONTROL, POWER_OFF, VMID, api as api, vm as vm
+from tests.real.vms.support_writer import CLUSTER, Writer
 
 pytestmark = pytest.mark.real
 

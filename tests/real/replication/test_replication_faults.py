@@ -19,11 +19,11 @@ from quorate.guests.core.replicas.method import ReplicationError
 from quorate.guests.qemu.disk_view.locks import open_purposes
 from quorate.guests.replication.bitmaps.remote import RemoteTarget
 from quorate.storage.names import StorageError
-from tests.real.support_qemu10 import qemu_release as qemu_release, qemu_suite as qemu_suite
-from tests.real.support_replica import ReplicaNode
-from tests.real.support_view import DISKS, add_disks, stored, view_remains
-from tests.real.support_vm import VMID, api as api, vm as vm
-from tests.real.support_writer import Writer
+from tests.real.backup.support_view import DISKS, add_disks, stored, view_remains
+from tests.real.replication.support_replica import ReplicaNode
+from tests.real.vms.support_qemu10 import qemu_release as qemu_release, qemu_suite as qemu_suite
+from tests.real.vms.support_vm import VMID, api as api, vm as vm
+from tests.real.vms.support_writer import Writer
 from tests.support.seeds import seed_of_run
 
 pytestmark = pytest.mark.real

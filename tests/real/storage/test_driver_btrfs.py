@@ -19,7 +19,7 @@ from quorate.storage.backends.btrfs.commands import MAGIC
 from quorate.storage.driver import Feature
 from quorate.storage.names import StorageError, VolumeExistsError, VolumeInUseError
 from quorate.storage.storages import Storages
-from tests.lab.support_node_contract import CASES, GUEST, MIB, OTHER, SIZE, Subject, pattern, run_case
+from tests.lab.storage.support_node_contract import CASES, GUEST, MIB, OTHER, SIZE, Subject, pattern, run_case
 from tests.support.private_mounts import private_mounts
 
 pytestmark = pytest.mark.real

@@ -6,7 +6,7 @@ from quorate.base.settings import Settings
 from quorate.config.storage import parse_storages
 from quorate.node.host import Host
 from quorate.storage.storages import Storages
-from tests.lab.support_node_contract import CASES, Subject, run_case
+from tests.lab.storage.support_node_contract import CASES, Subject, run_case
 
 pytestmark = pytest.mark.real
 

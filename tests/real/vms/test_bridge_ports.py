@@ -9,7 +9,7 @@ import pytest
 from quorate.guests.qemu.run import taps
 from quorate.node.net.bridge_ports import BridgeError, Port, attach, detach
 from quorate.schema import ApiError
-from tests.real.support_vm import VMID, api as api, vm as vm
+from tests.real.vms.support_vm import VMID, api as api, vm as vm
 from tests.support.links import ip, link
 from tests.support.private_network import private_network
 

@@ -27,7 +27,7 @@ from lab.guests.checking_guest import (
     qemu_arguments,
 )
 from lab.roots.qemu_release import PROGRAM, launcher
-from tests.real.support_qemu10 import qemu_suite as qemu_suite
+from tests.real.vms.support_qemu10 import qemu_suite as qemu_suite
 
 pytestmark = pytest.mark.real
 

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from quorate.guests.qemu.qmp.monitor import human_command
-from tests.real import support_vm
+from tests.real.vms import support_vm
 
 pytestmark = pytest.mark.real
 

@@ -14,8 +14,8 @@ from lab.guests.hardware_guest import HARDWARE_GUEST
 from lab.waiting import wait_for
 from quorate.guests.qemu.config.configuration import write_config
 from quorate.schema import ApiError
-from tests.real.support_backup import back_up, unpack
-from tests.real.support_vm import VMID, api as api, vm as vm
+from tests.real.backup.support_backup import back_up, unpack
+from tests.real.vms.support_vm import VMID, api as api, vm as vm
 from tests.support.links import ip, link
 from tests.support.private_network import private_network
 

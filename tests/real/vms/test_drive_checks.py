@@ -5,7 +5,7 @@ import pytest
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.config.configuration import write_config
 from quorate.schema import ApiError
-from tests.real.support_vm import VMID, api as api, vm as vm
+from tests.real.vms.support_vm import VMID, api as api, vm as vm
 
 pytestmark = pytest.mark.long
 

@@ -18,7 +18,7 @@ from quorate.cli.commands.qm import main as qm_program
 from quorate.guests.qemu.agent import guest_agent
 from quorate.guests.qemu.run.runtime import RuntimeFiles
 from quorate.schema import ApiError
-from tests.real.support_agent import sandboxed_agent
+from tests.real.vms.support_agent import sandboxed_agent
 from tests.support.guests.agent_vm import running_vm
 from tests.unit.api.cluster_world import Api
 

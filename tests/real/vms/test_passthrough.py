@@ -16,7 +16,7 @@ from quorate.guests.qemu.qmp.monitor import human_command
 from quorate.guests.qemu.run import control
 from quorate.guests.qemu.run.release import vms_with_records
 from quorate.schema import ApiError
-from tests.real.support_vm import SECONDS, VMID, api as api, vm as vm
+from tests.real.vms.support_vm import SECONDS, VMID, api as api, vm as vm
 from tests.support.fake_sysfs import FakeSysfs
 
 pytestmark = [pytest.mark.real, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]

@@ -19,7 +19,7 @@ from quorate.cfs.client import Cfs
 from quorate.cli.commands.pvesm import main as pvesm
 from quorate.cli.commands.qm import main as qm
 from quorate.storage.storages import Storages
-from tests.real.support_vm import api as api, vm as vm
+from tests.real.vms.support_vm import api as api, vm as vm
 from tests.support.guests.disk_import import make_image
 from tests.support.guests.ovf_samples import VMWARE
 from tests.support.guests.vm_api import PUBLIC_KEY

@@ -9,7 +9,7 @@ from quorate.guests.qemu.qmp.monitors import Monitors
 from quorate.node.usage import Memory, NodeUsage, Space
 from quorate.statd.cycle import Cycle, Readers
 from quorate.statd.guestreader import GuestReader
-from tests.real.support_vm import SECONDS, VMID, api as api, vm as vm
+from tests.real.vms.support_vm import SECONDS, VMID, api as api, vm as vm
 from tests.support.cluster.published_status import Told
 from tests.support.guests.qemu_host import pytestmark as pytestmark
 

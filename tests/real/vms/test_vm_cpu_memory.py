@@ -19,7 +19,7 @@ from quorate.guests.qemu.run.launch import launch
 from quorate.guests.qemu.run.release import release_node, vms_with_records
 from quorate.guests.qemu.run.runtime import wait_for_end
 from quorate.schema import ApiError
-from tests.real.support_vm import VMID, api as api, vm as vm
+from tests.real.vms.support_vm import VMID, api as api, vm as vm
 from tests.support.guests.qemu_arguments import values
 from tests.support.guests.qemu_host import host as host, pytestmark as pytestmark
 from tests.support.guests.vm_api import create

@@ -16,7 +16,7 @@ from quorate.guests.qemu.run.events import EventServer
 from quorate.guests.qemu.run.release import vms_with_records
 from quorate.guests.qemu.run.runtime import wait_for_end
 from quorate.schema import ApiError
-from tests.real.support_vm import VMID, api as api, vm as vm
+from tests.real.vms.support_vm import VMID, api as api, vm as vm
 from tests.support.guests.qemu_host import pytestmark as pytestmark
 
 VOLUME = "disks:snippets/hook"

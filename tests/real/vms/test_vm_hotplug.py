@@ -18,8 +18,8 @@ from quorate.guests.qemu.hotplug.live import reconcile_vm
 from quorate.guests.qemu.qmp.monitor import human_command
 from quorate.guests.qemu.run import events
 from quorate.schema import ApiError
-from tests.real.support_hotplug import guest as guest, impatient as impatient
-from tests.real.support_vm import SECONDS, VMID, api as api, vm as vm
+from tests.real.vms.support_hotplug import guest as guest, impatient as impatient
+from tests.real.vms.support_vm import SECONDS, VMID, api as api, vm as vm
 from tests.support.fake_sysfs import FakeSysfs
 from tests.support.private_network import private_network
 

@@ -5,7 +5,7 @@ import pytest
 from quorate.cfs.client import Cfs
 from quorate.guests.qemu.qmp.monitor import human_command
 from quorate.schema import ApiError
-from tests.real.support_vm import BOOT_SECTOR, VMID, api as api, vm as vm
+from tests.real.vms.support_vm import BOOT_SECTOR, VMID, api as api, vm as vm
 
 pytestmark = pytest.mark.real
 

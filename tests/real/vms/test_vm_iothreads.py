@@ -5,7 +5,7 @@ import pytest
 from quorate.guests.qemu.hardware.disks import SAFE_IOTHREADS
 from quorate.guests.qemu.host.installed import qemu_version
 from quorate.guests.qemu.qmp.monitor import ask
-from tests.real.support_vm import VMID, api as api, vm as vm
+from tests.real.vms.support_vm import VMID, api as api, vm as vm
 
 pytestmark = [pytest.mark.real, pytest.mark.long]
 

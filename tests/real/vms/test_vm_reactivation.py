@@ -15,8 +15,8 @@ from quorate.guests.qemu.qmp.monitor import Monitor, MonitorError, ask, state_of
 from quorate.guests.qemu.run.launch import launch
 from quorate.guests.qemu.run.run_state import reactivate_disks
 from quorate.storage.storages import Storages
-from tests.real.support_qemu10 import qemu_release as qemu_release, qemu_suite as qemu_suite
-from tests.real.support_vm import api as api, vm as vm
+from tests.real.vms.support_qemu10 import qemu_release as qemu_release, qemu_suite as qemu_suite
+from tests.real.vms.support_vm import api as api, vm as vm
 from tests.support.guests.qemu_host import CONF, VMID, host as host, pytestmark as pytestmark
 
 

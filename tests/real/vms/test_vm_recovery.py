@@ -27,7 +27,7 @@ from quorate.guests.workflows import actions
 from quorate.guests.workflows.ha_recovery import take_over
 from quorate.guests.workflows.registry import load_guest
 from quorate.storage.storages import Storages
-from tests.real.support_vm import SECONDS, VMID, api as api, vm as vm
+from tests.real.vms.support_vm import SECONDS, VMID, api as api, vm as vm
 
 
 @pytest.fixture(autouse=True)

@@ -17,7 +17,7 @@ import pytest
 from quorate.guests.qemu.qmp import monitor
 from quorate.guests.qemu.run.run_state import paused_by_io_error
 from quorate.schema import ApiError
-from tests.real.support_vm import api as api, vm as vm
+from tests.real.vms.support_vm import api as api, vm as vm
 from tests.support.guests.stalled_qemu import stalled
 
 pytestmark = pytest.mark.real

@@ -18,7 +18,7 @@ from quorate.guests.qemu.run import control
 from quorate.guests.qemu.state import saved_state
 from quorate.guests.workflows.node_actions import LocalPower
 from quorate.schema import ApiError
-from tests.real.support_vm import SECONDS, TRACE, VMID, api as api, vm as vm
+from tests.real.vms.support_vm import SECONDS, TRACE, VMID, api as api, vm as vm
 from tests.support.faulty_storage import faulty_storage
 from tests.support.guests.qemu_host import pytestmark as pytestmark
 from tests.support.guests.stalled_qemu import stalled

@@ -14,7 +14,7 @@ from quorate.guests.qemu.run.command import CPU_MODELS
 from quorate.guests.qemu.run.launch import launch
 from quorate.schema import ApiError
 from quorate.storage.storages import Storages
-from tests.real.support_vm import VMID, api as api, vm as vm
+from tests.real.vms.support_vm import VMID, api as api, vm as vm
 from tests.support.guests.qemu_host import CONF, host as host, pytestmark as pytestmark
 
 

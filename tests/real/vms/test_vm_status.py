@@ -9,7 +9,7 @@ import pytest
 from quorate.api.operations.nodes.guest import status as guest_status
 from quorate.cfs.state import ClusterState
 from quorate.guests.qemu.qmp.monitor import Monitor
-from tests.real.support_vm import VMID, api as api, vm as vm
+from tests.real.vms.support_vm import VMID, api as api, vm as vm
 from tests.unit.api.cluster_world import World
 
 pytestmark = pytest.mark.real

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from playwright.sync_api import Locator, Page, expect
 
-from tests.real.api_host import PASSWORDS, ApiHost, Session
-from tests.real.web_page import Visitor
+from tests.real.api.api_host import PASSWORDS, ApiHost, Session
+from tests.real.web.web_page import Visitor
 
 pytestmark = [
     pytest.mark.real,

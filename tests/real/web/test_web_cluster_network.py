@@ -10,9 +10,9 @@ from urllib.parse import parse_qs, urlparse
 import pytest
 from playwright.sync_api import Locator, Request, Route, expect
 
-from tests.lab.support_web import DESK, PHONE, barriers, excess
-from tests.real.api_host import ApiHost
-from tests.real.web_page import Visitor, a_cluster
+from tests.lab.web.support_web import DESK, PHONE, barriers, excess
+from tests.real.api.api_host import ApiHost
+from tests.real.web.web_page import Visitor, a_cluster
 
 pytestmark = [
     pytest.mark.real,

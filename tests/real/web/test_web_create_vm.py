@@ -9,11 +9,11 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from playwright.sync_api import expect
 
-from tests.lab.support_web import barriers
-from tests.real.api_host import PASSWORDS
-from tests.real.pmxcfs_world import NODE
-from tests.real.web_forms import check_layout, fill, open_dialog, submit
-from tests.real.web_vm_node import VMS, browser as browser, host as host
+from tests.lab.web.support_web import barriers
+from tests.real.api.api_host import PASSWORDS
+from tests.real.filesystem.pmxcfs_world import NODE
+from tests.real.web.web_forms import check_layout, fill, open_dialog, submit
+from tests.real.web.web_vm_node import VMS, browser as browser, host as host
 
 pytestmark = [pytest.mark.real, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
 

@@ -6,9 +6,9 @@ import time
 import pytest
 from playwright.sync_api import expect
 
-from tests.real.api_host import PASSWORDS
-from tests.real.web_forms import check_layout, fill, open_dialog, row_action, submit, table_row
-from tests.real.web_page import a_cluster
+from tests.real.api.api_host import PASSWORDS
+from tests.real.web.web_forms import check_layout, fill, open_dialog, row_action, submit, table_row
+from tests.real.web.web_page import a_cluster
 from tests.support.web.cluster_files import put, read
 
 pytestmark = [pytest.mark.real, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]

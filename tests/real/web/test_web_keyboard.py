@@ -10,9 +10,9 @@ import pytest
 from playwright.sync_api import Route, expect
 
 from quorate.tasks import TaskStore, Upid
-from tests.lab.support_web import tab_to
-from tests.real.api_host import ApiHost
-from tests.real.web_page import Visitor, a_cluster
+from tests.lab.web.support_web import tab_to
+from tests.real.api.api_host import ApiHost
+from tests.real.web.web_page import Visitor, a_cluster
 
 pytestmark = [
     pytest.mark.real,

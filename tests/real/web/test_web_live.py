@@ -17,8 +17,8 @@ import pytest
 from playwright.sync_api import Locator, expect
 
 from quorate.tasks import Upid
-from tests.real.api_host import ApiHost
-from tests.real.web_page import Visitor
+from tests.real.api.api_host import ApiHost
+from tests.real.web.web_page import Visitor
 
 pytestmark = [
     pytest.mark.real,

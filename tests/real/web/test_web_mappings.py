@@ -5,7 +5,7 @@ import os
 import pytest
 from playwright.sync_api import expect
 
-from tests.real.web_forms import check_layout, fill, open_dialog, row_action, submit, table_row
+from tests.real.web.web_forms import check_layout, fill, open_dialog, row_action, submit, table_row
 from tests.support.fake_sysfs import FakeSysfs
 
 pytestmark = [pytest.mark.real, pytest.mark.long, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]

@@ -10,8 +10,8 @@ import pytest
 from playwright.sync_api import Locator, Route, expect
 
 from lab.waiting import wait_for
-from tests.real.api_host import PASSWORDS, ApiHost
-from tests.real.web_page import Visitor, a_cluster
+from tests.real.api.api_host import PASSWORDS, ApiHost
+from tests.real.web.web_page import Visitor, a_cluster
 from tests.support.web.join_information import LONG_ADDRESS, join_information
 
 pytestmark = [

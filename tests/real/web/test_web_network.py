@@ -14,8 +14,8 @@ from playwright.sync_api import Locator, Page, expect
 
 from lab.waiting import wait_for
 from quorate.node.net.network import RELOADERS
-from tests.real.api_host import ApiHost
-from tests.real.web_page import Visitor
+from tests.real.api.api_host import ApiHost
+from tests.real.web.web_page import Visitor
 
 pytestmark = [
     pytest.mark.real,

@@ -6,8 +6,8 @@ import os
 import pytest
 from playwright.sync_api import expect
 
-from tests.real.api_host import PASSWORDS
-from tests.real.web_forms import check_layout, fill, open_dialog, row_action, submit, table_row
+from tests.real.api.api_host import PASSWORDS
+from tests.real.web.web_forms import check_layout, fill, open_dialog, row_action, submit, table_row
 from tests.support.notification_servers import Http, serving
 
 pytestmark = [pytest.mark.real, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]

@@ -13,9 +13,9 @@ from playwright.sync_api import Page, Route, expect
 
 from quorate.cluster.joining.joinlocal import JoinSteps
 from quorate.tasks import TaskStore, Upid
-from tests.lab.support_web import barriers
-from tests.real.api_host import PASSWORDS, ApiHost
-from tests.real.web_page import Visitor, a_cluster
+from tests.lab.web.support_web import barriers
+from tests.real.api.api_host import PASSWORDS, ApiHost
+from tests.real.web.web_page import Visitor, a_cluster
 
 pytestmark = [
     pytest.mark.real,

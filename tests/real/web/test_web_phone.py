@@ -10,9 +10,9 @@ from playwright.sync_api import Locator, expect
 
 from quorate.cluster.joining.joinlocal import JoinSteps
 from quorate.tasks import TaskStore, Upid
-from tests.lab.support_web import DESK, PHONE, barriers, excess
-from tests.real.api_host import ApiHost
-from tests.real.web_page import Visitor, a_cluster
+from tests.lab.web.support_web import DESK, PHONE, barriers, excess
+from tests.real.api.api_host import ApiHost
+from tests.real.web.web_page import Visitor, a_cluster
 from tests.support.web.join_information import LONG_ADDRESS, join_information
 
 pytestmark = [

@@ -7,9 +7,9 @@ import time
 import pytest
 from playwright.sync_api import expect
 
-from tests.lab.support_web import barriers
-from tests.real.api_host import ApiHost
-from tests.real.web_forms import check_layout, fill, open_dialog, row_action, submit, table_row
+from tests.lab.web.support_web import barriers
+from tests.real.api.api_host import ApiHost
+from tests.real.web.web_forms import check_layout, fill, open_dialog, row_action, submit, table_row
 from tests.support.web.cluster_files import put, read
 
 pytestmark = [

@@ -13,9 +13,9 @@ import pytest
 from playwright.sync_api import expect
 
 from lab.waiting import wait_for
-from tests.real import web_vm_node
-from tests.real.api_host import PASSWORDS, USERS
-from tests.real.web_forms import check_layout, fill, open_dialog, row_action, submit, table_row
+from tests.real.api.api_host import PASSWORDS, USERS
+from tests.real.web import web_vm_node
+from tests.real.web.web_forms import check_layout, fill, open_dialog, row_action, submit, table_row
 from tests.support.guests.ova import DISK, archive
 from tests.support.guests.ovf_samples import VMWARE
 

@@ -5,8 +5,8 @@ import os
 import pytest
 from playwright.sync_api import expect
 
-from tests.real.api_host import PASSWORDS, ApiHost
-from tests.real.web_forms import check_layout, open_dialog, table_row
+from tests.real.api.api_host import PASSWORDS, ApiHost
+from tests.real.web.web_forms import check_layout, open_dialog, table_row
 from tests.support.apt_repository import publish, stanza
 
 pytestmark = [pytest.mark.real, pytest.mark.long, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]

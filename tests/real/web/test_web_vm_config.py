@@ -8,9 +8,9 @@ import pytest
 from playwright.sync_api import expect
 
 from lab.waiting import wait_for
-from tests.real.api_host import PASSWORDS, USERS
-from tests.real.web_forms import check_layout, fill, open_dialog, row_action, submit
-from tests.real.web_vm_node import VMS, browser as browser, host as host
+from tests.real.api.api_host import PASSWORDS, USERS
+from tests.real.web.web_forms import check_layout, fill, open_dialog, row_action, submit
+from tests.real.web.web_vm_node import VMS, browser as browser, host as host
 
 pytestmark = [
     pytest.mark.real,

@@ -7,10 +7,10 @@ import socket
 import pytest
 from playwright.sync_api import expect
 
-from tests.real.api_host import PASSWORDS
-from tests.real.pmxcfs_world import NODE
-from tests.real.web_forms import check_layout, fill, open_dialog, submit
-from tests.real.web_vm_node import VMS, browser as browser, host as host
+from tests.real.api.api_host import PASSWORDS
+from tests.real.filesystem.pmxcfs_world import NODE
+from tests.real.web.web_forms import check_layout, fill, open_dialog, submit
+from tests.real.web.web_vm_node import VMS, browser as browser, host as host
 
 pytestmark = [pytest.mark.real, pytest.mark.long, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
 

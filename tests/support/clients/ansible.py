@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from lab.collection import COLLECTIONS
-from tests.lab.support_network import outside
+from tests.lab.cluster.support_network import outside
 
 SECONDS = 300
 

@@ -8,7 +8,7 @@ from quorate.pmxcfs.store.journal import Journal
 from quorate.pmxcfs.store.persistence import Persistence
 from quorate.pmxcfs.store.sqlite import Store
 from quorate.pmxcfs.tree.tree import Tree
-from tests.real.store_victim import step
+from tests.real.filesystem.store_victim import step
 
 NOW = 1_700_000_000
 

@@ -7,10 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from lab import Node, Process, wait_for
-from tests.lab.support_fs import (
-    service_is_up,
-    start_script,
-)
+from tests.lab.filesystem.support_fs import service_is_up, start_script
 
 ANSWER_SECONDS = 60.0
 KILLED = r"pve-cluster\.service: (Main process exited, code=killed|Failed with result 'signal')"

@@ -6,7 +6,7 @@ import pytest
 from playwright.sync_api import expect
 
 from lab.roots.base import ROOT_PASSWORD
-from tests.lab.support_web import DESK, PATIENCE, PHONE, Person, browser_in
+from tests.lab.web.support_web import DESK, PATIENCE, PHONE, Person, browser_in
 
 TASK_MS = 240_000.0
 PASSWORD = "a long password"

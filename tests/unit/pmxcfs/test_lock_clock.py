@@ -11,7 +11,7 @@ from quorate.pmxcfs.base.wire import FsMessage, FsOp, Unlock
 from quorate.pmxcfs.mount.submitter import LocalSubmitter
 from quorate.pmxcfs.tree.tree import Tree
 from tests.support.filesystem.fake_kernel import NOW, Kernel, setattr_body
-from tests.unit.pmxcfs.playbook import Node, Ring
+from tests.unit.pmxcfs.replication.playbook import Node, Ring
 
 LOCK = b"priv/lock/held"
 

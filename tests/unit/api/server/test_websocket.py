@@ -28,7 +28,7 @@ from quorate.api.http.websocket import (
     wants_upgrade,
 )
 from quorate.schema import ApiError
-from tests.real.console_client import frame as client_frame
+from tests.real.api.console_client import frame as client_frame
 
 HEADERS = {
     "connection": "Upgrade",

@@ -1,0 +1,459 @@
+"""What the run with generated values calls, as whom, and what it expects (test_api_schemathesis)."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from quorate.api.operations.nodes.qemu import agent
+from tests.real.filesystem.pmxcfs_world import NODE
+
+WRITES: Final = re.compile(
+    r"\w+ (/access/(users|groups|roles|acl|domains)\b.*|/pools.*|/cluster/options"
+    r"|/nodes/{node}/(certificates/custom|config|dns|hosts|time|network/{iface}))"
+    r"|(POST|DELETE) /nodes/{node}/network"
+)
+"""What an administrator may change here: nothing but files of the temporary cluster and node."""
+PROBES: Final = tuple(
+    f"GET /nodes/{{node}}/{path}"
+    for path in (
+        *("disks/list", "disks/smart", "disks/lvm", "disks/lvmthin", "disks/zfs", "disks/zfs/{name}"),
+        *("scan/cifs", "scan/iscsi", "scan/lvm", "scan/lvmthin", "scan/nfs", "scan/zfs"),
+        *("apt/changelog", "apt/update", "apt/versions"),
+        "hardware/pci/{pci-id-or-mapping}/mdev",
+        "query-url-metadata",
+        "query-oci-repo-tags",
+    )
+)
+"""These would query this machine, or servers with generated names: never called with privileges."""
+RELAYS: Final = frozenset(
+    {
+        "GET /nodes/{node}/vncwebsocket",
+        *(f"GET /nodes/{{node}}/{kind}/{{vmid}}/vncwebsocket" for kind in ("qemu", "lxc")),
+        *PROBES,
+    }
+)
+"""What only who has a right may read."""
+SLOW: Final = re.compile(
+    r"/access/(ticket|vncticket|password|tfa|openid).*|.*/unlock-tfa|/cluster/config/tokens/.*"
+)
+"""Refusals take three seconds each, or lock somebody out. Called below, and by tests of their own."""
+
+PLACES: Final = {
+    "id": "100-0",
+    "sid": "vm:100",
+    "rule": "none",
+    "pci-id-or-mapping": "none",
+    "group": "none",
+    "agent": "fence_none",
+    "device": "none",
+    "node": NODE,
+    "userid": "carol@pve",
+    "tokenid": "tk",
+    "groupid": "ops",
+    "roleid": "Reader",
+    "realm": "corp",
+    "poolid": "web",
+    "iface": "eth0",
+    "osdid": "0",
+    "pos": "0",
+    "cidr": "10.0.0.1",
+    "flag": "noout",
+    "name": "none",
+    "service": "corosync",
+    "storage": "local",
+    "snapname": "none",
+}
+"""What stands for a placeholder where the object has to be there; tasks are added when they are made."""
+
+VMIDS: Final = {"qemu": "100", "lxc": "101"}
+
+SELDOM_VALID: Final = {
+    "POST /nodes/{node}/qemu/{vmid}/move_disk": {"disk": "scsi0", "storage": "local"},
+    "POST /nodes/{node}/qemu/{vmid}/clone": {"newid": "987"},
+    "POST /nodes/{node}/lxc/{vmid}/clone": {"newid": "987"},
+    "POST /nodes/{node}/aplinfo": {"storage": "local", "template": "none.tar.zst"},
+    "POST /nodes/{node}/vzdump": {"vmid": "100", "storage": "local"},
+}
+"""Valid bodies for operations whose generated ones rarely get as far as the permission check."""
+
+_HOUR: Final = {"timeframe": "hour"}
+_GRAPH: Final = {**_HOUR, "ds": "cpu"}
+QUERIES: Final = {
+    "GET /cluster/jobs/schedule-analyze": {"schedule": "daily"},
+    "GET /nodes/{node}/qemu/{vmid}/feature": {"feature": "copy"},
+    "GET /nodes/{node}/lxc/{vmid}/feature": {"feature": "copy"},
+    "GET /nodes/{node}/rrddata": _HOUR,
+    "GET /nodes/{node}/rrd": _GRAPH,
+    "GET /nodes/{node}/qemu/{vmid}/rrddata": _HOUR,
+    "GET /nodes/{node}/qemu/{vmid}/rrd": _GRAPH,
+    "GET /nodes/{node}/lxc/{vmid}/rrddata": _HOUR,
+    "GET /nodes/{node}/lxc/{vmid}/rrd": _GRAPH,
+    "GET /nodes/{node}/storage/{storage}/rrddata": _HOUR,
+    "GET /nodes/{node}/storage/{storage}/rrd": {**_HOUR, "ds": "used"},
+}
+"""What a call needs beside its path."""
+
+_DAVE: Final = {"userid": "dave@pve"}
+_TOKEN: Final = {**_DAVE, "tokenid": "t1"}
+_JOIN_TOKEN: Final = {"token": "0123abcd"}
+_LDAP: Final = {"server1": "10.0.0.8", "base_dn": "dc=lab", "user_attr": "uid"}
+
+_CONTENT: Final = "/nodes/{node}/storage/{storage}/content"
+_MADE: Final = {"storage": "made"}
+_DISK: Final = {**_MADE, "volume": "100/vm-100-disk-0.raw"}
+
+_NOTIFICATIONS: Final = {
+    "endpoints/sendmail": {"mailto": "root"},
+    "endpoints/smtp": {"server": "127.0.0.1", "from-address": "root", "mailto": "root"},
+    "endpoints/gotify": {"server": "http://127.0.0.1", "token": "x"},
+    "endpoints/webhook": {"url": "http://127.0.0.1", "method": "post"},
+    "matchers": {"target": "mail-to-root"},
+}
+
+Call = tuple[str, dict[str, str], dict[str, str]]
+
+
+def _firewall_calls(base: str) -> list[Call]:
+    """Edit one level's file. The firewall stays disabled, and no daemon runs here."""
+    named, entry = {"name": "made"}, {"cidr": "10.0.0.0/8"}
+    lists = [("rules", "rules/{pos}", {}, {"type": "in", "action": "DROP"}, {"enable": "1"})]
+    before: list[Call] = [(f"PUT {base}/options", {}, {"enable": "0"})]
+    after: list[Call] = []
+    if base != "/nodes/{node}/firewall":
+        lists += [("aliases", "aliases/{name}", named, named | entry, entry)]
+        lists += [("ipset/{name}", "ipset/{name}/{cidr}", named, entry, {"nomatch": "1"})]
+        before += [(f"POST {base}/ipset", {}, named), (f"GET {base}/ipset/{{name}}", named, {})]
+        after += [(f"DELETE {base}/ipset/{{name}}", named, {})]
+    if base == "/cluster/firewall":
+        group = {"group": "made"}
+        lists += [("groups/{group}", "groups/{group}/{pos}", group, *lists[0][3:])]
+        before += [(f"POST {base}/groups", {}, group), (f"GET {base}/groups/{{group}}", group, {})]
+        after += [(f"DELETE {base}/groups/{{group}}", group, {})]
+    for path, item, places, new, change in lists:
+        before.append((f"POST {base}/{path}", places, new))
+        for method, parameters in (("PUT", change), ("GET", {}), ("DELETE", {})):
+            before.append((f"{method} {base}/{item}", places | entry, parameters))
+    return before + after
+
+
+def right_calls(password: str, console_ticket: str, running: str) -> list[Call]:
+    """Changes, in this order: operation, values in the path, parameters. They have to succeed, but for those
+    of WITHOUT_SUCCESS."""
+    confirmed = {"password": password}
+    levels = ("/cluster", "/nodes/{node}", "/nodes/{node}/qemu/{vmid}", "/nodes/{node}/lxc/{vmid}")
+    return [
+        *(call for level in levels for call in _firewall_calls(f"{level}/firewall")),
+        ("POST /access/ticket", {}, {"username": "admin@pve", **confirmed}),
+        (
+            "POST /access/vncticket",
+            {},
+            {"authid": "admin@pve", "vncticket": console_ticket, "path": f"/nodes/{NODE}"}
+            | {"privs": "Sys.Audit"},
+        ),
+        ("POST /access/openid/auth-url", {}, {"realm": "corp", "redirect-url": "https://node1"}),
+        ("POST /access/openid/login", {}, {"state": "s", "code": "c", "redirect-url": "https://node1"}),
+        *(
+            call
+            for kind, entry in (
+                ("pci", "path=01:00,id=8086:1521"),
+                ("usb", "id=0781:5581"),
+                ("dir", "path=/"),
+            )
+            for call in (
+                (f"POST /cluster/mapping/{kind}", {}, {"id": "made", "map": f"node={NODE},{entry}"}),
+                (f"PUT /cluster/mapping/{kind}/{{id}}", {"id": "made"}, {"description": "for a moment"}),
+                (f"GET /cluster/mapping/{kind}/{{id}}", {"id": "made"}, {}),
+                (f"DELETE /cluster/mapping/{kind}/{{id}}", {"id": "made"}, {}),
+            )
+        ),
+        ("POST /access/groups", {}, {"groupid": "made"}),
+        ("PUT /access/groups/{groupid}", {"groupid": "made"}, {"comment": "for a moment"}),
+        ("POST /access/users", {}, {**_DAVE, "password": "a long secret", "groups": "made"}),
+        ("PUT /access/users/{userid}", _DAVE, {"comment": "Dave", "enable": "1"}),
+        (
+            "PUT /access/password",
+            {},
+            {**_DAVE, "password": "another secret", "confirmation-password": password},
+        ),
+        ("POST /access/users/{userid}/token/{tokenid}", _TOKEN, {"comment": "for builds"}),
+        ("PUT /access/users/{userid}/token/{tokenid}", _TOKEN, {"privsep": "0"}),
+        ("DELETE /access/users/{userid}/token/{tokenid}", _TOKEN, {}),
+        ("POST /access/tfa/{userid}", _DAVE, {"type": "recovery", **confirmed}),
+        ("GET /access/tfa/{userid}/{id}", {**_DAVE, "id": "recovery"}, {}),
+        ("PUT /access/tfa/{userid}/{id}", {**_DAVE, "id": "recovery"}, {"enable": "0", **confirmed}),
+        ("DELETE /access/tfa/{userid}/{id}", {**_DAVE, "id": "recovery"}, confirmed),
+        ("PUT /access/users/{userid}/unlock-tfa", _DAVE, {}),
+        ("POST /access/roles", {}, {"roleid": "Made", "privs": "VM.Audit"}),
+        ("PUT /access/roles/{roleid}", {"roleid": "Made"}, {"privs": "Sys.Audit"}),
+        ("PUT /access/acl", {}, {"path": "/nodes", "roles": "Made", "users": "dave@pve"}),
+        ("DELETE /access/roles/{roleid}", {"roleid": "Made"}, {}),
+        ("DELETE /access/users/{userid}", _DAVE, {}),
+        ("DELETE /access/groups/{groupid}", {"groupid": "made"}, {}),
+        ("POST /access/domains", {}, {"realm": "made", "type": "ldap", **_LDAP}),
+        ("PUT /access/domains/{realm}", {"realm": "made"}, {"comment": "a directory"}),
+        ("DELETE /access/domains/{realm}", {"realm": "made"}, {}),
+        ("POST /pools", {}, {"poolid": "made"}),
+        ("PUT /pools", {}, {"poolid": "made", "comment": "new"}),
+        ("PUT /pools/{poolid}", {"poolid": "made"}, {"storage": "local"}),
+        ("PUT /pools/{poolid}", {"poolid": "made"}, {"storage": "local", "delete": "1"}),
+        ("DELETE /pools/{poolid}", {"poolid": "made"}, {}),
+        ("POST /pools", {}, {"poolid": "made"}),
+        ("DELETE /pools", {}, {"poolid": "made"}),
+        ("POST /storage", {}, {**_MADE, "type": "dir", "path": "/srv/made"}),
+        ("PUT /storage/{storage}", _MADE, {"content": "images"}),
+        (f"POST {_CONTENT}", _MADE, {"vmid": "100", "filename": "", "size": "1M"}),
+        (f"GET {_CONTENT}/{{volume}}", _DISK, {}),
+        (f"DELETE {_CONTENT}/{{volume}}", _DISK, {"delay": "30"}),
+        ("DELETE /storage/{storage}", _MADE, {}),
+        ("POST /cluster/config/tokens/{token}", _JOIN_TOKEN, {"secret": "guessed", "node": "n9"}),
+        ("DELETE /cluster/config/tokens/{token}", _JOIN_TOKEN, {}),
+        ("POST /cluster/backup", {}, {"id": "made", "schedule": "21:00", "all": "1"}),
+        ("PUT /cluster/backup/{id}", {"id": "made"}, {"prune-backups": "keep-last=3"}),
+        ("GET /cluster/backup/{id}", {"id": "made"}, {}),
+        ("GET /cluster/backup/{id}/included_volumes", {"id": "made"}, {}),
+        ("DELETE /cluster/backup/{id}", {"id": "made"}, {}),
+        ("PUT /cluster/options", {}, {"keyboard": "en-us", "next-id": "lower=200,upper=300"}),
+        ("PUT /nodes/{node}/config", {}, {"description": "a node"}),
+        ("DELETE /nodes/{node}/certificates/custom", {}, {}),
+        ("PUT /nodes/{node}/dns", {}, {"search": "example.org", "dns1": "10.99.0.3"}),
+        ("PUT /nodes/{node}/time", {}, {"timezone": "Europe/Vienna"}),
+        ("POST /nodes/{node}/hosts", {}, {"data": "127.0.0.1 localhost\n"}),
+        ("POST /nodes/{node}/network", {}, {"iface": "vmbr7", "type": "bridge"}),
+        ("PUT /nodes/{node}/network/{iface}", {"iface": "vmbr7"}, {"type": "bridge", "comments": "x"}),
+        ("DELETE /nodes/{node}/network/{iface}", {"iface": "vmbr7"}, {}),
+        ("DELETE /nodes/{node}/network", {}, {}),
+        *(
+            call
+            for path, values in _NOTIFICATIONS.items()
+            for call in (
+                (f"POST /cluster/notifications/{path}", {}, {"name": "made", **values}),
+                (f"PUT /cluster/notifications/{path}/{{name}}", {"name": "made"}, {"comment": "x"}),
+                (f"GET /cluster/notifications/{path}/{{name}}", {"name": "made"}, {}),
+                (f"DELETE /cluster/notifications/{path}/{{name}}", {"name": "made"}, {}),
+            )
+        ),
+        ("DELETE /nodes/{node}/tasks/{upid}", {"node": NODE, "upid": running}, {}),
+    ]
+
+
+_JOIN_TOKENS: Final = "needs a cluster, and root; test_join_tokens.py does it"
+_MACHINE: Final = "would change this machine; the lab's tests do it"
+_SYSTEMD: Final = "needs systemd; the lab's tests do it"
+_NETWORK: Final = "would change this machine; test_api_node_changes.py does it with a stand-in for ifreload"
+_CONSOLE: Final = "starts a shell on this machine; the tests of consoles do it"
+_NO_ENTRY: Final = "needs an entry in the cluster's files; test_what_clients_read.py does it"
+_REPLICATION: Final = "needs a second node and a guest; test_replication_api.py does it"
+_FAILOVER: Final = "needs a failed node; test_replica_failover.py does it"
+_FENCING: Final = "needs a fence agent; test_ha_fencing.py has one, and test_ha_power_fencing.py a BMC"
+_REFUSED: Final = "always refused: not supported"
+_MEMBERS: Final = "needs several members; tests with a stand-in for Corosync do it"
+_VM: Final = "needs QEMU; test_vm_operations.py and the lab's tests of VMs do it"
+_AGENT: Final = "needs a VM that runs; test_guest_agent_commands.py has a real agent"
+WITHOUT_SUCCESS: Final = {
+    **{
+        f"{method} {level}/firewall/trial": "needs an enabled firewall; test_firewall_operations has one"
+        for level in ("/cluster", "/nodes/{node}")
+        for method in ("POST", "DELETE")
+    },
+    **{f"GET /nodes/{{node}}/{kind}/{{vmid}}/firewall/simulate": "the guest has no NIC" for kind in VMIDS},
+    **dict.fromkeys(PROBES, "needs disks, packages or servers; other tests have them"),
+    **{
+        call.replace(" ", " /nodes/{node}/disks/"): _MACHINE
+        for kind in ("directory", "lvm", "lvmthin", "zfs")
+        for call in (f"POST {kind}", f"DELETE {kind}/{{name}}", "POST initgpt", "PUT wipedisk")
+    },
+    "POST /cluster/config": _MACHINE,
+    "POST /cluster/config/join": _MACHINE,
+    "POST /cluster/config/links": _MEMBERS,
+    "PUT /cluster/config/links/{link}": _MEMBERS,
+    "POST /cluster/config/qdevice": _MEMBERS,
+    "DELETE /cluster/config/qdevice": _MEMBERS,
+    "POST /cluster/config/qdevice/request": _MEMBERS,
+    "DELETE /cluster/config/links/{link}": _MEMBERS,
+    "PUT /cluster/config/nodes/{node}": _MEMBERS,
+    "PUT /cluster/config/nodes/{node}/name": _MEMBERS,
+    "PUT /cluster/config/name": _MEMBERS,
+    "POST /nodes/{node}/readdressed": "would change this machine; test_network_changes.py does it",
+    "POST /nodes/{node}/renamed": "would change this machine; test_network_changes.py does it",
+    "PUT /cluster/config/qdevice": _MEMBERS,
+    "POST /cluster/config/nodes/{node}": _MACHINE,
+    "DELETE /cluster/config/nodes/{node}": _MACHINE,
+    "POST /cluster/config/nodes/{node}/cleanup": "would change this machine; test_farewell.py does it",
+    "GET /cluster/config/ca": "there is none yet; test_join_tokens.py does it",
+    "GET /cluster/config/tokens": _JOIN_TOKENS,
+    "POST /cluster/config/tokens": _JOIN_TOKENS,
+    "POST /cluster/config/join/token": _JOIN_TOKENS,
+    "PUT /cluster/quorum": "needs a cluster; test_node_operations.py does it",
+    "POST /cluster/config/tokens/{token}": _JOIN_TOKENS,
+    "DELETE /cluster/config/tokens/{token}": _JOIN_TOKENS,
+    "POST /cluster/config/check": "needs a cluster to join; test_preflight.py does it",
+    "POST /cluster/config/probe": "needs a cluster; test_preflight.py does it",
+    "GET /cluster/config/join": "needs a cluster, which this node is not in; the lab's tests do it",
+    "PUT /access/tfa/{userid}/{id}": "recovery keys cannot be described; test_api_access.py changes others",
+    "POST /nodes/{node}/storage/{storage}/upload": "needs a file; test_api_proxmoxer.py sends one",
+    "POST /nodes/{node}/storage/{storage}/download-url": "needs a server; test_storage_download.py has one",
+    "POST /nodes/{node}/aplinfo": "needs a server; test_pveam.py has one",
+    "POST /nodes/{node}/storage/{storage}/build-template": "needs a mirror; test_template_build.py has one",
+    "POST /nodes/{node}/storage/{storage}/oci-registry-pull": "needs a registry; test_pveam.py has one",
+    "POST /nodes/{node}/lxc": "needs a template; test_container_create.py has some",
+    "DELETE /nodes/{node}/lxc/{vmid}": "would remove the container; test_container_create.py does it",
+    "GET /nodes/{node}/storage/{storage}/import-metadata": "needs an OVA; test_vm_import_ovf.py has one",
+    f"POST {_CONTENT}/{{volume}}": "needs a disk; test_storage_copy.py has one",
+    **{
+        call.replace(" ", " /nodes/{node}/lxc/{vmid}/"): "needs volumes; test_container_volumes.py has some"
+        for call in (
+            *(
+                "POST move_volume",
+                "PUT resize",
+                "POST clone",
+                "POST template",
+                "POST migrate",
+                "POST snapshot",
+            ),
+            *("DELETE snapshot/{snapname}", "PUT snapshot/{snapname}/config"),
+            "POST snapshot/{snapname}/rollback",
+        )
+    },
+    "POST /nodes/{node}/qemu/{vmid}/move_disk": "needs a disk; test_vm_disks.py has one",
+    "POST /nodes/{node}/certificates/custom": "needs a key of its own; test_own_certificates.py does it",
+    "POST /nodes/{node}/apt/update": "would change this machine; test_apt.py has a repository",
+    "POST /nodes/{node}/status": _MACHINE,
+    "POST /nodes/{node}/startall": _MACHINE,
+    "POST /nodes/{node}/stopall": _MACHINE,
+    "POST /nodes/{node}/suspendall": "needs running VMs; test_bulk_actions.py has some",
+    **{
+        f"POST /cluster/bulk-action/guest/{action}": "needs running VMs; test_bulk_actions.py has some"
+        for action in ("start", "shutdown", "suspend", "migrate")
+    },
+    "PUT /nodes/{node}/network": _NETWORK,
+    **dict.fromkeys(
+        (
+            *(f"{method} /nodes/{{node}}/management-bridge" for method in ("GET", "POST")),
+            "POST /nodes/{node}/network-confirm",
+        ),
+        "needs a node's real interfaces; test_host_network.py does it",
+    ),
+    "POST /nodes/{node}/termproxy": _CONSOLE,
+    "POST /nodes/{node}/wakeonlan": "sends into the network; test_pvenode.py does it on this host alone",
+    "POST /nodes/{node}/vncshell": _REFUSED,
+    "GET /nodes/{node}/vncwebsocket": _CONSOLE,
+    f"PUT {_CONTENT}/{{volume}}": "needs a backup; test_storage_changes.py does it",
+    **dict.fromkeys(
+        (
+            *("POST /nodes/{node}/vzdump", "POST /nodes/{node}/vzdump/verify"),
+            "GET /nodes/{node}/vzdump/extractconfig",
+            *(f"{method} /nodes/{{node}}/storage/{{storage}}/prunebackups" for method in ("GET", "DELETE")),
+        ),
+        "needs a guest or its backups; the tests in unit/backup have them",
+    ),
+    "GET /nodes/{node}/qemu/{vmid}/snapshot/{snapname}/config": _NO_ENTRY,
+    "GET /nodes/{node}/lxc/{vmid}/snapshot/{snapname}/config": _NO_ENTRY,
+    **{
+        f"{method} {prefix}/ceph/{path}": "needs Ceph; test_ceph_node.py and test_ceph_cluster.py have one"
+        for method, prefix, paths in (
+            ("GET", "/cluster", "status flags flags/{flag}"),
+            ("PUT", "/cluster", "flags flags/{flag}"),
+            ("GET", "/nodes/{node}", "status cfg/raw cfg/db cmd-safety mon mgr mds osd rules fs"),
+            ("GET", "/nodes/{node}", "pool pool/{name}/status"),
+            ("POST", "/nodes/{node}", "init start stop restart mon/{monid} mgr/{id} mds/{name} fs/{name}"),
+            ("POST", "/nodes/{node}", "pool osd osd/{osdid}/in osd/{osdid}/out osd/{osdid}/scrub"),
+            ("PUT", "/nodes/{node}", "pool/{name}"),
+            ("DELETE", "/nodes/{node}", "mon/{monid} mgr/{id} mds/{name} osd/{osdid} pool/{name}"),
+        )
+        for path in paths.split()
+    },
+    "POST /cluster/notifications/targets/{name}/test": "needs a server; test_notification_api.py has one",
+    "GET /cluster/ha/fencing/agents/{agent}": _FENCING,
+    "GET /cluster/ha/fencing/devices/{device}": _FENCING,
+    "POST /cluster/ha/fencing/devices": _FENCING,
+    "PUT /cluster/ha/fencing/devices/{device}": _FENCING,
+    "DELETE /cluster/ha/fencing/devices/{device}": _FENCING,
+    "PUT /cluster/ha/fencing/devices/{device}/nodes/{node}": _FENCING,
+    "DELETE /cluster/ha/fencing/devices/{device}/nodes/{node}": _FENCING,
+    "POST /cluster/ha/fencing/test": _FENCING,
+    "POST /cluster/ha/fencing/confirm-off": _FENCING,
+    "GET /cluster/ha/status/what-if": "needs the name of a node; test_what_if.py has it",
+    **{
+        call.replace(" ", " /cluster/ha/"): "needs guests or old groups; test_ha_operations.py has them"
+        for call in (
+            *(
+                "GET groups",
+                "POST groups",
+                "GET groups/{group}",
+                "PUT groups/{group}",
+                "DELETE groups/{group}",
+            ),
+            *("POST resources", "PUT resources/{sid}", "DELETE resources/{sid}", "POST resources/{sid}/stop"),
+            *(
+                "POST resources/{sid}/migrate",
+                "POST resources/{sid}/relocate",
+                "GET resources/{sid}/warnings",
+            ),
+            *("POST rules", "PUT rules/{rule}", "DELETE rules/{rule}"),
+        )
+    },
+    **{
+        f"POST /cluster/ha/status/{command}": "needs an HA master; test_ha_operations.py has its status"
+        for command in ("arm-ha", "disarm-ha", "node-maintenance")
+    },
+    "GET /cluster/ha/resources/{sid}": _NO_ENTRY,
+    "GET /cluster/ha/rules/{rule}": _NO_ENTRY,
+    "GET /nodes/{node}/replication/{id}": _NO_ENTRY,
+    "GET /nodes/{node}/replication/{id}/status": _NO_ENTRY,
+    "GET /nodes/{node}/replication/{id}/log": _REPLICATION,
+    "POST /nodes/{node}/replication/{id}/schedule_now": _REPLICATION,
+    "POST /cluster/replication/{id}/accept-loss": _FAILOVER,
+    "POST /nodes/{node}/lost-writes": _FAILOVER,
+    "POST /cluster/replication": _REPLICATION,
+    **{f"{method} /cluster/replication/{{id}}": _REPLICATION for method in ("GET", "PUT", "DELETE")},
+    "GET /nodes/{node}/services": _SYSTEMD,
+    "GET /nodes/{node}/services/{service}/state": _SYSTEMD,
+    "POST /nodes/{node}/services/{service}/start": _MACHINE,
+    "POST /nodes/{node}/services/{service}/stop": _MACHINE,
+    "POST /nodes/{node}/services/{service}/restart": _MACHINE,
+    "POST /nodes/{node}/services/{service}/reload": _MACHINE,
+    "POST /access/openid/auth-url": _REFUSED,
+    "POST /access/openid/login": _REFUSED,
+    "POST /nodes/{node}/qemu": _VM,
+    "DELETE /nodes/{node}/qemu/{vmid}": _VM,
+    "POST /nodes/{node}/migrateall": _VM,
+    **{
+        call.replace(
+            " ", " /nodes/{node}/lxc/{vmid}/"
+        ): "needs LXC; test_container_runs.py does it in the lab"
+        for call in (
+            "POST termproxy",
+            "GET vncwebsocket",
+            *(f"POST status/{name}" for name in ("start", "stop", "shutdown", "reboot")),
+        )
+    },
+    "PUT /nodes/{node}/lxc/{vmid}/config": "needs an option; test_container_config.py does it",
+    **{
+        f"POST /nodes/{{node}}/lxc/{{vmid}}/{name}": _REFUSED
+        for name in ("vncproxy", "status/suspend", "status/resume")
+    },
+    **{
+        call.replace(" ", " /nodes/{node}/qemu/{vmid}/"): _VM
+        for call in (
+            *(
+                "GET cloudinit",
+                "PUT cloudinit",
+                "GET cloudinit/dump",
+                "POST config",
+                "PUT config",
+                "PUT resize",
+                "PUT unlink",
+                "POST monitor",
+                "POST migrate",
+            ),
+            *("POST termproxy", "POST vncproxy", "GET vncwebsocket", "POST status/start", "POST status/stop"),
+            *("POST status/shutdown", "POST status/reboot", "POST status/reset", "POST status/suspend"),
+            *("POST status/resume", "POST clone", "POST template", "POST snapshot", "PUT sendkey"),
+            *("DELETE snapshot/{snapname}", "PUT snapshot/{snapname}/config"),
+            "POST snapshot/{snapname}/rollback",
+        )
+    },
+    **{f"{operation.method} {operation.path}": _AGENT for operation in agent.OPERATIONS},
+}
+"""Operations that need not answer 200 here, and why."""
