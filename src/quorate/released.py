@@ -719,6 +719,13 @@ MODULES: Final = {
 """Modules that are gone, and the module that has their names."""
 
 NAMES: Final = {
+    "quorate.guests.migration.vm.preconditions:check_unmanaged": "quorate.compat.vm_helpers:check_unmanaged",
+    "quorate.guests.migration.vm.transfer:wait_until_equal": "quorate.compat.vm_helpers:wait_until_equal",
+    "quorate.guests.qemu.disks.firmware:firmware_options": "quorate.compat.vm_helpers:firmware_options",
+    "quorate.guests.qemu.run.running_guests:node_running": "quorate.compat.vm_helpers:node_running",
+    "quorate.access.secrets:format_shadow": "quorate.compat.access_helpers:format_shadow",
+    "quorate.access.secrets:format_token_secrets": "quorate.compat.access_helpers:format_token_secrets",
+    "quorate.api.operations.nodes.storage.content:may_read": "quorate.compat.access_helpers:may_read",
     **_moved("quorate.cli.commands.qm.main", "quorate.cli.commands.pct.main", "GC_THRESHOLD"),
     "quorate.api.operations.nodes.qemu.common:DIGEST": "quorate.api.operations.nodes.guest.common:DIGEST",
     "quorate.api.operations.nodes.qemu.common:MAY_CLONE": "quorate.api.operations.nodes.guest.routes:MAY_CLONE",

@@ -27,10 +27,6 @@ def parse_shadow(text: str) -> dict[str, str]:
     return hashes
 
 
-def format_shadow(hashes: dict[str, str]) -> str:
-    return "".join(f"{name}:{value}:\n" for name, value in sorted(hashes.items()))
-
-
 def change_shadow(text: str, changed: Mapping[str, str | None]) -> str:
     """Return the text with the given hashes set, by user name. None removes an entry."""
     return _changed(text, changed, lambda line: line.partition(":")[0], "{}:{}:")
@@ -67,10 +63,6 @@ def parse_token_secrets(text: str) -> dict[str, str]:
             continue
         found[match[1]] = match[2]
     return found
-
-
-def format_token_secrets(stored: dict[str, str]) -> str:
-    return "".join(f"{token} {secret}\n" for token, secret in sorted(stored.items()))
 
 
 def token_matches(stored: dict[str, str], token_id: str, value: str) -> bool:

@@ -16,14 +16,9 @@ from quorate.access.domains import parse_domains
 from quorate.access.keys import KeyFileError
 from quorate.access.pam import PamError
 from quorate.access.rotation import rotate_if_due
-from quorate.access.secrets import (
-    change_token_secrets,
-    format_shadow,
-    parse_shadow,
-    parse_token_secrets,
-    token_matches,
-)
+from quorate.access.secrets import change_token_secrets, parse_shadow, parse_token_secrets, token_matches
 from quorate.base.settings import Settings
+from quorate.compat.access_helpers import format_shadow
 
 NOW = 1_700_000_000.0
 

@@ -3,12 +3,12 @@
 import pytest
 
 from quorate.base.settings import Settings
+from quorate.compat.vm_helpers import check_unmanaged
 from quorate.config.availability import ha
 from quorate.guests.core import references
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.local import managed_guests
 from quorate.guests.migration.protocol import MigrationError
-from quorate.guests.migration.vm.preconditions import check_unmanaged
 from quorate.node.host import Host
 
 MANAGED_STATES = [state for state in ha.STATES if state != "ignored"]

@@ -8,7 +8,6 @@ from dataclasses import dataclass, field
 from quorate.config.guest import GuestFile
 from quorate.config.mappings import Mappings
 from quorate.config.storage import Storage
-from quorate.guests.core.managed import find_managed
 from quorate.guests.migration.disks import (
     Disk,
     Plan,
@@ -111,15 +110,6 @@ def check_target(host: Host, target: str) -> None:
         raise MigrationError(f"no such cluster node '{target}'")
     if not member.online:
         raise MigrationError(f"target node '{target}' is offline")
-
-
-def check_unmanaged(host: Host, vmid: int) -> None:
-    """Raise MigrationError if HA manages the VM, so that only HA may migrate it."""
-    with failing():
-        if find_managed(host, "qemu", vmid) is not None:
-            raise MigrationError(
-                f"VM {vmid} is HA-managed: migrate it with 'qm migrate' or 'ha-manager migrate'"
-            )
 
 
 def _names(names: Iterable[str]) -> str:

@@ -88,12 +88,6 @@ def mirror(
     say("all 'mirror' jobs are ready")
 
 
-def wait_until_equal(monitor: KeptMonitor, name: str, say: Say, clock: Clock) -> None:
-    """Wait until the mirror job ``name`` is ready. Raises MigrationError."""
-    with failing():
-        BlockJobs(monitor, clock, say, [name]).wait_ready()
-
-
 def offered_capabilities(monitor: Monitor, limit: Limits) -> list[str]:
     """Return the capabilities from which the target may choose."""
     known = [each["capability"] for each in monitor.execute("query-migrate-capabilities")]

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
 from quorate.config.guest import is_true
 from quorate.guests.qemu.config.drives import Drive
 from quorate.guests.qemu.disks.volume_access import Protocol, VolumeAccess, escaped, protocol_options
 from quorate.guests.qemu.hardware.context import NodeFacts, Vm
-from quorate.guests.qemu.hardware.items import Item, Option, arguments
+from quorate.guests.qemu.hardware.items import Item, Option
 
 KEY: Final = "efidisk0"
 DIRECTORY: Final = "/usr/share/OVMF"
@@ -105,10 +105,3 @@ def flash_drives(
             options += protocol_options(access, "file.file")
         options.append(f"size={files.size}")
     yield Option("-drive", ",".join([f"if=pflash,unit=1,id=drive-{KEY}", *options]))
-
-
-def firmware_options(conf: Mapping[str, str], path_of: Callable[[str], str]) -> Iterator[str]:
-    """Yield the flash drives as arguments, for EFI disks that are files of the exact size."""
-    if (files := firmware_of(conf)) is not None:
-        drive = Drive.parse(conf[KEY]) if KEY in conf else None
-        yield from arguments(flash_drives(files, drive, NodeFacts(kvm=False, processors=1, path_of=path_of)))

@@ -15,7 +15,6 @@ from quorate.cfs.client import CfsError
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.running_reports import (
     REPORT_SECONDS as REPORT_SECONDS,
-    reporting_nodes,
     to_value as to_value,
     wait_for_reports,
 )
@@ -36,11 +35,6 @@ def tell(host: Host) -> None:
     """Publish the running VMs now. After a failure, the status daemon's next round does it."""
     with contextlib.suppress(CfsError):
         host.cfs.status_set(KEY, to_value(active_vms(host.settings)))
-
-
-def node_running(host: Host, vmid: int) -> str | None:
-    """Return another node that can be reached and runs the VM. Raises CfsError."""
-    return next(iter(reporting_nodes(host, vmid, KEY)), None)
 
 
 def require_stopped_elsewhere(host: Host, vmid: int) -> None:

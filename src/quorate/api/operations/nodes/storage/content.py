@@ -20,7 +20,6 @@ from quorate.schema import (
     Operation,
     String,
 )
-from quorate.schema.permissions import Rights
 from quorate.storage.access import Access, missing_privilege
 from quorate.storage.storages import Storages
 from quorate.storage.volumes import Volume
@@ -39,21 +38,6 @@ def _content(
     return [
         volume for volume in listed if missing_privilege(caller, str(volume["volid"]), Access.READ) is None
     ]
-
-
-def may_read(caller: Rights, storage: str, content: str, owner: int | None) -> bool:
-    """Return whether the caller may read volumes of this content type that belong to guest ``owner``."""
-    disk = f"{owner}/any.raw"
-    examples = {
-        "images": disk,
-        "rootdir": disk,
-        "backup": f"backup/vzdump-qemu-{owner}-1970_01_01-00_00_00.vma",
-        "iso": "iso/any.iso",
-        "vztmpl": "vztmpl/any.tar",
-        "import": "import/any.raw",
-    }
-    name = examples.get(content, f"{content}/any")
-    return missing_privilege(caller, f"{storage}:{name}", Access.READ) is None
 
 
 OPERATIONS: Final = [
