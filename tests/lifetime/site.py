@@ -109,7 +109,9 @@ def prepared_lab(kernel, *, ceph=False, **options):
         (directory / "shared").mkdir()
         share(directory / "shared", lab.nodes, "/mnt/shared", lasting=True)
         for node in lab.nodes:
-            node.systemctl("mask", "--now", "pveproxy", "pvedaemon", "pve-firewall")  # no step uses them
+            node.systemctl("mask", "--now", "pveproxy", "pve-firewall")  # no step uses them
+            if node.has_own_kernel:  # these cover commands that run without the fork server
+                node.systemctl("mask", "--now", "pvedaemon")
             node.write_file(AGENT[-1], Path(node_agent.__file__).read_text())
             sh(node, rf"head -c 65536 /dev/zero | tr '\0' '\364' > {ROM}")  # all HLT: the VM uses no CPU
             upload_template(node, ensure_busybox_template(), TEMPLATE)
