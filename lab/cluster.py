@@ -136,9 +136,10 @@ def wait_mounted(node: Node) -> None:
 
 
 def is_writable(node: Node) -> bool:
-    """Whether a file can be made in /etc/pve; it is removed again."""
+    """Whether a file can be made in the mounted /etc/pve; it is removed again."""
     probe = f"/etc/pve/.probe-{node.name}"
-    return node.run(["sh", "-c", f"echo > {probe} && rm {probe}"], check=False).returncode == 0
+    script = f"grep -q ' /etc/pve ' /proc/mounts && echo > {probe} && rm {probe}"
+    return node.run(["sh", "-c", script], check=False).returncode == 0
 
 
 def wait_writable(node: Node, *, timeout: float = READY_SECONDS) -> None:

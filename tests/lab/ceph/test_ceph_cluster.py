@@ -30,7 +30,7 @@ def lab(laboratories):
 
 @pytest.fixture(autouse=True)
 def failures(allow_warnings):
-    allow_warnings(f"{NODE_FAILURE}|end task UPID:.*:ceph|usage of storage")
+    allow_warnings(f"{NODE_FAILURE}|end task UPID:.*:ceph|space of storage")
 
 
 def test_writing_vm_migrates_live_and_fails_over_without_losing_a_flushed_write(lab, tmp_path):
@@ -64,7 +64,7 @@ def test_writing_vm_migrates_live_and_fails_over_without_losing_a_flushed_write(
 
 
 def test_guests_wait_for_a_ceph_that_is_late_after_a_power_failure(lab, allow_warnings):
-    allow_warnings("waiting for storage|space of storage|end task UPID:n1:.*:qmstart:111")
+    allow_warnings("waiting for storage|end task UPID:n1:.*:qmstart:111")
     n1, n2, n3 = lab.nodes
     for vmid in (110, 111):
         run(n1, f"qm create {vmid} --kvm 0 --memory 32 --scsi0 vms:0.01 --onboot {int(vmid == 111)}")
