@@ -164,6 +164,8 @@ class AgentStatus:
     """Ours: why this node cannot run managed guests, such as a missing watchdog."""
     guests_stopped: bool = False
     """Ours: the LRM stopped all managed guests before it exited."""
+    acquisition: str | None = None
+    """Ours: the acquisition of the agent lock for which the LRM has published timers."""
     extra: dict[str, Any] = field(default_factory=dict)
     """Unknown keys."""
 
@@ -250,6 +252,7 @@ def parse_agent_status(data: bytes) -> AgentStatus:
         waiting={uid: why for uid, why in _object(raw.pop("waiting", None)).items() if _text(why)},
         unavailable=_text(raw.pop("unavailable", None)),
         guests_stopped=bool(_number(raw.pop("guests_stopped", None))),
+        acquisition=_text(raw.pop("acquisition", None)),
         extra=raw,
     )
 
@@ -279,6 +282,7 @@ def agent_status_json(status: AgentStatus, *, messages: bool = True) -> dict[str
             waiting=status.waiting if messages and status.waiting else None,
             unavailable=status.unavailable,
             guests_stopped=1 if status.guests_stopped else None,
+            acquisition=status.acquisition,
         ),
     }
 

@@ -8,24 +8,19 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final, Generic, Literal, TypeAlias, TypeVar
+from typing import Any, Generic, Literal, TypeAlias, TypeVar
 
 from quorate.base.errors import QuorateError
 from quorate.config.availability.ha_state import AgentStatus, ExitCode, ManagerStatus
+from quorate.config.availability.ha_timers import MANAGER_LOCK as MANAGER_LOCK, agent_lock as agent_lock
 from quorate.ha.engine.view import ClusterView, Load
 
 T = TypeVar("T")
-
-MANAGER_LOCK: Final = "ha_manager_lock"
 
 Steps: TypeAlias = Generator["Effect[Any]", Any, T]
 
 StopCause = Literal["restart", "reboot", "poweroff"]
 """Why an LRM is stopped: only its service restarts, or the node goes down."""
-
-
-def agent_lock(node: str) -> str:
-    return f"ha_agent_{node}_lock"
 
 
 class EffectError(QuorateError):

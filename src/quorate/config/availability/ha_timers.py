@@ -1,0 +1,112 @@
+"""The files of fast failover: its settings, the timers of each HA lock, and pauses for planned work.
+
+All are JSON files of our own, which the original never rewrites. Damaged content means the standard timers.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass
+from typing import Any, Final
+
+SETTINGS_FILE: Final = "ha/fast-failover.json"
+TIMERS_DIRECTORY: Final = "ha/timers"
+"""Has one file for each lock, named like it."""
+MANAGER_LOCK: Final = "ha_manager_lock"
+
+MIN_WRITE_MARGIN: Final = 5
+MAX_WRITE_MARGIN: Final = 60
+"""Seconds. The standard timers leave 40."""
+MIN_FENCE_WAIT: Final = 31
+"""Seconds. No node publishes less, so a record that says so is damaged."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FastSettings:
+    enabled: bool = False
+    write_margin: int = MIN_WRITE_MARGIN
+    """Seconds for which a write that has left a host may still reach the storage."""
+    problem: str | None = None
+    """Why the file cannot be used."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LockTimers:
+    """What the holder of a lock has published. It applies to one acquisition of that lock only."""
+
+    node: str
+    acquisition: str
+    timeout: int | None = None
+    """The short watchdog timeout that may be in force; None: the standard one."""
+    fence_wait: int | None = None
+    """Seconds after its last renewal at which the lock may be broken; None: only once it has expired."""
+    reason: str | None = None
+    """Why there is no `fence_wait`."""
+
+
+def agent_lock(node: str) -> str:
+    return f"ha_agent_{node}_lock"
+
+
+def timers_file(lock: str) -> str:
+    return f"{TIMERS_DIRECTORY}/{lock}"
+
+
+def pauses_file(node: str) -> str:
+    return f"nodes/{node}/ha_timer_pauses"
+
+
+def parse_settings(data: bytes) -> FastSettings:
+    raw = _load(data)
+    enabled, margin = raw.get("enabled"), _integer(raw.get("write_margin"), MIN_WRITE_MARGIN)
+    if not isinstance(enabled, bool) or margin is None or margin > MAX_WRITE_MARGIN:
+        return FastSettings(problem=f"{SETTINGS_FILE} is damaged; run 'ha-manager fast-failover on' or 'off'")
+    return FastSettings(enabled=enabled, write_margin=margin)
+
+
+def dump_settings(settings: FastSettings) -> bytes:
+    return _dump({"enabled": settings.enabled, "write_margin": settings.write_margin})
+
+
+def parse_timers(data: bytes) -> LockTimers | None:
+    raw = _load(data)
+    node, acquisition, reason = raw.get("node"), raw.get("acquisition"), raw.get("reason")
+    if not isinstance(node, str) or not isinstance(acquisition, str):
+        return None
+    return LockTimers(
+        node=node,
+        acquisition=acquisition,
+        timeout=_integer(raw.get("timeout"), 1),
+        fence_wait=_integer(raw.get("fence_wait"), MIN_FENCE_WAIT),
+        reason=reason if isinstance(reason, str) else None,
+    )
+
+
+def dump_timers(timers: LockTimers) -> bytes:
+    return _dump(asdict(timers))
+
+
+def parse_pauses(data: bytes, now: float) -> dict[str, int]:
+    """Return the pauses that have not ended at the epoch time ``now``: by reason, the time of the end."""
+    return {reason: until for reason, until in _load(data).items() if _integer(until, int(now) + 1)}
+
+
+def dump_pauses(pauses: Mapping[str, int]) -> bytes:
+    return _dump(pauses)
+
+
+def _load(data: bytes) -> dict[str, Any]:
+    try:
+        raw = json.loads(data)
+    except (ValueError, RecursionError):
+        return {}
+    return raw if isinstance(raw, dict) else {}
+
+
+def _dump(values: Mapping[str, object]) -> bytes:
+    return json.dumps(values).encode() + b"\n"
+
+
+def _integer(value: object, minimum: int) -> int | None:
+    return value if type(value) is int and minimum <= value < 2**53 else None

@@ -1,0 +1,54 @@
+"""How long a failover from a node would take now, and why fast failover does not apply to it.
+
+For display only. Each function reads a few files of /etc/pve, needs no privileges, and raises CfsError.
+"""
+
+from __future__ import annotations
+
+from quorate.cfs.client import Cfs
+from quorate.cfs.ha_timers import read_pause, read_settings, read_timers
+from quorate.config.availability.ha_state import AgentStatus, parse_agent_status
+from quorate.config.availability.ha_timers import MANAGER_LOCK, LockTimers, agent_lock
+from quorate.ha.engine.timing import LOCK_LIFETIME
+
+
+def fence_wait(cfs: Cfs, node: str) -> int:
+    """Return the seconds from a node's failure until its guests may be recovered without power fencing."""
+    standard = int(LOCK_LIFETIME)
+    if read_settings(cfs) is None:
+        return standard
+    return max((timers.fence_wait or standard for timers in node_timers(cfs, node)), default=standard)
+
+
+def why_not_fast(cfs: Cfs, node: str, *, planned: bool = False) -> str | None:
+    """Return why a node with managed guests has the standard timers although fast failover is on, or None.
+
+    A pause for planned work ends by itself, and counts as a reason only with ``planned``.
+    """
+    settings = read_settings(cfs)
+    if settings is None or not settings.enabled:
+        return None if settings is None else settings.problem
+    if not planned and read_pause(cfs, cfs.members().nodes):
+        return None
+    slow = (timers for timers in node_timers(cfs, node) if timers.fence_wait is None)
+    return next((timers.reason or "its published timers are damaged" for timers in slow), None)
+
+
+def node_timers(cfs: Cfs, node: str) -> list[LockTimers]:
+    """Return the timers of the locks that a recovery from a node waits for; none if its LRM is idle."""
+    agent = _read_agent(cfs, node)
+    if agent.state == "wait_for_agent_lock" or (agent.state == "maintenance" and not agent.acquisition):
+        return []
+    own = read_timers(cfs, agent_lock(node))
+    if own is None or own.acquisition != agent.acquisition:
+        reason = "its LRM has published no timers; if that lasts, upgrade the node and restart pve-ha-lrm"
+        return [LockTimers(node=node, acquisition="", reason=reason)]
+    manager = read_timers(cfs, MANAGER_LOCK)
+    return [own, manager] if manager is not None and manager.node == node else [own]
+
+
+def _read_agent(cfs: Cfs, node: str) -> AgentStatus:
+    try:
+        return parse_agent_status(cfs.read_fresh(f"nodes/{node}/lrm_status") or b"")
+    except ValueError:
+        return AgentStatus()

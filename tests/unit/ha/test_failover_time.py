@@ -1,0 +1,64 @@
+"""The failover time that is shown for a node follows what the node has published."""
+
+import time
+from types import SimpleNamespace
+
+import pytest
+
+from quorate.config.availability import ha_timers
+from quorate.config.availability.ha_state import AgentStatus, dump_agent_status
+from quorate.config.availability.ha_timers import MANAGER_LOCK, FastSettings, LockTimers, agent_lock
+from quorate.ha.failover_time import fence_wait, why_not_fast
+
+
+class Files(dict):
+    read_fresh = dict.get
+
+    def members(self):
+        return SimpleNamespace(nodes=["n1", "n2"])
+
+    def publish(self, lock, node="n1", **values):
+        timers = LockTimers(node=node, acquisition="1:7", **values)
+        self[ha_timers.timers_file(lock)] = ha_timers.dump_timers(timers)
+
+
+@pytest.fixture
+def cfs():
+    files = Files({ha_timers.SETTINGS_FILE: ha_timers.dump_settings(FastSettings(enabled=True))})
+    files["nodes/n1/lrm_status"] = dump_agent_status(AgentStatus(state="active", acquisition="1:7"))
+    files.publish(agent_lock("n1"), timeout=15, fence_wait=31)
+    return files
+
+
+def test_published_wait_applies_to_its_node_only(cfs):
+    assert [(fence_wait(cfs, n), why_not_fast(cfs, n)) for n in ("n1", "n2")] == [(31, None), (120, None)]
+
+
+def test_timers_do_not_outlive_a_downgrade(cfs):
+    cfs["nodes/n1/lrm_status"] = dump_agent_status(AgentStatus(state="active"))
+    assert fence_wait(cfs, "n1") == 120
+    assert "upgrade" in why_not_fast(cfs, "n1")
+
+
+@pytest.mark.parametrize(("master", "expected"), [("n1", (120, "slow")), ("n2", (31, None))])
+def test_manager_lock_counts_for_the_master(cfs, master, expected):
+    cfs.publish(MANAGER_LOCK, master, reason="slow")
+    assert (fence_wait(cfs, "n1"), why_not_fast(cfs, "n1")) == expected
+
+
+def test_pause_is_a_reason_only_on_request(cfs):
+    cfs.publish(agent_lock("n1"), reason="paused")
+    cfs[ha_timers.pauses_file("n2")] = ha_timers.dump_pauses({"an upgrade": int(time.time()) + 900})
+    assert (why_not_fast(cfs, "n1"), why_not_fast(cfs, "n1", planned=True)) == (None, "paused")
+
+
+@pytest.mark.parametrize("wait", [3, -1, "31", True, 31.5, None])
+def test_implausible_wait_is_not_used(cfs, wait):
+    cfs.publish(agent_lock("n1"), timeout=15, fence_wait=wait)
+    assert fence_wait(cfs, "n1") == 120
+
+
+@pytest.mark.parametrize("content", [b"", b"[]", b"\xff", b'{"enabled": true, "write_margin": 0}'])
+def test_damaged_settings_are_reported(cfs, content):
+    cfs[ha_timers.SETTINGS_FILE] = content
+    assert "damaged" in why_not_fast(cfs, "n1")
