@@ -13,6 +13,7 @@ from urllib.parse import quote
 from quorate.config.notification_syntax import parse_pair
 from quorate.config.notifications import Entry
 from quorate.notify.event import DeliveryError, Event
+from quorate.notify.results import record_result
 from quorate.notify.store import Environment
 from quorate.notify.targets import gotify, sendmail, smtp, webhook
 
@@ -55,6 +56,7 @@ def deliver(targets: Sequence[Entry], event: Event, environment: Environment) ->
         thread.join(max(0.0, started + timeout + GRACE - time.monotonic()))
         if (reason := outcomes.get(target.name, f"timed out after {timeout:g} s")) is not None:
             failures[target.name] = reason
+        record_result(environment.settings, target.name, reason)
     return failures
 
 

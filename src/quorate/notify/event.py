@@ -11,6 +11,7 @@ from quorate.base.errors import QuorateError
 
 EVENT_TYPES: Final = (
     "fencing",
+    "health",
     "package-updates",
     "quorum",
     "replication",

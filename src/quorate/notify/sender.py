@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import signal
 import sys
@@ -17,6 +18,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
+from quorate.base.process.fork import fork_child
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, CfsError
 from quorate.config.notification_keys import MATCHER
@@ -30,10 +32,11 @@ from quorate.notify.store import read_config, read_environment
 LOG_TAG: Final = "pve-notify"
 REGEX_CPU_SECONDS: Final = 0.25
 """Fields are short: a regex that needs more than microseconds is backtracking without end."""
+_TOO_SLOW: Final = "the regular expression '{}' takes too long; simplify it"
 
 
 def send(settings: Settings, event: Event, mailto: Sequence[str] = ()) -> list[str]:
-    """Deliver an event and return what went wrong, one log line each. Only call it in the main thread."""
+    """Deliver an event and return what went wrong, one log line each."""
     if not Cfs(settings).mounted():
         return [f"{settings.mountpoint} is not mounted, so the targets are unknown"]
     try:
@@ -42,7 +45,7 @@ def send(settings: Settings, event: Event, mailto: Sequence[str] = ()) -> list[s
         return [str(err)]
     problems = config.warnings()
     if mailto:
-        targets = [Entry("sendmail", "mailto", {"mailto": list(mailto)})]
+        targets = [direct_target(mailto)]
     else:
         targets = select_targets(config.entries(), event, problems.append)
     failures = deliver(targets, event, environment)
@@ -50,6 +53,11 @@ def send(settings: Settings, event: Event, mailto: Sequence[str] = ()) -> list[s
         if target.name not in failures:
             syslog.syslog(syslog.LOG_INFO, f"notified via target '{target.name}': {event.title!r}")
     return problems + [f"could not notify via target '{name}': {why}" for name, why in failures.items()]
+
+
+def direct_target(mailto: Sequence[str]) -> Entry:
+    """Return the target for addresses that bypass the matchers."""
+    return Entry("sendmail", "mailto", {"mailto": list(mailto)})
 
 
 def select_targets(entries: Mapping[str, Entry], event: Event, report: Callable[[str], None]) -> list[Entry]:
@@ -103,8 +111,11 @@ def main() -> None:
 def _limited_search(regex: re.Pattern[str], text: str) -> object:
     """Search with a limit on CPU time. Raises TimeoutError."""
 
+    if threading.current_thread() is not threading.main_thread():
+        return _search_in_child(regex, text)
+
     def interrupt(_signal: int, _frame: object) -> None:
-        raise TimeoutError(f"the regular expression '{regex.pattern}' takes too long; simplify it")
+        raise TimeoutError(_TOO_SLOW.format(regex.pattern))
 
     previous = signal.signal(signal.SIGVTALRM, interrupt)
     signal.setitimer(signal.ITIMER_VIRTUAL, REGEX_CPU_SECONDS)
@@ -113,6 +124,20 @@ def _limited_search(regex: re.Pattern[str], text: str) -> object:
     finally:
         signal.setitimer(signal.ITIMER_VIRTUAL, 0)
         signal.signal(signal.SIGVTALRM, previous)
+
+
+def _search_in_child(regex: re.Pattern[str], text: str) -> bool:
+    """Only the main thread can handle the timer's signal, so let that kill a child. Raises TimeoutError."""
+
+    def search() -> int:
+        signal.signal(signal.SIGVTALRM, signal.SIG_DFL)
+        signal.setitimer(signal.ITIMER_VIRTUAL, REGEX_CPU_SECONDS)
+        return 0 if regex.search(text) else 1
+
+    status = os.waitpid(fork_child(search), 0)[1]
+    if os.WIFSIGNALED(status):
+        raise TimeoutError(_TOO_SLOW.format(regex.pattern))
+    return status == 0
 
 
 def _valid_unicode(text: str) -> str:

@@ -18,6 +18,7 @@ from quorate.notify.store import Environment
 from quorate.schema.formats import FormatError, check_format
 
 DEFAULT_AUTHOR: Final = "quorate"
+PARTLY_SENT: Final = "sent to some recipients only"
 MAX_PLAIN_HEADER: Final = 900
 """Characters; a longer value is encoded, so that it can be folded below SMTP's limit of 998 per line."""
 
@@ -34,14 +35,14 @@ class Mail:
     def require_complete(self, refused: list[str] | None = None) -> None:
         """After the delivery, raise DeliveryError if some recipients did not get the mail."""
         if problems := self.skipped + (refused or []):
-            raise DeliveryError(f"sent to some recipients only: {'; '.join(problems)}")
+            raise DeliveryError(f"{PARTLY_SENT}: {'; '.join(problems)}")
 
 
 def compose(target: Entry, event: Event, environment: Environment) -> Mail:
     """Build the mail as text and HTML. Raises DeliveryError if there is no recipient."""
     recipients, skipped = _recipients(target, environment)
-    if not recipients:
-        raise DeliveryError(f"no recipients: {'; '.join(skipped) or 'set mailto or mailto-user'}")
+    if problem := missing_recipients(target, environment):
+        raise DeliveryError(problem)
     host = socket.gethostname()
     sender = target.values.get("from-address") or environment.email_from.replace("$hostname", host) or "root"
     if not _is_address(sender):
@@ -60,6 +61,12 @@ def compose(target: Entry, event: Event, environment: Environment) -> Mail:
     message.attach(_part("plain", event.text))
     message.attach(_part("html", f"<html><body><pre>{html.escape(event.text)}</pre></body></html>"))
     return Mail(sender, recipients, message.as_string(maxheaderlen=78), skipped)
+
+
+def missing_recipients(target: Entry, environment: Environment) -> str | None:
+    """Return the reason if the target has no valid address."""
+    recipients, skipped = _recipients(target, environment)
+    return None if recipients else f"no recipients: {'; '.join(skipped) or 'set mailto or mailto-user'}"
 
 
 def _recipients(target: Entry, environment: Environment) -> tuple[list[str], list[str]]:
