@@ -32,6 +32,7 @@ from quorate.storage import archive_names
 from quorate.tasks import TaskInterrupted
 
 INTERRUPTED: Final = "interrupted by signal"
+NOT_STARTED: Final = "not started"
 DEFAULT_TMPDIR: Final = "/var/tmp"
 MAX_NAME_ATTEMPTS: Final = 10
 """The number of timestamps, one second apart, to try for an unused file name."""
@@ -65,7 +66,7 @@ class Outcome:
 
     id: str
     name: str = ""
-    error: str | None = "not started"
+    error: str | None = NOT_STARTED
     seconds: float = 0.0
     size: int = 0
     archive: str = ""

@@ -29,6 +29,11 @@ class JobState:
     config: dict[str, object] = field(default_factory=dict)
     """The job's ``schedule`` and ``enabled``, to notice their change."""
 
+    @property
+    def error(self) -> str | None:
+        """Why the last run failed."""
+        return None if self.msg is None or self.msg.startswith(("OK", "WARNINGS")) else self.msg
+
     def last_time(self) -> int:
         """Return the time after which the next event counts."""
         return max(self.time, self.updated)

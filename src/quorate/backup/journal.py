@@ -58,15 +58,18 @@ def entries(settings: Settings) -> list[Entry]:
     return found
 
 
-def recover_all(host: Host, log: RunLog, *, may_be_unmounted: bool = False) -> None:
+def recover_all(host: Host, log: RunLog, *, may_be_unmounted: bool = False) -> list[int]:
     """Release the guests of interrupted backups and delete their files. Hold the node's backup lock.
 
     A guest that cannot be unlocked, as without quorum, keeps its record for the next attempt.
+    Returns the guests that were left without a new archive.
     """
+    failed = []
     for entry in entries(host.settings):
         log.info(f"cleaning up after the interrupted backup of VM {entry.vmid}")
         try:
-            _release_guest(host, entry, log)
+            if _release_guest(host, entry, log):
+                failed.append(entry.vmid)
         except sources.FAILURES as err:
             log.warning(f"unable to unlock VM {entry.vmid}: {err}")
             continue
@@ -76,12 +79,14 @@ def recover_all(host: Host, log: RunLog, *, may_be_unmounted: bool = False) -> N
             if may_be_unmounted and not removed:
                 leftovers.repeat_later(host.settings, path, entry.base, log)
         end(host.settings, entry.vmid)
+    return failed
 
 
-def _release_guest(host: Host, entry: Entry, log: RunLog) -> None:
+def _release_guest(host: Host, entry: Entry, log: RunLog) -> bool:
+    """Return whether a failure was recorded."""
     config = ConfigStore(host, entry.vmid, entry.kind)
     if config.owner() != host.node:
-        return
+        return False
     lock = config.read().current.values.get("lock")
     if lock in (None, "backup"):  # otherwise another operation has the guest now
         try:
@@ -91,6 +96,8 @@ def _release_guest(host: Host, entry: Entry, log: RunLog) -> None:
     config.remove_lock("backup")
     if entry.base not in (status.read_status(host.cfs, entry.vmid).archive or ""):
         status.record_failure(host.cfs, entry.vmid, host.clock.now(), "the backup was interrupted")
+        return True
+    return False
 
 
 def _path(settings: Settings, vmid: int) -> Path:

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Container, Sequence
 from dataclasses import dataclass
 
 from quorate.access.directory import directory_of
-from quorate.backup.jobs import read_jobs
+from quorate.backup.job_state import read_state
+from quorate.backup.jobs import next_run, read_jobs
 from quorate.backup.status import read_status
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs
 from quorate.cfs.state import cluster_state_of
 from quorate.config.availability import ha
+from quorate.config.backup.jobs import Job
 from quorate.config.backup.status import BackupStatus
+from quorate.config.guest import path_of
 from quorate.guests.core.replicas.records import Replica, read_replicas
 
 
@@ -29,8 +33,8 @@ class Protection:
     backup: BackupStatus
 
 
-def read_protection(settings: Settings) -> list[Protection]:
-    """List all guests of the cluster. Reads only /etc/pve, so no dead node or storage delays it.
+def read_protection(settings: Settings, vmids: Container[int] | None = None) -> list[Protection]:
+    """List these guests, or all. Reads only /etc/pve, so no dead node or storage delays it.
 
     Raises CfsError.
     """
@@ -52,8 +56,33 @@ def read_protection(settings: Settings) -> list[Protection]:
             backup=read_status(cfs, vmid),
         )
         for vmid, guest in sorted(state.guests.items())
+        if vmids is None or vmid in vmids
     ]
+
+
+def is_overdue(settings: Settings, guest: Protection, jobs: Sequence[Job], now: float) -> bool:
+    """Return whether each of the guest's jobs was due twice since its last good backup.
+
+    Without a backup, count from the last change of the job or the guest's config.
+    """
+    if guest.backup.time is not None:
+        return bool(jobs) and all(_has_missed_two(job, guest.backup.time, now) for job in jobs)
+    try:
+        changed = int((settings.mountpoint / path_of(guest.node, guest.kind, guest.vmid)).stat().st_mtime)
+    except FileNotFoundError:  # it has just moved
+        return False
+    return bool(jobs) and all(
+        (state := read_state(settings, job.id)) and _has_missed_two(job, max(changed, state.updated), now)
+        for job in jobs
+    )
 
 
 def pool_by_vmid(settings: Settings) -> dict[int, str]:
     return {int(vmid): name for name, pool in directory_of(settings).users.pools.items() for vmid in pool.vms}
+
+
+def _has_missed_two(job: Job, since: int, now: float) -> bool:
+    """Return whether two runs were due after ``since``; a single one may still be queued."""
+    first = next_run(job, since)
+    second = None if first is None else next_run(job, first)
+    return second is not None and second < now

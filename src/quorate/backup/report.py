@@ -5,11 +5,13 @@ from __future__ import annotations
 import socket
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final
 
 from quorate.backup.guest_backup import Outcome
 from quorate.backup.log import format_duration, format_size
 from quorate.backup.options import Options
+from quorate.cfs.client import CfsError
 from quorate.node.host import Host
 from quorate.notify import Event, Severity, send_detached
 
@@ -22,11 +24,23 @@ def notify(
 ) -> None:
     """Send the result of a run. ``error``: what failed the job as a whole."""
     event = backup_event(host.node, socket.getfqdn(), options, outcomes, error, warnings)
-    mode, mailto = options["notification-mode"], options["mailto"] or ()
-    if mode == "notification-system" or (mode == "auto" and not mailto):
+    mailto, has_failed = direct_recipients(options), event.severity is Severity.ERROR
+    if mailto is None:
         send_detached(host.settings, event)
-    elif mailto and (options["mailnotification"] == "always" or event.severity is Severity.ERROR):
+    elif mailto and (options["mailnotification"] == "always" or has_failed):
         send_detached(host.settings, event, mailto=mailto)
+    if has_failed and host.cfs.mounted():
+        from quorate.notify.reach import Reach  # loads the mail libraries
+
+        with suppress(CfsError):  # the sender logs that
+            if reason := Reach(host.settings).blocker(event, mailto):
+                host.out.line(f"WARN: this failure may reach nobody: {reason}")
+
+
+def direct_recipients(options: Options) -> Sequence[str] | None:
+    """Return the addresses that a run mails itself; None if it uses the matchers."""
+    mode, mailto = options["notification-mode"], options["mailto"] or ()
+    return None if mode == "notification-system" or (mode == "auto" and not mailto) else mailto
 
 
 def backup_event(

@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from quorate.access.directory import directory_of
-from quorate.backup import cluster_config, journal, report, sources
-from quorate.backup.guest_backup import INTERRUPTED, GuestBackup, Outcome, RunContext
+from quorate.backup import cluster_config, journal, report, sources, status
+from quorate.backup.guest_backup import INTERRUPTED, NOT_STARTED, GuestBackup, Outcome, RunContext
 from quorate.backup.log import RunLog
 from quorate.backup.options import Options
 from quorate.backup.source import BackupError
@@ -21,6 +21,7 @@ from quorate.base.durable import write_file
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.base.process.watcher import watched
 from quorate.base.waiting import wait_until
+from quorate.cfs.client import CfsError
 from quorate.config.backup.jobs import select
 from quorate.config.backup.options import selection_problems
 from quorate.guests.core.config.store import await_quorum
@@ -102,11 +103,12 @@ def stop_backup(host: Host, say: Callable[[str], None]) -> None:
     recover_if_idle(host, CLEANUP_TIMEOUT)
 
 
-def recover_if_idle(host: Host, timeout: float = 0.0, *, may_be_unmounted: bool = False) -> None:
-    """Clean up after interrupted backups, unless another process keeps the node's backup lock."""
+def recover_if_idle(host: Host, timeout: float = 0.0, *, may_be_unmounted: bool = False) -> list[int]:
+    """Run `journal.recover_all`, unless another process keeps the node's backup lock."""
     if journal.entries(host.settings):
         with suppress(LockTimeoutError), file_lock(host.settings.at(BACKUP_LOCK), timeout):
-            journal.recover_all(host, RunLog(host.out), may_be_unmounted=may_be_unmounted)
+            return journal.recover_all(host, RunLog(host.out), may_be_unmounted=may_be_unmounted)
+    return []
 
 
 class Run:
@@ -131,11 +133,21 @@ class Run:
             self._log.error(f"Backup job failed - {error}")
             raise BackupError(error) from err
         finally:
+            if error is not None:
+                self._record_skipped(error)
             report.notify(self._host, self._options, self._outcomes, error, self._log.run_warnings)
         if any(outcome.error is not None for outcome in self._outcomes):
             self._log.info("Backup job finished with errors")
             raise BackupError("job errors")
         self._log.info("Backup job finished successfully")
+
+    def _record_skipped(self, error: str) -> None:
+        host, reached = self._host, {each.id for each in self._outcomes if each.error != NOT_STARTED}
+        skipped = [vmid for vmid in self._request.guests if str(vmid) not in reached]
+        try:
+            status.record_skipped(host.cfs, skipped, host.node, host.clock.now(), error)
+        except CfsError as err:
+            self._log.warning(f"unable to record the result in the cluster: {err}")
 
     def _run(self, upid: Upid) -> None:
         # The hook may be what makes the storage available

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final
 
@@ -30,6 +31,22 @@ def record_failure(cfs: Cfs, vmid: int, time: float, error: str) -> None:
     _write(cfs, vmid, replace(read_status(cfs, vmid), error=text, error_time=int(time)))
 
 
+def record_skipped(cfs: Cfs, vmids: Iterable[int], node: str, time: float, error: str) -> None:
+    """Record a run's failure for those of its guests that are on ``node``."""
+    guests = cfs.guests()
+    for vmid in vmids:
+        if vmid in guests and guests[vmid].node == node:
+            record_failure(cfs, vmid, time, error)
+
+
+def record_verified(cfs: Cfs, directory: BackupDirectory, name: str, node: str | None, time: float) -> None:
+    """Record a verification if it was of the guest's last good backup. ``node``: as for `retract`."""
+    if (archive := parse_archive_name(name)) is not None and archive.vmid is not None:
+        status = read_status(cfs, archive.vmid)
+        if status.archive == directory.label(name) and node in (None, status.node):
+            _write(cfs, archive.vmid, replace(status, verified=int(time)))
+
+
 def retract(cfs: Cfs, directory: BackupDirectory, name: str, node: str | None) -> None:
     """Stop counting a deleted or damaged archive as the last good one; the one before it takes its place.
 
@@ -53,7 +70,7 @@ def retract(cfs: Cfs, directory: BackupDirectory, name: str, node: str | None) -
         if other.started is not None and other.started < archive.started
     ]
     time, label = max(earlier) if earlier else (None, None)
-    _write(cfs, archive.vmid, replace(status, time=time, archive=label))
+    _write(cfs, archive.vmid, replace(status, time=time, archive=label, verified=None))
 
 
 def _write(cfs: Cfs, vmid: int, status: BackupStatus) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import time
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Final
@@ -134,7 +135,7 @@ def start_job(host: Host, job: Job, state: JobState) -> None:
 def _start_task(host: Host, job: Job) -> Upid | None:
     """A job that cannot run becomes a failed task with a notification, so that it does not go unnoticed."""
     # The daemon itself does not need all this
-    from quorate.backup import report, run, sources
+    from quorate.backup import report, run, sources, status
     from quorate.backup.options import Options, merge
     from quorate.backup.source import BackupError
 
@@ -153,16 +154,22 @@ def _start_task(host: Host, job: Job) -> Upid | None:
 
     def fail(_upid: Upid) -> None:
         report.notify(host, Options(given, merge(given, {})), (), error)
+        with suppress(*sources.FAILURES):  # the selection itself may be what is broken
+            status.record_skipped(host.cfs, run.select_guests(host, given)[0], host.node, time.time(), error)
         raise BackupError(error)
 
     return start_worker("vzdump", "", ROOT, fail, host.settings)
 
 
 def _clean_up(host: Host) -> None:
+    from quorate.backup import report
+    from quorate.backup.options import Options, merge
     from quorate.backup.run import recover_if_idle
 
     _wait_for_boot(host)
-    recover_if_idle(host, may_be_unmounted=True)
+    if failed := recover_if_idle(host, may_be_unmounted=True):
+        error = f"the backup of guest {', '.join(map(str, failed))} was interrupted"
+        report.notify(host, Options({}, merge({}, {})), (), error)
 
 
 def _wait_for_boot(host: Host) -> None:

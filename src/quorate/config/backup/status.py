@@ -23,9 +23,12 @@ class BackupStatus:
     """The node that wrote it."""
     error: str | None = None
     error_time: int | None = None
+    verified: int | None = None
+    """When the last good backup was last read back and found intact."""
 
     def to_bytes(self) -> bytes:
-        return json.dumps({"version": VERSION, **asdict(self)}).encode() + b"\n"
+        values = {key: value for key, value in asdict(self).items() if key != "verified" or value}
+        return json.dumps({"version": VERSION, **values}).encode() + b"\n"
 
 
 def status_path(vmid: int) -> str:
@@ -45,5 +48,5 @@ def parse_status(content: bytes) -> BackupStatus:
         return BackupStatus()
     if not isinstance(data, dict) or data.get("version") != VERSION:
         return BackupStatus()
-    types = {"time": int, "archive": str, "node": str, "error": str, "error_time": int}
+    types = {"time": int, "archive": str, "node": str, "error": str, "error_time": int, "verified": int}
     return BackupStatus(**{key: data[key] for key, kind in types.items() if isinstance(data.get(key), kind)})

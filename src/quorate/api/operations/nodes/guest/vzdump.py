@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -12,6 +13,7 @@ from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.nodes.guest.backup_access import require, require_options, resolve_archive
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.backup.options import Options
+from quorate.cfs.client import Cfs
 from quorate.config.backup.jobs import MAX_ID_LENGTH, select
 from quorate.config.backup.options import OPTIONS, as_text, selection_problems
 from quorate.config.lines import decode
@@ -141,12 +143,17 @@ def _verify(ctx: Context, node: str, volume: str, bwlimit: int = 0) -> str:
         try:
             contents.verify(path, host.out.line, bwlimit)
         except contents.DamagedArchiveError:
-            storage = _storage_of(host, volume, path)
-            is_shared = storage is not None and Storages(host).storage(storage).shared
-            if host.cfs.quorate():
-                directory = BackupDirectory(path.parent, storage)
-                status.retract(host.cfs, directory, path.name, None if is_shared else host.node)
+            record(status.retract)
             raise
+        record(partial(status.record_verified, time=host.clock.now()))
+
+    def record(update: Callable[[Cfs, BackupDirectory, str, str | None], None]) -> None:
+        storage = _storage_of(host, volume, path)
+        is_shared = storage is not None and Storages(host).storage(storage).shared
+        if host.cfs.quorate():
+            update(
+                host.cfs, BackupDirectory(path.parent, storage), path.name, None if is_shared else host.node
+            )
 
     task_id = str(name.vmid) if name is not None and name.vmid is not None else ""
     return str(start_worker("verifybackup", task_id, ctx.user, work, ctx.settings))
