@@ -8,7 +8,7 @@ import ipaddress
 import os
 import re
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
@@ -45,15 +45,24 @@ MEMBERS_SECONDS: Final = 18.0
 def gather(host: Host, timeout: float = LOCAL_SECONDS) -> Facts:
     """Collect all facts, by default within 30 s even if checks hang. ``timeout``: for local checks."""
     heard, end = Look(functools.partial(_strangers, host)), time.monotonic() + timeout
-    storages = StorageChecks(host)
+    storages, stuck = StorageChecks(host), Look(functools.partial(stuck_shares, host.settings))
+    facts = gather_cluster(host, timeout)
+    facts = replace(facts, strangers=heard.result(end) or (), stuck=stuck.result(end) or ())
+    calls = {"the shares": stuck, "who sends to Corosync": heard}
+    failures = [f"{name}: {call.failure}" for name, call in calls.items() if call.failure]
+    return storages.added_to(replace(facts, unchecked=[*facts.unchecked, *failures]))
+
+
+def gather_cluster(host: Host, timeout: float, only: Container[str] | None = None) -> Facts:
+    """Collect the facts about this node's services and its cluster. ``only``: the nodes to contact."""
     here = _look_here(host, timeout)
     pve, corosync = here.pve, here.corosync
     quorum = corosync.get("quorum")
     units = Look(functools.partial(read_stopped_units, host))
     units_end = time.monotonic() + MEMBERS_SECONDS
-    nodes, unlisted = _check_nodes(host, here, quorum)
+    nodes, unlisted = _check_nodes(host, here, quorum, only)
     others = {name: node for name, node in nodes.items() if name != host.node}
-    facts = Facts(
+    return Facts(
         node=host.node,
         now=host.clock.now(),
         clustered=here.clustered,
@@ -79,20 +88,16 @@ def gather(host: Host, timeout: float = LOCAL_SECONDS) -> Facts:
         renames=unfinished_renames(pve, unlisted),
         readdress=_unfinished_readdress(pve.conf) if pve.conf else None,
         removed={name: node for name, node in unlisted.items() if name != host.node},
-        strangers=heard.result(end) or (),
         versions=here.versions,
         disks=here.disks,
-        stuck=here.stuck,
         certificates=pve.certificates,
         unchecked=[
             *here.unchecked,
             *_unknown_keys(pve, others),
             *_slow_members(nodes),
             *([f"this node's services: {units.failure}"] if units.failure else []),
-            *([f"who sends to Corosync: {heard.failure}"] if heard.failure else []),
         ],
     )
-    return storages.added_to(facts)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -114,7 +119,6 @@ class _Here:
     unresolvable: Sequence[str]
     versions: Mapping[str, str]
     disks: Sequence[Disk]
-    stuck: Sequence[str]
     unchecked: Sequence[str]
 
 
@@ -129,13 +133,11 @@ def _look_here(host: Host, timeout: float) -> _Here:
     pve = Look(functools.partial(read_pve, host))
     versions = Look(functools.partial(read_versions, host))
     disks = Look(functools.partial(read_disks, settings))
-    stuck = Look(functools.partial(stuck_shares, settings))
     unresolvable = Look(functools.partial(_unresolvable, host, conf))
     corosync = Look(functools.partial(_corosync, host)) if text else None
     device = Look(functools.partial(qdevice.daemon_status, host)) if "device" in conf.quorum else None
     named: dict[str, Look[Any] | None] = {
         "the disks": disks,
-        "the shares": stuck,
         "the names in corosync.conf": unresolvable,
         "Corosync": corosync,
         "the QDevice's daemon": device,
@@ -152,13 +154,12 @@ def _look_here(host: Host, timeout: float) -> _Here:
         unresolvable=unresolvable.result(end) or (),
         versions=versions.result(end) or {},
         disks=disks.result(end) or (),
-        stuck=stuck.result(end) or (),
         unchecked=[f"{name}: {look.failure}" for name, look in named.items() if look and look.failure],
     )
 
 
 def _check_nodes(
-    host: Host, here: _Here, quorum: Mapping[str, Any] | None
+    host: Host, here: _Here, quorum: Mapping[str, Any] | None, only: Container[str] | None
 ) -> tuple[dict[str, Other], dict[str, Other]]:
     """Check the nodes of corosync.conf, and those that are gone from it but have a directory.
 
@@ -172,21 +173,23 @@ def _check_nodes(
     gone = {
         name: pve.former_addresses(name)
         for name in pve.host_keys
-        if name not in configured and (configured or name != host.node)
+        if only is None and name not in configured and (configured or name != host.node)
     }
     online = {node["name"]: node["state"] == "member" for node in quorum["nodes"]} if quorum else {}
     apis = {
         name: Look(functools.partial(probe_api, address))
         for name, address in pve.addresses.items()
-        if address and online.get(name)
+        if address and online.get(name) and (only is None or name in only)
     }
-    replies = _ask(host, {**configured, **gone}, end)
+    replies = _ask(
+        host, {name: each for name, each in (configured | gone).items() if only is None or name in only}, end
+    )
     nodes = {}
     for name in configured:
         api = apis.get(name)
         api_failure = api.result(end) if api else None
         nodes[name] = replace(
-            replies[name],
+            replies.get(name, Other()),
             online=online.get(name),
             has_certificate=name in pve.certified if pve.mounted else None,
             stale_keys=pve.has_stale_key(name),

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from quorate.doctor.facts import Facts, Other
-from quorate.doctor.problems import Kind, Trouble
+from quorate.doctor.problems import CLUSTER, Kind, Trouble
 
 UNKNOWN_KEY: Final = re.compile("host key verification failed|HOST IDENTIFICATION", re.IGNORECASE)
 _DENIED: Final = "Permission denied"
@@ -28,7 +28,12 @@ def member_troubles(facts: Facts) -> Iterator[Trouble]:
             # Root's authorized keys are in /etc/pve, so SSH and the API fail as well
             if name not in facts.awaited_copies:
                 evidence = f"{name} is in Corosync's membership, but its pve-cluster is not"
-                yield Trouble(Kind.SERVICE_DOWN, evidence, _on(facts, name, "systemctl restart pve-cluster"))
+                yield Trouble(
+                    Kind.SERVICE_DOWN,
+                    evidence,
+                    _on(facts, name, "systemctl restart pve-cluster"),
+                    f"node/{name}",
+                )
         elif _lacks_address(node):
             yield _dead_address(facts, name, node)
         else:
@@ -44,7 +49,7 @@ def stopped_services(facts: Facts) -> Iterator[Trouble]:
             unmask = [f"systemctl unmask {unit}"] if state == "masked" else []
             log = [f"journalctl -b -u {unit}"] if state == "failed" else []
             commands = _on(facts, name, *unmask, f"systemctl restart {unit}", *log)
-            yield Trouble(Kind.SERVICE_DOWN, f"{unit} on {name}: {state}", commands)
+            yield Trouble(Kind.SERVICE_DOWN, f"{unit} on {name}: {state}", commands, f"node/{name}")
 
 
 def _unfinished_changes(facts: Facts) -> Iterator[Trouble]:
@@ -52,10 +57,12 @@ def _unfinished_changes(facts: Facts) -> Iterator[Trouble]:
         evidence = f"corosync.conf lists {new}, but /etc/pve/nodes/{old} has that host's SSH key"
         command = f"pvecm node rename {old} {new}  # only if {new} was called {old}, and no rename is running"
         where = facts.node if old == facts.node else new
-        yield Trouble(Kind.UNFINISHED_RENAME, evidence, _on(facts, where, command))
+        yield Trouble(Kind.UNFINISHED_RENAME, evidence, _on(facts, where, command), CLUSTER)
     if (change := facts.readdress) is not None:
         command = f"pvecm node readdress {change.node} --link{change.link} {change.address}"
-        yield Trouble(Kind.UNFINISHED_READDRESS, change.description, (f"{command}  # unless it is running",))
+        yield Trouble(
+            Kind.UNFINISHED_READDRESS, change.description, (f"{command}  # unless it is running",), CLUSTER
+        )
 
 
 def _lacks_address(node: Other) -> bool:
@@ -76,7 +83,7 @@ def _dead_address(facts: Facts, name: str, node: Other) -> Trouble:
             "systemctl restart pve-cluster",
             "pvecm updatecerts --force",
         ]
-    return Trouble(Kind.DEAD_ADDRESS, evidence, _on(facts, name, *commands))
+    return Trouble(Kind.DEAD_ADDRESS, evidence, _on(facts, name, *commands), f"node/{name}")
 
 
 def _ssh(facts: Facts, name: str, node: Other) -> Iterator[Trouble]:
@@ -86,17 +93,24 @@ def _ssh(facts: Facts, name: str, node: Other) -> Iterator[Trouble]:
     refusal = f"{node.refusal} {failure.reason if failure else ''}"
     if node.stale_keys or (facts.mounted and UNKNOWN_KEY.search(refusal)):
         evidence = f"the known host key of {name} is not the one that it has"
-        yield Trouble(Kind.STALE_HOST_KEY, evidence, update)
+        yield Trouble(Kind.STALE_HOST_KEY, evidence, update, f"node/{name}")
     elif _DENIED in refusal:
         # If this node rejects its own key too, that key is missing from the shared list: fix that first
         if name == facts.node or not (facts.own and _DENIED in facts.own.refusal):
-            yield Trouble(Kind.SSH_REFUSED, f"{name}: {failure.reason if failure else node.refusal}", update)
+            yield Trouble(
+                Kind.SSH_REFUSED,
+                f"{name}: {failure.reason if failure else node.refusal}",
+                update,
+                f"node/{name}",
+            )
     elif facts.mounted and node.online and failure and not failure.slow:
         commands = _port_commands("ssh", failure.reason, node.member_address)
-        yield Trouble(Kind.SSH_REFUSED, f"{name}: {failure.reason}", _on(facts, name, *commands))
+        yield Trouble(
+            Kind.SSH_REFUSED, f"{name}: {failure.reason}", _on(facts, name, *commands), f"node/{name}"
+        )
     elif node.online and node.answer and not node.answer.key_authorized:
         evidence = f"root's key of {name} is missing from /etc/pve/priv/authorized_keys"
-        yield Trouble(Kind.SSH_REFUSED, evidence, update)
+        yield Trouble(Kind.SSH_REFUSED, evidence, update, f"node/{name}")
 
 
 def _api(facts: Facts, name: str, node: Other) -> Iterator[Trouble]:
@@ -104,11 +118,13 @@ def _api(facts: Facts, name: str, node: Other) -> Iterator[Trouble]:
     if node.online and failure and failure.in_pvedaemon:
         if "pvedaemon" not in _stopped_units(facts, name):
             restart = _on(facts, name, "systemctl restart pvedaemon")
-            yield Trouble(Kind.SERVICE_DOWN, f"pvedaemon on {name}: {failure.reason}", restart)
+            yield Trouble(
+                Kind.SERVICE_DOWN, f"pvedaemon on {name}: {failure.reason}", restart, f"node/{name}"
+            )
     elif node.online and failure and not failure.slow and "pveproxy" not in _stopped_units(facts, name):
         evidence = f"{name} ({node.member_address}), TCP port 8006: {failure.reason}"
         commands = _port_commands("pveproxy", failure.reason, node.member_address)
-        yield Trouble(Kind.API_UNREACHABLE, evidence, _on(facts, name, *commands))
+        yield Trouble(Kind.API_UNREACHABLE, evidence, _on(facts, name, *commands), f"node/{name}")
 
 
 def _port_commands(unit: str, reason: str, address: str) -> list[str]:
@@ -130,7 +146,9 @@ def _links_between_others(facts: Facts) -> Iterator[Trouble]:
             if {name, link.node} <= online and not ends & down_here and ends not in seen:
                 seen.add(ends)
                 evidence = f"link {link.number} from {name} to {link.node} ({link.address}) is not connected"
-                yield Trouble(Kind.BAD_LINK, evidence, _on(facts, name, f"ping -c 3 {link.address}"))
+                yield Trouble(
+                    Kind.BAD_LINK, evidence, _on(facts, name, f"ping -c 3 {link.address}"), f"node/{name}"
+                )
 
 
 def _stopped_units(facts: Facts, name: str) -> dict[str, str]:

@@ -1,16 +1,18 @@
-"""The problems that `pvecm doctor` can report, with their explanations. Pure.
+"""The problems that `pvecm doctor` and `pvecm health` can report, with their explanations. Pure.
 
 `rules` and the modules in `quorate.doctor.checks` detect them.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum
+from typing import Final
 
 from quorate.base.findings import Severity
 
 _ERROR, _WARNING = Severity.ERROR, Severity.WARNING
+CLUSTER: Final = "cluster"
 
 
 class Kind(Enum):
@@ -533,6 +535,61 @@ class Kind(Enum):
         "a replication job has lost its guest or its target",
         "It can never run again, and protects nothing.",
     )
+    NODE_SILENT = (
+        _ERROR,
+        "a node does not report its health",
+        "Its problems and the protection of its guests are unknown. Versions before 0.4 never report.",
+    )
+    CHECK_FAILED = (
+        _WARNING,
+        "a health check has no result",
+        "What it covers may be broken. Its earlier findings stay until it succeeds.",
+    )
+    GUEST_UNPROTECTED = (
+        _ERROR,
+        "a managed guest would not survive its node",
+        "HA manages it, but could not start it elsewhere if its node failed now.",
+    )
+    FAILOVER_DEGRADED = (
+        _WARNING,
+        "a guest's failover is at risk",
+        "HA would restart it, but with more data loss or less memory than intended.",
+    )
+    HA_SLOW_FAILOVER = (
+        _WARNING,
+        "fast failover does not apply to a node",
+        "Its guests are still recovered, but only after about two minutes.",
+    )
+    STORAGE_FULL = (
+        _WARNING,
+        "a storage is nearly full",
+        "On a full storage, guests pause or get write errors, and backups and replication fail.",
+    )
+    BACKUP_NONE = (
+        _WARNING,
+        "a guest in a backup job has no backup",
+        "If its disks are destroyed before the job has saved them, nothing is left.",
+    )
+    BACKUP_UNAVAILABLE = (
+        _WARNING,
+        "a guest's last backup is not available",
+        "It cannot be restored now. Older backups may still exist.",
+    )
+    BACKUP_JOB_FAILED = (
+        _WARNING,
+        "a backup job did not finish",
+        "It has not saved all that it covers.",
+    )
+    NOTIFY_FAILED = (
+        _WARNING,
+        "a notification was not delivered",
+        "This is reported until the next delivery or test from that node succeeds.",
+    )
+    NOTIFY_NOBODY = (
+        _WARNING,
+        "errors would reach nobody",
+        "A failed job or a failover would show only in the web UI and the logs.",
+    )
 
     def __init__(self, severity: Severity, title: str, meaning: str) -> None:
         self.severity = severity
@@ -551,3 +608,8 @@ class Trouble:
     kind: Kind
     evidence: str
     commands: tuple[str, ...]
+    subject: str = field(default="", compare=False)
+    """`CLUSTER`, ``node/N``, ``storage/N/ID``, ``guest/VMID``, ``job/ID`` or ``target/ID``.
+
+    Empty for the node that found it.
+    """

@@ -16,7 +16,7 @@ from quorate.base.findings import Severity
 from quorate.corosync.member_name import NAMELESS
 from quorate.doctor.facts import ACCEPTED_VOLUMES, Answer, Facts, Other, Quorum
 from quorate.doctor.member_rules import UNKNOWN_KEY, member_troubles, stopped_services
-from quorate.doctor.problems import Kind, Trouble
+from quorate.doctor.problems import CLUSTER, Kind, Trouble
 from quorate.doctor.storage_rules import storage_troubles
 from quorate.schema.formats import is_ip
 
@@ -118,17 +118,17 @@ def _half_joined(facts: Facts) -> Iterator[Trouble]:
             continue
         if other.online:
             evidence = f"{name} is a member, but has no certificate in /etc/pve/nodes/{name}"
-            yield Trouble(Kind.HALF_JOINED, evidence, (f"{name}# pvecm updatecerts --force",))
+            yield Trouble(Kind.HALF_JOINED, evidence, (f"{name}# pvecm updatecerts --force",), f"node/{name}")
         elif other.online is False:
             evidence = f"{name} stands in corosync.conf, but was never a complete member and is offline"
             remove = f"pvecm delnode {name}  # unless it is joining right now"
-            yield Trouble(Kind.HALF_JOINED, evidence, (remove,))
+            yield Trouble(Kind.HALF_JOINED, evidence, (remove,), f"node/{name}")
 
 
 def _nameless(facts: Facts) -> Iterator[Trouble]:
     for name in filter(is_ip, facts.others):
         edit = "editor /etc/pve/corosync.conf  # add its name, and 1 to config_version"
-        yield Trouble(Kind.NAMELESS_NODE, f"{name} {NAMELESS}", (edit,))
+        yield Trouble(Kind.NAMELESS_NODE, f"{name} {NAMELESS}", (edit,), CLUSTER)
 
 
 def _wrong_key(facts: Facts) -> Iterator[Trouble]:
@@ -246,7 +246,7 @@ def _split(facts: Facts) -> Iterator[Trouble]:
             f"editor {new}  # remove the line, raise config_version",
             f"mv {new} /etc/pve/corosync.conf",
         )
-        yield Trouble(Kind.SPLIT_POSSIBLE, facts.split_risk, edit)
+        yield Trouble(Kind.SPLIT_POSSIBLE, facts.split_risk, edit, CLUSTER)
 
 
 def _offline(facts: Facts) -> Iterator[Trouble]:
@@ -362,7 +362,7 @@ def _versions(facts: Facts) -> Iterator[Trouble]:
             listed = ", ".join(f"{name}: {versions[name]}" for name in sorted(majors))
             oldest = min(majors, key=lambda name: (majors[name], name))
             upgrade = f"{oldest}# apt update && apt full-upgrade"
-            yield Trouble(Kind.MIXED_VERSIONS, f"{what} {listed}", (upgrade,))
+            yield Trouble(Kind.MIXED_VERSIONS, f"{what} {listed}", (upgrade,), CLUSTER)
 
 
 def _certificates(facts: Facts) -> Iterator[Trouble]:
@@ -405,7 +405,9 @@ def _vm_volumes(facts: Facts) -> Iterator[Trouble]:
             for finding in findings
         ]
         show = f"cat /etc/pve/qemu-server/{vmid}.conf"
-        yield Trouble(Kind.VM_VOLUME_REVIEW, "\n".join(evidence), (show, *dict.fromkeys(accept)))
+        yield Trouble(
+            Kind.VM_VOLUME_REVIEW, "\n".join(evidence), (show, *dict.fromkeys(accept)), f"guest/{vmid}"
+        )
 
 
 def _vm_private_keys(facts: Facts) -> Iterator[Trouble]:
@@ -415,19 +417,26 @@ def _vm_private_keys(facts: Facts) -> Iterator[Trouble]:
             command = f"qm set {finding.vmid} --sshkeys FILE.pub"
             if finding.section not in (None, "pending"):
                 command = f"qm delsnapshot {finding.vmid} {shlex.quote(str(finding.section))}"
-            yield Trouble(Kind.VM_PRIVATE_KEY, f"VM {finding.vmid}, sshkeys{section}", (command,))
+            yield Trouble(
+                Kind.VM_PRIVATE_KEY,
+                f"VM {finding.vmid}, sshkeys{section}",
+                (command,),
+                f"guest/{finding.vmid}",
+            )
 
 
 def _vm_io_errors(facts: Facts) -> Iterator[Trouble]:
     for vmid in facts.io_errors:
         resume = f"qm resume {vmid}  # once its storage works"
-        yield Trouble(Kind.VM_IO_ERROR, f"VM {vmid} is in state io-error", ("pvesm status", resume))
+        yield Trouble(
+            Kind.VM_IO_ERROR, f"VM {vmid} is in state io-error", ("pvesm status", resume), f"guest/{vmid}"
+        )
 
 
 def _vm_device_mismatches(facts: Facts) -> Iterator[Trouble]:
     for vmid, difference in sorted(facts.device_mismatches.items()):
         commands = (f"qm reconcile {vmid}", f"qm reboot {vmid}  # if a difference remains")
-        yield Trouble(Kind.VM_DEVICE_MISMATCH, f"VM {vmid}: {difference}", commands)
+        yield Trouble(Kind.VM_DEVICE_MISMATCH, f"VM {vmid}: {difference}", commands, f"guest/{vmid}")
 
 
 def _answers(facts: Facts) -> dict[str, Answer]:

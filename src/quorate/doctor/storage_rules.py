@@ -17,16 +17,28 @@ def storage_troubles(facts: Facts) -> Iterator[Trouble]:
                 f"'{tool}' (package {package})" for tool, package in storage.missing_tools.items()
             )
             install = f"apt install {' '.join(dict.fromkeys(storage.missing_tools.values()))}"
-            yield Trouble(Kind.STORAGE_TOOL_MISSING, f"{subject} needs {tools}", (install,))
+            yield Trouble(
+                Kind.STORAGE_TOOL_MISSING,
+                f"{subject} needs {tools}",
+                (install,),
+                f"storage/{facts.node}/{storage.name}",
+            )
         elif storage.failure and storage.mountpoint not in facts.stuck:
             commands = (
                 f"pvesm list {storage.name}  # activates it, or shows why that fails",
                 f"pvesm set {storage.name} --nodes NODES  # if only other nodes have it",
             )
-            yield Trouble(Kind.STORAGE_INACTIVE, f"{subject}: {storage.failure}", commands)
+            yield Trouble(
+                Kind.STORAGE_INACTIVE,
+                f"{subject}: {storage.failure}",
+                commands,
+                f"storage/{facts.node}/{storage.name}",
+            )
         for warning, command in storage.warnings.items():
             commands = (f"pvesm list {storage.name}", f"{command}  # if 'vgs' shows free space")
-            yield Trouble(Kind.THIN_POOL_FULL, f"{subject}: {warning}", commands)
+            yield Trouble(
+                Kind.THIN_POOL_FULL, f"{subject}: {warning}", commands, f"storage/{facts.node}/{storage.name}"
+            )
     for pool, health in facts.zfs_pools.items():
         if health != "ONLINE":
             status = f"zpool status -v {shlex.quote(pool)}"

@@ -1,18 +1,24 @@
 """What ``pvecm doctor`` and the metrics say about backups."""
 
+import os
 import time
 
 import pytest
 
 from quorate.api.http.exposition import exposition
 from quorate.api.operations.nodes.metrics import guest_protection
-from quorate.backup import status
+from quorate.backup import journal, status
+from quorate.backup.archives.directory import BackupDirectory
+from quorate.backup.job_state import JobState, write_state
+from quorate.base.errors import QuorateError
 from quorate.base.lock import file_lock
 from quorate.base.process.commands import Result
 from quorate.cfs.state import ClusterState, State
+from quorate.doctor.checks.archives import check_archives
 from quorate.doctor.checks.backup import check_backups
 from quorate.guests.core.replicas.records import Replica, record_replica
 from quorate.node.host import Host
+from quorate.scheduler import backups as scheduled_backups
 from quorate.schema import Context
 from tests.unit.backup.backup_world import api as api, world as world
 
@@ -103,3 +109,48 @@ def test_overview_and_metrics_have_ha_state_replica_and_backup(world, monkeypatc
         ("quorate_guest_backup_failed", 0),
         ("quorate_guest_in_backup_job", 0),
     ]
+
+
+def test_run_that_fails_as_a_whole_fails_each_of_its_local_guests(world, capfd):
+    with pytest.raises(QuorateError, match=r"job-init|false"):
+        world.back_up(vmid="100,101,200", script="/bin/false")
+    assert ["backup-error" in world.protection(vmid) for vmid in (100, 101, 200)] == [True, True, False]
+    assert "WARN: this failure may reach nobody: target 'mail-to-root'" in capfd.readouterr().out
+
+
+def test_guest_without_any_backup_is_overdue_once_its_job_was_due_twice(world):
+    host, long_ago = host_of(world), int(time.time() - 3 * DAY)
+    (world.mount / "jobs.cfg").write_text("vzdump: a\n\tschedule daily\n\tall 1\n\tstorage nas\n")
+    write_state(host.settings, "a", JobState(updated=long_ago))
+    os.utime(world.config(100), (long_ago, long_ago))  # 101 is new
+    assert [(kind, text[:9]) for kind, text in findings(host)] == [("BACKUP_OVERDUE", "guest 100")]
+
+
+def test_job_that_died_is_reported_until_its_guests_have_a_newer_backup(world):
+    host, now = host_of(world), int(time.time())
+    (world.mount / "jobs.cfg").write_text("vzdump: a\n\tschedule daily\n\tvmid 100\n\tstorage nas\n")
+    write_state(host.settings, "a", JobState(state="stopped", time=now - 60, msg="unexpected status"))
+    assert findings(host) == [("BACKUP_JOB_FAILED", "job 'a' on n1: unexpected status")]
+    status.record_success(host.cfs, 100, now, "nas:backup/x", "n1")
+    assert findings(host) == []
+
+
+def test_backup_that_a_power_cut_interrupted_is_recorded_and_notified_once(world):
+    host = host_of(world)
+    journal.begin(host.settings, journal.Entry(100, "qemu", "vzdump-qemu-100-2020_01_01-00_00_00", []))
+    for _ in range(2):
+        scheduled_backups._clean_up(host)
+    assert world.protection()["backup-error"] == "the backup was interrupted"
+    assert [(event.severity, "guest 100" in event.text) for event, _ in world.events] == [("error", True)]
+
+
+def test_verification_counts_only_for_the_last_backup_and_a_missing_file_is_reported(world):
+    host = host_of(world)
+    older, last = world.old_backup(1), world.old_backup(2)
+    status.record_success(host.cfs, 100, 5, f"nas:backup/{last.name}", "n1")
+    for path, node, expected in ((older, "n1", None), (last, "n2", None), (last, "n1", 7)):
+        status.record_verified(host.cfs, BackupDirectory(world.dump, "nas"), path.name, node, 7)
+        assert status.read_status(host.cfs, 100).verified == expected
+    assert check_archives(host) == []
+    last.unlink()
+    assert [each.subject for each in check_archives(host)] == ["guest/100"]

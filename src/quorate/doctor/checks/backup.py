@@ -8,17 +8,18 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 
 from quorate.access.directory import directory_of
+from quorate.backup.job_state import read_state
 from quorate.backup.jobs import hidden_job_problems, next_run, read_jobs
 from quorate.backup.log import TIME_FORMAT
 from quorate.backup.options import Options
-from quorate.backup.overview import Protection, read_protection
+from quorate.backup.overview import Protection, is_overdue, read_protection
 from quorate.backup.source import BackupError
 from quorate.backup.target import check_storage, retention_warnings
 from quorate.base.lock import try_lock
 from quorate.cfs.state import cluster_state_of
 from quorate.config.backup.jobs import Job
 from quorate.config.backup.options import DEFAULTS_FILE, selection_problems
-from quorate.doctor.problems import Kind, Trouble
+from quorate.doctor.problems import CLUSTER, Kind, Trouble
 from quorate.guests.core.config.store import TOOLS
 from quorate.guests.core.local import BACKUP_LOCK
 from quorate.node.host import Host
@@ -32,14 +33,17 @@ def check_backups(host: Host) -> list[Trouble]:
         for warning in Options.load(host.settings, {}).warnings
     ]
     troubles += [
-        Trouble(Kind.BACKUP_JOB_INVALID, f"jobs.cfg: {problem}", ("edit /etc/pve/jobs.cfg",))
+        Trouble(Kind.BACKUP_JOB_INVALID, f"jobs.cfg: {problem}", ("edit /etc/pve/jobs.cfg",), CLUSTER)
         for problem in hidden_job_problems(host.cfs)
         if not any(problem in job.problems for job in jobs.values())
     ]
     if jobs:
-        guests = [guest for guest in read_protection(host.settings) if guest.node == host.node]
+        guests = read_protection(
+            host.settings, {vmid for vmid, each in host.cfs.guests().items() if each.node == host.node}
+        )
         troubles += _job_troubles(host, jobs, guests)
-        troubles += filter(None, (_result_trouble(guest, jobs, host.clock.now()) for guest in guests))
+        troubles += filter(None, (_result_trouble(host, guest, jobs) for guest in guests))
+        troubles += filter(None, (_run_trouble(host, job, guests) for job in jobs.values()))
     return [*troubles, *_stale_locks(host)]
 
 
@@ -58,7 +62,10 @@ def _job_troubles(host: Host, jobs: Mapping[str, Job], guests: Sequence[Protecti
         if node.lower() not in nodes:
             evidence = f"job '{name}' never runs: its node '{node}' is not in the cluster"
             yield Trouble(
-                Kind.BACKUP_JOB_INVALID, evidence, (f"pvesh set /cluster/backup/{name} --delete node",)
+                Kind.BACKUP_JOB_INVALID,
+                evidence,
+                (f"pvesh set /cluster/backup/{name} --delete node",),
+                f"job/{name}",
             )
         if node.lower() != host.node.lower():
             continue
@@ -81,7 +88,9 @@ def _job_troubles(host: Host, jobs: Mapping[str, Job], guests: Sequence[Protecti
                 problems.append(str(err))
         if problems:
             evidence = f"job '{name}': {'; '.join(problems)}"
-            yield Trouble(Kind.BACKUP_JOB_INVALID, evidence, (f"pvesh get /cluster/backup/{name}",))
+            yield Trouble(
+                Kind.BACKUP_JOB_INVALID, evidence, (f"pvesh get /cluster/backup/{name}",), f"job/{name}"
+            )
     for unit in sorted(units):
         if host.run(["systemctl", "is-active", "--quiet", unit], check=False).status != 0:
             commands = ("apt install cron",) if unit == "cron" else ()
@@ -89,7 +98,22 @@ def _job_troubles(host: Host, jobs: Mapping[str, Job], guests: Sequence[Protecti
             yield Trouble(Kind.BACKUP_NOT_SCHEDULED, evidence, (*commands, f"systemctl enable --now {unit}"))
 
 
-def _result_trouble(guest: Protection, jobs: Mapping[str, Job], now: float) -> Trouble | None:
+def _run_trouble(host: Host, job: Job, guests: Sequence[Protection]) -> Trouble | None:
+    """Report a failed run whose damage no guest's record shows, as after a power cut."""
+    state = read_state(host.settings, job.id)
+    if state is None or state.error is None or job.values.get("node", host.node).lower() != host.node.lower():
+        return None
+    records = [guest.backup for guest in guests if job.id in guest.jobs]
+    missed = any(each.error is None and (each.time or 0) < state.time for each in records)
+    if not missed and not job.values.get("cluster-config"):
+        return None
+    evidence = f"job '{job.id}' on {host.node}: {state.error}"
+    return Trouble(
+        Kind.BACKUP_JOB_FAILED, evidence, ("pvenode task list --typefilter vzdump",), f"job/{job.id}"
+    )
+
+
+def _result_trouble(host: Host, guest: Protection, jobs: Mapping[str, Job]) -> Trouble | None:
     backup, own = guest.backup, [jobs[name] for name in guest.jobs if name in jobs]
     last = (
         "none is recorded" if backup.time is None else time.strftime(TIME_FORMAT, time.localtime(backup.time))
@@ -97,18 +121,13 @@ def _result_trouble(guest: Protection, jobs: Mapping[str, Job], now: float) -> T
     commands = (f"less /var/log/vzdump/{guest.kind}-{guest.vmid}.log",)
     if own and backup.error is not None:
         evidence = f"guest {guest.vmid}: {backup.error}; last good backup: {last}"
-        return Trouble(Kind.BACKUP_FAILED, evidence, commands)
-    if own and backup.time is not None and all(_has_missed_two(job, backup.time, now) for job in own):
+        return Trouble(Kind.BACKUP_FAILED, evidence, commands, f"guest/{guest.vmid}")
+    if is_overdue(host.settings, guest, own, host.clock.now()):
         evidence = f"guest {guest.vmid}: job '{own[0].id}' was due twice since its last good backup: {last}"
-        return Trouble(Kind.BACKUP_OVERDUE, evidence, ("pvenode task list --typefilter vzdump",))
+        return Trouble(
+            Kind.BACKUP_OVERDUE, evidence, ("pvenode task list --typefilter vzdump",), f"guest/{guest.vmid}"
+        )
     return None
-
-
-def _has_missed_two(job: Job, since: int, now: float) -> bool:
-    """Return whether two runs were due after ``since``; a single one may still be queued."""
-    first = next_run(job, since)
-    second = None if first is None else next_run(job, first)
-    return second is not None and second < now
 
 
 def _stale_locks(host: Host) -> Iterator[Trouble]:
@@ -118,7 +137,7 @@ def _stale_locks(host: Host) -> Iterator[Trouble]:
         if is_locked and not _is_backup_running(host):
             evidence = f"guest {vmid} has 'lock: backup', but no backup is running on node '{host.node}'"
             unlock = f"{TOOLS[guest.kind]} unlock {vmid}  # if it is still locked then"
-            yield Trouble(Kind.BACKUP_INTERRUPTED, evidence, ("vzdump --stop", unlock))
+            yield Trouble(Kind.BACKUP_INTERRUPTED, evidence, ("vzdump --stop", unlock), f"guest/{vmid}")
 
 
 def _is_backup_running(host: Host) -> bool:

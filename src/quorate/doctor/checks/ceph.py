@@ -10,7 +10,7 @@ from quorate.base.process.commands import COMMAND_PATH
 from quorate.ceph.connection import Ceph, CephError
 from quorate.ceph.inventory import local_daemons
 from quorate.ceph.monitor_addresses import monitor_address
-from quorate.doctor.problems import Kind, Trouble
+from quorate.doctor.problems import CLUSTER, Kind, Trouble
 from quorate.node.host import Host
 from quorate.schema.formats import is_ip
 
@@ -69,5 +69,7 @@ def health_troubles(health: Mapping[str, Any]) -> list[Trouble]:
         # Ceph only warns about inactive placement groups, but guests hang on them
         severe = check["severity"] == "HEALTH_ERR" or code == "PG_AVAILABILITY"
         kind = Kind.CEPH_ERROR if severe else Kind.CEPH_WARNING
-        troubles.append(Trouble(kind, "\n".join(lines), ("ceph health detail", *_COMMANDS.get(code, ()))))
+        troubles.append(
+            Trouble(kind, "\n".join(lines), ("ceph health detail", *_COMMANDS.get(code, ())), CLUSTER)
+        )
     return troubles

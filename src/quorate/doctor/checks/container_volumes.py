@@ -35,12 +35,17 @@ def check_container_volumes(host: Host) -> list[Trouble]:
         except (OSError, StorageError) as err:
             evidence = f"CT {vmid}: {point.key}: {err.strerror if isinstance(err, OSError) else err}"
             commands = (f"pct config {vmid}", *(["pvesm status"] if point.volid else []))
-            troubles.append(Trouble(Kind.CT_CANNOT_START, evidence, commands))
+            troubles.append(Trouble(Kind.CT_CANNOT_START, evidence, commands, f"guest/{vmid}"))
     for name, vmids in users.items():
         evidence = f"storage '{name}': CT {', '.join(map(str, dict.fromkeys(vmids)))}"
         contents = ",".join(sorted({*storages.storage(name).contents, CONTENT} - {"none"}))
         troubles.append(
-            Trouble(Kind.CT_STORAGE_CONTENT, evidence, (f"pvesm set {name} --content {contents}",))
+            Trouble(
+                Kind.CT_STORAGE_CONTENT,
+                evidence,
+                (f"pvesm set {name} --content {contents}",),
+                f"storage/{host.node}/{name}",
+            )
         )
     return troubles
 

@@ -30,7 +30,7 @@ def check_containers(host: Host) -> list[Trouble]:
     sections = dict(local_configs(host))
     running = running_containers(host.settings)
     troubles = [
-        Trouble(Kind.CT_STRAY, f"CT {vmid}", (f"pct stop {vmid} --skiplock 1",))
+        Trouble(Kind.CT_STRAY, f"CT {vmid}", (f"pct stop {vmid} --skiplock 1",), f"guest/{vmid}")
         for vmid in sorted(running - sections.keys())
     ]
     sections = {vmid: each for vmid, each in sections.items() if not is_true(each.values.get("template"))}
@@ -39,7 +39,11 @@ def check_containers(host: Host) -> list[Trouble]:
         with suppress(ValueError):  # reported below
             maps.setdefault(id_map(section), []).append(vmid)
         for problem in _start_problems(host, vmid, section):
-            troubles.append(Trouble(Kind.CT_CANNOT_START, f"CT {vmid}: {problem}", (f"pct config {vmid}",)))
+            troubles.append(
+                Trouble(
+                    Kind.CT_CANNOT_START, f"CT {vmid}: {problem}", (f"pct config {vmid}",), f"guest/{vmid}"
+                )
+            )
     for ids, vmids in maps.items():
         for problem in prerequisites.node_problems(host.settings, ids):
             evidence = f"CT {', '.join(map(str, vmids))}: {problem}"

@@ -10,6 +10,6 @@ from quorate.node.host import Host
 def check_filters(host: Host) -> list[Trouble]:
     """Report each such VM of this node. Changes nothing, and needs no monitor."""
     return [
-        Trouble(Kind.VM_LEFTOVER_FILTERS, f"VM {vmid}", (f"qm reconcile {vmid}",))
+        Trouble(Kind.VM_LEFTOVER_FILTERS, f"VM {vmid}", (f"qm reconcile {vmid}",), f"guest/{vmid}")
         for vmid in vms_with_leftovers(host.settings)
     ]

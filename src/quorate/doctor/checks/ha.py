@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Container
 from dataclasses import dataclass
 from typing import Final
 
 from quorate.base.errors import ClusterError
 from quorate.config.availability.ha import RESOURCES_FILE
 from quorate.doctor.checks.ha_rules import HaFacts, diagnose
-from quorate.doctor.problems import Trouble
+from quorate.doctor.problems import Kind, Trouble
+from quorate.ha.failover_time import why_not_fast
 from quorate.ha.preview import Preview, list_names
 from quorate.ha.watchdog.resets import last_reset
 from quorate.node.host import Host
@@ -23,15 +25,16 @@ class Checkup:
     unchecked: tuple[str, ...] = ()
 
 
-def check_ha(host: Host) -> Checkup:
-    """Return nothing if the cluster has no HA resources. Raises CfsError."""
-    if not _is_configured(host):
+def check_ha(host: Host, nodes: Container[str] | None = None) -> Checkup:
+    """Return nothing without HA resources. ``nodes``: preview only their failure. Raises CfsError."""
+    if not is_configured(host):
         return Checkup()
     deadline = host.clock.monotonic() + CHECKUP_SECONDS
     preview = Preview(host)
     view = preview.view
     online = sorted(node for node, is_online in view.members.items() if is_online)
     pending = online if view.quorate and view.config.resources and len(view.members) > 1 else []
+    pending = [node for node in pending if nodes is None or node in nodes]
     forecasts, cause = {}, "it takes too long; use 'ha-manager what-if'"
     try:
         while pending and host.clock.monotonic() < deadline:
@@ -49,7 +52,14 @@ def check_ha(host: Host) -> Checkup:
     return Checkup(tuple(diagnose(facts)), unchecked)
 
 
-def _is_configured(host: Host) -> bool:
+def check_fast_failover(host: Host) -> list[Trouble]:
+    """Report why this node has the standard timers although fast failover is on. Raises CfsError."""
+    reason = is_configured(host) and why_not_fast(host.cfs, host.node)
+    commands = ("ha-manager fast-failover status",)
+    return [Trouble(Kind.HA_SLOW_FAILOVER, f"{host.node}: {reason}", commands)] if reason else []
+
+
+def is_configured(host: Host) -> bool:
     """Return whether ``resources.cfg`` has any content. Raises CfsError."""
     try:
         return bool(host.cfs.read(RESOURCES_FILE).strip())

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from quorate.config.availability.ha_state import ManagerStatus, Service
-from quorate.doctor.problems import Kind, Trouble
+from quorate.doctor.problems import CLUSTER, Kind, Trouble
 from quorate.guests.core.config.sizes import render_bytes
 from quorate.ha.engine.placement.rules import apply_groups, check_node_names, check_rules
 from quorate.ha.engine.view import ClusterView
@@ -54,13 +54,14 @@ def _config(facts: HaFacts) -> Iterator[Trouble]:
             Kind.HA_CONFIG,
             _lines(map(str, config.problems)),
             tuple(f"editor /etc/pve/{file}" for file in files),
+            CLUSTER,
         )
     dropped = check_rules(apply_groups(config).rules, facts.view.members)
     evidence = [f"rule '{problem.rule}' is ignored: {problem.text}" for problem in dropped]
     evidence += check_node_names((*config.rules, *config.groups), facts.view.members)
     if evidence:
         command = "ha-manager groupconfig" if config.groups else "ha-manager rules config"
-        yield Trouble(Kind.HA_CONFIG, _lines(evidence), (command,))
+        yield Trouble(Kind.HA_CONFIG, _lines(evidence), (command,), CLUSTER)
 
 
 def _resets(facts: HaFacts) -> Iterator[Trouble]:
@@ -70,22 +71,24 @@ def _resets(facts: HaFacts) -> Iterator[Trouble]:
                 f"{node}# journalctl -b -1 -u corosync -u pve-ha-lrm -u pve-ha-crm -u watchdog-mux",
                 f"rm /etc/pve/nodes/{node}/last_reset  # once the cause is fixed, to clear this warning",
             )
-            yield Trouble(Kind.HA_WATCHDOG_RESET, reset.describe(node), commands)
+            yield Trouble(Kind.HA_WATCHDOG_RESET, reset.describe(node), commands, f"node/{node}")
 
 
 def _master(facts: HaFacts) -> Iterator[Trouble]:
     master, timestamp = facts.manager.master_node, facts.manager.timestamp
     commands = ("systemctl status pve-ha-crm", "journalctl -b -u pve-ha-crm")
     if facts.view.manager is None:
-        yield Trouble(Kind.HA_NO_MASTER, "/etc/pve/ha/manager_status cannot be parsed", commands)
+        yield Trouble(Kind.HA_NO_MASTER, "/etc/pve/ha/manager_status cannot be parsed", commands, CLUSTER)
     elif master is None or timestamp is None:
-        yield Trouble(Kind.HA_NO_MASTER, "resources are configured, but no node has become master", commands)
+        yield Trouble(
+            Kind.HA_NO_MASTER, "resources are configured, but no node has become master", commands, CLUSTER
+        )
     elif not facts.view.members.get(master, True):
         evidence = f"the master {master} is offline; another node takes over within about two minutes"
-        yield Trouble(Kind.HA_NO_MASTER, evidence, ("ha-manager status",))
+        yield Trouble(Kind.HA_NO_MASTER, evidence, ("ha-manager status",), CLUSTER)
     elif not is_fresh(timestamp, facts.view.wall_time):
         evidence = f"the master {master} last wrote its status {facts.view.wall_time - timestamp} s ago"
-        yield Trouble(Kind.HA_NO_MASTER, evidence, commands)
+        yield Trouble(Kind.HA_NO_MASTER, evidence, commands, CLUSTER)
 
 
 def _agents(facts: HaFacts) -> Iterator[Trouble]:
@@ -94,15 +97,17 @@ def _agents(facts: HaFacts) -> Iterator[Trouble]:
         agent = view.agents.get(node)
         commands = (f"{node}# systemctl status pve-ha-lrm", f"{node}# journalctl -b -u pve-ha-lrm")
         if agent is None or agent.timestamp is None:
-            yield Trouble(Kind.HA_LRM_DOWN, f"the LRM of {node} has not written a status", commands)
+            yield Trouble(
+                Kind.HA_LRM_DOWN, f"the LRM of {node} has not written a status", commands, f"node/{node}"
+            )
         elif not is_fresh(agent.timestamp, view.wall_time):
             evidence = f"the LRM of {node} last wrote its status {view.wall_time - agent.timestamp} s ago"
-            yield Trouble(Kind.HA_LRM_DOWN, evidence, commands)
+            yield Trouble(Kind.HA_LRM_DOWN, evidence, commands, f"node/{node}")
         elif agent.state == "lost_agent_lock":
-            yield Trouble(Kind.HA_LRM_DOWN, f"the LRM of {node} has lost its lock", commands)
+            yield Trouble(Kind.HA_LRM_DOWN, f"the LRM of {node} has lost its lock", commands, f"node/{node}")
         elif agent.unavailable:
             journal = f"{node}# journalctl -b -u watchdog-mux -u pve-ha-lrm"
-            yield Trouble(Kind.HA_NO_WATCHDOG, f"{node}: {agent.unavailable}", (journal,))
+            yield Trouble(Kind.HA_NO_WATCHDOG, f"{node}: {agent.unavailable}", (journal,), f"node/{node}")
 
 
 def _errors(facts: HaFacts) -> Iterator[Trouble]:
@@ -115,7 +120,7 @@ def _errors(facts: HaFacts) -> Iterator[Trouble]:
             f"ha-manager set {sid} --state disabled --wait",
             f"ha-manager set {sid} --state started  # after fixing the cause",
         )
-        yield Trouble(Kind.HA_SERVICE_ERROR, _describe(failed), commands)
+        yield Trouble(Kind.HA_SERVICE_ERROR, _describe(failed), commands, CLUSTER)
 
 
 def _waiting(facts: HaFacts) -> Iterator[Trouble]:
@@ -131,7 +136,7 @@ def _waiting(facts: HaFacts) -> Iterator[Trouble]:
         if is_wanted and is_offline and service.state not in ("freeze", "error"):
             waiting[sid] = replace(service, reason=service.reason or "its node is offline")
     if waiting:
-        yield Trouble(Kind.HA_SERVICE_WAITS, _describe(waiting), ("ha-manager status --verbose",))
+        yield Trouble(Kind.HA_SERVICE_WAITS, _describe(waiting), ("ha-manager status --verbose",), CLUSTER)
 
 
 def _is_stuck(facts: HaFacts, service: Service) -> bool:
@@ -154,7 +159,7 @@ def _is_stuck(facts: HaFacts, service: Service) -> bool:
 def _majority(facts: HaFacts) -> Iterator[Trouble]:
     trust = facts.view.trust
     if not trust.majority:
-        yield Trouble(Kind.HA_NO_MAJORITY, trust.reason or "", ("pvecm status",))
+        yield Trouble(Kind.HA_NO_MAJORITY, trust.reason or "", ("pvecm status",), CLUSTER)
 
 
 def _failover(facts: HaFacts) -> Iterator[Trouble]:
@@ -204,20 +209,26 @@ def _quorum_at_risk(facts: HaFacts) -> Iterator[Trouble]:
 
 def _power_fencing(facts: HaFacts) -> Iterator[Trouble]:
     if facts.fencing_problems:
-        yield Trouble(Kind.HA_POWER_FENCING, _lines(facts.fencing_problems), ("ha-manager fence status",))
+        yield Trouble(
+            Kind.HA_POWER_FENCING, _lines(facts.fencing_problems), ("ha-manager fence status",), CLUSTER
+        )
 
 
 def _disarmed(facts: HaFacts) -> Iterator[Trouble]:
     if (disarm := facts.manager.disarm) is not None:
         command = "ha-manager crm-command arm-ha  # once the work is done"
-        yield Trouble(Kind.HA_DISARMED, f"HA is {disarm.state}, with resource mode {disarm.mode}", (command,))
+        yield Trouble(
+            Kind.HA_DISARMED, f"HA is {disarm.state}, with resource mode {disarm.mode}", (command,), CLUSTER
+        )
 
 
 def _maintenance(facts: HaFacts) -> Iterator[Trouble]:
     for node, request in sorted(facts.manager.node_request.items()):
         if request.get("maintenance") and facts.view.members.get(node):
             command = f"ha-manager crm-command node-maintenance disable {node}  # once the work is done"
-            yield Trouble(Kind.HA_MAINTENANCE, f"{node} is online, but still in maintenance", (command,))
+            yield Trouble(
+                Kind.HA_MAINTENANCE, f"{node} is online, but still in maintenance", (command,), f"node/{node}"
+            )
 
 
 def _describe(services: Mapping[str, Service]) -> str:

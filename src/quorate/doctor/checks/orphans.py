@@ -72,18 +72,21 @@ def check_orphans(host: Host) -> list[Trouble]:
 def _trouble(
     host: Host, volid: str, owner: int, guest: Guest | None, is_shared: bool, is_named: bool
 ) -> Trouble:
+    subject = f"storage/{host.node}/{volid.partition(':')[0]}"
     if is_named:
         evidence = f"'{volid}' is here, but a guest of another node names it: it may be the only copy"
         return Trouble(
-            Kind.VOLUME_UNUSED, evidence, (f"pvesm list {volid.partition(':')[0]}  # on both nodes",)
+            Kind.VOLUME_UNUSED, evidence, (f"pvesm list {volid.partition(':')[0]}  # on both nodes",), subject
         )
     if guest and (is_shared or guest.node == host.node):
         prompt = "" if guest.node == host.node else f"{guest.node}# "
         command = f"{prompt}{'qm' if guest.kind == 'qemu' else 'pct'} rescan --vmid {owner}"
-        return Trouble(Kind.VOLUME_UNUSED, f"'{volid}' is not in the config of guest {owner}", (command,))
+        return Trouble(
+            Kind.VOLUME_UNUSED, f"'{volid}' is not in the config of guest {owner}", (command,), subject
+        )
     where = f"is on node '{guest.node}'" if guest else "does not exist"
     command = f"pvesm free {volid}  # if no other host uses this storage's data, and nothing needs the volume"
-    return Trouble(Kind.VOLUME_UNUSED, f"'{volid}': guest {owner} {where}", (command,))
+    return Trouble(Kind.VOLUME_UNUSED, f"'{volid}': guest {owner} {where}", (command,), subject)
 
 
 def _volumes(storages: Storages) -> Iterator[tuple[str, int, bool]]:

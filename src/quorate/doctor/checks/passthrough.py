@@ -12,7 +12,7 @@ from quorate.cfs.client import CfsError
 from quorate.config.guest import is_true
 from quorate.config.mappings import Kind, MappingError
 from quorate.doctor.checks.vms import local_configs
-from quorate.doctor.problems import Kind as TroubleKind, Trouble
+from quorate.doctor.problems import CLUSTER, Kind as TroubleKind, Trouble
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.passthrough.assignment import Assignment, PciTarget, UsbTarget, unchecked_target
 from quorate.guests.qemu.passthrough.lifecycle import pci_options
@@ -67,11 +67,11 @@ def _mapping_troubles(host: Host, kind: Kind) -> Iterator[Trouble]:
     edit = (f"editor /etc/pve/{kind.file}",)
     mappings = file.mappings().values()
     nodes = {node.lower() for node in (host.node, *host.cfs.members().nodes)} if mappings else set()
-    yield from (Trouble(TroubleKind.MAPPING_INVALID, warning, edit) for warning in file.warnings)
+    yield from (Trouble(TroubleKind.MAPPING_INVALID, warning, edit, CLUSTER) for warning in file.warnings)
     for mapping in mappings:
         unknown = sorted({entry.node for entry in mapping.entries if entry.node.lower() not in nodes})
         for problem in (*mapping.problems, *(f"node '{node}' is not in the cluster" for node in unknown)):
-            yield Trouble(TroubleKind.MAPPING_INVALID, f"{mapping}: {problem}", edit)
+            yield Trouble(TroubleKind.MAPPING_INVALID, f"{mapping}: {problem}", edit, CLUSTER)
         listing = () if kind is Kind.DIRECTORY else (f"pvesh get /nodes/{host.node}/hardware/{kind}",)
         for problem in hardware_problems(host.settings, mapping, host.node):
             yield Trouble(TroubleKind.MAPPING_MISMATCH, f"{mapping}: {problem}", (*listing, *edit))
@@ -83,4 +83,6 @@ def _vm_troubles(host: Host) -> Iterator[Trouble]:
         if not is_true(conf.get("template")):
             for key, problem in preview_devices(host, vmid, conf)[1].items():
                 remove = f"qm set {vmid} --delete {key}  # only if the guest can do without it"
-                yield Trouble(TroubleKind.PASSTHROUGH_UNAVAILABLE, f"VM {vmid}: {problem}", (remove,))
+                yield Trouble(
+                    TroubleKind.PASSTHROUGH_UNAVAILABLE, f"VM {vmid}: {problem}", (remove,), f"guest/{vmid}"
+                )

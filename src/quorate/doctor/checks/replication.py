@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from quorate.config.replication import FILE, file_problems
-from quorate.doctor.problems import Kind, Trouble
+from quorate.doctor.problems import CLUSTER, Kind, Trouble
 from quorate.guests.core.replicas import plan
 from quorate.guests.core.replicas.jobs import read_file, read_jobs
 from quorate.guests.core.replicas.lost_expiry import expiry_of
@@ -25,7 +25,7 @@ def check_replication(host: Host) -> list[Trouble]:
     """Return the problems of the replication config and jobs. Raises CfsError."""
     jobs = read_jobs(host.cfs)
     troubles = [
-        Trouble(Kind.REPLICATION_CONFIG, problem, (f"editor /etc/pve/{FILE}",))
+        Trouble(Kind.REPLICATION_CONFIG, problem, (f"editor /etc/pve/{FILE}",), CLUSTER)
         for problem in file_problems(read_file(host.cfs).to_text())
     ]
     if not jobs:
@@ -36,6 +36,7 @@ def check_replication(host: Host) -> list[Trouble]:
             Kind.REPLICATION_ORPHANED,
             f"guest {job.guest} of job {job.id} does not exist",
             (f"pvesr delete {job.id}",),
+            f"guest/{job.guest}",
         )
         for job in jobs
         if job.guest not in guests
@@ -44,7 +45,11 @@ def check_replication(host: Host) -> list[Trouble]:
         job = status.job
         if job.target not in members and not job.remove_job:
             evidence = f"the target '{job.target}' of job {job.id} is not a member of the cluster"
-            troubles.append(Trouble(Kind.REPLICATION_ORPHANED, evidence, (f"pvesr delete {job.id}",)))
+            troubles.append(
+                Trouble(
+                    Kind.REPLICATION_ORPHANED, evidence, (f"pvesr delete {job.id}",), f"guest/{job.guest}"
+                )
+            )
         else:
             troubles += _check_job(host, status)
     return troubles
@@ -61,6 +66,7 @@ def check_lost_writes(host: Host) -> list[Trouble]:
             f"'{disk.volid}' has writes of guest {disk.guest} that were never replicated"
             + _expiry_text(host, disk.volid),
             (f"pvesr rescue {disk.volid}", f"pvesm free {disk.volid}  # if they are not needed"),
+            f"guest/{disk.guest}",
         )
         for disk in (list_lost(host)[0] if host.cfs.exists(FILE) else ())
     ]
@@ -77,20 +83,32 @@ def _check_job(host: Host, status: JobStatus) -> Iterator[Trouble]:
     copy = f"its replica is {plan.age_text(now - replica.time)} old" if replica else "it has no replica"
     if replica and state.pid is None and (hold := read_risk(host.cfs, job.guest, replica, now).hold):
         evidence = f"job {job.id}: {hold.partition(';')[0]}"
-        yield Trouble(Kind.REPLICA_HELD, evidence, (f"pvesr run --id {job.id} --verbose",))
+        yield Trouble(
+            Kind.REPLICA_HELD, evidence, (f"pvesr run --id {job.id} --verbose",), f"guest/{job.guest}"
+        )
     if not plan.is_active(job):
         if replica and now - replica.time > plan.DAY:
             commands = (f"pvesr enable {job.id}", f"pvesr delete {job.id}  # if the replica is not needed")
-            yield Trouble(Kind.REPLICA_OUTDATED, f"job {job.id} is disabled, and {copy}", commands)
+            yield Trouble(
+                Kind.REPLICA_OUTDATED, f"job {job.id} is disabled, and {copy}", commands, f"guest/{job.guest}"
+            )
     elif state.error:
         evidence = f"job {job.id} to '{job.target}': {state.error.splitlines()[0]}; {copy}"
         yield Trouble(
-            Kind.REPLICATION_FAILING, evidence, (f"pvesr log {job.id}", f"pvesr schedule-now {job.id}")
+            Kind.REPLICATION_FAILING,
+            evidence,
+            (f"pvesr log {job.id}", f"pvesr schedule-now {job.id}"),
+            f"guest/{job.guest}",
         )
     elif not job.remove_job and plan.has_ended(job, now):
         evidence = f"the schedule '{job.schedule}' of job {job.id} has no further event, and {copy}"
-        yield Trouble(Kind.REPLICA_OUTDATED, evidence, (f"pvesr update {job.id} --schedule '*/15'",))
+        yield Trouble(
+            Kind.REPLICA_OUTDATED,
+            evidence,
+            (f"pvesr update {job.id} --schedule '*/15'",),
+            f"guest/{job.guest}",
+        )
     elif state.last_try and state.pid is None and status.next_sync and due < now - OVERDUE:
         evidence = f"job {job.id} has been due for {plan.age_text(now - due)}, and {copy}"
         commands = ("systemctl status pvescheduler", f"pvesr run --id {job.id} --verbose")
-        yield Trouble(Kind.REPLICA_OUTDATED, evidence, commands)
+        yield Trouble(Kind.REPLICA_OUTDATED, evidence, commands, f"guest/{job.guest}")

@@ -6,13 +6,16 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from quorate.doctor.checks.archives import check_archives
 from quorate.doctor.checks.backup import check_backups
 from quorate.doctor.checks.ceph import CEPH_SECONDS, diagnose
 from quorate.doctor.checks.container_volumes import check_container_volumes
 from quorate.doctor.checks.containers import check_containers
 from quorate.doctor.checks.disk_filters import check_filters
 from quorate.doctor.checks.firewall import check_firewall
+from quorate.doctor.checks.ha import check_fast_failover
 from quorate.doctor.checks.lvm import check_lvm
+from quorate.doctor.checks.notifications import check_notifications
 from quorate.doctor.checks.orphans import check_orphans
 from quorate.doctor.checks.passthrough import check_passthrough
 from quorate.doctor.checks.replication import check_lost_writes, check_replication
@@ -21,6 +24,12 @@ from quorate.doctor.checks.vm_layouts import review_layouts
 from quorate.doctor.checks.vms import review_requirements
 from quorate.doctor.problems import Trouble
 from quorate.node.host import Host
+
+QUICK: Final = 10.0
+"""Such a check runs in the health daemon's own process, so it must not touch a storage."""
+REGULAR: Final = 60.0
+SLOW: Final = 300.0
+RARE: Final = 1800.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,21 +41,26 @@ class Check:
     timeout: float | None = None
     needs_mount: bool = True
     """Without /etc/pve, its result is meaningless."""
+    interval: float = SLOW
+    """Seconds between two runs by the health daemon."""
 
 
 CHECKS: Final = (
     Check("the VMs' requirements", review_requirements),
-    Check("the template indexes", check_template_indexes),
-    Check("the VMs' layouts", review_layouts),
+    Check("the template indexes", check_template_indexes, interval=RARE),
+    Check("the VMs' layouts", review_layouts, interval=RARE),
     Check("the VMs' disk filters", check_filters),
-    Check("the firewall", check_firewall),
+    Check("the firewall", check_firewall, interval=REGULAR),
     Check("the containers", check_containers),
     Check("the containers' volumes", check_container_volumes),
-    Check("backups", check_backups),
+    Check("backups", check_backups, interval=REGULAR),
+    Check("the backup archives", check_archives, interval=REGULAR),
+    Check("fast failover", check_fast_failover, interval=QUICK),
+    Check("notifications", check_notifications, interval=QUICK),
     Check("passed-through devices", check_passthrough),
-    Check("replication", check_replication),
-    Check("unused volumes", check_orphans),
+    Check("replication", check_replication, interval=QUICK),
+    Check("unused volumes", check_orphans, interval=RARE),
     Check("lost writes", check_lost_writes),
-    Check("Ceph", diagnose, timeout=CEPH_SECONDS),
+    Check("Ceph", diagnose, timeout=CEPH_SECONDS, interval=REGULAR),
     Check("LVM", check_lvm, needs_mount=False),
 )

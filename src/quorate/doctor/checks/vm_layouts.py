@@ -42,6 +42,7 @@ def _hints(host: Host, vmid: int, conf: Mapping[str, str], node: NodeFacts) -> I
                 Kind.VM_LAYOUT_CHANGES,
                 f"VM {vmid} was started by version 0.2, but not created by it",
                 (f"{keep}  # if the guest was set up here", f"{move}  # if it was set up on Proxmox VE"),
+                f"guest/{vmid}",
             )
         return
     command = build(vmid, conf, node)
@@ -55,6 +56,7 @@ def _hints(host: Host, vmid: int, conf: Mapping[str, str], node: NodeFacts) -> I
             Kind.VM_LEGACY_LAYOUT,
             f"VM {vmid} runs without: {', '.join(gains)}",
             (f"{move}{condition}", f"{keep}  # or keep it as it is"),
+            f"guest/{vmid}",
         )
 
 

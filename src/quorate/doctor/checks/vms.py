@@ -60,6 +60,7 @@ def review_requirements(host: Host) -> list[Trouble]:
             Kind.VM_CANNOT_START,
             f"VM {vmid}: {problem}",
             (f"qm set {vmid} --delete {key}  # to do without it",),
+            f"guest/{vmid}",
         )
         for vmid, file in local_configs(host)
         for key, problem in node_problems(host, file.current.values)
