@@ -14,7 +14,10 @@ from lab.errors import LabError
 
 ROOT = Path(__file__).resolve().parents[2]
 INSTALLED = "opt/quorate"
-DAEMONS = ("pve-cluster", "pvedaemon", "pveproxy", "pvestatd", "qmeventd", "pvescheduler", "pve-firewall")
+DAEMONS = (
+    *("pve-cluster", "pvedaemon", "pveproxy", "pvestatd", "qmeventd"),
+    *("pvescheduler", "pve-firewall", "pve-health"),
+)
 GUESTS = "pve-guests"
 HA_DAEMONS = ("pve-ha-crm", "pve-ha-lrm")
 COMMAND = """#!/bin/sh

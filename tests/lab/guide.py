@@ -28,8 +28,8 @@ PAGES = Path(__file__).resolve().parents[2] / "docs/guide"
 SETTLE_SECONDS = 60.0
 """How long a look at the state may need to show what the page says: elections, restarts, propagation."""
 LOOKS = re.compile(
-    r"(pvecm (status|nodes|doctor|links)|cat|ls|grep|systemctl (is-active|status)|corosync-cfgtool -s"
-    r"|pve-firewall status|corosync-cmapctl|ha-manager (fence )?status"
+    r"(pvecm (status|nodes|doctor|health|links)|cat|ls|grep|systemctl (is-active|status)|corosync-cfgtool -s"
+    r"|pve-firewall status|corosync-cmapctl|ha-manager ((fence )?status|protection|protect .*--dry-run)"
     r"|pvesr (status|replicas)|journalctl|touch|mountpoint|ssh)\b"
 )
 """Commands that may be repeated until they show what they should."""

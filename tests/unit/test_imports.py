@@ -47,7 +47,9 @@ guests.workflows
 backup
 scheduler ha
 console statd
+protection
 doctor
+health
 takeover
 api
 api.http
@@ -106,6 +108,8 @@ PURE = [
     "quorate.config.backup.cron",
     "quorate.doctor.member_rules",
     "quorate.doctor.rules",
+    "quorate.health.changes",
+    "quorate.protection.answers",
     "quorate.config.availability.fence",
     *(f"quorate.firewall.compiler.{name}" for name in ("guest_compiler", "host_compiler", "simulator")),
     "quorate.firewall.log_format",

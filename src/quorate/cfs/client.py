@@ -13,6 +13,7 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
+from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
@@ -215,7 +216,10 @@ class Cfs:
 
     def guests(self) -> dict[int, Guest]:
         """Every guest of the cluster by its number; raises CfsError."""
-        return _guests(self._json(".vmlist"))
+        try:
+            return dict(_parse_guests(self.read(".vmlist")))
+        except (FileNotFoundError, ValueError, AttributeError) as e:
+            raise CfsError(f"unable to read '{self.root / '.vmlist'}' - {e}") from e
 
     # Through the daemon. All raise CfsError; CfsUnavailableError if it does not answer.
 
@@ -412,6 +416,12 @@ class Cfs:
         if not isinstance(found, dict):
             raise CfsError(f"unable to read '{self.root / path}' - not a JSON object")
         return found
+
+
+@lru_cache(maxsize=1)
+def _parse_guests(content: bytes) -> dict[int, Guest]:
+    """Cached because some callers ask once for each guest."""
+    return _guests(json.loads(content))
 
 
 def _guests(found: dict[str, Any]) -> dict[int, Guest]:

@@ -47,7 +47,15 @@ QUORUM_SECONDS: Final = 60.0
 MEMBER_SECONDS: Final = 60.0
 MADE_ANEW: Final = frozenset({"pve-ssl.pem", "pve-ssl.key", "ssh_known_hosts", "lrm_status", LEAVING_FILE})
 """Files tied to the node's name, which are regenerated instead of moved."""
-SERVICES: Final = ("pvestatd", "qmeventd", "pvescheduler", "spiceproxy", "pve-firewall", *ha_nodes.DAEMONS)
+SERVICES: Final = (
+    "pvestatd",
+    "qmeventd",
+    "pvescheduler",
+    "spiceproxy",
+    "pve-firewall",
+    "pve-health",
+    *ha_nodes.DAEMONS,
+)
 """Services that cache the node name; not every host has them all."""
 
 

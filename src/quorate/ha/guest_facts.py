@@ -106,6 +106,13 @@ class GuestFacts:
             cached = self._blockers[sid, recovery] = ((guest, replicas), blockers)
         return {**holds, **cached[1]} if holds else cached[1]
 
+    def blockers_with_replica(self, sid: str, volumes: Sequence[str]) -> Mapping[str, str]:
+        """Return the `blockers` of a recovery that would remain if every node had these volumes."""
+        changes = self._cfs.changes()
+        self._refresh_guests(changes)
+        self._refresh_cluster(changes)
+        return self._read_blockers(*self._guests[sid], True, dict.fromkeys(self._nodes, volumes))
+
     def lacks_snapshots(self, sid: str, node: str) -> bool:
         """Return whether a recovery from the replica on ``node`` would lose snapshots of the guest."""
         from quorate.guests.core.replicas.failover import lacks_snapshots

@@ -21,6 +21,7 @@ TOPICS = {
     "doctor.md",
     "edit-corosync-conf.md",
     "external-vote.md",
+    "health.md",
     "lost-quorum.md",
     "notifications.md",
     "remove-a-node.md",
@@ -51,7 +52,7 @@ def test_sections_of_the_manual_lead_to_procedures() -> None:
     """Those that are marked as such."""
     lines = (PAGES / "proxmox-ve-manual.md").read_text().splitlines()
     marked = {match[1] for line in lines if (match := re.search(r"▸ \[[^]]+\]\(([\w-]+\.md)", line))}
-    assert marked == TOPICS - {"backup.md", "doctor.md", "notifications.md"}
+    assert marked == TOPICS - {"backup.md", "doctor.md", "health.md", "notifications.md"}
 
 
 @pytest.mark.parametrize(

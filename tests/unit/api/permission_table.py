@@ -186,6 +186,11 @@ SAMPLES_OF: Final[dict[str, dict[str, str]]] = {
     "POST /nodes/{node}/replication/{id}/schedule_now": {"id": "100-0"},
     "POST /cluster/replication/{id}/accept-loss": {"id": "100-0"},
     "POST /nodes/{node}/lost-writes": {"volume": "local:100/vm-100-lost-7-disk-0.raw"},
+    "POST /cluster/health/mutes": {"code": "DISK_FULL", "subject": "node/n1", "reason": "x", "until": "1d"},
+    "DELETE /cluster/health/mutes": {"code": "DISK_FULL", "subject": "node/n1"},
+    "GET /cluster/ha/protect": {"vmids": "100"},
+    "POST /cluster/ha/protect": {"vmids": "100"},
+    "POST /cluster/ha/unprotect": {"vmids": "100"},
     "POST /cluster/replication": {"id": "100-0", "target": "n2", "type": "local"},
     **{f"{method} /cluster/replication/{{id}}": {"id": "100-0"} for method in ("GET", "PUT", "DELETE")},
     "POST /nodes/{node}/qemu/{vmid}/monitor": {"command": "info status"},
@@ -284,6 +289,16 @@ EXPECTED: Final[dict[str, Expected]] = {
     "GET /nodes/{node}/vzdump/defaults": LOGGED_IN,
     "GET /nodes/{node}/vzdump/extractconfig": LOGGED_IN,
     "POST /nodes/{node}/vzdump/verify": LOGGED_IN,
+    "GET /cluster/health": LOGGED_IN,  # the handler: each finding's subject
+    "GET /cluster/health/mutes": AUDIT,
+    "POST /cluster/health/mutes": needs("/", "Sys.Modify"),
+    "DELETE /cluster/health/mutes": needs("/", "Sys.Modify"),
+    "POST /cluster/health/refresh": needs("/", "Sys.Modify"),
+    "GET /cluster/protection": LOGGED_IN,  # the handler: guests
+    "GET /cluster/protection/{vmid}": needs("/vms/{vmid}", "VM.Audit"),
+    "GET /cluster/ha/protect": needs("/", "Sys.Console"),  # the handler: guests and storage
+    "POST /cluster/ha/protect": needs("/", "Sys.Console"),
+    "POST /cluster/ha/unprotect": needs("/", "Sys.Console"),
     "GET /cluster/backup-info/guests": LOGGED_IN,  # the handler: guests
     "GET /cluster/backup-info": LOGGED_IN,
     "GET /cluster/backup-info/not-backed-up": LOGGED_IN,  # the handler: guests

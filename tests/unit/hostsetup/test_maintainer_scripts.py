@@ -61,8 +61,10 @@ def test_the_services_run_after_an_installation_and_a_removal_that_broke_off(
     ] == "deb-systemd-invoke"
 
 
-def test_an_upgrade_that_broke_off_has_stopped_nothing(tmp_path: Path) -> None:
-    assert run(tmp_path, "postinst", "abort-upgrade", "0.1.0") == []
+def test_aborted_upgrade_restarts_only_the_health_checks(tmp_path: Path) -> None:
+    assert run(tmp_path, "postinst", "abort-upgrade", "0.1.0") == [
+        "deb-systemd-invoke start pve-health.service"
+    ]
 
 
 @pytest.mark.parametrize(

@@ -53,6 +53,8 @@ _MODULES: Final = {
     "cluster.availability.ha": "cluster/ha",
     "cluster.availability.ha_fencing": "cluster/ha",
     "cluster.availability.ha_preview": "cluster/ha",
+    "cluster.availability.health": "cluster/health",
+    "cluster.availability.protection": "cluster/ha cluster/protection",
     "cluster.join_tokens": "cluster/config",
     "nodes.nodes": "nodes nodes/*/version",
     "nodes.apt": "nodes/*/apt",

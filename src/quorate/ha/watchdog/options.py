@@ -6,6 +6,7 @@ import codecs
 import os
 import re
 import shlex
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
@@ -24,7 +25,7 @@ class Options:
     module: str | None = None
 
 
-def read_options(settings: Settings) -> Options:
+def read_options(settings: Settings, environment: Mapping[str, str] = os.environ) -> Options:
     """Read the file; variables that it does not set come from the environment. Raises WatchdogError."""
     path = settings.ha_defaults
     try:
@@ -37,7 +38,7 @@ def read_options(settings: Settings) -> Options:
     text = content.decode("utf-16" if utf16 else "utf-8-sig", errors="replace")
     if "\0" in text:
         raise WatchdogError(f"{path} contains NUL bytes: save it as UTF-8 text")
-    values = {key: os.environ.get(key, "") for key in _VALUES}
+    values = {key: environment.get(key, "") for key in _VALUES}
     for number, line in enumerate(map(str.strip, text.splitlines()), 1):
         if not line or line.startswith(("#", ";")):
             continue

@@ -20,6 +20,7 @@ from quorate.config.backup.cron import WEEKDAYS
 from quorate.config.backup.jobs import JOB_KEYS, MAX_ID_LENGTH, Job
 from quorate.config.backup.options import OPTIONS, as_text
 from quorate.config.guest import GuestFile, path_of
+from quorate.protection.node_facts import NodeFacts, published_facts
 from quorate.schema import (
     ALL,
     VERIFICATION_FAILED,
@@ -44,10 +45,23 @@ _ROOT_ONLY: Final = frozenset(key for key, option in OPTIONS.items() if option.r
 
 
 def _list(ctx: Context) -> list[dict[str, object]]:
+    facts = published_facts(Cfs(ctx.settings))
     return [
         {**_shown(job), **({"next-run": due} if job.enabled and (due := jobs.next_run(job)) else {})}
+        | _last_run(job, facts)
         for job in jobs.read_jobs(Cfs(ctx.settings)).values()
     ]
+
+
+def _last_run(job: Job, facts: Mapping[str, NodeFacts]) -> dict[str, object]:
+    runs = {
+        node: each.backup_runs[job.id]
+        for node, each in facts.items()
+        if job.id in each.backup_runs and job.values.get("node", node).lower() == node.lower()
+    }
+    errors = [f"{node}: {text}" for node, (_, text) in runs.items() if text not in ("OK", "running")]
+    result = "; ".join(errors) or ("running" if any(text == "running" for _, text in runs.values()) else "OK")
+    return {"last-run": max(start for start, _ in runs.values()), "last-result": result} if runs else {}
 
 
 def _read(ctx: Context, id: str) -> dict[str, object]:  # noqa: A002
@@ -206,6 +220,8 @@ _JOB: Final = Object(
         "enabled": Integer(description="Whether it is enabled.", enum=(0, 1)),
         "schedule": String(description="When it runs.", optional=True),
         "next-run": Integer(description="Its next start; only in the list.", unit="epoch", optional=True),
+        "last-run": Integer(description="Its last start; only in the list.", unit="epoch", optional=True),
+        "last-result": String(description="'OK', 'running', or each node's error.", optional=True),
         "error": String(description="Its unusable lines, because of which it fails.", optional=True),
     },
     additional=AnyValue(description="Its options; prune-backups, fleecing and performance are objects."),

@@ -20,6 +20,7 @@ from quorate.config.notifications import Entry, NoSuchEntryError, NotificationCo
 from quorate.notify.event import EVENT_TYPES, FIELDS, Event, Severity
 from quorate.notify.store import change_config, read_config, read_digest, read_environment, read_text
 from quorate.notify.targets.sendmail import missing_mta
+from quorate.protection.node_facts import published_facts
 from quorate.schema import (
     VERIFICATION_FAILED,
     And,
@@ -28,6 +29,7 @@ from quorate.schema import (
     Boolean,
     Check,
     Context,
+    Integer,
     Object,
     Operation,
     Or,
@@ -90,14 +92,19 @@ def _delete(kind: str, ctx: Context, name: str) -> None:
 
 
 def _targets(ctx: Context) -> list[dict[str, object]]:
+    deliveries: dict[str, list[dict[str, object]]] = {}
+    for node, facts in published_facts(Cfs(ctx.settings)).items():
+        for name, delivery in facts.deliveries.items():
+            deliveries.setdefault(name, []).append({**delivery, "node": node})
     return [
         {key: value for key, value in _describe(entry).items() if key in _TARGET.properties}
         | {"type": entry.kind}
+        | ({"deliveries": deliveries[entry.name]} if entry.name in deliveries else {})
         for entry in _entries(ctx, TARGET_KINDS)
     ]
 
 
-def _test(ctx: Context, name: str) -> None:
+def _test(ctx: Context, name: str, node: str | None = None) -> None:
     from quorate.notify.delivery import deliver  # only this call needs the mail libraries
 
     with _api_errors():
@@ -179,6 +186,17 @@ _TARGET: Final = Object(
         "type": String(description="Type of the target.", enum=TARGET_KINDS),
         "comment": String(description="Comment.", optional=True),
         "disable": Boolean(description="The target is disabled.", optional=True),
+        "deliveries": Array(
+            description="Each node's last delivery, or why it cannot deliver.",
+            items=Object(
+                properties={
+                    "node": String(description="The sending node."),
+                    "time": Integer(description="The time of the attempt.", unit="epoch", optional=True),
+                    "error": String(description="Why it failed, or would fail.", optional=True),
+                }
+            ),
+            optional=True,
+        ),
     },
     columns=("name", "type", "disable", "comment"),
 )
@@ -267,7 +285,11 @@ OPERATIONS: Final = [
         name="test_target",
         description="Send a test notification to a target, even a disabled one, and wait for the result.",
         handler=_test,
-        parameters={"name": NAME},
+        parameters={
+            "name": NAME,
+            "node": String(description="Send from this node.", format="pve-node", optional=True),
+        },
+        proxyto_parameter="node",
         permission=_USE,
         protected=True,
     ),

@@ -29,6 +29,7 @@ def _metrics(ctx: Context, node: str) -> str:
     families = [Family("quorate_build_info", "gauge", "1; the version.").add(1, version=quorate.__version__)]
     families += file_system(ctx.settings)
     families += guest_protection(ctx)
+    families += health(ctx)
     if ctx.settings.cluster_conf.exists():
         families += corosync()
     return exposition(families)
@@ -99,6 +100,25 @@ def guest_protection(ctx: Context) -> list[Family]:
         if guest.backup.time is not None or guest.backup.error is not None:
             failed.add(int(guest.backup.error is not None), vmid=guest.vmid)
     return [states, replicas, backups, failed, covered]
+
+
+def health(ctx: Context) -> list[Family]:
+    """Return the verdict, findings and guest counts of ``/cluster/health``."""
+    from quorate.api.operations.cluster.availability.health import describe_health
+
+    status = Family("quorate_health_status", "gauge", "The cluster's verdict: 0 OK, 1 warning, 2 error.")
+    findings = Family("quorate_health_finding_since_seconds", "gauge", "Since when a finding holds.")
+    guests = Family("quorate_health_guests", "gauge", "Number of guests by their protection.")
+    try:
+        result = describe_health(ctx)
+    except CfsError:
+        return [status.add(2)]
+    for each in result["findings"]:
+        labels = {key: each[key] for key in ("code", "subject", "severity")}
+        findings.add(each["since"], **labels, muted=int("muted" in each))
+    for state, count in result["guests"].items():
+        guests.add(count, state=state)
+    return [status.add(("ok", "warning", "error").index(result["status"])), findings, guests]
 
 
 def _counted(cfs: Cfs) -> list[Family]:

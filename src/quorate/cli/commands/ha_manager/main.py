@@ -16,6 +16,7 @@ from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
 from quorate.cli.commands.ha_manager import output
 from quorate.cli.commands.ha_manager.fencing import fencing_commands
+from quorate.cli.commands.ha_manager.protection import protection_commands
 from quorate.cli.commands.ha_manager.waiting import STALL_SECONDS, WAIT, Follower, Request, await_first_report
 from quorate.cli.commands.ha_manager.what_if import what_if_command
 from quorate.cli.framework.commandtree import FAILED, Command, CommandFailed, CommandTree
@@ -94,6 +95,7 @@ def _reports(settings: Settings) -> Iterator[Command]:
         default=False,
         optional=True,
     )
+    yield from protection_commands(settings)
     rule_filters = _BY_NAME[f"GET {_RULES}"].parameters
     yield report(
         "status", "Show the state of HA, and why anything is waiting.", _status, {"verbose": verbose}

@@ -45,13 +45,13 @@ def to_text(result: Mapping[str, Any]) -> str:
     for title, troubles in by_title.items():
         lines += ["", title]
         for trouble in troubles:  # each has its own commands; their common meaning is printed once
-            lines += _wrapped(trouble["evidence"], "  ")
-            lines += _wrapped(trouble["meaning"], "  ") if trouble is troubles[0] else []
+            lines += wrapped(trouble["evidence"], "  ")
+            lines += wrapped(trouble["meaning"], "  ") if trouble is troubles[0] else []
             lines += [f"      {command}" for command in trouble["commands"]]
     if result["unchecked"]:
         lines += ["", "Not looked at:"]
         for text in result["unchecked"]:
-            lines += _wrapped(text, "  ")
+            lines += wrapped(text, "  ")
     return "\n".join([*lines, ""])
 
 
@@ -67,7 +67,7 @@ def _is_unknown(result: Mapping[str, Any]) -> bool:
     return result["status"] == "ok" and bool(result["unchecked"])
 
 
-def _wrapped(text: str, indent: str) -> list[str]:
+def wrapped(text: str, indent: str) -> list[str]:
     return [
         line
         for paragraph in text.splitlines()

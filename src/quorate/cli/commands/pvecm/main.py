@@ -13,6 +13,7 @@ from importlib import import_module
 from typing import Any, Final, NoReturn
 
 from quorate.api.operations.cluster import config as cluster_config, join_tokens, node_cleanup, preflight
+from quorate.api.operations.cluster.availability.health import HEALTH, MUTE, UNMUTE
 from quorate.api.operations.cluster.expected_votes import EXPECT
 from quorate.api.operations.cluster.links import LINKS
 from quorate.api.operations.nodes.doctor import DOCTOR
@@ -63,6 +64,8 @@ def build_tree(settings: Settings) -> CommandTree:
         *pvecm_network.commands(settings),
         operation_command(settings, "token list", Entry("", ()), join_tokens.LIST, group=1),
         operation_command(settings, "token revoke", Entry("", ("token",)), join_tokens.REVOKE, group=1),
+        operation_command(settings, "mute", Entry("", ("code", "subject")), MUTE, group=2),
+        operation_command(settings, "unmute", Entry("", ("code", "subject")), UNMUTE, group=2),
         *(bind(settings) for bind in COMMANDS),
     ]
     return tree_with_help(PROGRAM, commands, older=ORIGINAL)
@@ -74,7 +77,10 @@ def _prepare(command: Command, settings: Settings) -> None:
     if os.getuid() != 0:
         if command.name == "keygen":
             raise CommandFailed("Error: Authorization key must be generated as root user.")
-        if command.name == "doctor":  # monitoring expects a status line and an exit status of 0 to 3
+        if command.name in (
+            "doctor",
+            "health",
+        ):  # monitoring expects a status line and an exit status of 0 to 3
             print("UNKNOWN: please run as root")
             raise SystemExit(pvecm_doctor.UNKNOWN)
         raise CommandFailed("please run as root")
@@ -223,6 +229,18 @@ COMMANDS: Final = (
         parameters={"timeout": DOCTOR.parameters["timeout"], **OUTPUT},
         mounted=False,
         statuses=pvecm_doctor.STATUSES,
+    ),
+    _command(
+        "health",
+        2,
+        "health.health",
+        HEALTH,
+        parameters={
+            "refresh": Boolean(optional=True, description="First have all nodes repeat every check."),
+            **OUTPUT,
+        },
+        mounted=False,
+        statuses={status: pvecm_doctor.STATUSES[status] for status in range(3)},
     ),
     _command(
         "check",

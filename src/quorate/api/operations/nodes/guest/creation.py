@@ -21,7 +21,9 @@ from quorate.guests.core.ha_requests import add_to_ha
 from quorate.guests.core.managed import find_managed
 from quorate.guests.workflows import actions
 from quorate.guests.workflows.destroy import destroy_guest
+from quorate.health.mutes import forget_subject
 from quorate.node.host import Host
+from quorate.protection.objectives import objective_path
 from quorate.schema import VERIFICATION_FAILED, ApiError, Context, Named
 from quorate.schema.permissions import Rights, Values
 
@@ -125,8 +127,11 @@ def destroy_in_task(
 def forget_guest(ctx: Context, vmid: str) -> None:
     """Remove what the next guest with this VMID must not inherit: ACLs, pool membership, backup status."""
     cfs = Cfs(ctx.settings)
-    for path in filter(cfs.exists, (status_path(int(vmid)), origin_path(int(vmid)))):
+    for path in filter(
+        cfs.exists, (status_path(int(vmid)), origin_path(int(vmid)), objective_path(int(vmid)))
+    ):
         cfs.remove(path)
+    forget_subject(cfs, f"guest/{vmid}")
     config = directory_of(ctx.settings).users
     if f"/vms/{vmid}" in config.acl or any(vmid in pool.vms for pool in config.pools.values()):
         with change_users(ctx.settings) as (config, _):

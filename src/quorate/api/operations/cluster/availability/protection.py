@@ -1,0 +1,250 @@
+"""``/cluster/protection`` and ``/cluster/ha/protect``: each guest's protection. A quorate extension."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Final
+
+from quorate.api.dispatch.caller import Caller
+from quorate.api.operations.cluster.replication import host_of
+from quorate.api.operations.nodes.guest.backup_access import require
+from quorate.cfs.log import record
+from quorate.cfs.state import State
+from quorate.config.availability.durations import duration_text, parse_duration
+from quorate.health.verdict import read_verdict
+from quorate.protection.schedules import DEFAULT_MAX_LOSS, MIN_MAX_LOSS
+from quorate.schema import (
+    VERIFICATION_FAILED,
+    All,
+    ApiError,
+    Array,
+    Check,
+    Context,
+    Integer,
+    Object,
+    Operation,
+    Parameters,
+    String,
+)
+from quorate.tasks import start_worker
+
+if TYPE_CHECKING:
+    from quorate.protection.planner import Request
+
+
+def _list(ctx: Context) -> list[dict[str, object]]:
+    verdict = read_verdict(ctx.settings, with_answers=True)
+    vmids = filter(Caller.of(ctx).guest_filter("VM.Audit"), sorted(verdict.state.guests))
+    return [_row(verdict.state, vmid, *verdict.answers(vmid)) for vmid in vmids]
+
+
+def _read(ctx: Context, vmid: int) -> dict[str, object]:
+    from quorate.protection.assessment import assess
+    from quorate.protection.snapshot import Snapshot
+
+    snapshot = Snapshot(host_of(ctx))
+    if (answers := assess(snapshot, [vmid]).get(vmid)) is None:
+        raise ApiError(500, f"guest {vmid} does not exist, or has just moved")
+    return _row(snapshot.state, vmid, *(answer.to_api() for answer in answers))
+
+
+def _row(
+    state: State, vmid: int, failover: Mapping[str, Any], backup: Mapping[str, Any]
+) -> dict[str, object]:
+    guest = state.guests[vmid]
+    row = {"vmid": vmid, "type": guest.kind, "name": state.guest_name(vmid), "node": guest.node}
+    return {**row, "failover": failover, "backup": backup}
+
+
+def _plan(ctx: Context, **values: Any) -> dict[str, object]:
+    from quorate.protection.planner import make_plan
+
+    plan = make_plan(host_of(ctx), _request(ctx, **values))
+    return {"blockers": plan.blockers, "steps": [step.text for step in plan.steps], "notes": plan.notes}
+
+
+def _protect(ctx: Context, **values: Any) -> str:
+    from quorate.protection.planner import make_plan
+    from quorate.protection.protect import protect
+
+    host, request = host_of(ctx), _request(ctx, **values)
+    plan = make_plan(host, request)
+    if plan.blockers:
+        raise ApiError(
+            500, "\n".join(["nothing was changed, because:", *(f"- {each}" for each in plan.blockers)])
+        )
+    task_id = str(request.vmids[0]) if len(request.vmids) == 1 else ""
+    return str(
+        start_worker("haprotect", task_id, ctx.user, lambda _: protect(host, request, plan), ctx.settings)
+    )
+
+
+def _unprotect(ctx: Context, vmids: Sequence[str]) -> list[str]:
+    from quorate.protection.unprotect import unprotect
+
+    guests = _request(ctx, vmids).vmids
+    lines = unprotect(host_of(ctx), guests, lambda storage: _require_backup(ctx, storage))
+    record(ctx.settings, f"removed the protection of {', '.join(vmids)}", user=ctx.user)
+    return lines
+
+
+def _request(
+    ctx: Context,
+    vmids: Sequence[str],
+    max_loss: str | None = None,
+    nodes: Sequence[str] = (),
+    backup: str | None = None,
+) -> Request:
+    """Check the values, and the privileges that creating each job by hand would need."""
+    from quorate.protection.planner import Request
+
+    if not vmids:
+        raise ApiError(400, VERIFICATION_FAILED, {"vmids": "name at least one guest"})
+    for vmid in vmids:
+        require(ctx, f"/vms/{vmid}", "VM.Audit")
+        require(ctx, f"/vms/{vmid}", "VM.Replicate")
+    if backup is not None:
+        _require_backup(ctx, backup)
+    try:
+        seconds = None if max_loss is None else parse_duration(max_loss)
+        if seconds is not None and seconds < MIN_MAX_LOSS:
+            raise ValueError(f"must be at least {MIN_MAX_LOSS}s; only shared storage loses nothing")
+    except ValueError as err:
+        raise ApiError(400, VERIFICATION_FAILED, {"max-loss": str(err)}) from err
+    return Request(sorted({*map(int, vmids)}), seconds, sorted({*nodes}), backup)
+
+
+def _require_backup(ctx: Context, storage: str) -> None:
+    require(ctx, "/", "Sys.Modify")
+    require(ctx, f"/storage/{storage}", "Datastore.Allocate")
+
+
+def _seconds(description: str, unit: Any = "seconds") -> Integer:
+    return Integer(description=description, unit=unit, optional=True)
+
+
+_ANSWER: Final[Parameters] = {
+    "state": String(
+        description="'none': it was not asked for.", enum=("ok", "warning", "error", "none", "unknown")
+    ),
+    "text": String(description="The answer in words."),
+}
+_ROW: Final = Object(
+    properties={
+        "vmid": Integer(description="ID of the guest."),
+        "type": String(description="Guest type.", enum=("qemu", "lxc")),
+        "name": String(description="Its name."),
+        "node": String(description="Its node."),
+        "failover": Object(
+            description="What happens if its node dies.",
+            properties={
+                **_ANSWER,
+                "target": String(description="The node on which it restarts.", optional=True),
+                "seconds": _seconds("The expected time until then."),
+                "loss": _seconds("The span of the writes that it loses."),
+                "max-loss": _seconds("The limit on that span."),
+                "replica-time": _seconds("The state from which it restarts.", "epoch"),
+                "note": String(description="What the answer does not cover.", optional=True),
+            },
+        ),
+        "backup": Object(
+            description="What is left if its disks are destroyed.",
+            properties={
+                **_ANSWER,
+                "time": _seconds("The start of its last good backup.", "epoch"),
+                "volid": String(description="That backup's volume ID or path.", optional=True),
+                "place": String(
+                    description="Where it is.", enum=("same-node", "other-node", "shared"), optional=True
+                ),
+                "verified": _seconds("When it was last verified.", "epoch"),
+            },
+        ),
+    }
+)
+_VMIDS: Final[Parameters] = {
+    "vmids": String(description="The guests.", format="pve-vmid-list", max_length=16384)
+}
+_OPTIONS: Final[Parameters] = {
+    **_VMIDS,
+    "max-loss": String(
+        description="The span of writes to local disks that a failover may lose, such as 15s, 5m or 1h."
+        f" Default: the guest's present limit, or {duration_text(DEFAULT_MAX_LOSS)}.",
+        max_length=16,
+        optional=True,
+    ),
+    "nodes": String(
+        description="The nodes that may take over. Default: any; for local disks, one is chosen.",
+        format="pve-node-list",
+        optional=True,
+    ),
+    "backup": String(
+        description="Back up to this storage, now and every night.", format="pve-storage-id", optional=True
+    ),
+}
+_CHANGE: Final = Check("/", ("Sys.Console",))
+_NEEDS: Final = (
+    "Also needs VM.Audit and VM.Replicate on the guests; for backups, Sys.Modify on / and"
+    " Datastore.Allocate on the storage. Not available in Proxmox VE."
+)
+
+LIST: Final = Operation(
+    method="GET",
+    path="/cluster/protection",
+    name="list_protection",
+    description="Each guest's protection, as its node has last reported it. Not available in Proxmox VE.",
+    handler=_list,
+    returns=Array(items=_ROW, link="{vmid}"),
+    permission=All(note="Only guests with VM.Audit on /vms/ID are shown."),
+)
+READ: Final = Operation(
+    method="GET",
+    path="/cluster/protection/{vmid}",
+    name="read_protection",
+    description="Assess a guest's protection now. Not available in Proxmox VE.",
+    handler=_read,
+    parameters={"vmid": Integer(description="ID of the guest.", minimum=100, maximum=999_999_999)},
+    returns=_ROW,
+    permission=Check("/vms/{vmid}", ("VM.Audit",)),
+    protected=True,
+)
+PLAN: Final = Operation(
+    method="GET",
+    path="/cluster/ha/protect",
+    name="plan_protection",
+    description=f"Show what protecting these guests would do, and all that prevents it. {_NEEDS}",
+    handler=_plan,
+    parameters=_OPTIONS,
+    returns=Object(
+        properties={
+            "blockers": Array(description="What has to be fixed first.", items=String()),
+            "steps": Array(description="What would be done.", items=String()),
+            "notes": Array(description="Limits of the result.", items=String()),
+        }
+    ),
+    permission=_CHANGE,
+    protected=True,
+)
+PROTECT: Final = Operation(
+    method="POST",
+    path="/cluster/ha/protect",
+    name="protect",
+    description=f"Set up the replication, HA and backups that these guests need. {_NEEDS}",
+    handler=_protect,
+    parameters=_OPTIONS,
+    returns=String(description="The task's ID."),
+    permission=_CHANGE,
+    protected=True,
+)
+UNPROTECT: Final = Operation(
+    method="POST",
+    path="/cluster/ha/unprotect",
+    name="unprotect",
+    description=f"Remove the jobs, replicas and HA resources that 'protect' has created. {_NEEDS}",
+    handler=_unprotect,
+    parameters=_VMIDS,
+    returns=Array(description="What was removed, and what stays.", items=String()),
+    permission=_CHANGE,
+    protected=True,
+)
+
+OPERATIONS: Final = [LIST, READ, PLAN, PROTECT, UNPROTECT]

@@ -1,0 +1,105 @@
+"""``ha-manager protect``, ``unprotect`` and ``protection``."""
+
+from __future__ import annotations
+
+import sys
+from dataclasses import replace
+from functools import partial
+from typing import Any, Final
+
+from quorate.api.operations.cluster.availability.protection import LIST, PLAN, PROTECT, READ, UNPROTECT
+from quorate.api.operations.cluster.replication import JOB_ID
+from quorate.base.settings import Settings
+from quorate.cli.framework.commandtree import Command
+from quorate.cli.framework.operation_commands import OUTPUT, call, show
+from quorate.cli.framework.taskoutput import follow
+from quorate.node.host import Host
+from quorate.protection.answers import describe
+from quorate.schema import Array, Boolean, Integer, String
+from quorate.tasks import Upid
+
+_GUESTS: Final = Array(items=String(pattern=r"((vm|ct):)?[1-9][0-9]{2,8}"), description="The guests' IDs.")
+
+
+def protection_commands(settings: Settings) -> list[Command]:
+    """Return the commands for the table of ``ha-manager``."""
+    dry_run = Boolean(description="Only show the steps and blockers.", default=False, optional=True)
+    return [
+        Command(
+            name="protect",
+            group=1,
+            run=partial(_protect, settings),
+            positionals=("vmids",),
+            description="Set up the replication, HA and backups that these guests need.",
+            parameters={**PROTECT.parameters, "vmids": _GUESTS, "dry-run": dry_run},
+            statuses={0: "the guests are protected, or could be", 1: "--dry-run has found blockers"},
+        ),
+        Command(
+            name="unprotect",
+            group=1,
+            run=partial(_unprotect, settings),
+            positionals=("vmids",),
+            description="Remove the jobs, replicas and HA resources that 'protect' has created.",
+            parameters={"vmids": _GUESTS},
+        ),
+        Command(
+            name="protection",
+            group=0,
+            run=partial(_show, settings),
+            positionals=("vmids",),
+            description="Show what happens to each guest if its node dies, or its disks are destroyed.",
+            parameters={"vmids": replace(_GUESTS, optional=True), "output-format": OUTPUT["output-format"]},
+            statuses={0: "all protection that was asked for holds", 1: "some does not, or is unknown"},
+        ),
+        Command(
+            name="trial-run",
+            group=1,
+            run=partial(_trial_run, settings),
+            positionals=("id", "max-loss"),
+            description="Used by 'protect' on another node: run a replication job, and check its duration.",
+            parameters={"id": JOB_ID, "max-loss": Integer(description="The limit in seconds.", minimum=1)},
+            internal=True,
+        ),
+    ]
+
+
+def _protect(settings: Settings, params: dict[str, Any]) -> int:
+    is_dry_run = params.pop("dry-run", False)
+    values = {**params, "vmids": ",".join(_vmids(params)), "nodes": ",".join(params.get("nodes", ()))}
+    if not is_dry_run:
+        return follow(Upid.parse(str(call(settings, PROTECT, values))), settings, sys.stdout)
+    plan: Any = call(settings, PLAN, values)
+    lines = [f"blocker: {text}" for text in plan["blockers"]] or plan["steps"] or ["nothing to change"]
+    print("\n".join([*lines, *(f"note: {text}" for text in plan["notes"])]))
+    return int(bool(plan["blockers"]))
+
+
+def _unprotect(settings: Settings, params: dict[str, Any]) -> int:
+    lines: Any = call(settings, UNPROTECT, {"vmids": ",".join(_vmids(params))})
+    print("\n".join(lines))
+    return 0
+
+
+def _show(settings: Settings, params: dict[str, Any]) -> int:
+    rows: Any = [call(settings, READ, {"vmid": vmid}) for vmid in _vmids(params)] or call(settings, LIST, {})
+    if params.get("output-format", "text") == "text":
+        for row in rows:
+            print(
+                describe(
+                    f"guest {row['vmid']} ({row['name']}) on {row['node']}", row["failover"], row["backup"]
+                )
+            )
+    else:
+        show(LIST, rows, params)
+    return int(any(row[key]["state"] not in ("ok", "none") for row in rows for key in ("failover", "backup")))
+
+
+def _trial_run(settings: Settings, params: dict[str, Any]) -> int:
+    from quorate.protection.trial_runs import measure_job
+
+    measure_job(Host(settings=settings), params["id"], params["max-loss"])
+    return 0
+
+
+def _vmids(params: dict[str, Any]) -> list[str]:
+    return [name.rpartition(":")[2] for name in params.get("vmids", ())]

@@ -1,0 +1,146 @@
+"""The table of the checks that each node runs by itself: the doctor's, and light forms of its other rules."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from typing import Any, Final
+
+from quorate.config.lines import decode
+from quorate.config.storage import FILE as STORAGE_FILE, skipped_storages
+from quorate.doctor.checks import table, zfs
+from quorate.doctor.checks.ha import check_ha
+from quorate.doctor.checks.table import QUICK, RARE, REGULAR, Check
+from quorate.doctor.checks.vm_devices import device_mismatches
+from quorate.doctor.checks.vms import review_configs, review_images
+from quorate.doctor.disks import stuck_shares
+from quorate.doctor.facts import Facts, StorageState
+from quorate.doctor.gather import gather_cluster
+from quorate.doctor.problems import CLUSTER, Kind, Trouble
+from quorate.doctor.rules import troubles
+from quorate.doctor.services import probe_api
+from quorate.doctor.storages import read_failing_disks, read_pools
+from quorate.guests.core.replicas.jobs import local_jobs
+from quorate.guests.qemu.run.run_state import paused_by_io_error
+from quorate.node.host import Host
+from quorate.protection.snapshot import STALE_SECONDS, Snapshot
+from quorate.storage.status import read_alerts
+
+FULL_SHARE: Final = 0.95
+LOCAL_SECONDS: Final = 20.0
+"""Longer than the doctor's: nobody waits, and the node may be busy."""
+COVERED_ELSEWHERE: Final = frozenset(
+    {
+        *(Kind.NO_QUORUM, Kind.NODE_OFFLINE),  # by the verdict, without delay
+        *(Kind.HA_NO_FAILOVER, Kind.HA_MEMORY, Kind.BACKUP_FAILED, Kind.BACKUP_OVERDUE),  # for each guest
+        Kind.BACKUP_UNAVAILABLE,
+    }
+)
+_SEEN_FROM_OUTSIDE: Final = frozenset(
+    {
+        Kind.CLOCK_SKEW,
+        Kind.SSH_REFUSED,
+        Kind.STALE_HOST_KEY,
+        Kind.API_UNREACHABLE,
+        Kind.DEAD_ADDRESS,
+        Kind.WRONG_KEY,
+    }
+)
+
+
+def _by_rules(host: Host, **facts: Any) -> list[Trouble]:
+    return troubles(Facts(node=host.node, now=host.clock.now(), **facts))
+
+
+def _unchecked(texts: Iterable[str]) -> list[Trouble]:
+    return [Trouble(Kind.CHECK_FAILED, text, ("pvecm doctor",)) for text in texts]
+
+
+def _node(host: Host) -> list[Trouble]:
+    facts = gather_cluster(host, LOCAL_SECONDS, only=())
+    stopped = dict(facts.stopped_units)
+    if (
+        local_jobs(host)
+        and host.run(["systemctl", "is-active", "--quiet", "pvescheduler"], check=False).status
+    ):
+        stopped["pvescheduler"] = "inactive, so no replication job runs"
+    found = troubles(replace(facts, stopped_units=stopped)) + _unchecked(facts.unchecked)
+    if not stopped.keys() & {"pveproxy", "pvedaemon"} and (failure := probe_api(host.local_ip())):
+        commands = ("journalctl -b -u pveproxy -u pvedaemon", "systemctl restart pvedaemon pveproxy")
+        found.append(Trouble(Kind.API_UNREACHABLE, f"{host.node}: {failure.reason}", commands))
+    return found
+
+
+def _neighbour(host: Host) -> list[Trouble]:
+    """Log in to the next member only, so that the cost does not grow with the cluster."""
+    others = [
+        name for name, member in host.cfs.members().nodes.items() if member.online and name != host.node
+    ]
+    if not others:
+        return []
+    name = min(others, key=lambda other: (other < host.node, other))
+    facts = gather_cluster(host, LOCAL_SECONDS, only=[name])
+    slow = (text for text in facts.unchecked if f" of {name}: " in text)
+    return [each for each in troubles(facts) if each.kind in _SEEN_FROM_OUTSIDE] + _unchecked(slow)
+
+
+def _ha(host: Host) -> list[Trouble]:
+    checkup, own = check_ha(host, [host.node]), ("", CLUSTER, f"node/{host.node}")
+    return [each for each in checkup.troubles if each.subject in own] + _unchecked(checkup.unchecked)
+
+
+def _storages(host: Host) -> list[Trouble]:
+    """Evaluate what pvestatd has measured."""
+    snapshot = Snapshot(host)
+    if snapshot.now - (snapshot.state.clock(host.node) or 0) > STALE_SECONDS:
+        return _by_rules(
+            host, stopped_units={"pvestatd": "it sends no status, so that of storages is unknown"}
+        )
+    failures = {
+        name: snapshot.state.inactive.get(host.node, {}).get(name) or "it does not respond, or was just added"
+        for name, storage in snapshot.state.storages.items()
+        if storage.is_for(host.node) and snapshot.storage_problem(host.node, name)
+    }
+    failures |= skipped_storages(decode(host.cfs.read_fresh(STORAGE_FILE) or b""))
+    states = [StorageState(name=name, failure=text) for name, text in failures.items()]
+    return [*_by_rules(host, storages=states), *_full_storages(snapshot)]
+
+
+def _full_storages(snapshot: Snapshot) -> Iterator[Trouble]:
+    node, thin = snapshot.host.node, read_alerts(snapshot.host.settings).warnings
+    for name in snapshot.state.storages:
+        listing, subject = f"pvesm list {name}", f"storage/{node}/{name}"
+        if name in thin:
+            yield Trouble(
+                Kind.THIN_POOL_FULL, f"storage '{name}': {thin[name]}", (listing, "pvecm doctor"), subject
+            )
+        elif (share := snapshot.used_share(node, name)) >= FULL_SHARE:
+            yield Trouble(Kind.STORAGE_FULL, f"storage '{name}': {share:.0%} is used", (listing,), subject)
+
+
+CHECKS: Final = (
+    Check("HA", _ha, interval=QUICK),
+    Check("the storages", _storages, interval=QUICK),
+    Check("the ZFS pools", lambda host: _by_rules(host, zfs_pools=read_pools(host)), interval=QUICK),
+    Check("this node", _node, interval=REGULAR),
+    Check("the shares", lambda host: _by_rules(host, stuck=stuck_shares(host.settings)), interval=REGULAR),
+    Check("ZFS's error counts", zfs.diagnose, interval=REGULAR),
+    Check(
+        "the VMs' run states",
+        lambda host: _by_rules(host, io_errors=paused_by_io_error(host.settings)),
+        interval=REGULAR,
+    ),
+    Check("the next node", _neighbour),
+    Check(
+        "the VMs' devices",
+        lambda host: _by_rules(host, device_mismatches=device_mismatches(host)),
+        interval=RARE,
+    ),
+    Check(
+        "the VMs' volumes",
+        lambda host: _by_rules(host, vm_findings=review_configs(host) + review_images(host)),
+        interval=RARE,
+    ),
+    Check("SMART", lambda host: _by_rules(host, failing_disks=read_failing_disks(host)), interval=RARE),
+    *table.CHECKS,
+)

@@ -1,0 +1,144 @@
+"""One node's health monitoring: runs the checks, assesses its guests, and publishes the report."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from quorate.base.records import Record
+from quorate.doctor.checks.ha import is_configured
+from quorate.doctor.checks.table import QUICK, Check
+from quorate.doctor.problems import Kind, Trouble
+from quorate.health.checks import CHECKS, COVERED_ELSEWHERE
+from quorate.health.findings import Finding, to_findings
+from quorate.health.local_facts import collect_facts
+from quorate.health.notifier import Notifier
+from quorate.health.reports import Report, refresh_requests, to_values
+from quorate.health.runner import Runner
+from quorate.node.host import Host
+from quorate.protection import node_facts
+from quorate.protection.assessment import Assessment, assess
+from quorate.protection.snapshot import Snapshot
+
+SINCE_FILE: Final = "/var/lib/pve-manager/health.json"
+VERSION: Final = 1
+MAX_INTERVAL: Final = 40.0
+MANY_GUESTS: Final = 20
+CPU_SHARE: Final = 0.005
+"""With more guests the rounds become rarer, up to `MAX_INTERVAL`, to stay within this share of a core."""
+IDLE_POLL: Final = 2.0
+BUSY_POLL: Final = 0.1
+
+
+class Monitor:
+    def __init__(self, host: Host) -> None:
+        self._host, self._notifier = host, Notifier(host)
+        own = (
+            Check("the node's facts", self._publish_facts, interval=QUICK),
+            Check("the guests", self._assess, interval=QUICK),
+        )
+        self._runner = Runner(host, (*CHECKS, *own))
+        self._record = Record(host.settings.at(SINCE_FILE), version=VERSION, mode=0o644, durable=False)
+        self._since: dict[str, int] = (
+            self._record.read_if_valid(
+                lambda values: {key: int(since) for key, since in values["since"].items()}
+            )
+            or {}
+        )
+        self._guests: Mapping[int, Assessment] = {}
+        self._online: list[str] = []
+        self._requests: set[str] = set()
+        self._refreshed: set[str] | None = None
+        """The requests after which all checks have run; None until they have run once."""
+        self._inputs: object = None
+        self._due = host.clock.monotonic() + QUICK
+
+    def step(self) -> float:
+        """Do what is due; return the seconds to the next step. Raises QuorateError, OSError, ValueError."""
+        cfs, now = self._host.cfs, self._host.clock.monotonic()
+        changes, requests = cfs.changes(), refresh_requests(cfs)
+        if not cfs.mounted():  # every file would appear to be missing
+            return IDLE_POLL
+        if requests - self._requests:
+            self._runner.make_due()
+        self._requests, is_busy = requests, self._runner.poll(now)
+        if not is_busy and self._refreshed != requests:
+            self._refreshed, self._due = requests, now
+        inputs = (changes.starttime, changes.clinfo)
+        if now >= self._due or (self._refreshed is not None and inputs != self._inputs):
+            self._inputs, self._due, cpu = inputs, now + QUICK, time.process_time()
+            self._round(now)
+            if len(self._guests) > MANY_GUESTS:
+                self._due = now + min(MAX_INTERVAL, max(QUICK, (time.process_time() - cpu) / CPU_SHARE))
+        self._notifier.collect(now)
+        return BUSY_POLL if is_busy else IDLE_POLL
+
+    def _round(self, now: float) -> None:
+        host = self._host
+        started = int(host.clock.now())
+        self._runner.run_quick(now)
+        troubles = [each for each in self._runner.troubles() if each.kind not in COVERED_ELSEWHERE]
+        findings = to_findings([*troubles, *self._guest_troubles()], host.node, started, self._since)
+        report = Report(
+            time=started,
+            online=self._online,
+            findings=findings,
+            states={vmid: [answer.state for answer in pair] for vmid, pair in self._guests.items()},
+            answers={vmid: [answer.to_api() for answer in pair] for vmid, pair in self._guests.items()},
+            refreshed=sorted(self._refreshed or ()),
+        )
+        self._publish(to_values(report))
+        try:
+            self._notifier.step(now)
+        finally:
+            self._remember(findings)
+
+    def _remember(self, findings: list[Finding]) -> None:
+        kept = self._since if self._refreshed is None else {}
+        since = kept | {finding.key: finding.since for finding in findings}
+        if since != self._since:
+            self._since = since
+            self._record.write({"since": since})
+
+    def _publish(self, values: Mapping[str, bytes]) -> None:
+        cfs = self._host.cfs
+        if changed := [(key, value) for key, value in values.items() if cfs.status_get(key) != value]:
+            cfs.status_set_many(changed)
+
+    def _publish_facts(self, host: Host) -> list[Trouble]:
+        missing = {
+            each.subject.partition("/")[2]: slot.time
+            for slot in self._runner.slots
+            for each in slot.troubles
+            if each.kind is Kind.BACKUP_UNAVAILABLE
+        }
+        facts = collect_facts(host, missing)
+        self._publish({node_facts.KEY: facts.to_value()})
+        if facts.has_crm or not is_configured(host):
+            return []
+        return [
+            Trouble(
+                Kind.SERVICE_DOWN, f"pve-ha-crm on {host.node}: inactive", ("systemctl start pve-ha-crm",)
+            )
+        ]
+
+    def _assess(self, host: Host) -> list[Trouble]:
+        self._guests = {}  # unknown if this fails
+        snapshot = Snapshot(host)
+        self._online = sorted(node for node, online in snapshot.online.items() if online or node == host.node)
+        if local := {vmid for vmid, guest in snapshot.state.guests.items() if guest.node == host.node}:
+            self._guests = assess(snapshot, local)
+        return []
+
+    def _guest_troubles(self) -> Iterator[Trouble]:
+        for vmid, (failover, backup) in self._guests.items():
+            subject = f"guest/{vmid}"
+            if failover.code or failover.state == "unknown":
+                kind = Kind[failover.code] if failover.code else Kind.CHECK_FAILED
+                evidence = f"guest {vmid}, if {self._host.node} dies: {failover.text}"
+                commands = (f"ha-manager protect {vmid} --dry-run", f"ha-manager what-if {self._host.node}")
+                yield Trouble(kind, evidence, commands, subject)
+            if backup.code:
+                commands = ("pvenode task list --typefilter vzdump", f"vzdump {vmid} --storage STORAGE")
+                yield Trouble(Kind[backup.code], f"guest {vmid}: {backup.text}", commands, subject)

@@ -1,0 +1,148 @@
+"""The two answers about a guest: what happens if its node dies, and if its disks are destroyed. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Any, Final, Literal
+
+from quorate.config.availability.durations import duration_text
+from quorate.config.backup.status import BackupStatus
+from quorate.guests.core.replicas.plan import age_text
+
+State = Literal["ok", "warning", "error", "none", "unknown"]
+"""``none``: this protection was not asked for."""
+Place = Literal["same-node", "other-node", "shared"]
+
+CUT_OFF: Final = "If its node is only cut off, it also loses what it writes until that node is reset."
+
+
+@dataclass(frozen=True, slots=True)
+class Answer:
+    state: State
+    text: str
+    code: str | None = None
+    """Of the health finding that it causes."""
+    details: Mapping[str, object] = field(default_factory=dict)
+
+    def to_api(self) -> dict[str, Any]:
+        known = {key: value for key, value in self.details.items() if value is not None}
+        return {"state": self.state, "text": self.text, **known}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ReplicaUse:
+    """The replica from which a guest would restart. Times are in seconds."""
+
+    job: str
+    time: int
+    loss: int
+    max_loss: int | None = None
+    job_problem: str | None = None
+
+
+def describe(heading: str, failover: Mapping[str, Any], backup: Mapping[str, Any]) -> str:
+    """Render a guest's answers, as the API has them, for a terminal."""
+    lines = [heading]
+    for question, answer in (("its node dies", failover), ("its disks are destroyed", backup)):
+        mark = f"{answer['state'].upper()}: " if answer["state"] in ("ok", "warning", "error") else ""
+        lines.append(f"  If {question}: {mark}{answer['text']}")
+        lines += [f"  {answer['note']}"] if "note" in answer else []
+    return "\n".join(lines)
+
+
+def not_asked(reason: str) -> Answer:
+    return Answer("none", f"not asked for ({reason})")
+
+
+def unknown(reason: str) -> Answer:
+    return Answer("unknown", f"unknown, because {reason}")
+
+
+def stays_down(reason: str) -> Answer:
+    return Answer("error", f"stays down, because {reason}", "GUEST_UNPROTECTED")
+
+
+def restarts(target: str, seconds: int, replica: ReplicaUse | None, doubts: Sequence[str] = ()) -> Answer:
+    """Describe a recovery. ``doubts``: what may keep the guest from running well on ``target``."""
+    loss = replica.loss if replica else 0
+    details: dict[str, object] = {"target": target, "seconds": seconds, "loss": loss}
+    problems = list(doubts)
+    if replica is not None:
+        details |= {"replica-time": replica.time, "max-loss": replica.max_loss, "note": CUT_OFF}
+        if replica.max_loss == 0:
+            problems.append("its limit is unreadable: run 'ha-manager protect' again")
+        elif replica.max_loss is not None and loss > replica.max_loss:
+            problems.append(f"that exceeds its limit of {duration_text(replica.max_loss)}")
+        if replica.job_problem:
+            problems.append(f"replication job {replica.job} {replica.job_problem}")
+    lost = f"the writes of the last {age_text(loss)}" if loss else "nothing"
+    text = "; ".join([f"restarts on {target} in about {seconds} s, losing {lost}", *problems])
+    return (
+        Answer("warning", text, "FAILOVER_DEGRADED", details)
+        if problems
+        else Answer("ok", text, None, details)
+    )
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BackupFacts:
+    status: BackupStatus
+    jobs: Sequence[str] = ()
+    place: Place = "same-node"
+    unavailable: str | None = None
+    """Why the last archive cannot be read."""
+    job_problem: str | None = None
+    """Why none of the jobs could run."""
+    is_overdue: bool = False
+    excluded: Sequence[str] = ()
+    has_data: bool = True
+
+
+def backup_answer(facts: BackupFacts) -> Answer:
+    """Describe the last backup. Only a job asks for backups, so a manual one is shown but stays neutral."""
+    status, details = facts.status, dict[str, object]()
+    if status.time is not None:
+        details = {
+            "time": status.time,
+            "volid": status.archive,
+            "place": facts.place,
+            "verified": status.verified,
+        }
+        text = _describe_backup(facts, status.time)
+    elif facts.jobs:
+        text = f"no backup, although job '{facts.jobs[0]}' covers it"
+    else:
+        return not_asked("no backup job")
+    if not facts.jobs:
+        return Answer("none", f"{text}; no job renews it", None, details)
+    problems = {
+        "BACKUP_FAILED": status.error and f"the newest attempt failed: {status.error}",
+        "BACKUP_OVERDUE": facts.is_overdue and "two runs were missed",
+        "BACKUP_JOB_INVALID": facts.job_problem,
+    }
+    codes = [code for code, problem in problems.items() if problem]
+    text = "; ".join([text, *(str(problems[code]) for code in codes)])
+    if facts.unavailable:
+        codes.append("BACKUP_UNAVAILABLE")
+    if status.time is None or not facts.has_data:
+        codes.append("BACKUP_NONE")
+    return Answer("warning", text, codes[0], details) if codes else Answer("ok", text, None, details)
+
+
+def _describe_backup(facts: BackupFacts, time: int) -> str:
+    status, archive = facts.status, facts.status.archive or ""
+    storage = archive.rpartition("/")[0] if archive.startswith("/") else archive.partition(":")[0]
+    place = {"same-node": "same node", "other-node": f"node {status.node}", "shared": "shared"}[facts.place]
+    parts = [f"a backup of {_minute(time)} on '{storage}' ({place})"]
+    parts.append(f"verified at {_minute(status.verified)}" if status.verified else "not verified")
+    if facts.excluded:
+        parts.append(f"without {', '.join(facts.excluded) if facts.has_data else 'any of its disks'}")
+    if facts.unavailable:
+        parts.append(f"but {facts.unavailable}")
+    return ", ".join(parts)
+
+
+def _minute(time: int) -> str:
+    return f"{datetime.fromtimestamp(time).astimezone():%Y-%m-%d %H:%M %Z}"

@@ -1,0 +1,35 @@
+"""Assesses guests of any node. Touches no storage and no other node."""
+
+from __future__ import annotations
+
+from collections.abc import Container
+from contextlib import suppress
+from typing import NamedTuple
+
+from quorate.backup.overview import read_protection
+from quorate.base.errors import ClusterError
+from quorate.protection.answers import Answer, unknown
+from quorate.protection.backups import Backups
+from quorate.protection.failover import Failovers
+from quorate.protection.snapshot import Snapshot
+
+
+class Assessment(NamedTuple):
+    failover: Answer
+    backup: Answer
+
+
+def assess(snapshot: Snapshot, vmids: Container[int]) -> dict[int, Assessment]:
+    """Return the answers by VMID, without the guests that move meanwhile. Needs root. Raises CfsError."""
+    failovers, backups, results = Failovers(snapshot), Backups(snapshot), {}
+    failure: Answer | None = None
+    for guest in read_protection(snapshot.host.settings, vmids):
+        if guest.vmid not in snapshot.state.guests:
+            continue
+        with suppress(FileNotFoundError):
+            try:
+                failover = failure if failure and guest.ha_state else failovers.answer(guest.vmid)
+            except ClusterError as err:  # Corosync hangs: do not wait for it again for each guest
+                failover = failure = unknown(f"HA's forecast failed: {err}")
+            results[guest.vmid] = Assessment(failover, backups.answer(guest))
+    return results

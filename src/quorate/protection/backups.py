@@ -1,0 +1,75 @@
+"""Answers what is left of a guest if its disks are destroyed now, from the backup jobs and records."""
+
+from __future__ import annotations
+
+from quorate.backup.jobs import next_run, read_jobs
+from quorate.backup.overview import Protection, is_overdue
+from quorate.backup.sources import choose_volumes
+from quorate.base.errors import QuorateError
+from quorate.config.backup.jobs import Job
+from quorate.guests.core.replicas.entries import entries
+from quorate.protection.answers import Answer, BackupFacts, Place, backup_answer
+from quorate.protection.snapshot import Snapshot
+
+
+class Backups:
+    """Raises what `Snapshot` does."""
+
+    def __init__(self, snapshot: Snapshot) -> None:
+        self._snapshot = snapshot
+        self._jobs = read_jobs(snapshot.cfs)
+
+    def answer(self, guest: Protection) -> Answer:
+        snapshot, jobs = self._snapshot, [self._jobs[name] for name in guest.jobs if name in self._jobs]
+        if not jobs and guest.backup.time is None:
+            return backup_answer(BackupFacts(status=guest.backup))
+        config = snapshot.config(guest.vmid)
+        disks = {each.key for each in entries(config) if not each.key.startswith(("efidisk", "tpmstate"))}
+        try:
+            choices = [each for each in choose_volumes(guest.kind, config) if each.key in disks]
+        except (ValueError, QuorateError) as err:
+            return Answer("warning", f"its config cannot be backed up: {err}", "BACKUP_JOB_INVALID")
+        problems = [self._job_problem(job, guest.node) for job in jobs]
+        place, unavailable = self._locate(guest) if guest.backup.archive else ("same-node", None)
+        return backup_answer(
+            BackupFacts(
+                status=guest.backup,
+                jobs=guest.jobs,
+                place=place,
+                unavailable=unavailable,
+                job_problem=f"job '{jobs[0].id}' cannot run: {problems[0]}"
+                if jobs and all(problems)
+                else None,
+                is_overdue=is_overdue(snapshot.host.settings, guest, jobs, snapshot.now),
+                excluded=[each.key for each in choices if not each.included],
+                has_data=not choices or any(each.included for each in choices),
+            )
+        )
+
+    def _job_problem(self, job: Job, node: str) -> str | None:
+        if job.problems:
+            return "it has an unusable line"
+        if next_run(job, self._snapshot.now) is None:
+            return "its schedule has no further event"
+        storage = job.values.get("storage")
+        if storage is None or "script" in job.values or not self._snapshot.online.get(node):
+            return None  # a hook may be what mounts the storage
+        return self._snapshot.storage_problem(node, storage)
+
+    def _locate(self, guest: Protection) -> tuple[Place, str | None]:
+        """Return where the last archive is, and why it cannot be read now."""
+        snapshot, status = self._snapshot, guest.backup
+        name, holder = (status.archive or "").partition(":")[0], status.node or guest.node
+        place: Place = "same-node" if holder == guest.node else "other-node"
+        nodes = [holder] if snapshot.online.get(holder) else []
+        if name in snapshot.state.storages and snapshot.state.storages[name].shared:
+            place, nodes = "shared", [node for node, online in snapshot.online.items() if online]
+        if not nodes:
+            return place, f"{holder} is offline"
+        if not name.startswith("/"):
+            nodes, tried = [node for node in nodes if not snapshot.storage_problem(node, name)], nodes
+            if not nodes:
+                return place, snapshot.storage_problem(tried[0], name)
+        reports = (snapshot.facts[node].missing_archives for node in nodes if node in snapshot.facts)
+        is_missing = any(each.get(str(guest.vmid), 0) > (status.time or 0) for each in reports)
+        return place, "its file was not found" if is_missing else None

@@ -1,0 +1,123 @@
+"""Answers what happens to a guest if its node dies now, by running the HA engine on the real records."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from quorate.config.availability.ha import resource_id
+from quorate.config.replication import Job
+from quorate.guests.core.replicas import plan
+from quorate.guests.core.replicas.entries import local_entries
+from quorate.guests.core.replicas.jobs import job_to
+from quorate.guests.core.replicas.records import read_replica
+from quorate.guests.core.replicas.risk import REPORT_INTERVAL, read_risk
+from quorate.ha.engine.what_if import GuestForecast
+from quorate.ha.failover_time import fence_wait
+from quorate.ha.status import is_fresh
+from quorate.protection import answers
+from quorate.protection.answers import Answer, ReplicaUse
+from quorate.protection.objectives import read_max_loss
+from quorate.protection.snapshot import Snapshot
+from quorate.schema.calendar import parse_schedule
+
+START_SECONDS: Final = 6
+"""From the fence to the guest's start."""
+POWER_FENCE_SECONDS: Final = 10
+"""For Corosync to drop the node, and its BMC to confirm that it is off."""
+FULL_SHARE: Final = 0.99
+LATE_SECONDS: Final = 60
+"""Added to two intervals before a replica without a limit counts as late."""
+
+
+class Failovers:
+    """Raises what `Snapshot` does."""
+
+    def __init__(self, snapshot: Snapshot) -> None:
+        self._snapshot = snapshot
+        self._nodes: dict[str, tuple[dict[str, GuestForecast], int]] = {}
+
+    def answer(self, vmid: int) -> Answer:
+        snapshot = self._snapshot
+        guest = snapshot.state.guests[vmid]
+        sid = resource_id(guest.kind, vmid)
+        if not snapshot.has_ha:
+            return answers.not_asked("no HA")
+        view = snapshot.preview.view
+        resource = view.config.resources.get(sid)
+        if sid in view.config.set_aside:
+            return answers.stays_down(f"HA cannot use its settings: {view.config.set_aside[sid]}")
+        if resource is None or resource.state != "started":
+            return answers.not_asked(f"its HA state is '{resource.state}'" if resource else "no HA")
+        if not view.quorate:
+            return answers.unknown(f"{snapshot.host.node} has no quorum")
+        if not view.members.get(guest.node):
+            return answers.unknown(f"its node {guest.node} is offline")
+        forecasts, seconds = self._node(guest.node)
+        if (forecast := forecasts.get(sid)) is None:
+            return answers.unknown("it has just moved")
+        if forecast.target is None:
+            return answers.stays_down(forecast.reason)
+        return self._on_target(vmid, forecast, forecast.target, seconds)
+
+    def _on_target(self, vmid: int, forecast: GuestForecast, target: str, seconds: int) -> Answer:
+        snapshot, view = self._snapshot, self._snapshot.preview.view
+        others = [node for node, online in view.members.items() if online and node != forecast.node]
+        if all(node in snapshot.facts and not snapshot.facts[node].has_crm for node in others):
+            return answers.stays_down("pve-ha-crm runs on no other node")
+        if blockers := list(snapshot.start_blockers(vmid, target)):
+            text = f"HA would choose {target}, where it cannot start: {'; '.join(blockers)}"
+            return Answer("error", text, "GUEST_UNPROTECTED")
+        doubts = [forecast.reason] if forecast.cause == "memory" else []
+        doubts += [
+            f"storage '{name}' is full on {target}"
+            for name in snapshot.storages_of(vmid)
+            if snapshot.used_share(target, name) >= FULL_SHARE
+        ]
+        if view.manager is None or not is_fresh(view.manager.timestamp, view.wall_time):
+            doubts.append("HA has no working master")
+        if target not in view.agents or not is_fresh(view.agents[target].timestamp, view.wall_time):
+            doubts.append(f"pve-ha-lrm on {target} does not report")
+        if target not in snapshot.facts:
+            doubts.append(f"{target} does not report its health")
+        if not any(
+            each.is_attached for each in local_entries(snapshot.config(vmid), snapshot.state.storages)
+        ):
+            return answers.restarts(target, seconds, None, doubts)
+        replica = self._replica(vmid, forecast.node, target)
+        if replica is None:
+            return answers.unknown(f"HA would move it on to {target}, which has no replica")
+        return answers.restarts(target, seconds, replica, doubts)
+
+    def _node(self, node: str) -> tuple[dict[str, GuestForecast], int]:
+        """Return the fate of a node's guests by SID, and the seconds until they run again."""
+        if node not in self._nodes:
+            forecast = self._snapshot.forecast(node)
+            has_switch = node in forecast.outage.powered_off and not self._snapshot.preview.fencing.problems
+            wait = POWER_FENCE_SECONDS if has_switch else fence_wait(self._snapshot.cfs, node)
+            self._nodes[node] = {each.sid: each for each in forecast.guests}, round(wait + START_SECONDS)
+        return self._nodes[node]
+
+    def _replica(self, vmid: int, node: str, target: str) -> ReplicaUse | None:
+        snapshot, cfs = self._snapshot, self._snapshot.cfs
+        job = job_to(snapshot.host, vmid, target)
+        if job is None or (replica := read_replica(cfs, job)) is None:
+            return None
+        loss, limit = read_risk(cfs, vmid, replica, snapshot.now).loss, read_max_loss(cfs, vmid)
+        problem = None
+        if job.disable:
+            problem = "is disabled"
+        elif node in snapshot.facts and job.id in snapshot.facts[node].failing_jobs:
+            problem = "fails"
+        elif job.max_loss is not None and loss + REPORT_INTERVAL > job.max_loss:
+            problem = "is close to its max_loss, beyond which the guest stays down"
+        elif limit is None and _is_late(job, replica.time, snapshot.now):
+            problem = "is behind its schedule"
+        return ReplicaUse(job=job.id, time=replica.time, loss=loss, max_loss=limit, job_problem=problem)
+
+
+def _is_late(job: Job, replicated: int, now: float) -> bool:
+    if plan.schedule_problem(job):
+        return True
+    schedule = parse_schedule(job.schedule)
+    first = schedule.next_after(replicated)
+    return first is None or (schedule.next_after(first) or first) + LATE_SECONDS < now

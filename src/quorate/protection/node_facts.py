@@ -1,0 +1,50 @@
+"""What only a node itself knows, and others need to assess a guest. Its health daemon publishes this."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import asdict, dataclass, field
+from typing import Any, Final
+
+from quorate.cfs.client import Cfs, CfsError
+from quorate.cfs.packed import pack, unpack
+
+KEY: Final = "kv/health-facts"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NodeFacts:
+    bridges: Sequence[str] = ()
+    has_crm: bool = True
+    watchdog_problem: str | None = None
+    failing_jobs: Sequence[str] = ()
+    """The replication jobs whose last run failed."""
+    missing_archives: Mapping[str, int] = field(default_factory=dict)
+    """By VMID, when the guest's last backup was found to be missing."""
+    backup_runs: Mapping[str, tuple[int, str]] = field(default_factory=dict)
+    """By job, the start and result of its last run."""
+    deliveries: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
+    """By notification target, the ``time`` and ``error`` of the last delivery."""
+    can_notify: bool = False
+
+    def to_value(self) -> bytes:
+        return pack(asdict(self))
+
+
+def read_node_facts(cfs: Cfs) -> dict[str, NodeFacts]:
+    """Return the last facts of each node that has published any. Raises CfsError."""
+    facts = {}
+    for node, value in sorted(cfs.status_of_all(KEY).items()):
+        with suppress(ValueError, TypeError):
+            values = unpack(value)
+            facts[node] = NodeFacts(**{key: values[key] for key in NodeFacts.__slots__ if key in values})
+    return facts
+
+
+def published_facts(cfs: Cfs) -> dict[str, NodeFacts]:
+    """Like `read_node_facts`, for listings that are useful without them."""
+    try:
+        return read_node_facts(cfs)
+    except CfsError:
+        return {}

@@ -1,0 +1,54 @@
+"""The task of ``ha-manager protect``: carries out a plan, and succeeds only if the protection then holds."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from quorate.base.errors import QuorateError
+from quorate.base.waiting import wait_until
+from quorate.node.host import Host
+from quorate.protection.answers import describe
+from quorate.protection.assessment import Assessment, assess
+from quorate.protection.planner import Plan, Request
+from quorate.protection.snapshot import Snapshot
+
+SETTLE_SECONDS: Final = 90.0
+"""For HA to elect its first master, and for the nodes to arm their watchdogs."""
+
+
+def protect(host: Host, request: Request, plan: Plan) -> None:
+    """A failed step skips the rest for that guest only. Raises QuorateError."""
+    failed = set()
+    for step in plan.steps:
+        if step.vmid not in failed:
+            host.out.line(step.text)
+            try:
+                step.run()
+            except (QuorateError, OSError) as err:
+                host.out.error(f"ERROR: {err}")
+                failed.add(step.vmid)
+    host.out.line("checking the result" if plan.steps else "nothing to change")
+    results: dict[int, Assessment] = {}
+
+    def unprotected() -> set[int]:
+        return {vmid for vmid in request.vmids if vmid not in results or not _holds(results[vmid], request)}
+
+    def has_settled() -> bool:
+        results.update(assess(Snapshot(host), request.vmids))
+        return unprotected() <= failed
+
+    wait_until(has_settled, SETTLE_SECONDS if plan.steps else 0, 1.0, host.clock)
+    for vmid, (failover, backup) in results.items():
+        host.out.line(f"\n{describe(f'guest {vmid}', failover.to_api(), backup.to_api())}")
+        if failover.state == "none" and vmid not in failed:
+            host.out.line("  It is stopped; HA protects it from its next start.")
+    for note in plan.notes:
+        host.out.line(f"note: {note}")
+    if names := ", ".join(map(str, sorted(failed | unprotected()))):
+        raise QuorateError(
+            f"guest {names}: the protection is incomplete; fix the cause, and repeat the command"
+        )
+
+
+def _holds(result: Assessment, request: Request) -> bool:
+    return result.failover.state in ("ok", "none") and (request.backup is None or result.backup.state == "ok")

@@ -1,0 +1,37 @@
+"""Reads the health findings and protection answers of a lab's cluster."""
+
+import json
+
+from lab import wait_for
+
+FINDING_SECONDS = 120
+"""Within which a lasting fault must become a finding."""
+
+
+def sh(node, script, *, fails=False):
+    done = node.run(["bash", "-ec", f"exec 2>&1; {script}"], check=False, timeout=600)
+    assert bool(done.returncode) == fails, done.stdout
+    return done.stdout
+
+
+def findings(node):
+    """Return them by code and subject. A busy machine has slow links."""
+    health = json.loads(sh(node, "pvesh get /cluster/health --output-format json"))
+    return {f"{f['code']} {f['subject']}": f for f in health["findings"] if f["code"] != "SLOW_LINK"}
+
+
+def wait_findings(node, *keys, only=False):
+    """Wait for these findings and, with ``only``, for all others to clear."""
+    last = {}
+
+    def holds():
+        nonlocal last
+        last = findings(node)
+        return last.keys() == set(keys) if only else last.keys() >= set(keys)
+
+    wait_for(holds, timeout=FINDING_SECONDS, period=2, what=f"the findings {keys}", seen=lambda: last)
+    return last
+
+
+def protection(node, vmid):
+    return json.loads(sh(node, f"pvesh get /cluster/protection/{vmid} --output-format json"))

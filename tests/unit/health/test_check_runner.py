@@ -1,0 +1,61 @@
+"""Checks that fail, crash or hang, in real child processes with a virtual clock."""
+
+import os
+import signal
+
+import pytest
+
+from lab import wait_for
+from quorate.doctor.checks.table import SLOW, Check
+from quorate.doctor.problems import Kind, Trouble
+from quorate.health.runner import MAX_RUNNING, STALLED_SECONDS, TIMEOUT, Runner
+from quorate.node.host import Host
+
+
+def finish(runner, now):
+    wait_for(lambda: not runner.poll(now), timeout=60, period=0.01, what="the checks")
+    return [each.evidence for each in runner.troubles()]
+
+
+def runner_of(*calls):
+    return Runner(Host(), [Check("it", call) for call in calls])
+
+
+def test_check_is_a_problem_until_it_has_run():
+    runner = runner_of(lambda _: [])
+    assert [each.kind for each in runner.troubles()] == [Kind.CHECK_FAILED]
+    assert finish(runner, 0) == []
+
+
+def test_failed_check_keeps_its_earlier_findings(tmp_path):
+    (file := tmp_path / "state").write_text("full")
+    runner = runner_of(lambda _: [Trouble(Kind.DISK_FULL, file.read_text(), ())])
+    assert finish(runner, 0) == ["full"]
+    file.unlink()
+    kept, failure = finish(runner, SLOW)
+    assert (kept, "No such file" in failure) == ("full", True)
+
+
+@pytest.mark.parametrize("call", [lambda _: 1 / 0, lambda _: signal.raise_signal(signal.SIGKILL)])
+def test_crash_is_a_problem(call):
+    assert "it crashed" in finish(runner_of(call), 0)[0]
+
+
+def test_hung_checks_time_out_and_do_not_starve_the_others():
+    runner = runner_of(*[lambda _: signal.pause()] * MAX_RUNNING, lambda _: [])
+    runner.poll(0)
+    wait_for(
+        lambda: runner.poll(STALLED_SECONDS) and not runner.slots[-1].failure, timeout=60, what="the last"
+    )
+    assert finish(runner, TIMEOUT) == ["it: no result within 45 s"] * MAX_RUNNING
+
+
+def test_check_is_not_repeated_while_a_process_of_its_last_run_remains():
+    runner = runner_of(
+        lambda _: [Trouble(Kind.STUCK_MOUNT, str(os.spawnlp(os.P_NOWAIT, "sleep", "sleep", "99")), ())]
+    )
+    (pid,) = finish(runner, 0)
+    try:
+        assert finish(runner, SLOW) == [pid, "it: its last run is still blocked"]
+    finally:
+        os.kill(int(pid), signal.SIGKILL)

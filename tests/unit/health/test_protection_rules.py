@@ -1,0 +1,65 @@
+"""The pure rules of a guest's protection: its answers, and the schedule for a limit."""
+
+from dataclasses import replace
+
+import pytest
+
+from quorate.config.availability.durations import parse_duration
+from quorate.config.backup.status import BackupStatus
+from quorate.doctor.problems import Kind
+from quorate.health.mutes import parse_end
+from quorate.protection.answers import BackupFacts, ReplicaUse, backup_answer, restarts
+from quorate.protection.schedules import fits, schedule_for, unsustainable
+
+GOOD = BackupStatus(time=1_800_000_000, archive="nas:backup/x", node="n1")
+
+
+@pytest.mark.parametrize(
+    ("changes", "kind"),
+    [
+        ({"status": BackupStatus()}, Kind.BACKUP_NONE),
+        ({"status": BackupStatus(error="full")}, Kind.BACKUP_FAILED),
+        ({"status": replace(GOOD, error="full")}, Kind.BACKUP_FAILED),
+        ({"is_overdue": True}, Kind.BACKUP_OVERDUE),
+        ({"job_problem": "its storage is inactive"}, Kind.BACKUP_JOB_INVALID),
+        ({"unavailable": "n1 is offline"}, Kind.BACKUP_UNAVAILABLE),
+        ({"excluded": ["scsi0"], "has_data": False}, Kind.BACKUP_NONE),
+    ],
+)
+def test_backup_fault_is_a_warning_only_if_a_job_asks_for_backups(changes, kind):
+    facts = BackupFacts(status=GOOD, jobs=["a"])
+    assert backup_answer(facts).state == "ok"
+    answer = backup_answer(replace(facts, **changes))
+    assert (answer.state, answer.code) == ("warning", kind.name)
+    assert backup_answer(replace(facts, **changes, jobs=[])).state == "none"
+
+
+@pytest.mark.parametrize(("loss", "limit", "state"), [(15, 15, "ok"), (16, 15, "warning"), (0, 0, "warning")])
+def test_replica_is_green_only_within_a_readable_limit(loss, limit, state):
+    assert restarts("n2", 37, ReplicaUse(job="100-0", time=1, loss=loss, max_loss=limit)).state == state
+
+
+@pytest.mark.parametrize("limit", [10, 15, 59, 60, 119, 120, 3599, 7200, 86400, 10**9])
+def test_schedule_for_a_limit_fits_it(limit):
+    assert fits(schedule_for(limit), limit)
+
+
+@pytest.mark.parametrize("schedule", ["*/15", "mon..fri */1", "8..18:*", "2030-*-* *:*", "0..30", "nonsense"])
+def test_schedule_with_any_long_gap_does_not_fit(schedule):
+    assert not fits(schedule, 600)
+
+
+@pytest.mark.parametrize(("duration", "freeze"), [(8, 0), (2, 1.5), (700, 300)])
+def test_refusal_of_a_limit_names_one_that_works(duration, freeze):
+    advice = unsustainable(15, duration, freeze).split()[-3]
+    assert unsustainable(parse_duration(advice), duration, freeze) is None
+
+
+def test_durations_are_read_as_people_type_them():
+    assert {parse_duration(text) for text in ("120s", "2m", " 2 Min ")} == {120}
+
+
+@pytest.mark.parametrize("text", ["15", "", "0s", "-1d", "367d", "2001-01-01", "0001-01-01", "soon"])
+def test_mute_needs_an_end_within_a_year(text):
+    with pytest.raises(ValueError, match=r"expected a duration|within 366 days"):
+        parse_end(text, 1_800_000_000)
