@@ -7,6 +7,7 @@ import threading
 import time
 from collections import Counter
 from contextlib import contextmanager, suppress
+from functools import partial
 
 from lab import LabError, WaitTimeoutError, wait_for
 from lab.cluster import wait_writable
@@ -17,6 +18,7 @@ from tests.lifetime.bystanders import Bystanders
 from tests.lifetime.model import ViolationError, Write
 from tests.lifetime.operations import OPERATIONS
 from tests.lifetime.steps import Played
+from tests.lifetime.verdicts import Verdicts
 from tests.lifetime.view import Seen, View, sid_of
 from tests.lifetime.world import World
 
@@ -41,6 +43,7 @@ class Player:
         self.succeeded, self.failed = Counter(), Counter()
         self._serials = itertools.count(1)
         self._failed_at = {}
+        self._verdicts = Verdicts(self)
         self.settle()
 
     def play(self, step):
@@ -52,8 +55,7 @@ class Player:
         if step.name not in KEEPS_VOLUMES or step.interrupt:
             self.bystanders.release_unheld_marks()
         if step.name in FAULTS:
-            getattr(self, f"_{step.name.replace('-', '_')}")(*step.args)
-            self.settle()
+            self._inject(step)
         elif step.name != "create" and not self.world.guests.keys() & step.guests[:1]:
             return "skipped: no such guest"
         elif step.name == "write":
@@ -72,7 +74,16 @@ class Player:
         self.read_disks()
         for each in self.bystanders.missing(self.world.view.online):
             self.report("", ViolationError(5, f"{each.name} on {each.node} is gone"))
+        self._verdicts.check_findings()
         return error
+
+    def _inject(self, step):
+        fault = partial(getattr(self, f"_{step.name.replace('-', '_')}"), *step.args)
+        if step.name in ("power-cut", "isolate"):
+            self._verdicts.fail_node(step.args[0], fault)
+        else:
+            fault()
+            self.settle()
 
     @contextmanager
     def judging(self, vmid):

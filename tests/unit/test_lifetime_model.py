@@ -7,7 +7,8 @@ import pytest
 from tests.lifetime.model import Guest, ViolationError, Write, slots_of
 from tests.lifetime.node_agent import GARBAGE, STRIDE, block, decode
 from tests.lifetime.steps import Played, concerning, parse_steps, shortened
-from tests.lifetime.view import View
+from tests.lifetime.verdicts import check_prediction
+from tests.lifetime.view import Seen, View
 from tests.lifetime.world import NODES, World
 
 A, B, C = Write(1, 10), Write(2, 30), Write(3, 40)
@@ -98,3 +99,22 @@ def test_short_list_has_only_the_guests_life_and_the_faults_on_its_nodes():
         for step in parse_steps("\n".join(lines))
     ]
     assert [*map(str, shortened(played, "100"))] == kept
+
+
+@pytest.mark.parametrize(
+    ("changes", "node", "process"),
+    [
+        ({}, "n1", ""),
+        ({}, "n2", ""),
+        ({}, "n3", "running"),
+        ({"replica-time": 6}, "n2", "running"),
+        ({"state": "unknown"}, "n2", "running"),
+        ({"state": "error", "text": "stays down"}, "n2", "running"),
+    ],
+)
+def test_wrong_prediction_is_a_violation(changes, node, process):
+    answer = {"state": "ok", "text": "restarts", "target": "n2", "replica-time": 5}
+    before = Seen("100", "n1", {}, replicas={"n2": {"time": 5}})
+    check_prediction(answer, before, before.replicas, Seen("100", "n2", {}, "running"))
+    with pytest.raises(ViolationError, match="prediction"):
+        check_prediction(answer | changes, before, before.replicas, Seen("100", node, {}, process))
