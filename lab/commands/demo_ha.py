@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import re
 import time
 
-from lab.guests.ha import HaCluster, HaVM
+from lab.guests.ha import SETTLE_SECONDS, HaCluster, HaVM
 from lab.laboratory import Lab
 from lab.node import Node
 from lab.nodes.bmc import enable_power_fencing
 from lab.progress import Step
+from lab.waiting import wait_for
 
 VMID = 102
 
@@ -18,11 +20,20 @@ def protect_a_vm(lab: Lab, node: Node) -> HaVM:
     with Step("Adding shared storage"):
         cluster = HaCluster(lab, lab.record.dir / "ha")
         vm = cluster.add_vm(VMID, node, managed=False, name="protected")
-    _show(node, "ha-manager", "add", vm.sid)
-    with Step("Waiting until HA has started it"):
-        cluster.wait_started(vm, node)
+        node.run(["qm", "start", str(VMID)])
     with Step("Adding a BMC for each node"):
         enable_power_fencing(lab.record, node)
+    protect = ["ha-manager", "protect", str(VMID)]
+    with Step("Waiting until all nodes report the storage"):
+        wait_for(
+            lambda: not re.search("blocker|storage", node.run([*protect, "--dry-run"], check=False).stdout),
+            timeout=SETTLE_SECONDS,
+            period=1,
+            what="a dry run without blockers",
+            seen=lambda: node.run([*protect, "--dry-run"], check=False).stdout,
+        )
+    _show(node, *protect)
+    cluster.wait_started(vm, node)
     return vm
 
 
@@ -44,4 +55,4 @@ def pull_the_plug(vm: HaVM, node: Node) -> None:
 
 def _show(node: Node, *argv: str) -> None:
     print(f"root@{node.name}:~# {' '.join(argv)}", flush=True)
-    print(node.run(argv).stdout, end="", flush=True)
+    print(node.run(argv, timeout=2 * SETTLE_SECONDS).stdout, end="", flush=True)
