@@ -8,7 +8,10 @@ from pathlib import Path
 OUTPUT = Path(__file__).resolve().parent.parent / "artifacts/bench.json"
 ROUNDS = 5
 PARTS = ("ops", "visible", "disk", "writers", "size", "join", "status", "token", "nodes", "web", "migration")
-ON_REQUEST = ("ha", "storage", "commands", "qm", "pct", "firewall", "upload", "backup", "replication")
+ON_REQUEST = (
+    *("ha", "health", "storage", "commands", "qm", "pct"),
+    *("firewall", "upload", "backup", "replication"),
+)
 """Parts that run only if named: a round of failovers waits six minutes, storages need Ceph and UML,
 ``commands`` needs the history of a git clone, ``pct`` runs 100 containers, and ``upload`` and ``backup``
 write large files. ``replication`` waits for a schedule."""

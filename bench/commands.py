@@ -13,7 +13,8 @@ from lab.cluster import form_cluster
 
 RELEASE = "d0239d2"
 REPEATS = 20
-SETTLE_SECONDS = 20
+SETTLE_SECONDS = 45
+"""Until the health daemon has loaded and run its checks."""
 PREPARE = """
 qm create 100 --name vm --scsi0 local:0.01
 printf 'arch: amd64\\nrootfs: local:9000/vm-9000-disk-0.raw,size=1G\\n' > /etc/pve/lxc/9000.conf

@@ -108,6 +108,9 @@ LIST_1000 = Line("qm list, 1,000 VMs", "ms", Goal(10, Basis.LINE, line=LIST_100.
 DAEMONS_BEFORE = Line("daemons of d0239d2", "MiB", None)
 DAEMONS = Line("daemons, PSS", "MiB", Goal(1, Basis.LINE, line=DAEMONS_BEFORE.name))
 COMMANDS = (EMPTY_PYTHON, *SHORT_COMMANDS, LIST_100, LIST_1000, DAEMONS_BEFORE, DAEMONS)
+HEALTH_IDLE = Line("health, idle node", "%", Goal(1))
+HEALTH_BUSY = Line("health, 3,333 VMs", "%", None)
+HEALTH_VERDICT = Line("verdict, 10,000 VMs", "ms", Goal(100), scale=1e3)
 ZSTD = Line("zstd alone, CPU", "s", None)
 BACKUP = Line("vzdump, zstd, CPU", "s", Goal(1.5, Basis.LINE, line=ZSTD.name))
 UNZSTD = Line("zstd -d alone, CPU", "s", None)
@@ -295,6 +298,7 @@ ONCE = (
     STATUS_WALL,
     *QM,
     *COMMANDS,
+    *(HEALTH_IDLE, HEALTH_BUSY, HEALTH_VERDICT),
     *BACKUPS,
     *PCT,
     *FIREWALL,

@@ -21,6 +21,7 @@ from bench.commands import commands
 from bench.compare import compare
 from bench.firewall import firewall
 from bench.ha import ha
+from bench.health import health
 from bench.lines import NODES
 from bench.measure import TREE, Figures, Side
 from bench.migration import migration
@@ -59,6 +60,7 @@ def run(arguments: argparse.Namespace) -> int:
         "ha",
         "storage",
         "commands",
+        "health",
         "qm",
         "pct",
         "firewall",
@@ -76,6 +78,8 @@ def run(arguments: argparse.Namespace) -> int:
     if "storage" in parts:
         first = next(iter(figures.values()))
         _try("storage", lambda: storage(first, arguments.rounds, _say, only=arguments.only))
+    if "health" in parts:
+        _try("health", lambda: health(next(iter(figures.values())), arguments.rounds, _say))
     if "commands" in parts:
         _try("commands", lambda: commands(next(iter(figures.values())), arguments.rounds, _say))
     if "qm" in parts:
