@@ -47,6 +47,7 @@ class Monitor:
             or {}
         )
         self._guests: Mapping[int, Assessment] = {}
+        self._guest_troubles: list[Trouble] = []
         self._online: list[str] = []
         self._requests: set[str] = set()
         self._refreshed: set[str] | None = None
@@ -79,7 +80,7 @@ class Monitor:
         started = int(host.clock.now())
         self._runner.run_quick(now)
         troubles = [each for each in self._runner.troubles() if each.kind not in COVERED_ELSEWHERE]
-        findings = to_findings([*troubles, *self._guest_troubles()], host.node, started, self._since)
+        findings = to_findings([*troubles, *self._guest_troubles], host.node, started, self._since)
         report = Report(
             time=started,
             online=self._online,
@@ -129,12 +130,13 @@ class Monitor:
         self._online = sorted(node for node, online in snapshot.online.items() if online or node == host.node)
         if local := {vmid for vmid, guest in snapshot.state.guests.items() if guest.node == host.node}:
             self._guests = assess(snapshot, local)
+        self._guest_troubles = [*self._troubles_of_answers(is_quorate=host.cfs.quorate())]
         return []
 
-    def _guest_troubles(self) -> Iterator[Trouble]:
+    def _troubles_of_answers(self, *, is_quorate: bool) -> Iterator[Trouble]:
         for vmid, (failover, backup) in self._guests.items():
             subject = f"guest/{vmid}"
-            if failover.code or failover.state == "unknown":
+            if failover.code or (failover.state == "unknown" and is_quorate):
                 kind = Kind[failover.code] if failover.code else Kind.CHECK_FAILED
                 evidence = f"guest {vmid}, if {self._host.node} dies: {failover.text}"
                 commands = (f"ha-manager protect {vmid} --dry-run", f"ha-manager what-if {self._host.node}")
