@@ -560,6 +560,11 @@ class Kind(Enum):
         "fast failover does not apply to a node",
         "Its guests are still recovered, but only after about two minutes.",
     )
+    SLOW_COMMANDS = (
+        _WARNING,
+        "the server that starts commands is down",
+        "Commands such as qm still work, but each takes about ten times as long to start.",
+    )
     STORAGE_FULL = (
         _WARNING,
         "a storage is nearly full",

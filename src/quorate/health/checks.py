@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Any, Final
@@ -20,6 +21,7 @@ from quorate.doctor.problems import CLUSTER, Kind, Trouble
 from quorate.doctor.rules import troubles
 from quorate.doctor.services import probe_api
 from quorate.doctor.storages import read_failing_disks, read_pools
+from quorate.forkserver.launcher import SOCKET
 from quorate.guests.core.replicas.jobs import local_jobs
 from quorate.guests.qemu.run.run_state import paused_by_io_error
 from quorate.node.host import Host
@@ -68,7 +70,21 @@ def _node(host: Host) -> list[Trouble]:
     if not stopped.keys() & {"pveproxy", "pvedaemon"} and (failure := probe_api(host.local_ip())):
         commands = ("journalctl -b -u pveproxy -u pvedaemon", "systemctl restart pvedaemon pveproxy")
         found.append(Trouble(Kind.API_UNREACHABLE, f"{host.node}: {failure.reason}", commands))
-    return found
+    return found if "pvedaemon" in stopped else found + _fork_server(host)
+
+
+def _fork_server(host: Host) -> list[Trouble]:
+    with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as client:
+        client.settimeout(LOCAL_SECONDS)
+        try:
+            client.connect(str(host.settings.at(SOCKET)))
+        except OSError as err:
+            return [
+                Trouble(
+                    Kind.SLOW_COMMANDS, f"cannot connect to {SOCKET}: {err}", ("systemctl reload pvedaemon",)
+                )
+            ]
+    return []
 
 
 def _neighbour(host: Host) -> list[Trouble]:

@@ -100,8 +100,9 @@ def test_lasting_faults_become_findings_are_notified_once_and_clear(nodes):
     sh(n1, "systemctl stop pvescheduler; mkdir /root/away; mv /mnt/shared/dump/*-101-* /root/away")
     sh(n2, "mv /run/pvedaemon/api.sock /run/pvedaemon/moved")  # its unit stays active
     sh(n3, "systemctl kill --signal STOP pve-health")
+    sh(n1, "kill $(pgrep -ox pve-commands)")
     keys = ["FAILOVER_DEGRADED guest/100", "BACKUP_UNAVAILABLE guest/101", "SERVICE_DOWN node/n2"]
-    keys += ["NODE_SILENT node/n3", "SERVICE_DOWN node/n1"]
+    keys += ["NODE_SILENT node/n3", "SERVICE_DOWN node/n1", "SLOW_COMMANDS node/n1"]
     before = wait_findings(n2, *keys)
     assert "exceeds its limit of 40s" in protection(n2, 100)["failover"]["text"]
     assert n2.run(["pvecm", "health"], check=False).returncode == 2
@@ -111,7 +112,7 @@ def test_lasting_faults_become_findings_are_notified_once_and_clear(nodes):
     sh(n3, "systemctl kill --signal CONT pve-health")
     sh(n1, "systemctl restart pve-health; pvecm health --refresh || true")
     assert findings(n1)[keys[0]]["since"] == before[keys[0]]["since"]
-    sh(n1, "systemctl start pvescheduler; mv /root/away/* /mnt/shared/dump")
+    sh(n1, "systemctl start pvescheduler; systemctl reload pvedaemon; mv /root/away/* /mnt/shared/dump")
     sh(n2, "mv /run/pvedaemon/moved /run/pvedaemon/api.sock; pvecm health --refresh || true")
     wait_findings(n1, only=True)
     # Each mail has its text twice: plain, and as HTML

@@ -513,7 +513,9 @@ def test_the_table_has_every_trouble() -> None:
             ("HA_", "CT_", "CEPH_", "LVM_", "VM_CANNOT_START", "MAPPING_", "PASSTHROUGH_")
         )
         and not k.name.startswith(("BACKUP_", "FIREWALL_", "REPLICA"))  # in their own directories
-        and not k.name.startswith(("NOTIFY_", "GUEST_", "FAILOVER_"))  # tests/lab/ha/test_protect.py
+        and not k.name.startswith(
+            ("NOTIFY_", "GUEST_", "FAILOVER_", "SLOW_C")
+        )  # tests/lab/ha/test_protect.py
         and k not in (Kind.NODE_SILENT, Kind.CHECK_FAILED)  # tests/unit/health
         and k is not Kind.STORAGE_FULL  # tests/lifetime/verdicts.py
         and "LAYOUT" not in k.name
