@@ -73,7 +73,7 @@ class Monitor:
             if len(self._guests) > MANY_GUESTS:
                 self._due = now + min(MAX_INTERVAL, max(QUICK, (time.process_time() - cpu) / CPU_SHARE))
         self._notifier.collect(now)
-        return BUSY_POLL if is_busy else IDLE_POLL
+        return BUSY_POLL if is_busy or self._notifier.is_sending else IDLE_POLL
 
     def _round(self, now: float) -> None:
         host = self._host

@@ -68,6 +68,10 @@ class Notifier:
         else:  # new findings wait for a target; that they cleared must not block their next announcement
             self._unsaved |= dict.fromkeys(changes.cleared)
 
+    @property
+    def is_sending(self) -> bool:
+        return self._sending is not None
+
     def collect(self, now: float) -> None:
         """Record a finished delivery. Raises CfsError."""
         if self._sending is not None and (outcome := self._sending[0].poll(now)) is not None:

@@ -107,7 +107,10 @@ def test_lasting_faults_become_findings_are_notified_once_and_clear(nodes):
     assert "exceeds its limit of 40s" in protection(n2, 100)["failover"]["text"]
     assert n2.run(["pvecm", "health"], check=False).returncode == 2
     assert "quorate_health_status 2" in sh(n2, "pvesh get /nodes/n2/metrics")
-    wait_for(lambda: all(key in mails(n1) for key in keys), timeout=120, period=3, what="the notifications")
+    record = "cat /etc/pve/health-notified.json || true"
+    wait_for(
+        lambda: all(key in sh(n1, record) for key in keys), timeout=120, period=3, what="the notifications"
+    )
 
     sh(n3, "systemctl kill --signal CONT pve-health")
     sh(n1, "systemctl restart pve-health; pvecm health --refresh || true")
