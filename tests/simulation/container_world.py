@@ -427,7 +427,8 @@ def install(monkeypatch: pytest.MonkeyPatch) -> None:
         control: {"shutdown_locked": Process.shutdown, "start_locked": Process.start_locked},
         mounts: {"unmount_all": Process.unmount_all, "require_unmounted": nothing},
         outgoing: {"Tunnel": Tunnel},
-        source: both | {"after_migration": nothing, "output_log": Namespace(discard=nothing)},
+        source: both
+        | {"after_migration": nothing, "become_replica": nothing, "output_log": Namespace(discard=nothing)},
         target: both
         | {
             "after_direct_writes": nothing,

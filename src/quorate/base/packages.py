@@ -42,7 +42,7 @@ _TOOLS: Final = {
     "smbclient": "smbclient",
     "swtpm": "swtpm",
     "swtpm-tools": "swtpm_setup",
-    "thin-provisioning-tools": "thin_check thin_dump",
+    "thin-provisioning-tools": "thin_check thin_delta thin_dump",
     "udev": "udevadm",
     "uidmap": "newuidmap",
     "util-linux": "blkdiscard blkid blockdev lsblk partx setpriv unshare wipefs",

@@ -14,6 +14,7 @@ from quorate.guests.core.replicas.errors import ReplicationError
 from quorate.guests.core.replicas.lost_expiry import delete_expired, expired_volumes
 from quorate.guests.core.replicas.snapshots.marker import marked_guests
 from quorate.guests.core.replicas.state import States
+from quorate.guests.lxc.run.paths import frozen_containers
 from quorate.guests.replication.status import JobStatus, read_status
 from quorate.node.host import Host
 from quorate.scheduler.planner import Spawner
@@ -38,8 +39,12 @@ class ReplicationPlanner:
         self._started: dict[str, float] = {}
         self._tried: list[int] = []
         self._expiry_checked = -EXPIRY_INTERVAL
+        self._thawed = -POLL_INTERVAL
 
     def poll(self, now: float, children: Spawner) -> float | None:
+        if frozen_containers(self._host.settings) and abs(now - self._thawed) >= POLL_INTERVAL:
+            self._thawed = now
+            children.spawn("check of frozen containers", partial(_thaw, self._host))
         statuses = read_status(self._host)
         active = [status for status in statuses if plan.is_active(status.job)]
         for job in (status.job for status in active if plan.is_fast(status.job)):
@@ -74,6 +79,17 @@ class ReplicationPlanner:
             return False
         self._started[name] = now
         return True
+
+
+def _thaw(host: Host) -> None:
+    from quorate.guests.lxc.run.freezing import thaw_abandoned
+
+    for vmid in frozen_containers(host.settings):
+        try:
+            if thaw_abandoned(host, vmid):
+                _log.warning("thawed CT %d, which a killed task had left frozen", vmid)
+        except GuestError as err:
+            _log.warning("unable to thaw CT %d, which a killed task has left frozen: %s", vmid, err)
 
 
 def _expire(host: Host) -> None:

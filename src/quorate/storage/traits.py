@@ -24,13 +24,15 @@ class Traits:
     """Rewriting a block that is shared with no snapshot or copy needs no space."""
     sends_snapshots: bool = False
     """It has incremental streams, which replication uses."""
+    cuts_containers: bool = False
+    """Replication can take a mounted raw volume at one moment, and find the blocks that have changed."""
     pool_may_come_later: bool = False
     """Released versions add it without checking the node, so scripts may create its pool afterwards."""
 
 
 _DIRECTORY: Final = "files.directory:DirectoryDriver"
 TRAITS: Final = {
-    "dir": Traits(_DIRECTORY, has_files=True, overwrites_in_place=True),
+    "dir": Traits(_DIRECTORY, has_files=True, overwrites_in_place=True, cuts_containers=True),
     "btrfs": Traits("btrfs.driver:BtrfsDriver", ("btrfs",), has_files=True, sends_snapshots=True),
     "nfs": Traits(_DIRECTORY, ("mount.nfs",), has_files=True, is_share=True),
     "cifs": Traits(_DIRECTORY, ("mount.cifs",), has_files=True, is_share=True),

@@ -35,6 +35,7 @@ RUN_ELSEWHERE = {
     "lvm.md",
     "replication.md",
     "replication-any-storage.md",
+    "replication-containers.md",
     "watchdog.md",
 }
 """Pages that their subsystem's test runs, in a lab that it needs anyway."""

@@ -122,6 +122,8 @@ def test_image_that_another_node_has_locked_is_mounted_only_while_that_node_is_f
 def test_file_system_mounted_by_another_host_is_refused_without_locks(node, monkeypatch):
     """The other host is a loop device under another name; only ext4's own protection can see it."""
     node.create(rootfs="disks:0.02")
+    config = node.host.cfs.read("storage.cfg")
+    node.host.cfs.write("storage.cfg", config.replace(b"path /disks\n", b"path /disks\n\tshared 1\n"))
     sh(f"ln {node.at(IMAGE)} other.img; mkdir other; mount -o loop other.img other", node.at("/"))
     monkeypatch.setattr(socket, "gethostname", lambda: "second-host")
     try:

@@ -83,14 +83,16 @@ def test_job_is_created_run_changed_and_removed(cluster):
         ("100-1", {}, "to target 'local/n2' already exists"),
         ("103-0", {}, "No replicatable volumes found"),
         ("104-0", {}, "storage 'mine' is not available on node 'n2'"),
-        ("105-0", {}, "missing replicate feature on volume 'thin:vm-105-disk-0'"),
+        ("105-0", {}, "missing replicate feature on volume 'zfs:subvol-105-disk-0'"),
         ("106-0", {}, "local file/device '/dev/sdz'"),
     ],
 )
 def test_job_that_could_not_work_is_refused(cluster, job, options, message):
     cluster.set_guest(103, "scsi0: nas:103/vm-103-disk-0.raw\nscsi1: thin:vm-103-disk-0,replicate=0\n")
     cluster.set_guest(104, "scsi0: mine:vm-104-disk-0\n")
-    cluster.set_guest(105, "rootfs: thin:vm-105-disk-0\n", kind="lxc")
+    cluster.set_guest(
+        105, "rootfs: local:105/vm-105-disk-0.raw\nmp0: zfs:subvol-105-disk-0,mp=/data\n", kind="lxc"
+    )
     cluster.set_guest(106, "scsi0: thin:vm-106-disk-0\nscsi1: /dev/sdz\n")
     cluster.create()
     with pytest.raises(ApiError, match=message):
@@ -103,11 +105,14 @@ def test_job_that_could_not_work_is_refused(cluster, job, options, message):
     [
         ("qemu", "scsi1", "/dev/sdz", "local file/device '/dev/sdz'"),
         ("qemu", "scsi1", "mine:vm-100-disk-0", "storage 'mine' is not available on node 'n2'"),
-        ("lxc", "mp0", "thin:vm-100-disk-1,mp=/data", "missing replicate feature"),
+        ("lxc", "mp0", "local:100/subvol-100-disk-1.subvol,mp=/data", "missing replicate feature"),
+        ("lxc", "mp0", "zfs:subvol-100-disk-1,mp=/data", "must either all be on ZFS"),
         ("lxc", "mp0", "/srv,mp=/data", "mountpoint type 'bind'"),
     ],
 )
 def test_replicated_guest_gets_no_volume_that_would_fail_its_job(cluster, kind, key, value, reason):
+    if kind == "lxc":
+        cluster.set_guest(100, "rootfs: local:100/vm-100-disk-0.raw\n", kind=kind)
     check_new_volumes(cluster.host, 100, kind, {key: value})
     cluster.create()
     with pytest.raises(GuestError, match=f"{key}: cannot add non-replicatable .*{reason}.*replicate=0"):

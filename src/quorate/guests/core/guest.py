@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from quorate.config.guest import GuestFile
     from quorate.guests.core.cloning import Cloner, CloneRequest
     from quorate.guests.core.config.store import ConfigStore
+    from quorate.guests.core.replicas.method import Method
     from quorate.tasks import Steps
 
 Action = Literal["start", "shutdown", "stop", "migrate"]
@@ -103,11 +104,14 @@ class Guest(Protocol):
     def frozen(self) -> AbstractContextManager[None]:
         """Keep the guest's file systems flushed and unchanged, if it runs and can be frozen."""
 
-    def snapshot_volumes(self, volumes: Mapping[str, str], name: str) -> None:
+    def snapshot_volumes(self, volumes: Mapping[str, str], name: str) -> float | None:
         """Snapshot all of ``volumes`` (IDs by key) at one point in time, or none; the config is not changed.
 
-        A running guest is `frozen` for that.
+        A running guest is `frozen` for that. A container returns for how many seconds.
         """
+
+    def journaled_method(self) -> Method:
+        """Return a new method that replicates the guest where its storage cannot send snapshots."""
 
     def delete_volume_snapshot(self, volid: str, name: str) -> None:
         """Delete a snapshot from a volume if it has it, also while the guest uses the volume."""

@@ -19,7 +19,13 @@ from quorate.guests.core.replicas.errors import BusyError, ReplicationError
 from quorate.guests.core.replicas.jobs import editing, find_job, jobs_of
 from quorate.guests.core.replicas.left_snapshots import forget_left
 from quorate.guests.core.replicas.marks import STOPS, Mark, clear_marks, last_change, read_marks
-from quorate.guests.core.replicas.method import Method, MethodName, Peer, Run
+from quorate.guests.core.replicas.method import (
+    HARMLESS_LOCKS as HARMLESS_LOCKS,
+    Method,
+    MethodName,
+    Peer,
+    Run,
+)
 from quorate.guests.core.replicas.plan import JobState
 from quorate.guests.core.replicas.records import Replica, forget_replica, read_replica, record_replica
 from quorate.guests.core.replicas.recovery import recover_replica
@@ -52,8 +58,6 @@ FAILURES: Final = (
 """What a run can raise without being a bug."""
 MAX_ERROR: Final = 2000
 """Characters of an error that the state file keeps; the log has all of it."""
-HARMLESS_LOCKS: Final = frozenset({"backup", "migrate", "suspended"})
-"""With any other ``lock`` in the config, the volumes may be changing, or not fit together."""
 
 
 class Runner:
@@ -66,6 +70,7 @@ class Runner:
         self._host, self._guest = host, guest
         self._bitmaps, self._owns_method = method, method is None
         self._peer: tuple[str | None, Peer] | None = None
+        self._freezes: list[float] = []
 
     def run(
         self, job: Job, *, log: Callable[[str], None] | None = None, compare: bool = False, iteration: int = 0
@@ -96,6 +101,7 @@ class Runner:
                 layout=layout,
             ),
         )
+        self._freezes = []
         host.out.line("start replication job")
         try:
             if job.remove_job:
@@ -148,6 +154,8 @@ class Runner:
 
         def finish(state: JobState) -> JobState:
             state = replace(state, pid=None, ptime=None, duration=duration)
+            if self._freezes:
+                state = replace(state, freeze=round(sum(self._freezes), 6))
             if error is None:
                 return replace(state, fail_count=0, error=None, blocked_since=None, offline_failures=None)
             if counts:
@@ -210,8 +218,13 @@ class Runner:
             unrecorded=tuple(
                 each for each in selection.volumes if not replica or each not in replica.volumes
             ),
+            note_freeze=self._freezes.append,
         )
-        sent = self._method(host, selection.method).replicate(run)
+        try:
+            sent = self._method(host, selection.method).replicate(run)
+        finally:
+            if any(self._freezes):
+                log(f"the container was frozen for {sum(self._freezes):.3f} s")
         storages = tuple(sorted({volume.partition(":")[0] for volume in run.volumes}))
         compared = started if compare or not state.last_compare else state.last_compare
         update_state(
@@ -266,9 +279,7 @@ class Runner:
         if name == "snapshot":
             return SnapshotMethod(host, self._guest)
         if self._bitmaps is None:
-            from quorate.guests.replication.bitmaps.method import BitmapMethod
-
-            self._bitmaps = BitmapMethod(self._host)
+            self._bitmaps = self._guest.journaled_method()
         return self._bitmaps
 
 

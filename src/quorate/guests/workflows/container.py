@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import AbstractContextManager
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from quorate.base.errors import raising
 from quorate.config.guest import GuestFile
@@ -17,6 +17,9 @@ from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.records import Arriving, Outgoing
 from quorate.node.host import Host
 from quorate.tasks import Steps
+
+if TYPE_CHECKING:
+    from quorate.guests.core.replicas.method import Method
 
 TASK_TYPES: Final[Mapping[Action, str]] = {
     "start": "vzstart",
@@ -91,10 +94,15 @@ class Container:
 
         return frozen(self._host, self.vmid)
 
-    def snapshot_volumes(self, volumes: Mapping[str, str], name: str) -> None:
+    def snapshot_volumes(self, volumes: Mapping[str, str], name: str) -> float:
         from quorate.guests.lxc.disks import snapshots
 
-        snapshots.snapshot_volumes(self._host, self.vmid, volumes, name)
+        return snapshots.snapshot_volumes(self._host, self.vmid, volumes, name)
+
+    def journaled_method(self) -> Method:
+        from quorate.guests.replication.container.method import ContainerMethod
+
+        return ContainerMethod(self._host)
 
     def delete_volume_snapshot(self, volid: str, name: str) -> None:
         from quorate.guests.lxc.disks import snapshots

@@ -11,6 +11,7 @@ from quorate.guests.core.replicas.jobs import jobs_of
 from quorate.guests.core.replicas.lock import guest_lock
 from quorate.guests.core.replicas.records import forget_replica
 from quorate.guests.core.replicas.risk import is_online
+from quorate.guests.core.replicas.state import States
 from quorate.guests.replication.handover import repair_direction
 from quorate.guests.replication.network import find_peer, replication_network
 from quorate.guests.replication.run import FAILURES, Runner
@@ -43,7 +44,8 @@ def _purge(host: Host, job: Job) -> None:
         guest = load_guest(host, job.guest)
         with closing(Runner(host, guest)) as runner:
             peer = find_peer(host, job.target, replication_network(host))
-            runner.remove_data(host, job.id, "bitmap" if guest.kind == "qemu" else None, peer)
+            method = "bitmap" if guest.kind == "qemu" else States(host.settings).of(job).method
+            runner.remove_data(host, job.id, method or "bitmap", peer)
     except FAILURES as err:
         host.out.warning(
             f"the replica of job {job.id} stays on node '{job.target}' ({err}): delete it there with"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import AbstractContextManager, nullcontext
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from quorate.base.errors import raising
 from quorate.config.guest import GuestFile
@@ -26,6 +26,9 @@ from quorate.guests.qemu.run.runtime import RuntimeFiles, running_pid
 from quorate.guests.qemu.state import snapshots
 from quorate.node.host import Host
 from quorate.tasks import Steps
+
+if TYPE_CHECKING:
+    from quorate.guests.core.replicas.method import Method
 
 TASK_TYPES: Final[Mapping[Action, str]] = {
     "start": "qmstart",
@@ -95,6 +98,11 @@ class VirtualMachine:
     def snapshot_volumes(self, volumes: Mapping[str, str], name: str) -> None:
         with snapshots.failing():
             snapshots.snapshot_disks(self._host, self.vmid, self.config.read().current.values, volumes, name)
+
+    def journaled_method(self) -> Method:
+        from quorate.guests.replication.bitmaps.method import BitmapMethod
+
+        return BitmapMethod(self._host)
 
     def delete_volume_snapshot(self, volid: str, name: str) -> None:
         with snapshots.failing():

@@ -1,4 +1,4 @@
-"""Where a node keeps the replication records of its VMs."""
+"""Where a node keeps the replication records of its guests."""
 
 from __future__ import annotations
 
@@ -30,3 +30,15 @@ def has_record(settings: Settings, vmid: int) -> bool:
 def is_tracked(settings: Settings, vmid: int) -> bool:
     """Return whether the VM's QEMU may have dirty bitmaps that are worth saving."""
     return (runtime_directory(settings, vmid) / RECORD).exists()
+
+
+def staging_paths(image: Path) -> tuple[Path, Path]:
+    """Return the staging copy of a container's image, and its record. No storage lists them as volumes."""
+    return image.with_name(f".{image.name}.staging"), image.with_name(f".{image.name}.staging.json")
+
+
+def remove_staging(image: Path) -> None:
+    """Delete an image's staging copy, if it has one. Raises OSError."""
+    for path in reversed(staging_paths(image.resolve())):
+        if path.exists():
+            path.unlink(missing_ok=True)

@@ -142,6 +142,7 @@ def _table(host: Host, operation: str, params: Params) -> list[Params] | None:
 
 
 def _create(settings: Settings, create: Callable[[Params], int], params: Params) -> int:
+    from quorate.guests.core.config.reader import LABELS
     from quorate.guests.core.replicas.volumes import bitmap_reason, replicated_volumes
     from quorate.storage.storages import Storages
 
@@ -149,10 +150,12 @@ def _create(settings: Settings, create: Callable[[Params], int], params: Params)
     with suppress(GuestError, StorageError):  # the job exists, and its first run reports these
         host = Host(settings=settings)
         if (selection := replicated_volumes(host, vmid)).method == "bitmap":
-            reason = bitmap_reason(Storages(host), selection, host.cfs.guests_fresh()[vmid].node)
+            guest = host.cfs.guests_fresh()[vmid]
+            reason = bitmap_reason(Storages(host), selection, guest.node)
+            label = LABELS[guest.kind]
             print(
-                f"Note: snapshots of VM {vmid} are not replicated, because {reason}. After a failover it has"
-                " only its last replicated state.",
+                f"Note: snapshots of {label} {vmid} are not replicated, because {reason}. After a failover it"
+                " has only its last replicated state.",
                 file=sys.stderr,
             )
     return status
@@ -188,6 +191,9 @@ def _status(host: Host, params: Params) -> None:
                 state,
             )
         )
+    sys.stdout.flush()
+    for job in (job for job in jobs if job.get("freeze")):  # scripts parse the table, so it gets no column
+        print(f"{job['id']}: the last run froze the container for {job['freeze']:.3f} s", file=sys.stderr)
 
 
 def _replicas(host: Host, params: Params) -> None:

@@ -37,13 +37,13 @@ def forget_left(cfs: Cfs, vmid: int, node: str) -> None:
 
 
 def delete_obsolete(
-    host: Host, vmid: int, owner: str, replicas: Iterable[str], log: Callable[[str], None]
+    host: Host, vmid: int, owner: str, replicas: Iterable[str], log: Callable[[str], None], kind: str = "qemu"
 ) -> None:
-    """Delete from these volumes the recorded snapshots that the VM no longer has. A failure is logged."""
+    """Delete from these volumes the recorded snapshots that the guest no longer has; log a failure."""
     try:
         if not (left := _read(host.cfs, vmid, host.node)):
             return
-        file, storages, volids = ConfigStore(host, vmid, "qemu").read(owner), Storages(host), set(replicas)
+        file, storages, volids = ConfigStore(host, vmid, kind).read(owner), Storages(host), set(replicas)
         for volid, name in sorted(left):
             if name in file:
                 continue

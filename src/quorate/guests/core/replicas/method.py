@@ -16,7 +16,10 @@ from quorate.guests.core.replicas.errors import ReplicationError as ReplicationE
 from quorate.node.host import Host
 
 MethodName = Literal["snapshot", "bitmap"]
+"""``bitmap``: changed clusters go through a journal. For containers they are not found by QEMU."""
 
+HARMLESS_LOCKS: Final = frozenset({"backup", "migrate", "suspended"})
+"""With any other ``lock`` in the config, the volumes may be changing, or not fit together."""
 KEEPALIVE: Final = keep_alive(15, 4)
 """A dead target ends a run after a minute. Transfers have no other time limit."""
 
@@ -60,6 +63,8 @@ class Run:
     log: Callable[[str], None]
     unrecorded: tuple[str, ...] = ()
     """Those of ``volumes`` that the replica's record does not list, so that HA does not count on them."""
+    note_freeze: Callable[[float], None] = lambda _: None
+    """Told the seconds of each freeze of a container."""
 
 
 class Method(Protocol):

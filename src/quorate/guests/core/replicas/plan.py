@@ -54,6 +54,8 @@ class JobState:
     """Since when another task's lock has kept the job from running."""
     offline_failures: int | None = None
     """The ``fail_count`` when the target was last found offline."""
+    freeze: float | None = None
+    """Seconds for which the last run froze the container; 0 if it was stopped, None for a VM."""
 
 
 def next_sync(

@@ -24,6 +24,7 @@ LOCK_TIMEOUT: Final = 10.0
 Entries = dict[str, dict[str, Any]]
 """The states of one guest's jobs, by ``local/TARGET``."""
 
+_SECONDS: Final = frozenset({"duration", "freeze"})
 _TEXTS: Final = frozenset({"last_node", "error", "job", "method", "layout"})
 
 
@@ -165,9 +166,7 @@ def _load(values: Mapping[str, Any]) -> JobState:
             if key == "storeid_list":
                 known[key] = tuple(map(str, value))
             else:
-                known[key] = (
-                    str(value) if key in _TEXTS else float(value) if key == "duration" else int(value)
-                )
+                known[key] = str(value) if key in _TEXTS else float(value) if key in _SECONDS else int(value)
         except (TypeError, OverflowError) as err:
             raise ValueError(f"invalid value of '{key}'") from err
     return JobState(**known)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 
 from quorate.base.errors import raising
 from quorate.cfs.client import CfsError
@@ -23,14 +24,19 @@ def check_new_volumes(host: Host, vmid: int, kind: str, values: Mapping[str, str
         jobs = [job for job in jobs_of(host.cfs, vmid) if not job.remove_job]
     if not jobs:
         return
-    from quorate.guests.core.replicas.volumes import EXCLUDE, select_volumes
+    from quorate.guests.core.replicas.volumes import EXCLUDE, replicated_volumes, select_volumes
 
+    present: tuple[str, ...] = ()
+    with suppress(CfsError, GuestError, ReplicationError, StorageError):  # the job reports these
+        present = replicated_volumes(host, vmid).volumes
     for key, value in values.items():
         file, storages = GuestFile("", vmid), Storages(host)
         file.current.values[key] = value
         what = f"{key}: cannot add non-replicatable volume to a replicated {'VM' if kind == 'qemu' else 'CT'}"
         try:
             selection = select_volumes(storages, file, kind, host.node)
+            file.current.values.update({f"unused{index}": each for index, each in enumerate(present, 1000)})
+            select_volumes(storages, file, kind, host.node)  # one method must suit them all
         except (ReplicationError, StorageError) as err:
             raise GuestError(f"{what}: {err}") from err
         if selection.excluded:

@@ -68,10 +68,7 @@ def select_volumes(storages: Storages, file: GuestFile, kind: str, node: str) ->
         if not has_snapshots:
             without_snapshots.append(volume)
     if without_snapshots and kind != "qemu":
-        raise ReplicationError(
-            f"missing replicate feature on volume '{without_snapshots[0]}': a container's volumes must be on"
-            f" ZFS or btrfs and no linked clones; move it, or {EXCLUDE}"
-        )
+        _check_container(storages, [*without_snapshots, *volumes], node)
     return Selection(
         volumes=tuple(volumes),
         method="bitmap" if without_snapshots else "snapshot",
@@ -90,7 +87,7 @@ def check_sendable(host: Host, volumes: Iterable[str]) -> None:
 
 
 def bitmap_reason(storages: Storages, selection: Selection, node: str) -> str:
-    """Say why a VM is replicated by dirty bitmaps. Raises StorageError."""
+    """Say why a guest is not replicated by storage snapshots. Raises StorageError."""
     for volume in selection.volumes:
         storage, name = parse_volume_id(volume)
         driver = storages.driver(storage, node)
@@ -104,3 +101,16 @@ def bitmap_reason(storages: Storages, selection: Selection, node: str) -> str:
 def volumes_in_use(file: GuestFile) -> dict[str, str]:
     """Return the disks and mount points that a start opens, by key, unless they are marked as shared."""
     return {entry.key: entry.volume for entry in entries(file.current.values) if entry.is_attached}
+
+
+def _check_container(storages: Storages, volumes: Iterable[str], node: str) -> None:
+    for volume in volumes:
+        storage, name = parse_volume_id(volume)
+        driver = storages.driver(storage, node)
+        parsed = driver.parse_name(name)
+        if not traits_of(driver.storage.kind).cuts_containers or parsed.format != "raw" or parsed.is_base:
+            raise ReplicationError(
+                f"missing replicate feature on volume '{volume}': a container's volumes must either all be on"
+                " ZFS or btrfs and no linked clones, or all be on LVM-thin or directories, have a size and be"
+                f" no template's; move it, or {EXCLUDE}"
+            )

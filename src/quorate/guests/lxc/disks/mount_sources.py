@@ -30,11 +30,15 @@ from quorate.guests.lxc.jail import mount_calls
 from quorate.guests.lxc.jail.mount_calls import Attribute
 from quorate.guests.lxc.jail.tree_walk import open_directory
 from quorate.node.host import Host
+from quorate.storage.location import File
 from quorate.storage.names import StorageError, guest_of, parse_volume_id
 from quorate.storage.storages import Storages
 from quorate.storage.tools import run_tool
+from quorate.storage.traits import traits_of
 
 _QUOTA: Final = ("usrjquota=aquota.user", "grpjquota=aquota.group", "jqfmt=vfsv0")
+_LOCAL_FILE_SYSTEMS: Final = ("ext2/ext3", "xfs", "btrfs", "zfs", "f2fs", "tmpfs", "overlayfs")
+"""As stat(1) names them."""
 _NO_ACL: Final = "noacl"
 
 
@@ -150,8 +154,9 @@ def _mount_device(
     elif point.quota:
         options += _QUOTA
     is_protected = found.last_user is not None and not read_only and not activation.is_claimed(device)
-    if is_protected and found.last_user == socket.gethostname():
-        file_systems.clear_mount_protection(device, what)  # this node crashed, and no other has had it since
+    # Either this node crashed and no other has had it since, or it is a copy of a mounted volume
+    if is_protected and (found.last_user == socket.gethostname() or _is_out_of_reach(host, point)):
+        file_systems.clear_mount_protection(device, what)
     elif is_protected:
         host.out.error(
             f"{point.key} was not unmounted on '{found.last_user}': waiting up to a minute to make sure that"
@@ -164,6 +169,20 @@ def _mount_device(
             raise OSError(err.errno, f"it is mounted on '{found.last_user}': stop it there first") from err
         hint = ": see 'dmesg', and try 'pct fsck'" if err.errno in (errno.EINVAL, errno.EUCLEAN) else ""
         raise OSError(err.errno, f"{err.strerror}{hint}") from err
+
+
+def _is_out_of_reach(host: Host, point: MountPoint) -> bool:
+    """Return whether no other node can reach a volume. A share or LUN may lack ``shared`` by mistake."""
+    if point.volid is None:
+        return False
+    storages = Storages(host)
+    storage = storages.storage(parse_volume_id(point.volid).storage)
+    if storage.shared:
+        return False
+    if isinstance(location := storages.location(point.volid), File):
+        argv = ["stat", "--file-system", "--format=%T", "--", str(location.path)]
+        return run_tool(argv, f"unable to examine '{location.path}'").stdout.strip() in _LOCAL_FILE_SYSTEMS
+    return traits_of(storage.kind).is_thin
 
 
 def _mount(host: Host, point: MountPoint, kind: str, device: Path, options: list[str]) -> int:

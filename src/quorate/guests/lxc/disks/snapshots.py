@@ -97,15 +97,20 @@ def snapshot_blocker(host: Host, conf: Mapping[str, str]) -> str | None:
     return None
 
 
-def snapshot_volumes(host: Host, vmid: int, volumes: Mapping[str, str], name: str) -> None:
-    """Snapshot all of ``volumes`` (IDs by key) at one point in time, or none; the config is not changed."""
+def snapshot_volumes(host: Host, vmid: int, volumes: Mapping[str, str], name: str) -> float:
+    """Snapshot all of ``volumes`` (IDs by key) at one point in time, or none; the config is not changed.
+
+    Returns the seconds for which the container was frozen.
+    """
+    freezes = [0.0]
     volids = list(dict.fromkeys(volumes.values()))
     with ExitStack() as undo:
-        with frozen(host, vmid), frozen_file_systems(host, vmid, volids), failing():
+        with frozen(host, vmid, freezes.append), frozen_file_systems(host, vmid, volids), failing():
             for volid in volids:
                 Storages(host).snapshot(volid, "create", name)
                 undo.callback(_discard, host, volid, name)
         undo.pop_all()
+    return sum(freezes)
 
 
 def delete_volume_snapshot(host: Host, volid: str, name: str) -> bool:

@@ -15,8 +15,9 @@ from quorate.guests.lxc.config.options import MOUNT_POINTS, UNUSED, VOLUMES, Mou
 from quorate.guests.lxc.disks import activation, file_systems
 from quorate.node.host import Host
 from quorate.schema.properties import properties
-from quorate.storage.location import Directory
+from quorate.storage.location import BlockDevice, Directory
 from quorate.storage.names import StorageError, VolumeInUseError, VolumeName, parse_any_name, parse_volume_id
+from quorate.storage.replicas.paths import has_record
 from quorate.storage.storages import Storages
 
 CONTENT: Final = "rootdir"
@@ -106,10 +107,13 @@ def check_storage(host: Host, storage: str, node: str | None = None) -> None:
 
 def free_volume(host: Host, volid: str) -> None:
     """Delete a volume with its snapshots, unless it is mounted or another config entry leads to it."""
+    from quorate.guests.core.replicas.state import await_runs
     from quorate.guests.core.volumes.deletion import delete_volume  # keeps it out of a start's imports
 
-    storages = Storages(host)
+    storages, owner = Storages(host), volume_name(volid).owner
     with failing():
+        if owner and has_record(host.settings, owner) and isinstance(storages.location(volid), BlockDevice):
+            await_runs(host, owner)  # one may have a snapshot of it open
         if activation.mounted_device(host, volid) is not None or storages.is_open(volid):
             raise VolumeInUseError(f"volume '{volid}' is in use")
         release_volume_name(host, volid)

@@ -9,6 +9,7 @@ from quorate.base.settings import Settings
 
 LXC_PATH: Final = "/var/lib/lxc"
 """LXC's default, so that ``lxc-attach -n ID`` works without options."""
+FREEZE_MARKERS: Final = "/run/pve/lxc-frozen"
 RUN_PATH: Final = "/run/pve/lxc"
 
 
@@ -29,6 +30,16 @@ def rootfs(settings: Settings, vmid: int) -> Path:
 def run_directory(settings: Settings, vmid: int) -> Path:
     """Return the directory for the state of one run: markers, logs and device nodes."""
     return settings.at(f"{RUN_PATH}/{vmid}")
+
+
+def freeze_marker(settings: Settings, vmid: int, what: str) -> Path:
+    """Return the file that exists while a task has frozen the container's ``processes`` or ``volumes``."""
+    return settings.at(f"{FREEZE_MARKERS}/{vmid}.{what}")
+
+
+def frozen_containers(settings: Settings) -> set[int]:
+    """Return the VMIDs that have a `freeze_marker`."""
+    return {int(path.stem) for path in settings.at(FREEZE_MARKERS).glob("*.*") if path.stem.isdecimal()}
 
 
 def unit(vmid: int) -> str:

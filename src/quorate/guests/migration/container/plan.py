@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Final
 
-from quorate.config.guest import PENDING, GuestFile
+from quorate.config.guest import LOST_SNAPSHOT, PENDING, GuestFile
 from quorate.guests.core.errors import GuestError
 from quorate.guests.lxc.config.options import UNUSED, MountPoint, mount_points
 from quorate.guests.lxc.disks.volumes import CONTENT, volume_name, volume_size_text
@@ -145,11 +145,12 @@ def _local_paths(file: GuestFile) -> Iterator[str]:
 def _volumes(file: GuestFile) -> list[Volume]:
     found: dict[str, Volume] = {}
     for name, section in (("", file.current), *((name, file[name]) for name in file)):
+        is_lost = section.values.get("snapstate") == LOST_SNAPSHOT
         for point in (point for point in mount_points(section.values, unused=True) if point.volid):
             volume = found.setdefault(point.volume, Volume(point=point))
             volume.is_current |= name == ""
             volume.is_mounted |= name == "" and point.key not in UNUSED
-            volume.has_snapshots |= name not in ("", PENDING["lxc"])
+            volume.has_snapshots |= name not in ("", PENDING["lxc"]) and not is_lost
     return list(found.values())
 
 

@@ -24,6 +24,7 @@ from quorate.guests.migration.container.transfers import VolumeTransfer, ask, de
 from quorate.guests.migration.outgoing import OutgoingMigration, RemoteTarget, SourceNode
 from quorate.guests.migration.protocol import MigrationError, Place, UnreachableError
 from quorate.guests.migration.sockets import failing
+from quorate.guests.replication.container.method import become_replica
 from quorate.guests.replication.handover import after_migration
 from quorate.storage.names import StorageError, parse_volume_id
 from quorate.storage.storages import Storages
@@ -126,6 +127,7 @@ class ContainerSource(SourceNode):
             seconds = self._host.clock.monotonic() - self.stopped_at
             self._journey.say(f"started on node '{record.target}', {seconds:.2f} s after the shutdown began")
         peer = Peer(node=record.target, address=record.address)
+        become_replica(self._host, self._vmid, record.replicated)
         after_migration(self._host, self._vmid, peer, synced=bool(record.replicated), renamed=record.renamed)
         free_volumes(self._host, record.local)
 

@@ -7,11 +7,12 @@ from contextlib import closing
 from typing import Final
 
 from quorate.base.errors import raising
-from quorate.config.guest import GuestFile
+from quorate.config.guest import LOST_SNAPSHOT, PENDING, GuestFile
 from quorate.guests.core.bandwidth import Limit, copy_speed
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.guest import Guest, MigrationOptions
 from quorate.guests.core.replicas import jobs
+from quorate.guests.core.replicas.entries import entries
 from quorate.guests.core.replicas.method import ReplicationError
 from quorate.guests.core.replicas.volumes import replicated_volumes
 from quorate.guests.lxc.config.options import MountType, mount_points
@@ -49,7 +50,7 @@ def blockers(host: Host, vmid: int, target: str) -> list[str]:
     try:
         with failing():
             file, running = _unlocked_config(host, vmid), is_running(host.settings, vmid)
-            replicated = _replicated(host, vmid, target)
+            replicated = _replicated(host, vmid, file, target)
     except MigrationError as err:
         return [str(err)]
     return plan_migration(host, file, target, running=running, replicated=replicated).blockers
@@ -61,7 +62,7 @@ def _prepare(host: Host, guest: Guest, options: MigrationOptions, say: Say) -> t
     file, running = _unlocked_config(host, vmid), is_running(host.settings, vmid)
     if running and not options.online:
         raise MigrationError("running container can only be migrated in restart mode")
-    replicated = _replicated(host, vmid, target)
+    replicated = _replicated(host, vmid, file, target)
     if replicated and options.mapping:
         raise MigrationError(f"CT {vmid} is replicated to node '{target}': it cannot change its storage")
     plan = plan_migration(
@@ -135,14 +136,23 @@ def _storage_blockers(host: Host, plan: Plan) -> list[str]:
     return problems
 
 
-def _replicated(host: Host, vmid: int, target: str) -> list[str]:
+def _replicated(host: Host, vmid: int, file: GuestFile, target: str) -> list[str]:
     """Return the volumes that a replication job keeps on the target."""
     with raising(MigrationError, ReplicationError):
         if (job := jobs.job_to(host, vmid, target)) is None:
             return []
         if job.remove_job:
             raise MigrationError("refusing to migrate a CT whose replication job is marked for removal")
-        return list(replicated_volumes(host, vmid).volumes)
+        selection = replicated_volumes(host, vmid)
+    for name in file if selection.method == "bitmap" else ():
+        values = file[name].values
+        is_snapshot = name != PENDING["lxc"] and values.get("snapstate") != LOST_SNAPSHOT
+        if is_snapshot and any(entry.volume in selection.volumes for entry in entries(values)):
+            raise MigrationError(
+                f"non-migratable snapshot exists - the replica on node '{target}' lacks snapshot '{name}':"
+                " delete the container's snapshots first"
+            )
+    return list(selection.volumes)
 
 
 def _replication(host: Host, guest: Guest, target: str, say: Say) -> Callable[[], None]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from typing import Final
 
@@ -64,12 +64,8 @@ class BitmapMethod:
             target.log, target.throttle = run.log, Throttle(run.rate).wait
             target.withdraw = lambda volids: withdraw_volumes(self._host.cfs, run.vmid, volids, run.peer.node)
             target.channel.timeout = timeout or RESPONSE_TIMEOUT
-            progress = self._reporter(run, target)
-            source = VmSource(
-                self._host, run.vmid, run.volumes, frozen=run.frozen, is_paused=is_paused, progress=progress
-            )
             return sender.replicate(
-                source,
+                self._source(run, self._reporter(run, target), is_paused=is_paused),
                 target,
                 new_state(run.job),
                 log=run.log,
@@ -77,6 +73,7 @@ class BitmapMethod:
                 partial=partial,
                 base=base,
                 replaceable=run.unrecorded,
+                origins=self._origins(run.vmid),
             )
 
     def remove(self, job: str, vmid: int, volumes: Sequence[str], peer: Peer | None) -> None:
@@ -97,24 +94,39 @@ class BitmapMethod:
         if target is not None:
             target.close()
 
+    def _introduce(self, target: RemoteTarget) -> None:
+        target.is_migrating = self._is_migrating
+
+    def _source(self, run: Run, progress: Callable[[int], None], *, is_paused: bool) -> sender.Source:
+        return VmSource(
+            self._host, run.vmid, run.volumes, frozen=run.frozen, is_paused=is_paused, progress=progress
+        )
+
+    def _origins(self, vmid: int) -> Mapping[str, str]:
+        """A VM needs none: its bitmaps continue from the states that its replica had."""
+        return {}
+
+    def _used_volumes(self, vmid: int) -> Collection[str]:
+        file = read_config(self._host, vmid)
+        sections = (file.current, *(file[name] for name in file))
+        return {volid for section in sections for _, volid in drives.volumes(section.values)}
+
     def _free_unused_replicas(self, run: Run) -> None:
         """Delete this node's old replica of a guest that has arrived with new copies of its disks."""
         store = store_of(self._host, run.vmid)
         with store.locked() as record:
             if not all(entry.written for entry in record.volumes.values()):
-                file = read_config(self._host, run.vmid)
-                sections = (file.current, *(file[name] for name in file))
-                used = {volid for section in sections for _, volid in drives.volumes(section.values)}
+                used = self._used_volumes(run.vmid)
                 free_replicas(store, lambda volid: volid not in used, run.log)
 
     @contextmanager
     def _connected(self, vmid: int, peer: Peer) -> Iterator[RemoteTarget]:
         if self._target is not None and (self._target.peer != peer or not self._target.is_alive()):
             self.close()
-        if self._target is None:
-            self._target = RemoteTarget(self._host, vmid, peer)
-            self._target.is_migrating = self._is_migrating
         try:
+            if self._target is None:
+                self._target = RemoteTarget(self._host, vmid, peer)
+                self._introduce(self._target)
             with _as_replication_error():
                 yield self._target
         except BaseException:

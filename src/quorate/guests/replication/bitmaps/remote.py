@@ -27,6 +27,10 @@ MAX_NOISE: Final = 1 << 16
 MAX_MESSAGE: Final = 2000
 
 
+class OutdatedTargetError(ReplicationError):
+    """The target's release receives only VMs this way."""
+
+
 class RemoteTarget:
     """See `sender.Target`. Methods raise ReplicationError; after that only `close` may be called."""
 
@@ -58,6 +62,18 @@ class RemoteTarget:
 
     def close(self) -> None:
         self._resources.close()
+
+    def announce_container(self) -> None:
+        """Call first if the guest is a container."""
+        try:
+            self._send("container")
+            self._receive()
+        except ReplicationError as err:
+            if "unknown request" not in str(err):
+                raise
+            raise OutdatedTargetError(
+                f"node '{self.peer.node}' cannot receive containers on LVM-thin or directories: upgrade it"
+            ) from err
 
     def prepare(self, offer: Offer) -> dict[str, States]:
         fields = {"state": offer.state, "sizes": offer.sizes, "partial": offer.partial, "base": offer.base}

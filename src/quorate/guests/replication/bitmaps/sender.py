@@ -44,7 +44,7 @@ class Outcome:
     """The end of a run for one volume."""
 
     base: str | None
-    """The common state; None after a comparison."""
+    """A state of the target from which the source descends, if one is known."""
     others: States
     """Other jobs' states, so that these jobs stay incremental if the guest moves to the target."""
 
@@ -126,8 +126,12 @@ def replicate(
     partial: bool = False,
     base: str | None = None,
     replaceable: Collection[str] = (),
+    origins: Mapping[str, str] | None = None,
 ) -> Result:
-    """Bring the target to a new ``state``. ``compare``: do not trust the tracked changes; see `Offer`."""
+    """Bring the target to a new ``state``. ``compare``: do not trust the tracked changes; see `Offer`.
+
+    ``origins``: by volume, a state that it once had, although its changes since then are unknown.
+    """
     job, sizes, result = job_of(state), source.sizes(), Result(state=state)
     theirs = target.prepare(
         Offer(state=state, sizes=sizes, partial=partial, base=base, replaceable=replaceable)
@@ -151,7 +155,8 @@ def replicate(
             stream.flush()
             result.sent[volid], result.zeroed[volid] = stream.sent, stream.zeroed
             others = {name: ranges for name, ranges in ours[volid].items() if job_of(name) != job}
-            outcomes[volid] = Outcome(base=plan[0] if plan else None, others=others)
+            origin = plan[0] if plan else (origins or {}).get(volid)
+            outcomes[volid] = Outcome(base=origin if origin in theirs[volid] else None, others=others)
     target.commit(outcomes)
     source.prune(lambda _, name: name == state or job_of(name) != job)
     return result

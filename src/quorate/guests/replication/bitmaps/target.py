@@ -9,16 +9,16 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from quorate.base.lock import lock_within, try_lock
 from quorate.cfs.client import CfsError
+from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.replicas.left_snapshots import delete_obsolete
 from quorate.guests.core.replicas.lost_writes import keep_lost_writes, set_aside
 from quorate.guests.core.replicas.records import forget_replica
 from quorate.guests.core.volumes.references import check_replicas_unattached
-from quorate.guests.qemu.config.configuration import owner_of
 from quorate.guests.qemu.run.runtime import RuntimeFiles, running_pid
 from quorate.guests.qemu.write_tracking.bitmaps import store_of
 from quorate.guests.replication.bitmaps import wire
@@ -33,6 +33,9 @@ from quorate.storage.replicas.record import decode_states, encode_states
 from quorate.storage.replicas.store import Store
 from quorate.storage.room import require_room_for_writes
 from quorate.storage.storages import Storages
+
+if TYPE_CHECKING:
+    from quorate.guests.replication.container.target import ContainerReplica
 
 SILENCE_TIMEOUT: Final = 1800.0
 """Seconds. SSH's server would wait for hours for a source that has lost its power."""
@@ -73,9 +76,16 @@ class _Session:
         self._receiver: Receiver | None = None
         self._store: Store | None = None
         self._source, self._is_migrating = "", False
+        self._kind = "qemu"
+        self._container: ContainerReplica | None = None
 
     def handle(self, fields: Mapping[str, Any], payload: bytes) -> None:
         match fields["request"]:
+            case "container":
+                from quorate.guests.replication.container import target  # a VM's run does not need it
+
+                self._kind, self._container = "lxc", target.ContainerReplica(self._host, self._vmid)
+                self._respond({})
             case "prepare":
                 self._respond(self._prepare(fields))
             case "data":
@@ -93,10 +103,7 @@ class _Session:
                     volid: Outcome(base=outcome["base"], others=decode_states(outcome["others"]))
                     for volid, outcome in fields["volumes"].items()
                 }
-                self._active.commit(outcomes)
-                if not self._is_migrating:
-                    delete_obsolete(self._host, self._vmid, self._source, outcomes, self._log)
-                self.end_run()
+                self._commit(outcomes)
                 self._respond({})
             case "remove":
                 self._remove(fields)
@@ -143,6 +150,8 @@ class _Session:
         )
         now, self._store = int(self._host.clock.now()), store_of(self._host, self._vmid)
         check_replicas_unattached(self._host, sizes)
+        if self._container:
+            self._container.prepare(self._store, offer.state, sizes, self._log)
         kind = Patcher if self._is_migrating and offer.base is not None else Receiver
         self._receiver = kind(
             self._store,
@@ -158,11 +167,24 @@ class _Session:
             "incomplete": self._receiver.incomplete(),
         }
 
+    def _commit(self, outcomes: Mapping[str, Outcome]) -> None:
+        host, vmid = self._host, self._vmid
+        if self._container:
+            self._container.before_change()
+        self._active.commit(outcomes)
+        if self._container:
+            self._container.after_commit(outcomes)
+        if not self._is_migrating:
+            delete_obsolete(host, vmid, self._source, outcomes, self._log, self._kind)
+        self.end_run()
+
     def _remove(self, fields: Mapping[str, Any]) -> None:
         self._begin(fields)
         store = store_of(self._host, self._vmid)
         with store.locked(recover=False) as record:
             self._check_sender()
+            if self._container:
+                self._container.before_change()
             free_replicas(store, lambda _: True, self._log)
             for volid in [volid for volid, entry in record.volumes.items() if entry.written]:
                 if store.exists(volid):
@@ -183,9 +205,10 @@ class _Session:
         """Only the owner may write, so a node that returns from the dead cannot bring old data back."""
         host, vmid = self._host, self._vmid
         host.cfs.require_quorate()
-        owner = owner_of(host, vmid)
+        owner = ConfigStore(host, vmid, self._kind).owner()
         is_awaited = self._is_migrating and RuntimeFiles(host.settings, vmid).standby.exists()
-        if owner == host.node or (running_pid(host.settings, vmid) is not None and not is_awaited):
+        runs = self._container.is_running() if self._container else running_pid(host.settings, vmid)
+        if owner == host.node or (runs and not is_awaited):
             raise GuestError(f"guest '{vmid}' is on local node")
         if owner != self._source:
             raise GuestError(f"guest '{vmid}' does not belong to node '{self._source}' any more")

@@ -163,7 +163,8 @@ class _Link:
             try:
                 for volume in idle:
                     self._volumes.create_snapshot(volume, name)
-                guest.snapshot_volumes(selection.in_use, name)
+                if (freeze := guest.snapshot_volumes(selection.in_use, name)) is not None:
+                    run.note_freeze(freeze)
             except BaseException:
                 for volume in idle:
                     guest.delete_volume_snapshot(volume, name)

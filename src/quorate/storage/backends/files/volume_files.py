@@ -39,6 +39,7 @@ from quorate.storage.names import (
     next_disk_name,
     parse_name,
 )
+from quorate.storage.replicas.paths import remove_staging
 from quorate.storage.stall import BackgroundSteps, StalledError
 from quorate.storage.transfer import qemu_img
 from quorate.storage.transfer.flushing import flush_directory, flush_tree, flush_volume
@@ -243,6 +244,7 @@ class DirectoryStorage:
             if volume.is_base and path.exists():
                 # Base images are immutable to prevent accidental deletion; not all file systems have the flag
                 self.host.run(["chattr", "-i", "--", str(path)], check=False)
+            self._remove_staging(volume)
             try:
                 if volume.format == "subvol":
                     shutil.rmtree(path)
@@ -302,6 +304,7 @@ class DirectoryStorage:
         base = base_of(volume)
         old, new = self.path(volume), self.path(base)
         with self._failing(f"unable to rename '{old}'"):
+            self._remove_staging(volume)
             if not new.exists():
                 old.rename(new)
                 new.chmod(0o444)
@@ -320,6 +323,7 @@ class DirectoryStorage:
                 raise VolumeExistsError(f"disk image '{path}' already exists")
             path.parent.mkdir(mode=0o750, exist_ok=True)
             flush_directory(path.parent.parent)
+            self._remove_staging(volume)
             old.rename(path)
             flush_directory(path.parent)
             flush_directory(old.parent)
@@ -417,6 +421,11 @@ class DirectoryStorage:
             [*arguments, "--", str(source), str(self.path(volume))],
             lambda percent: self.host.out.line(f"copied {percent}% of '{name}'"),
         )
+
+    def _remove_staging(self, volume: VolumeName) -> None:
+        if (volume.content, volume.format) == _RAW_DISK and not self.storage.shared:
+            steps = BackgroundSteps(map(remove_staging, [self.path(volume)]))
+            steps.wait(f"deleting the staging copy of '{self.path(volume)}'", DELETE_TIMEOUT)
 
     def _modify(
         self, what: str, volume: VolumeName, arguments: list[str], report: Callable[[str], None] | None = None

@@ -14,11 +14,12 @@ from typing import Final
 
 from quorate.storage.backends.lvm.base import LogicalVolumeDriver, Volumes, snapshots_of
 from quorate.storage.backends.lvm.group import LogicalVolume, checked_name
-from quorate.storage.backends.lvm.thin_map import mapped_ranges
+from quorate.storage.backends.lvm.thin_map import changed_ranges, mapped_ranges
 from quorate.storage.backends.sparse_view import sparse_view
-from quorate.storage.driver import Feature, Volume, VolumeInfo
+from quorate.storage.driver import REPLICATION_PREFIX, Feature, Volume, VolumeInfo
 from quorate.storage.location import Location
 from quorate.storage.names import StorageError, VolumeExistsError, VolumeName
+from quorate.storage.replicas.clusters import Ranges
 from quorate.storage.tools import require_tool, run_tool
 
 NEARLY_FULL: Final = 80.0
@@ -145,7 +146,7 @@ class LvmThinDriver(LogicalVolumeDriver):
         with self.lock():
             volumes = self._settled_volumes(volume)
             self.find(volumes, volume)
-            if self._snapshots(volumes, volume):
+            if not self._shed_snapshots(volumes, volume, what):
                 raise StorageError(f"{what}: it has snapshots, delete them first")
             self._new_name(self._volumes(), 0, new)
             if self._has(volumes, ROLLBACK_PREFIX + volume.file):  # would stand in for the old name
@@ -162,6 +163,10 @@ class LvmThinDriver(LogicalVolumeDriver):
             except StorageError as err:
                 self.host.out.error(f"reading all of volume '{self.volid(volume)}': {err}")
         return [(0, size)]
+
+    def changed_ranges(self, volume: VolumeName, old: str, new: str) -> Ranges:
+        """Return the clusters outside which two snapshots are equal. The pool must have an active volume."""
+        return changed_ranges(self.group, self.pool, *(self.device_name(volume, name) for name in (old, new)))
 
     @contextmanager
     def sparse_source(self, volume: VolumeName, snapshot: str | None, size: int) -> Iterator[str | None]:
@@ -228,7 +233,7 @@ class LvmThinDriver(LogicalVolumeDriver):
             if not interrupted:
                 if base.file in volumes:
                     raise VolumeExistsError(f"{what}: '{self.volid(base)}' already exists")
-                if self._snapshots(volumes, volume):
+                if not self._shed_snapshots(volumes, volume, what):
                     raise StorageError(f"{what}: it has snapshots")
                 if found.is_open:
                     self.check_closed(volume, what)
@@ -319,6 +324,15 @@ class LvmThinDriver(LogicalVolumeDriver):
         return snapshots_of(
             {name: found.origin for name, found in volumes.items() if self.holds(found)}, volume.file
         )
+
+    def _shed_snapshots(self, volumes: Volumes, volume: VolumeName, what: str) -> bool:
+        """Delete the snapshots of replication, unless there are others; return whether none is left."""
+        snapshots = self._snapshots(volumes, volume)
+        if not all(name.startswith(REPLICATION_PREFIX) for name in snapshots):
+            return False
+        if snapshots:
+            self.group.remove([*snapshots.values()], what)
+        return True
 
     def _snapshot(self, volumes: Volumes, volume: VolumeName, name: str) -> str:
         snapshot = self._snapshots(volumes, volume).get(name)

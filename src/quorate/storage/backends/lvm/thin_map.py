@@ -1,4 +1,4 @@
-"""Reads which blocks of a thin volume hold data, so that a copy need not read the others.
+"""Reads which blocks of a thin volume hold data or have changed, so that a copy need not read the others.
 
 The pool's metadata is only consistent in a *metadata snapshot*, which the kernel provides on request. A pool
 has room for one, so another program's is left alone.
@@ -17,6 +17,7 @@ from quorate.base.durable import write_file
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.storage.backends.lvm.group import VolumeGroup
 from quorate.storage.names import StorageError
+from quorate.storage.replicas.clusters import Range, Ranges, covering
 from quorate.storage.tools import TIMEOUT, run_tool
 from quorate.storage.transfer.flushing import flush_device
 
@@ -30,6 +31,8 @@ MAX_MAPPED: Final = 0.9
 _SECTOR: Final = 512
 _ELEMENT: Final = re.compile(r"\s*<(/?\w+)")
 _ATTRIBUTE: Final = re.compile(r'(\w+)="([0-9]+)"')
+_DELTA_FRAME: Final = ("superblock", "diff", "/diff", "/superblock")
+_DELTA_RANGES: Final = ("same", "different", "left_only", "right_only")
 _WHAT: Final = "unable to read the thin pool's block map"
 
 
@@ -87,6 +90,48 @@ def parse_dump(lines: Iterable[str], device: int, size: int) -> list[tuple[int, 
     if not complete or not block or counted != stated:
         raise StorageError(f"{_WHAT}: thin_dump listed {counted} of {stated} blocks")
     return [(run.start() * granule, min(size, run.end() * granule)) for run in re.finditer(b"\1+", used)]
+
+
+def changed_ranges(group: VolumeGroup, pool: str, old: str, new: str) -> Ranges:
+    """Return the clusters outside which two snapshots in an active pool are equal. Raises StorageError."""
+    ids = {row.get("lv_name"): row.get("thin_id", "") for row in group.report("lvs", "lv_name,thin_id")}
+    if not (ids.get(old) and ids.get(new)):
+        raise StorageError(f"{_WHAT}: '{old}' or '{new}' is not a thin volume")
+    metadata = Path("/dev/mapper", group.mapper_name(f"{pool}_tmeta"))
+    argv = ["thin_delta", "--metadata-snap", "--snap1", ids[old], "--snap2", ids[new], str(metadata)]
+    try:
+        with TemporaryFile("w+", dir="/var/tmp") as delta:
+            with _metadata_snapshot(group, pool):
+                run_tool(argv, _WHAT, timeout=None, stdout=delta.fileno())
+            delta.seek(0)
+            return covering(parse_delta(delta))
+    except (OSError, LockTimeoutError) as err:
+        raise StorageError(f"{_WHAT}: {err}") from err
+
+
+def parse_delta(lines: Iterable[str]) -> Iterator[Range]:
+    """Yield the byte ranges that differ according to the XML of ``thin_delta``.
+
+    Raises StorageError, at the latest at its end, unless the output is complete and understood.
+    """
+    block = position = 0
+    frame = []
+    for line in filter(str.strip, lines):
+        element = match[1] if (match := _ELEMENT.match(line)) and line.count("<") == 1 else ""
+        values = {key: int(value) for key, value in _ATTRIBUTE.findall(line)}
+        if element in _DELTA_FRAME:
+            frame.append(element)
+            block = block or values.get("data_block_size", 0) * _SECTOR
+        elif (
+            element in _DELTA_RANGES and block and "length" in values and values.get("begin", -1) >= position
+        ):
+            position = values["begin"] + values["length"]
+            if element != "same":
+                yield values["begin"] * block, position * block
+        else:
+            raise StorageError(f"{_WHAT}: unexpected output of thin_delta: {line.strip()[:80]}")
+    if tuple(frame) != _DELTA_FRAME:
+        raise StorageError(f"{_WHAT}: the output of thin_delta is incomplete")
 
 
 @contextmanager

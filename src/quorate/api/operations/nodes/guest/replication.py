@@ -82,6 +82,9 @@ _STATE: Final = {
     "fail_count": Integer(description="Failed runs since the last successful one."),
     "error": String(description="Error of the last run.", optional=True),
     "duration": Number(description="Duration of the last run in seconds.", unit="seconds", optional=True),
+    "freeze": Number(
+        description="Seconds for which the last run froze the container.", unit="seconds", optional=True
+    ),
     "pid": Integer(description="Process ID, while the job is running.", optional=True),
     "method": String(description="How changes are found: 'snapshot' or 'bitmap'.", optional=True),
     "sent": Integer(description="Bytes that the last successful run sent.", unit="bytes", optional=True),

@@ -1,0 +1,206 @@
+"""Containers that are replicated on a plain directory, and on one with reflinks."""
+
+import re
+
+import pytest
+
+from lab.guests.checking_vm import PYTHON
+from lab.guests.debian_container import ensure_busybox_template
+from lab.roots.layer import HA_DAEMONS
+from tests.lab.containers.support_running_containers import BUSYBOX, upload_template
+from tests.lab.replication.support_containers import COUNTER, HIDDEN_CHANGE, METADATA, Replicated
+from tests.lab.replication.support_replication import sh
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
+UNUSED_SERVICES = ("pvescheduler", "pvestatd", "pveproxy", "pve-firewall", *HA_DAEMONS)
+LOOP = "truncate -s 700M /root/disk; mkfs.{} -q /root/disk; mkdir /srv/disks; mount /root/disk /srv/disks"
+STORAGES = {
+    "plain": (LOOP.format("ext4"), "dir disks --path /srv/disks"),
+    "reflinks": (LOOP.format("btrfs --mixed"), "dir disks --path /srv/disks"),
+}
+STALLED_RUN = """
+import os, pathlib, time
+from quorate.guests.replication.container import cuts
+from quorate.guests.workflows.replication import run_job
+from quorate.node.host import Host
+
+def stall(take):
+    def stalled(*arguments):
+        take(*arguments)
+        pathlib.Path("/run/stalled").write_text(str(os.getpid()))
+        time.sleep(3600)
+    return stalled
+
+cuts._ImageCut.take = stall(cuts._ImageCut.take)
+run_job(Host(), "{}")
+"""
+MAPPED_WRITES = """
+import mmap, subprocess, sys, time
+with open(sys.argv[1], "r+b") as file, mmap.mmap(file.fileno(), 0) as memory:
+    for text in (b"first", b"later"):
+        memory[:5] = text
+        time.sleep(3)
+        subprocess.run(["pvesr", "run", "--id", sys.argv[2]], check=True)
+"""
+
+
+def on(*kinds):
+    return pytest.mark.parametrize("pair", kinds, indirect=True)
+
+
+@pytest.fixture(scope="module", params=STORAGES)
+def pair(request, laboratories):
+    """Two nodes with the storage ``disks``, whose jobs run only on demand."""
+    prepare, storage = STORAGES[request.param]
+    with laboratories.cluster(nodes=2, token=None) as lab:
+        for node in lab.nodes:
+            node.systemctl("stop", *UNUSED_SERVICES)
+            sh(node, f"{prepare}; mkdir -p /etc/pve/local/lxc")
+        sh(lab.nodes[0], f"pvesm add {storage} --content rootdir")
+        upload_template(lab.nodes[0], ensure_busybox_template(), BUSYBOX)
+        yield request.param, *lab.nodes
+
+
+@pytest.fixture
+def ct(pair):
+    container = Replicated(*pair)
+    yield container
+    sh(container.node, f"pct destroy {container.vmid} --force 1 --purge 1")
+    assert container.stored(container.node) == container.stored(container.other) == []
+
+
+def test_container_replica_is_one_moment_of_all_volumes_with_all_metadata(ct):
+    ct.sh(COUNTER.format(10_000 * ct.node.slowness))
+    ct.on_node("chattr +i srv/samples/xattr")
+    assert "the container was frozen for" in ct.run()
+    for text in ("one", "two"):
+        ct.sh(HIDDEN_CHANGE.format(text))
+        earliest = int(ct.sh("cat /data/counter"))
+        ct.run_incrementally()
+        first, second = (int(ct.in_replica("cat counter", disk)) for disk in (0, 1))
+        assert earliest <= second <= first <= second + 1
+        assert ct.in_replica(METADATA) == ct.on_node(METADATA)
+    status = ct.status()
+    assert 0 < status["sent"] < 4 << 20
+    assert 0 < status["freeze"] < status["duration"]
+    assert "the last run froze the container" in sh(ct.node, "pvesr status")
+    ct.node.run([PYTHON, "-c", MAPPED_WRITES, f"/proc/{ct.init()}/root/big", ct.job], timeout=300)
+    assert ct.in_replica("head -c 5 big") == "later"
+    assert len(ct.cuts(ct.node)) == 2
+
+
+def test_container_fails_over_and_migrates_back(ct):
+    ct.sh("echo replicated > /data/file")
+    ct.run()
+    ct.sh("echo lost > /data/file")
+    ct.pct("stop")
+    ct.fail_over()
+    assert ct.sh("cat /data/file; echo newer > /data/file") == "replicated"
+    assert "never replicated" in ct.run()
+    assert ct.status()["sent"] < 4 << 20
+    assert ct.cuts(ct.other) == []
+
+    ct.sh("echo last >> /data/file")
+    assert not re.search("full sync|comparing|reading all|unable|may remain", log := ct.migrate()), log
+    assert ct.cuts(ct.other) == []
+    assert ct.sh("cat /data/file; echo stopped > /data/file").split() == ["newer", "last"]
+    ct.pct("stop")
+    assert "never replicated" not in ct.run()
+    ct.run_incrementally()
+    status = ct.status()
+    assert (status["sent"], status["freeze"]) == (0, 0)
+
+    ct.fail_over()  # after a run of the stopped container, nothing is lost
+    assert ct.sh("cat /data/file") == "stopped"
+    assert "never replicated" not in ct.run()
+    sh(ct.node, f"pvesr delete {ct.job}; pvesr run --id {ct.job}")
+    assert ct.stored(ct.other) == ct.cuts(ct.node) == []
+
+
+def test_replica_follows_resize_backup_and_restore(ct):
+    ct.run()
+    before, runs = ct.sh("md5sum < /big"), f"pvesr run --id {ct.job} || true; " * 3
+    dumps = f"/var/tmp/{ct.vmid}"
+    sh(ct.node, f"mkdir {dumps}; vzdump {ct.vmid} --dumpdir {dumps} & {runs} wait $!")
+    assert ct.status()["fail_count"] == 0
+    ct.pct("resize", "mp0", "+24M")
+    ct.sh("yes | head -c 25000000 > /data/large; rm /big")
+    ct.pct("fstrim")
+    ct.run_incrementally()
+    assert ct.in_replica("md5sum < large", 1).strip() == ct.sh("md5sum < /data/large")
+
+    ct.pct("stop")
+    sh(ct.node, f"pct restore {ct.vmid} {dumps}/*.tar --force 1 --storage disks")
+    ct.run()
+    assert len(ct.cuts(ct.node)) == 2
+    ct.fail_over()
+    assert ct.sh("md5sum < /big; [ ! -e /data/large ]") == before
+    ct.run()
+
+
+def test_killed_run_leaves_the_container_running_and_the_replica_intact(ct, allow_warnings):
+    allow_warnings("thawed CT")
+    ct.sh("echo old > /file")
+    ct.run()
+    ct.node.write_file("/root/stall.py", STALLED_RUN.format(ct.job))
+    for with_watchers in (False, True):
+        ct.sh("echo new > /file")
+        sh(ct.node, f"rm -f /run/stalled; setsid {PYTHON} stall.py > stall.log 2>&1 &")
+        pid = ct.wait(lambda: sh(ct.node, "cat /run/stalled 2> /dev/null || true"), "the stalled run")
+        assert ct.is_frozen()
+        sh(ct.node, f"kill -9 $(ps -o pid= --ppid {pid}) {pid}" if with_watchers else f"kill -9 {pid}")
+        if with_watchers:
+            assert ct.is_frozen()
+            sh(ct.node, f"pvesr disable {ct.job}; systemctl start pvescheduler")
+        ct.wait(lambda: not ct.is_frozen(), "the thaw")
+        ct.sh("touch /alive /data/alive; sync /alive /data/alive")
+        assert ct.in_replica("cat file") == "old\n"
+    sh(ct.node, f"systemctl stop pvescheduler; pvesr enable {ct.job}")
+    ct.run()
+    assert ct.in_replica("cat file") == "new\n"
+    assert len(ct.cuts(ct.node)) == 2
+    ct.pct("stop")
+    assert ct.leftovers() == []
+
+
+@on("plain")
+def test_full_storage_on_either_node_fails_the_run_and_keeps_the_replica(ct):
+    ct.run()
+    ct.sh("head -c 12000000 /dev/urandom > /more; sync /more")
+    for node in (ct.node, ct.other):
+        sh(
+            node,
+            "cd /srv/disks; sync -f .; fallocate -l $(($(df --output=avail . | tail -1) - 4000))K filler",
+        )
+        assert "not enough space on storage 'disks'" in ct.run(fails=True)
+        ct.sh("touch /alive; sync /alive")
+        ct.in_replica("[ ! -e more ]")
+        sh(node, "rm /srv/disks/filler")
+    ct.run_incrementally()
+    assert ct.in_replica("md5sum < more").strip() == ct.sh("md5sum < /more")
+
+
+@on("plain")
+def test_write_to_a_stopped_image_that_bypasses_its_file_system_is_replicated(ct):
+    ct.pct("stop")
+    ct.run()
+    image = f"/srv/disks/images/{ct.vmid}/vm-{ct.vmid}-disk-0.raw"
+    block = f"$(debugfs -R 'bmap /big 500' {image})"
+    sh(ct.node, f"echo foreign-write | dd of={image} bs=1k seek={block} conv=notrunc")
+    ct.run()
+    ct.in_replica("grep -q foreign-write big")
+
+
+@on("plain")
+def test_older_target_is_named_and_its_job_can_be_removed(ct):
+    """Released receivers differ in not knowing this request."""
+    path = "/opt/quorate/src/quorate/guests/replication/bitmaps/target.py"
+    ct.other.write_file("/root/older.py", ct.other.read_file(path).replace('case "container"', "case None"))
+    sh(ct.other, f"mount --bind older.py {path}; systemctl restart pvedaemon")  # for its fork server
+    try:
+        assert "cannot receive containers on LVM-thin or directories: upgrade it" in ct.run(fails=True)
+        assert ct.stored(ct.other) == ct.cuts(ct.node) == []
+        sh(ct.node, f"pvesr delete {ct.job}")
+        assert "job removed" in ct.run()
+    finally:
+        sh(ct.other, f"umount {path}; systemctl restart pvedaemon")
