@@ -15,6 +15,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 TIMEOUT = 10
+SET_TIMEOUT = 0x80
+"""A byte with this bit stands for the ioctl; its other bits are the seconds."""
 IDENTITY = "Lab Watchdog"
 CARD_RESET = 0x20
 IN_NODE = "/dev/lab-watchdog"
@@ -65,7 +67,10 @@ def read_resets(node_dir: Path) -> list[float]:
 
 
 class StandIn:
-    """Calls ``reset`` after ``timeout`` seconds without a write, unless the device was closed after ``V``."""
+    """Calls ``reset`` after ``timeout`` seconds without a write, unless the device was closed after ``V``.
+
+    ``timeout`` stands for `TIMEOUT`; other timeouts that the driver sets are scaled alike.
+    """
 
     def __init__(self, node_dir: Path, reset: Callable[[], None], timeout: float = TIMEOUT) -> None:
         self.fired = False
@@ -89,7 +94,7 @@ class StandIn:
         return os.open(self._directory / "device", os.O_RDONLY | os.O_NONBLOCK)
 
     def _watch(self) -> None:
-        deadline, last_byte = None, b""
+        deadline, last_byte, timeout = None, b"", self._timeout
         while True:
             wait = None if deadline is None else max(0.0, deadline - time.monotonic())
             ready = select.select([self._device, self._stop], [], [], wait)[0]
@@ -104,7 +109,10 @@ class StandIn:
             except BlockingIOError:  # closed and opened again
                 continue
             if data:
-                deadline, last_byte = time.monotonic() + self._timeout, data[-1:]
+                for byte in data:
+                    if byte & SET_TIMEOUT:
+                        timeout = self._timeout * (byte ^ SET_TIMEOUT) / TIMEOUT
+                deadline, last_byte = time.monotonic() + timeout, data[-1:]
                 continue
             if last_byte == b"V":
                 deadline = None

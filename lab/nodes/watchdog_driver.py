@@ -13,6 +13,9 @@ from quorate.cli.framework.program import run_command_line
 from quorate.ha.watchdog.kernel import MAGIC_CLOSE, Kernel
 from quorate.ha.watchdog.state import WatchdogError
 
+TIMEOUT, SET_TIMEOUT = 10, 0x80
+"""As in watchdog.py, which a node cannot import."""
+
 
 class StandInKernel(Kernel):
     """Makes no ioctl and loads no module. ``directory`` has the files that sysfs has for a real device."""
@@ -20,6 +23,7 @@ class StandInKernel(Kernel):
     def __init__(self, settings: Settings, directory: Path) -> None:
         super().__init__(settings)
         self._directory = directory
+        self._timeout = 0
 
     def in_container(self) -> bool:
         return True
@@ -37,9 +41,16 @@ class StandInKernel(Kernel):
             raise OSError(errno.EBUSY, os.strerror(errno.EBUSY))
 
     def set_timeout(self, fd: int, timeout: int) -> None:
-        raise OSError(errno.EOPNOTSUPP, os.strerror(errno.EOPNOTSUPP))
+        """A device with another timeout than the usual one cannot be changed."""
+        if timeout > TIMEOUT or self._initial_timeout() != TIMEOUT:
+            raise OSError(errno.EOPNOTSUPP, os.strerror(errno.EOPNOTSUPP))
+        os.write(fd, bytes([SET_TIMEOUT | timeout]))
+        self._timeout = timeout
 
     def get_timeout(self, fd: int) -> int:
+        return self._timeout or self._initial_timeout()
+
+    def _initial_timeout(self) -> int:
         return int((self._directory / "timeout").read_text())
 
     def attributes(self, fd: int, identity: str) -> Path:

@@ -55,6 +55,8 @@ def _print_status(settings: Settings) -> int:
         return 1
     print(f"armed: {status.device} ({status.identity})")
     print(f"timeouts: device {status.device_timeout} s, clients {status.client_timeout:g} s")
+    if status.limits:
+        print(f"fast failover: clients {min(status.limits.values())} s")
     print(f"clients: {', '.join(sorted(status.clients)) or 'none'}")
     return 0
 

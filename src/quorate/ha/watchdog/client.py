@@ -39,6 +39,7 @@ class WatchdogClient:
         self._run = run
         self._socket: socket.socket | None = None
         self._failed_start: tuple[float, str] | None = None
+        self._limit: tuple[int, str] | None = None
         _clients.add(self)
 
     @property
@@ -68,6 +69,26 @@ class WatchdogClient:
             self._arm(since)
         else:
             self._send(protocol.encode_feed(since), "feed")
+
+    def limit(self, timeout: int | None) -> int | None:
+        """Request a short timeout for the armed watchdog, or with None the standard one. Never blocks.
+
+        Repeat it until it returns the device's timeout: then the running multiplexer has confirmed this very
+        request. An older one never does. Raises WatchdogError.
+        """
+        if self._socket is None:
+            raise WatchdogError("cannot change the timeout of a watchdog that is not armed")
+        if timeout is None:
+            self._limit = None
+            self._send(protocol.NO_LIMIT, "lengthen")
+            return None
+        if self._limit is None or self._limit[0] != timeout:
+            self._limit = timeout, os.urandom(8).hex()
+        token, status = self._limit[1], read_status(self._settings)
+        if status is not None and status.limits and status.limits.get(token) == timeout:
+            return status.device_timeout
+        self._send(protocol.encode_limit(timeout, token), "shorten")
+        return None
 
     def close(self) -> None:
         """Disarm the watchdog if it is armed. Raises WatchdogError if it is too late to prevent the reset."""
@@ -136,7 +157,7 @@ class WatchdogClient:
     def _drop_connection(self) -> None:
         if self._socket is not None:
             self._socket.close()
-            self._socket = None
+            self._socket = self._limit = None
 
 
 def _drop_inherited_connections() -> None:

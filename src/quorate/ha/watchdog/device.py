@@ -38,7 +38,8 @@ class Device:
         self.attributes = kernel.attributes(fd, self.identity)
         self.can_disarm = self._probe_disarming()
         self._pretimeout = self._clear_pretimeout()
-        self.timeout = self._negotiate_timeout()
+        self.timeout = self._standard_timeout = self._negotiate_timeout()
+        self._is_short = False
         problem = self._find_problem(softdog_noboot)
         if module is not None and IDENTITIES.get(module, self.identity) != self.identity:
             problem = f"it does not belong to '{module}'; blacklist its own module, and reboot"
@@ -47,6 +48,19 @@ class Device:
     def feed(self) -> None:
         """Raises OSError."""
         os.write(self._fd, b"\0")
+
+    def shorten(self, wanted: bool) -> None:
+        """Switch between the shortest usable timeout and the standard one; `timeout` has the real result."""
+        if wanted == self._is_short:
+            return
+        self._is_short, standard = wanted, self._standard_timeout
+        shortest = MIN_DEVICE_TIMEOUT + self._pretimeout
+        for timeout in range(shortest, standard) if wanted else ():
+            if self._try_timeout(timeout) and shortest <= (real := self._read_timeout()) <= standard:
+                self.timeout = real
+                return
+        self._try_timeout(standard)
+        self.timeout = max(standard, self._read_timeout())
 
     def disarm(self) -> None:
         """Stop and close the device, or give it a long timeout if it cannot be stopped. Raises OSError."""
@@ -78,6 +92,9 @@ class Device:
         """Request the shortest timeout that leaves DEVICE_TIMEOUT; return the real one (0 if unknown)."""
         shortest = DEVICE_TIMEOUT + self._pretimeout
         any(self._try_timeout(timeout) for timeout in range(shortest, MAX_DEVICE_TIMEOUT + 1))
+        return self._read_timeout()
+
+    def _read_timeout(self) -> int:
         try:
             return self._kernel.get_timeout(self._fd)
         except OSError:

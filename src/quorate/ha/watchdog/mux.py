@@ -194,6 +194,7 @@ class Server:
     def _tick(self) -> None:
         core, device, now = self._core, self._device, time.monotonic()
         if core.may_feed(now):
+            device.shorten(bool(core.limits))  # which feeds it too, so never after a client has expired
             self._feed()
         else:
             self._close_sockets()  # so that every client's next feed fails
@@ -215,6 +216,7 @@ class Server:
                 device.timeout,
                 core.timeout,
                 core.clients,
+                core.limits,
             )
         )
 

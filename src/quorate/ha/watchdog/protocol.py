@@ -15,9 +15,15 @@ MIN_CLIENT_TIMEOUT: Final = 50.0
 """A network outage of 30 s, the new membership and one round of 10 s must fit."""
 WARNING_SECONDS: Final = 10.0
 """How long before a client's timeout the warning is logged."""
+LIMITED_WARNING_SECONDS: Final = 4.0
+"""The same with a short timeout, of which a failure of another node leaves 5 s."""
 DEVICE_TIMEOUT: Final = 10
 MIN_DEVICE_TIMEOUT: Final = 5
 """The device is fed once a second; a shorter timeout would reset a node that is only busy."""
+MIN_LIMIT: Final = 15
+"""The shortest timeout that a client can ask for."""
+MAX_LIMIT_AGE: Final = 3.0
+"""A limit is ignored unless the last feed is this recent: it would reset a node that was only delayed."""
 RESET_DEADLINE: Final = 110.0
 """A node must be reset this long after it renewed its lock, which others can take after 120 s."""
 MAX_DEVICE_TIMEOUT: Final = int(RESET_DEADLINE - MIN_CLIENT_TIMEOUT) // 2
@@ -28,6 +34,7 @@ MAX_LINE: Final = 4 * MAX_TEXT + 100
 
 GREETING: Final = b"\0quorate-watchdog-1 "
 DISARM: Final = b"V"
+NO_LIMIT: Final = b"unlimit\n"
 
 CRITICAL: Final = 2
 """The syslog priority from which journald flushes to disk at once."""
@@ -54,6 +61,11 @@ def encode_reason(reason: str | None) -> bytes:
     return b"reason " + _encode_text(reason or "")
 
 
+def encode_limit(timeout: int, token: str) -> bytes:
+    """Ask for a shorter timeout. The status lists ``token`` for as long as that is in force."""
+    return f"limit {timeout} {token}\n".encode()
+
+
 @dataclass(slots=True)
 class _Client:
     pid: int
@@ -64,6 +76,8 @@ class _Client:
     warned: bool = False
     tail: bytes | None = None
     """The last byte, or the incomplete line. None until something is received."""
+    limit: int | None = None
+    token: str = ""
 
     def explain(self, event: str) -> str:
         text = f"{self.name or 'client'} (PID {self.pid}) {event}"
@@ -89,6 +103,11 @@ class Multiplexer:
         """What clients have announced as the reason for a coming reset."""
         return [f"{client.name}: {client.reason}" for client in self._clients.values() if client.reason]
 
+    @property
+    def limits(self) -> dict[str, int]:
+        """The short timeouts that are in force, by the tokens of their requests."""
+        return {client.token: client.limit for client in self._clients.values() if client.limit}
+
     def connect(self, key: int, pid: int, now: float) -> None:
         self._clients[key] = _Client(pid, now)
 
@@ -111,10 +130,12 @@ class Multiplexer:
     def may_feed(self, now: float) -> bool:
         """Check the clients' timeouts, and return whether the device may be fed now."""
         for client in self._clients.values():
-            left = client.fed + self.timeout - now
+            timeout = min(self.timeout, client.limit or self.timeout)
+            warning = LIMITED_WARNING_SECONDS if client.limit else WARNING_SECONDS
+            left = client.fed + timeout - now
             if left <= 0:
-                self._expire(client, "watchdog expired", f"did not feed its watchdog for {self.timeout:g} s")
-            elif (left <= WARNING_SECONDS) != client.warned and not self.expired:
+                self._expire(client, "watchdog expired", f"did not feed its watchdog for {timeout:g} s")
+            elif (left <= warning) != client.warned and not self.expired:
                 client.warned = not client.warned
                 if client.warned:
                     self._log(CRITICAL, client, "watchdog is about to expire")
@@ -144,6 +165,12 @@ def _apply_line(client: _Client, line: bytes, now: float) -> None:
         client.name = text or client.name
     elif command == b"reason":
         client.reason = text
+    elif line + b"\n" == NO_LIMIT:
+        client.limit = None
+    elif command == b"limit":
+        timeout, _, token = text.partition(" ")
+        if timeout.isdecimal() and int(timeout) >= MIN_LIMIT and token and now - client.fed <= MAX_LIMIT_AGE:
+            client.limit, client.token = int(timeout), token
     elif command == b"feed":
         try:
             since = float(text)

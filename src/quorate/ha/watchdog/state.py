@@ -32,6 +32,8 @@ class MuxStatus:
     device_timeout: int = 0
     client_timeout: float = 0.0
     clients: list[str] = field(default_factory=list)
+    limits: dict[str, int] | None = None
+    """The short timeouts in force, by the tokens of their requests. None: this multiplexer has no limits."""
 
     def is_armed(self, now: float) -> bool:
         return self.error is None and now - self.updated < FRESH_SECONDS

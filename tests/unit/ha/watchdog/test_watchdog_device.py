@@ -229,3 +229,21 @@ def test_options_are_read_as_people_write_them(kernel, content):
 def test_bad_option_names_line_and_cause(kernel, line, message):
     with pytest.raises(WatchdogError, match=f"pve-ha-manager, line 2: .*{message}"):
         options_from(kernel, b"\n" + line)
+
+
+@pytest.mark.parametrize(
+    ("rounded", "short", "standard"),
+    [
+        (lambda seconds: seconds, 5, 10),
+        (lambda seconds: max(8, seconds), 8, 10),
+        (lambda seconds: seconds // 4 * 4, 8, 8),
+        (lambda _: 30, 30, 30),
+    ],
+)
+def test_shortened_device_reports_the_timeout_that_it_really_has(kernel, rounded, short, standard):
+    kernel.set_timeout = lambda _, seconds: setattr(kernel, "timeout", rounded(seconds))
+    opened = open_device(kernel, Options(device="/dev/watchdog"))
+    for wanted, expected in ((True, short), (False, standard)):
+        opened.shorten(wanted)
+        assert (opened.timeout, kernel.timeout) == (expected, expected)
+    opened.disarm()

@@ -277,3 +277,28 @@ def test_multiplexer_loads_none_of_the_cluster_code():
     packages = {name.split(".")[1] for name in modules.split() if name.startswith("quorate.")}
     assert packages == {"base", "cli", "ha", "released"}
     assert not {"asyncio", "cffi", "ssl"} & set(modules.split())
+
+
+def shorten(client):
+    return wait_for(
+        lambda: client.feed(time.monotonic()) or client.limit(15), what="the limit", timeout=30, period=0.01
+    )
+
+
+def test_device_stays_short_until_the_last_limit_is_lifted(machine):
+    lrm, crm = machine.armed_client(), machine.armed_client("crm")
+    assert (shorten(lrm), shorten(crm)) == (5, 5)
+    crm.close()
+    machine.wait(lambda status: len(status.limits) == 1)
+    assert lrm.limit(15) == 5
+    lrm.limit(None)
+    machine.wait(lambda status: (status.limits, status.device_timeout) == ({}, 10))
+
+
+def test_status_of_an_earlier_limit_does_not_confirm_a_new_one(machine):
+    client = machine.armed_client()
+    shorten(client)
+    machine.processes[0].send_signal(signal.SIGSTOP)
+    os.waitpid(machine.processes[0].pid, os.WUNTRACED)
+    client.limit(None)
+    assert (client.limit(15), client.limit(15)) == (None, None)

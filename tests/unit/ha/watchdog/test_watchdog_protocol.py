@@ -100,3 +100,26 @@ def test_every_accepted_device_timeout_resets_before_the_lock_expires():
     for timeout in range(protocol.MIN_DEVICE_TIMEOUT, protocol.MAX_DEVICE_TIMEOUT + 1):
         assert 50 <= protocol.client_timeout(timeout) <= 110 - 2 * timeout
     assert protocol.client_timeout(10) == 60
+
+
+def test_limit_shortens_the_timeout_of_its_client_only_and_can_be_lifted():
+    messages = encode_greeting("lrm"), encode_feed(99), protocol.encode_limit(15, "a")
+    mux = connected(*messages)
+    mux.connect(2, 43, 90)
+    assert (mux.limits, mux.may_feed(113.9), mux.may_feed(114)) == ({"a": 15}, True, False)
+    mux.receive(1, protocol.NO_LIMIT, 114)
+    assert not mux.may_feed(114)
+    mux = connected(*messages, protocol.NO_LIMIT)
+    assert (mux.limits, mux.may_feed(158.9), mux.may_feed(159)) == ({}, True, False)
+
+
+@pytest.mark.parametrize(
+    "line", [b"limit\n", b"limit 1 a\n", b"limit -20 a\n", b"limit nan a\n", b"limit 20\n"]
+)
+def test_malformed_limit_changes_nothing(line):
+    assert connected(encode_greeting("lrm"), protocol.encode_limit(15, "a"), line).limits == {"a": 15}
+
+
+def test_limit_of_a_delayed_client_is_ignored():
+    mux = connected(encode_greeting("lrm"), encode_feed(80), protocol.encode_limit(15, "a"))
+    assert (mux.limits, mux.may_feed(100)) == ({}, True)
