@@ -97,6 +97,7 @@ class World:
             for name, links in Parsed.of(text).links.items()
         }
         self.had_quorum: set[tuple[object, ...]] = set()
+        self.short_timers = False
         self.together: dict[bytes, frozenset[str]] = {}
         """Who had quorum when a text of the cluster's file came."""
         self.without_quorum = 0
@@ -245,6 +246,7 @@ class World:
             refusal="'x' does not resolve" if node.refuses and node.refuses in node.tree[1] else None,
             leads=node.leads,
             watchdog=node.watchdog,
+            short_timers=self.short_timers,
             peers=node.peers,
         )
 

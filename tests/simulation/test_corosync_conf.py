@@ -289,3 +289,17 @@ def test_restarts_are_rolled_back_before_a_watchdog_expires(ha: str, broken: str
     assert link0_networks(world) == {"10.0.0"}, world.story()
     assert world.without_quorum < 40, world.story()
     assert "disarm-ha freeze" in world.story()
+
+
+@pytest.mark.parametrize("lengthens", [True, False])
+def test_change_is_not_loaded_while_a_node_has_short_timers(lengthens: bool) -> None:
+    world = World(conf(1, addresses(3, 1)), 1)
+    world.run(20)
+    world.short_timers = True
+    assert world.edit(world.nodes["n1"], conf(2, addresses(3, 1), more="  token: 5000\n"))
+    world.run(5)
+    assert {config_version(node.running) for node in world.nodes.values()} == {1}
+    world.short_timers = not lengthens
+    world.run(100)
+    assert world.is_settled(), world.story()
+    assert {b"token: 5000" in node.running for node in world.nodes.values()} == {lengthens}

@@ -330,6 +330,13 @@ class Cfs:
             f"read the lock '{name}'", lambda daemon: daemon.use(lambda client: client.lock_state(name))
         )
 
+    def witnessed_lock_state(self, name: str) -> LockState | None:
+        """As `lock_state`, but None also if this node may have missed changes since the last renewal."""
+        return self._ask(
+            f"read the lock '{name}'",
+            lambda daemon: daemon.use(lambda client: client.lock_state(name, witnessed=True)),
+        )
+
     def remove_lock(self, name: str, checksum: bytes) -> None:
         """Request the removal of a lock if it still has this checksum; does not wait. For root only."""
         self._ask(

@@ -141,9 +141,11 @@ class Client:
         """Whether ``USER@REALM!TOKENID SECRET`` is a line of the token file."""
         return self._or_none(Op.VERIFY_TOKEN, operations.verify_token(token)) is not None
 
-    def lock_state(self, name: str) -> LockState | None:
+    def lock_state(self, name: str, *, witnessed: bool = False) -> LockState | None:
         """Return the state of ``priv/lock/NAME``, or None if it does not exist. For root only."""
-        payload = self._or_none(Op.GET_LOCK, operations.get_lock(name))
+        payload = self._or_none(
+            Op.GET_WITNESSED_LOCK if witnessed else Op.GET_LOCK, operations.get_lock(name)
+        )
         return None if payload is None else LockState.unpack(payload)
 
     def remove_lock(self, name: str, checksum: bytes) -> None:

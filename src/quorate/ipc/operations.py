@@ -45,6 +45,8 @@ class Op(IntEnum):
     """Our own: remove such a directory if it still has a checksum. Does not wait for the delivery."""
     ACCEPT_COPIES = 0x51524D35
     """Our own: become writable without the copies of the database that the daemon is waiting for."""
+    GET_WITNESSED_LOCK = 0x51524D36
+    """Our own: as `GET_LOCK`, if the daemon received the last renewal itself and has missed nothing since."""
 
 
 class LockState(NamedTuple):
@@ -63,6 +65,10 @@ class LockState(NamedTuple):
     replicated: bool
     """Enough daemons have the lock that it survives the death of this one."""
 
+    @property
+    def acquisition(self) -> str:
+        return lock_acquisition(self.writer, self.inode)
+
     def pack(self) -> bytes:
         return _LOCK_STATE.pack(*self)
 
@@ -72,6 +78,11 @@ class LockState(NamedTuple):
         if len(payload) != _LOCK_STATE.size:
             raise ValueError(f"the state of a lock has {len(payload)} bytes instead of {_LOCK_STATE.size}")
         return cls(*_LOCK_STATE.unpack(payload))
+
+
+def lock_acquisition(writer: int, inode: int) -> str:
+    """Return an ID that stays the same across a lock's renewals, and changes when it is taken again."""
+    return f"{writer}:{inode}"
 
 
 def set_status(key: str, value: bytes) -> bytes:

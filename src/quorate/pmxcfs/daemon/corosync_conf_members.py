@@ -33,6 +33,7 @@ class Members:
         is_quorate: Callable[[], bool],
         present: Callable[[], bytes | None],
         broadcast: Callable[[Message], None],
+        short_timers: Callable[[], frozenset[str]] = frozenset,
     ) -> None:
         """``present``: the cluster's text now. ``broadcast``: to the status group."""
         self._loop = loop
@@ -40,6 +41,7 @@ class Members:
         self._submitter = submitter
         self._is_running, self._is_quorate = is_running, is_quorate
         self._present, self._broadcast = present, broadcast
+        self._short_timers = short_timers
 
     def view(self) -> View | None:
         answers: queue.SimpleQueue[View] = queue.SimpleQueue()
@@ -60,6 +62,7 @@ class Members:
             quorate=self._is_quorate(),
             online=frozenset(told),
             reports={name: report for name, report in reports.items() if report is not None},
+            short_timers=not self._short_timers().isdisjoint(told),
         )
 
     def tell(self, report: Report) -> None:

@@ -72,6 +72,8 @@ class Seen:
     """This node made the change and triggers the cluster-wide reload."""
     watchdog: bool = False
     """HA resets this node if it stays without quorum."""
+    short_timers: bool = False
+    """An online node has the watchdog timeout of fast failover, which would not outlast a rollback."""
     peers: Mapping[str, PeerState] | None = None
     """The members that responded to `QueryPeers`; only set in the step after it."""
 

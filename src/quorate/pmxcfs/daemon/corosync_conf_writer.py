@@ -66,6 +66,7 @@ class View:
     quorate: bool = False
     online: frozenset[str] = frozenset()
     reports: dict[str, Report] = field(default_factory=dict)
+    short_timers: bool = False
 
 
 class Cluster(Protocol):
@@ -202,6 +203,7 @@ class Propagator:
             refusal=self._judge(text, host),
             leads=self._leads,
             watchdog=self._watchdog is not None and self._watchdog.exists(),
+            short_timers=view.short_timers,
             peers=self._peers,
         )
         self._peers = None

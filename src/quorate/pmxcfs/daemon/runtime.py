@@ -30,6 +30,7 @@ from quorate.pmxcfs.daemon.corosync_conf_writer import Propagator
 from quorate.pmxcfs.daemon.corosync_connections import ConfigurationService, QuorumService, Services
 from quorate.pmxcfs.daemon.group import Group
 from quorate.pmxcfs.daemon.outlived import read_outlived, write_outlived
+from quorate.pmxcfs.daemon.short_timers import short_timer_nodes
 from quorate.pmxcfs.daemon.stall_guard import Watchdog
 from quorate.pmxcfs.daemon.startup import Identity, StartupError
 from quorate.pmxcfs.dcdb import dcdb
@@ -104,6 +105,8 @@ class Daemon:
         self._session: Session | None = None
         self._guardian: Guardian | None = None
         self._unmounted = False
+        self._caught_up_at = 0.0
+        """When lock timers were last started by something other than a renewal."""
 
     # Start
 
@@ -266,6 +269,7 @@ class Daemon:
             monotonic=time.monotonic,
             submit=submitter.remove_lock,
             replicated=lambda: not self.cluster or self._database_group.machine.member.replicated,
+            in_sync_since=self._in_sync_since,
         )
         self._ipc = IpcServer(
             self.loop,
@@ -284,6 +288,7 @@ class Daemon:
             is_quorate=lambda: self.quorum.quorate,
             present=self._cluster_config,
             broadcast=self._tell,
+            short_timers=lambda: short_timer_nodes(self.tree),
         )
         self._propagator = Propagator(
             self.settings.corosync_conf,
@@ -431,12 +436,26 @@ class Daemon:
     def _housekeeping(self) -> None:
         self._mount.push_old()
         self._mount.answer_interrupted()
+        if self.cluster and not self._database_group.machine.synced:
+            self._database_group.machine.member.deadlines.fast = bool(short_timer_nodes(self.tree))
 
     def _quorum_changed(self) -> None:
         self._mount.quorum_changed()
         voters, members = self._database_group.machine.member.voters, self.quorum.members
         if self.quorum.quorate and voters is not None and voters.may_have_missed_changes(members or set()):
-            self.tree.restart_lock_timers(time.monotonic())
+            self._restart_lock_timers()
+
+    def _restart_lock_timers(self) -> None:
+        self._caught_up_at = time.monotonic()
+        self.tree.restart_lock_timers(self._caught_up_at)
+
+    def _in_sync_since(self) -> float | None:
+        if not self.cluster:
+            return None
+        member = self._database_group.machine.member
+        if not (member.synced and member.settled and member.quorate):
+            return None
+        return max(self._caught_up_at, member.deadlines.joined_at)
 
     def _tell_quorum(self) -> None:
         for group in (self._database_group, self._status_group):
@@ -469,7 +488,7 @@ class Daemon:
 
     def _taken_over(self, old: Tree, new: Tree) -> None:
         self._persistence.replaced(old, new)
-        self.tree = new
+        self.tree, self._caught_up_at = new, time.monotonic()
         self._mount.taken_over(old, new)
 
     def _save_lost(self, effect: LostEntries, reminder: logs.Reminder) -> bool:
@@ -512,7 +531,7 @@ class Daemon:
                 names,
             )
         else:
-            self.tree.restart_lock_timers(time.monotonic())
+            self._restart_lock_timers()
             logs.domain("dcdb").info("no longer waiting for other copies")
 
     def _accept_copies(self) -> None:

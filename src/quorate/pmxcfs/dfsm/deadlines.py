@@ -3,6 +3,8 @@
 A *stale* member (listed by the group but not by quorum) is not part of the cluster, so the others continue
 without its state. An unresponsive member that quorum counts is excluded only if a majority of the cluster has
 responded: a minority could continue with old data and later override newer data.
+
+With fast failover the waits are short, and half suffices for a member that already writes (decision 123).
 """
 
 from __future__ import annotations
@@ -36,6 +38,12 @@ RANK_SECONDS = 3.0
 PROGRESS_SECONDS = 30.0
 """Timeout between the leader's UPDATE messages."""
 
+FAST_START_SECONDS = 2.0
+FAST_ANSWER_SECONDS = 3.0
+FAST_RANK_SECONDS = 1.0
+FAST_PROGRESS_SECONDS = 3.0
+"""The same while a node has the short watchdog timeout of fast failover, which allows for a stall of 8 s."""
+
 WARN_SECONDS = 60.0
 """Interval between warnings about the same wait."""
 
@@ -54,6 +62,8 @@ class Waiting(Protocol):
     members: tuple[Address, ...]
     joined: bool
     leaving: bool
+    settled: bool
+    quorate: bool
     round: Round
     checks_quorum: bool
     quorum_nodes: frozenset[int] | None
@@ -72,6 +82,8 @@ class Deadlines:
     """Start times of the running timeouts."""
 
     def __init__(self) -> None:
+        self.fast = False
+        self._gave_up_on_leader = False
         self.joined_at = 0.0
         self.entered_at = 0.0
         self._configured_at = 0.0
@@ -106,6 +118,7 @@ class Deadlines:
     def all_synced(self, now: float) -> None:
         """A synchronisation is complete."""
         self._verify_at = now + VERIFY_DELAY_SECONDS
+        self._gave_up_on_leader = False
 
     def left_out(self, members: Iterable[Address]) -> None:
         """Record the members that were excluded from the round."""
@@ -137,17 +150,24 @@ class Deadlines:
             else:
                 self._check_start(waiting, clock)
         elif waiting.mode is Mode.UPDATE:
-            if now - self._progress_at >= PROGRESS_SECONDS:
-                waiting.leave(clock, f"no update from the leader for {PROGRESS_SECONDS:.0f} s")
+            self._check_progress(waiting, clock)
         elif waiting.mode is Mode.SYNCED and self._verify_at is not None and now >= self._verify_at:
             self._verify_at = now + VERIFY_SECONDS
             if len(waiting.members) > 1:
                 waiting.request_verification(clock)
 
+    def _check_progress(self, waiting: Waiting, clock: Clock) -> None:
+        # Only once: a leader that answers again is not stuck, but needs longer to prepare its updates.
+        wait = FAST_PROGRESS_SECONDS if self.fast and not self._gave_up_on_leader else PROGRESS_SECONDS
+        if clock.mono - self._progress_at >= wait:
+            self._gave_up_on_leader = True
+            waiting.leave(clock, f"no update from the leader for {wait:.0f} s")
+
     def _check_start(self, waiting: Waiting, clock: Clock) -> None:
         doubtful = self._stale(waiting) | self._silent
         before = [member for member in waiting.members if member < waiting.own]
-        wait = START_SECONDS * sum(member not in doubtful for member in before)
+        per_rank = FAST_START_SECONDS if self.fast else START_SECONDS
+        wait = per_rank * sum(member not in doubtful for member in before)
         wait += STALE_SECONDS if doubtful.intersection(before) else 0
         if before and not self._acted and clock.mono - self._configured_at >= wait:
             self._acted = True
@@ -160,8 +180,9 @@ class Deadlines:
             return
         stale = self._stale(waiting)
         known = stale | self._silent
-        wait = STALE_SECONDS if known.issuperset(missing) else ANSWER_SECONDS
-        wait += RANK_SECONDS * present.index(waiting.own)
+        answer = FAST_ANSWER_SECONDS if self.fast else ANSWER_SECONDS
+        wait = STALE_SECONDS if known.issuperset(missing) else answer
+        wait += (FAST_RANK_SECONDS if self.fast else RANK_SECONDS) * present.index(waiting.own)
         if clock.mono - self._round_at < wait:
             return
         if self._may_go_on(waiting, present, missing, stale):
@@ -189,7 +210,10 @@ class Deadlines:
         # configured node count, because the group may list stale members.
         listed = {member.nodeid for member in waiting.members if member not in stale}
         cluster = waiting.expected_nodes or len(listed)
-        return 2 * len({member.nodeid for member in present}) > cluster
+        answered = len({member.nodeid for member in present})
+        if self.fast and waiting.settled and waiting.quorate:
+            return 2 * answered >= cluster  # it would also write if the silent daemons had died (decision 92)
+        return 2 * answered > cluster
 
     @staticmethod
     def _stale(waiting: Waiting) -> frozenset[Address]:

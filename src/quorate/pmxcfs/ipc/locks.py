@@ -20,7 +20,7 @@ from quorate.pmxcfs.tree.tree import Tree
 
 @dataclass(frozen=True)
 class LockOperations:
-    """Both operations are for root only, like everything below ``priv``."""
+    """All operations are for root only, like everything below ``priv``."""
 
     tree: Callable[[], Tree]
     nodeid: Callable[[], int]
@@ -28,6 +28,8 @@ class LockOperations:
     submit: Callable[[Unlock], int]
     """Send the message without waiting for its delivery; returns 0 or the errno of a refusal."""
     replicated: Callable[[], bool] = lambda: True
+    in_sync_since: Callable[[], float | None] = lambda: None
+    """The monotonic time after which this daemon has received every change as it happened."""
 
     def get(self, peer: Peer, message: bytes) -> Answer:
         """Return the `LockState` of the named lock."""
@@ -53,6 +55,15 @@ class LockOperations:
             replicated=self.replicated(),
         )
         return 0, state.pack()
+
+    def get_witnessed(self, peer: Peer, message: bytes) -> Answer:
+        """As `get`, but ENOENT unless the lock's timer was started by a renewal after `in_sync_since`."""
+        answer = self.get(peer, message)
+        if answer[0] != 0:
+            return answer
+        seen = self.tree().locks.first_seen(_lock_path(message[REQUEST_BYTES:]) or b"")
+        since = self.in_sync_since()
+        return answer if seen is not None and since is not None and seen > since else (-errno.ENOENT, b"")
 
     def remove(self, peer: Peer, message: bytes) -> Answer:
         """Request the removal of the named lock, provided that it still has this checksum on delivery."""

@@ -79,7 +79,11 @@ class Operations:
             Op.ACCEPT_COPIES: self._accept,
         }
         if locks is not None:
-            self._table |= {Op.GET_LOCK: locks.get, Op.REMOVE_LOCK: locks.remove}
+            self._table |= {
+                Op.GET_LOCK: locks.get,
+                Op.GET_WITNESSED_LOCK: locks.get_witnessed,
+                Op.REMOVE_LOCK: locks.remove,
+            }
 
     def __call__(self, peer: Peer, message: bytes) -> Answer | Work:
         """``message``: a whole request with its header."""
