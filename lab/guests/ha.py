@@ -139,6 +139,32 @@ class HaCluster:
         self.wait_service(vm.sid, node, state="started", node=node.name, running=1)
         vm.wait_for_writes([node])
 
+    def fast_failover_times(self, asked: Node) -> dict[str, dict[str, Any]]:
+        """Return the entries of ``ha-manager fast-failover status``, by node."""
+        status = asked.run(["ha-manager", "fast-failover", "status", "--output-format", "json"]).stdout
+        return {entry["node"]: entry for entry in json.loads(status)["nodes"]}
+
+    def wait_fast(self, *nodes: Node) -> None:
+        """Wait until these nodes have the short timers, which may first need the end of a pause."""
+
+        def are_fast() -> bool:
+            times = self.fast_failover_times(nodes[0])
+            return all(times[node.name]["state"] == "fast" for node in nodes)
+
+        wait_for(
+            are_fast,
+            timeout=FAILOVER_SECONDS,
+            period=2,
+            slowness=nodes[0].slowness,
+            what="the short timers",
+            seen=lambda: f"{self.fast_failover_times(nodes[0])}\n{self.describe(nodes[0])}",
+        )
+
+    def enable_fast_failover(self, *nodes: Node) -> None:
+        """Switch it on, and wait until it is in force on these nodes."""
+        nodes[0].run(["ha-manager", "fast-failover", "on", "--yes"], timeout=FAILOVER_SECONDS)
+        self.wait_fast(*nodes)
+
     def describe(self, node: Node) -> str:
         """Return the HA status and the last lines of the daemons' logs, for an error message."""
         status = node.run(["ha-manager", "status"], check=False)

@@ -93,6 +93,9 @@ class Lease:
             self.error = str(err)
         self._inode = self._attempt = None
 
+    def has_created(self, state: LockState) -> bool:
+        return state.local and state.inode == self._inode
+
     def _keep(self) -> None:
         """Renew the lock that the caller believes it has."""
         try:
@@ -167,7 +170,7 @@ class Lease:
                 if os.pread(attempts, len(self._attempt), 0) == self._attempt:
                     self._inode = state.inode
             self._attempt = None
-        return state.local and state.inode == self._inode
+        return self.has_created(state)
 
     @contextmanager
     def _attempts(self) -> Iterator[int]:

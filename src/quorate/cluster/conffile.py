@@ -7,6 +7,7 @@ from typing import Final
 
 from quorate.base.errors import ClusterError, raising
 from quorate.cfs.client import CfsError
+from quorate.cfs.ha_timers import pause_fast_failover
 from quorate.cluster.links.link_move import noting, under_way
 from quorate.corosync.conf import ConfError, CorosyncConf, parse, to_text
 from quorate.corosync.conf_edit import raise_version
@@ -17,6 +18,8 @@ CONF: Final = "corosync.conf"
 CONF_NEW: Final = "corosync.conf.new"
 RELOAD_SECONDS: Final = 15.0
 """Timeout for a Corosync reload, which takes a second, or several after consecutive changes."""
+CHANGE_SECONDS: Final = 120
+"""For what follows a change, such as the start of a new node or a rollback."""
 _POLL_SECONDS: Final = 0.2
 
 
@@ -39,6 +42,7 @@ def activate(host: Host, conf: CorosyncConf) -> CorosyncConf:
         text = to_text(raised)
     if (reason := refusal(text, host.run)) is not None:
         raise ClusterError(_refused(host, reason))
+    pause_fast_failover(host.cfs, "a change of the cluster", CHANGE_SECONDS)
     host.cfs.write(CONF_NEW, text)
     try:
         (host.cfs.root / CONF_NEW).rename(host.settings.cluster_conf)

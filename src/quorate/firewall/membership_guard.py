@@ -8,9 +8,10 @@ from contextlib import suppress
 from typing import Any, Final
 
 from quorate.cfs.client import CfsError
+from quorate.cfs.ha_timers import pause_fast_failover
 from quorate.cfs.log import record
 from quorate.corosync.conf import ConfError, parse, text_of
-from quorate.firewall.rollback import Step, Watch
+from quorate.firewall.rollback import ATTEMPTS, RECOVERY_SECONDS, Step, Watch
 from quorate.firewall.state import State, read_json, read_text, store_json
 from quorate.node.host import Host
 
@@ -41,6 +42,11 @@ class MembershipGuard:
             self._store({})
             self._watch = None
             return
+        try:
+            duration = ATTEMPTS * (_window(host) + RECOVERY_SECONDS)
+            pause_fast_failover(host.cfs, "a change of the firewall", round(duration))
+        except CfsError as err:
+            _log.warning("a rollback of these rules may come too late for HA: %s", err)
         # While an earlier change is unproven or rejected, the files from before that one remain the way back
         previous = {name: read_text(self._state.safe_files / f"{name}.fw") for name in ("cluster", "host")}
         previous = {name: self._record.get(name, text) for name, text in previous.items()}

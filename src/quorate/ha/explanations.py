@@ -12,6 +12,7 @@ from typing import Final
 from quorate.config.availability.ha import is_managed
 from quorate.config.availability.ha_model import HaConfig
 from quorate.config.availability.ha_state import FENCED, AgentStatus, ManagerStatus, Service
+from quorate.config.availability.ha_timers import LockTimers
 from quorate.ha.engine.effects import MANAGER_LOCK, agent_lock
 from quorate.ha.engine.placement.rules import apply_groups, check_node_names, check_rules
 from quorate.ha.engine.timing import LOCK_LIFETIME
@@ -62,6 +63,8 @@ class Facts:
     """By SID: what a recent recovery from a replica has lost."""
     unreplicated: Mapping[str, str] = field(default_factory=dict)
     """By SID: a warning about the disks that its replication jobs leave out."""
+    timers: Mapping[str, LockTimers] = field(default_factory=dict)
+    """By lock: the timers of fast failover."""
 
     @property
     def in_use(self) -> bool:
@@ -82,8 +85,16 @@ class Facts:
 
     def time_to_expiry(self, *locks: str) -> int | None:
         """Estimate the seconds until all these locks have expired; None if none of them is held."""
-        ages = [self.lock_ages[name] for name in locks if name in self.lock_ages]
-        return max(0, round(LOCK_LIFETIME - min(ages))) if ages else None
+        waits = {name: timers.fence_wait for name, timers in self.timers.items() if timers.fence_wait}
+        left = [
+            waits.get(name, LOCK_LIFETIME) - self.lock_ages[name] for name in locks if name in self.lock_ages
+        ]
+        return max(0, round(max(left))) if left else None
+
+    def watchdog_timeout(self, node: str | None = None) -> str:
+        """Describe a node's watchdog timeout, or the shortest of all nodes."""
+        short = [each.timeout for each in self.timers.values() if each.timeout and node in (None, each.node)]
+        return f"{min(short)} s" if short else "a minute"
 
 
 def explain(entries: Sequence[Entry], facts: Facts) -> list[Entry]:
@@ -118,7 +129,8 @@ def _quorum(entry: Entry, facts: Facts) -> Entry:
         return {}
     warnings = ["the entries below show the last state before quorum was lost"]
     if facts.watchdog is not None and facts.watchdog.clients:
-        warnings.insert(0, "this node's watchdog resets it unless quorum returns within a minute of its loss")
+        limit = facts.watchdog_timeout()
+        warnings.insert(0, f"this node's watchdog resets it unless quorum returns within {limit} of its loss")
     return {"warnings": warnings}
 
 
@@ -183,7 +195,8 @@ def _agent(entry: Entry, facts: Facts) -> Entry:
         reason = reason or "it is offline"
         armed = agent is not None and _holds_watchdog(node, agent, facts.manager)
         if armed and not facts.power.activity.get(node) and not reason.startswith(FENCED):
-            reason += "; its watchdog was armed, and resets it a minute after it lost quorum"
+            limit = facts.watchdog_timeout(node)
+            reason += f"; its watchdog was armed, and resets it {limit} after it lost quorum"
     reasons = [
         None if unavailable and unavailable in (reason or "") else reason,
         facts.power.activity.get(node),
@@ -217,7 +230,8 @@ def _reset_risk(node: str, facts: Facts) -> Entry:
     if agent is not None and is_fresh(agent.timestamp, facts.now):
         if _holds_watchdog(node, agent, facts.manager):
             reason = (
-                "its LRM has armed the watchdog, which fires a minute after quorum is lost or the LRM hangs"
+                f"its LRM has armed the watchdog, which fires {facts.watchdog_timeout(node)}"
+                " after quorum is lost or the LRM hangs"
             )
             return {"can_reset": 1, "reset_reason": reason}
         disarm = facts.manager.disarm

@@ -6,9 +6,9 @@ For display only. Each function reads a few files of /etc/pve, needs no privileg
 from __future__ import annotations
 
 from quorate.cfs.client import Cfs
-from quorate.cfs.ha_timers import read_pause, read_settings, read_timers
+from quorate.cfs.ha_timers import read_settings, read_timers
 from quorate.config.availability.ha_state import AgentStatus, parse_agent_status
-from quorate.config.availability.ha_timers import MANAGER_LOCK, LockTimers, agent_lock
+from quorate.config.availability.ha_timers import MANAGER_LOCK, PAUSED, LockTimers, agent_lock
 from quorate.ha.engine.timing import LOCK_LIFETIME
 
 
@@ -28,10 +28,9 @@ def why_not_fast(cfs: Cfs, node: str, *, planned: bool = False) -> str | None:
     settings = read_settings(cfs)
     if settings is None or not settings.enabled:
         return None if settings is None else settings.problem
-    if not planned and read_pause(cfs, cfs.members().nodes):
-        return None
     slow = (timers for timers in node_timers(cfs, node) if timers.fence_wait is None)
-    return next((timers.reason or "its published timers are damaged" for timers in slow), None)
+    reasons = (timers.reason or "its published timers are damaged" for timers in slow)
+    return next((reason for reason in reasons if planned or not reason.startswith(PAUSED)), None)
 
 
 def node_timers(cfs: Cfs, node: str) -> list[LockTimers]:

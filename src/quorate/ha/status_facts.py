@@ -7,12 +7,14 @@ from collections.abc import Mapping
 
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
+from quorate.cfs.ha_timers import current_timers, is_enabled, read_timers
 from quorate.cfs.lease import lock_age
 from quorate.config.availability.fence import FENCE_FILE
 from quorate.config.availability.ha import COMMANDS_FILE, MANAGER_FILE, resource_id
 from quorate.config.availability.ha_commands import command_lines, pending_commands, subject
 from quorate.config.availability.ha_model import HaConfig, HaSettings
 from quorate.config.availability.ha_state import AgentStatus, ManagerStatus, parse_manager_status
+from quorate.config.availability.ha_timers import SETTINGS_FILE, LockTimers
 from quorate.config.guest import GuestFile, path_of
 from quorate.config.lines import decode
 from quorate.guests.core.replicas.entries import exclusion_warning, local_entries
@@ -50,6 +52,7 @@ def read_facts(store: HaStore) -> Facts:
         last_resets={
             node: each.describe(node) for node, each in resets.items() if each and each.is_recent(now)
         },
+        timers=_timers(store, members),
         lock_ages=_lock_ages(store, members, manager, now),
         queued=_queued(store, config, manager),
         lacks_third_vote=votes is not None and not votes.device_votes,
@@ -87,6 +90,16 @@ def _queued(store: HaStore, config: HaConfig, manager: ManagerStatus) -> dict[st
         sid = subject(line)
         queued.setdefault(sid if sid in config.resources else None, []).append(line)
     return queued
+
+
+def _timers(store: HaStore, members: Mapping[str, bool]) -> dict[str, LockTimers]:
+    if not store.cfs.exists(SETTINGS_FILE):
+        return {}
+    try:
+        return current_timers(store.cfs, members)
+    except CfsError:  # without access to the locks
+        published = {name: read_timers(store.cfs, name) for name in (MANAGER_LOCK, *map(agent_lock, members))}
+        return {name: timers for name, timers in published.items() if timers and is_enabled(store.cfs)}
 
 
 def _lock_ages(

@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import contextmanager
 
 from lab.guests.ha import HaCluster
+from lab.roots.layer import ROOT, enabled_units
 from tests.lab.conftest import STEADY_TOKEN
 from tests.lab.support_warnings import KILLED_PMXCFS, MEMBERSHIP_CHANGE, SERVICE_RESTART
 
@@ -18,6 +19,16 @@ FENCING = "|".join(
 )
 NODE_FAILURE = "|".join((FENCING, MEMBERSHIP_CHANGE, KILLED_PMXCFS, SERVICE_RESTART))
 """The warnings of a cluster that loses a node and fences it."""
+PACKAGE_TOOLS = "py3compile() { :; }; py3clean() { :; }; readlink() { :; }; quorate_setup() { :; }\n"
+"""The lab's nodes run the clone, so the scripts have no Python environment to maintain."""
+
+
+def run_maintainer_script(node, name, *arguments):
+    script = (ROOT / "debian" / name).read_text().replace("@UNITS@", " ".join(enabled_units(ROOT / "debian")))
+    script = script.replace(". /usr/share/debconf/confmodule\n", "").replace("quorate-setup", "quorate_setup")
+    node.run(["rm", "-f", "/usr/sbin/policy-rc.d"])
+    done = node.run(["sh", "-c", PACKAGE_TOOLS + script, name, *arguments], timeout=600)
+    assert "has not restarted" not in done.stderr
 
 
 @contextmanager

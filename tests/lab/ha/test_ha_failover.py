@@ -11,11 +11,25 @@ from dataclasses import replace
 import pytest
 
 from lab import wait_for
-from lab.cluster import form_cluster, wait_mounted, wait_read_only, wait_writable
+from lab.cluster import wait_read_only
 from lab.guests.ha import FAILOVER_SECONDS, LIGHT, SETTLE_SECONDS, HaCluster
 from tests.lab.conftest import STEADY_TOKEN
+from tests.lab.ha.support_faults import (
+    SLOW_MIGRATION,
+    die_during_migration,
+    freeze,
+    hang_lrm,
+    kill_crm,
+    kill_lrm,
+    kill_pmxcfs_for_good,
+    lose_power,
+    pair_with_qdevice,
+    recover,
+    rejoin,
+    stop_receiving,
+    stop_sending,
+)
 from tests.lab.ha.support_ha import NODE_FAILURE
-from tests.support.cluster.qdevice import set_up_by_file
 
 long = pytest.mark.long
 pytestmark = pytest.mark.timeout(1200)
@@ -23,39 +37,12 @@ pytestmark = pytest.mark.timeout(1200)
 WATCHDOG_SECONDS = 75
 """A node whose watchdog was not fed has been reset by then."""
 OUTAGE_SECONDS = 30
-SLOW_MIGRATION = {"migrate_speed": 1, "memory": 128}
-"""1 MB/s: 64 MiB of ballast take about a minute."""
 
 
 @pytest.fixture
 def ha(new_cluster, tmp_path, allow_warnings):
     allow_warnings(NODE_FAILURE)
     return HaCluster(new_cluster(token=STEADY_TOKEN), tmp_path)
-
-
-def recover(ha, vm, failed):
-    """Wait for the failover, and check the guest's writes across it. Return its new node."""
-    node, seconds = vm.wait_for_failover(failed)
-    print(f"\n{vm.sid} wrote on {node.name} {seconds:.0f} s after {failed.name} failed")
-    ha.wait_started(vm, node)
-    vm.verify(node)
-    assert [each.name for each in ha.nodes if each.watchdog_resets() and each.name != failed.name] == []
-    return node
-
-
-def rejoin(ha, vm, failed, owner):
-    """Bring the failed node back; it must leave the guest where it is."""
-    ha.lab.heal()
-    failed.power_on()
-    wait_writable(failed)
-    wait_for(
-        lambda: ha.manager_status(owner)["node_status"][failed.name] == "online",
-        timeout=SETTLE_SECONDS,
-        what=f"{failed.name} to be online",
-        seen=lambda: ha.describe(owner),
-    )
-    vm.verify(owner)
-    assert not vm.has_process(failed)
 
 
 def test_master_that_is_cut_off_is_reset_before_its_guest_runs_elsewhere(ha):
@@ -74,46 +61,6 @@ def test_master_that_is_cut_off_is_reset_before_its_guest_runs_elsewhere(ha):
         what="the cause of the reset in the status",
         seen=lambda: ha.describe(owner),
     )
-
-
-def lose_power(ha, node):
-    node.power_cut()
-
-
-def stop_sending(ha, node):
-    for other in ha.nodes[:2]:
-        ha.lab.cut_one_way(node.name, other.name)
-
-
-def stop_receiving(ha, node):
-    for other in ha.nodes[:2]:
-        ha.lab.cut_one_way(other.name, node.name)
-
-
-def freeze(ha, node):
-    node.boot_after_reset(False)
-    node.freeze()
-
-
-def kill_lrm(ha, node):
-    node.boot_after_reset(False)
-    node.systemctl("kill", "--kill-whom=main", "-s", "KILL", "pve-ha-lrm")
-
-
-def kill_crm(ha, node):
-    node.boot_after_reset(False)
-    node.systemctl("kill", "--kill-whom=main", "-s", "KILL", "pve-ha-crm")
-
-
-def hang_lrm(ha, node):
-    node.boot_after_reset(False)
-    node.systemctl("kill", "--kill-whom=main", "-s", "STOP", "pve-ha-lrm")
-
-
-def kill_pmxcfs_for_good(ha, node):
-    node.boot_after_reset(False)
-    node.systemctl("mask", "--runtime", "pve-cluster")
-    node.systemctl("kill", "-s", "KILL", "pve-cluster")
 
 
 @long
@@ -185,40 +132,21 @@ def keep_writing(ha, vms, seconds):
 @pytest.mark.parametrize("victim", ["source", "target"])
 def test_node_dies_during_migration(ha, victim, allow_warnings):
     allow_warnings(r"qmigrate|migration|service 'vm:100'")
-    n1, target, source = ha.nodes
+    n1, _, source = ha.nodes
     vm = ha.add_vm(100, source, pace=replace(LIGHT, ballast_mib=64), **SLOW_MIGRATION)
     ha.make_master(n1)
-    source.run(["qm", "migrate", "100", target.name, "--online"])
-    wait_for(
-        lambda: (
-            source.run(["grep", "-rq", "migration active", "/var/log/pve/tasks"], check=False).returncode == 0
-        ),
-        timeout=SETTLE_SECONDS,
-        what="the transfer of the RAM",
-        seen=lambda: ha.describe(n1),
-    )
-    if victim == "source":
-        source.power_cut()
-        rejoin(ha, vm, source, recover(ha, vm, source))
-    else:
-        target.power_cut()
-        ha.wait_service(vm.sid, n1, timeout=FAILOVER_SECONDS, state="started", node=source.name, running=1)
-        rejoin(ha, vm, target, source)
+    die_during_migration(ha, vm, victim)
 
 
 @long
 def test_two_nodes_with_a_qdevice(new_lab, tmp_path, allow_warnings):
     """The nodes lose each other, but both reach the QDevice. It chooses the one with the lower ID."""
     allow_warnings(f"{NODE_FAILURE}|corosync-qdevice")
-    lab = new_lab(nodes=3)
-    n1, n2, server = lab.nodes
-    form_cluster(lab, ["n1", "n2"], token=None)
-    wait_mounted(server)
-    set_up_by_file(n1, server)
-    ha = HaCluster(lab, tmp_path, nodes=[n1, n2])
+    ha = pair_with_qdevice(new_lab, tmp_path)
+    n1, n2 = ha.nodes
     vm = ha.add_vm(100, n2)
     ha.make_master(n2)
-    lab.split([["n1"], ["n2"]])
+    ha.lab.split([["n1"], ["n2"]])
     recover(ha, vm, n2)
     assert n2.watchdog_resets()
     rejoin(ha, vm, n2, n1)

@@ -3,17 +3,14 @@
 import pytest
 
 from lab.cluster import wait_writable
-from lab.roots.layer import ROOT, enabled_units
 from lab.waiting import wait_for
-from tests.lab.ha.support_ha import ha_cluster
+from tests.lab.ha.support_ha import ha_cluster, run_maintainer_script
 from tests.lab.support_warnings import MEMBERSHIP_CHANGE, SERVICE_RESTART
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
 
 LOCK_INTERRUPTED = r"pve-ha-(crm|lrm)\S*: "
 """While pmxcfs or Corosync restarts, the HA daemons cannot read their state or renew their locks."""
-PACKAGE_TOOLS = "py3compile() { :; }; py3clean() { :; }; readlink() { :; }; quorate_setup() { :; }\n"
-"""The lab's nodes run the clone, so the scripts have no Python environment to maintain."""
 
 
 @pytest.fixture(scope="module")
@@ -52,14 +49,6 @@ def wait_protected(cluster, vm, node):
 
 def qemu_pid(node):
     return node.read_file("/run/qemu-server/100.pid")
-
-
-def run_maintainer_script(node, name, *arguments):
-    script = (ROOT / "debian" / name).read_text().replace("@UNITS@", " ".join(enabled_units(ROOT / "debian")))
-    script = script.replace(". /usr/share/debconf/confmodule\n", "").replace("quorate-setup", "quorate_setup")
-    node.run(["rm", "-f", "/usr/sbin/policy-rc.d"])
-    done = node.run(["sh", "-c", PACKAGE_TOOLS + script, name, *arguments], timeout=600)
-    assert "has not restarted" not in done.stderr
 
 
 def test_restart_of_each_service_keeps_the_vm_running(cluster, vm, node):

@@ -277,6 +277,8 @@ WITHOUT_SUCCESS: Final = {
     "POST /nodes/{node}/readdressed": "would change this machine; test_network_changes.py does it",
     "POST /nodes/{node}/renamed": "would change this machine; test_network_changes.py does it",
     "PUT /cluster/config/qdevice": _MEMBERS,
+    "PUT /cluster/ha/fast-failover": "needs Corosync; test_fast_guide.py does it",
+    "POST /cluster/ha/status/pause-fast-failover": "needs HA daemons; test_fast_guide.py does it",
     "POST /cluster/config/nodes/{node}": _MACHINE,
     "DELETE /cluster/config/nodes/{node}": _MACHINE,
     "POST /cluster/config/nodes/{node}/cleanup": "would change this machine; test_farewell.py does it",

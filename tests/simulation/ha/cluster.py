@@ -16,8 +16,6 @@ if TYPE_CHECKING:
     from tests.simulation.ha.node import Node
     from tests.simulation.ha.world import World
 
-FAILURE_SECONDS = 7.0
-"""Token timeout and consensus. Until then a ring that has lost a member orders no messages."""
 JOIN_SECONDS = 1.5
 REQUEST_SECONDS = 30.0
 WRITE_SECONDS = 0.004
@@ -27,6 +25,10 @@ class Lock(NamedTuple):
     holder: str
     inode: int
     renewal: int
+
+    @property
+    def acquisition(self) -> str:
+        return f"{self.holder}:{self.inode}"
 
 
 class Cut(NamedTuple):
@@ -46,6 +48,8 @@ class Copy:
         self.outlived: frozenset[str] = frozenset()
         self.seen: dict[str, float] = {}
         """When each lock's timer started."""
+        self.caught_up_at = 0.0
+        """When timers were last started by something other than a renewal."""
 
     def put(self, key, value, now: float) -> None:
         if value is None:
@@ -56,7 +60,7 @@ class Copy:
             self.seen[key[1]] = now
 
     def restart_timers(self, now: float) -> None:
-        self.seen = dict.fromkeys(self.seen, now)
+        self.seen, self.caught_up_at = dict.fromkeys(self.seen, now), now
 
     def lock(self, name: str) -> Lock | None:
         return self.files.get(("lock", name))
@@ -90,7 +94,7 @@ class Cluster:
     def cut(self, names, seconds: float, *, reaches_device: bool = False) -> None:
         cut = Cut(frozenset(names), reaches_device, self.world.serial())
         self.cuts.append(cut)
-        self.changed(FAILURE_SECONDS)
+        self.changed(self.world.scenario.failure_seconds)
 
         def heal() -> None:
             if cut in self.cuts:
@@ -177,6 +181,7 @@ class Cluster:
         own, newest = node.copy, leader.copy
         if own.files != newest.files:
             self.world.invariants.copy_replaced(node, newest)
+            own.caught_up_at = self.clock.now
             for key in [*own.files, *newest.files]:
                 if own.files.get(key) != newest.files.get(key):
                     own.put(key, newest.files.get(key), self.clock.now)
@@ -216,6 +221,8 @@ class Cluster:
             each.copy.put(key, value, self.clock.now)
             each.copy.version += 1
             each.inputs_changed(key)
+        if key[0] == "timers":
+            self.world.invariants.check_published_waits(node)
 
 
 class Lease:

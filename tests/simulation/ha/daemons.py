@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from inspect import isgenerator
 from typing import TYPE_CHECKING
 
 from quorate.config.availability.ha_commands import command_lines, remove_commands
 from quorate.config.availability.ha_state import dump_agent_status, dump_manager_status
 from quorate.ha.engine.crm import Crm
-from quorate.ha.engine.effects import MANAGER_LOCK, EffectError, agent_lock
+from quorate.ha.engine.effects import MANAGER_LOCK, EffectError, LockFacts, agent_lock
 from quorate.ha.engine.fencer import Absence, AgentsResult, Fencer, Membership, fence_lock
 from quorate.ha.engine.lrm import Lrm
 from quorate.ha.engine.view import GuestLoad, Load, NodeLoad
@@ -33,6 +34,7 @@ class Daemon:
         self.cluster, self.invariants = self.world.cluster, self.world.invariants
         self.leases: dict[str, Lease] = {}
         self.view = None
+        self.is_old = node.is_downgraded
         self.stop_cause: str | None = None
         self._is_idle = self._has_news = False
         self.process = node.spawn(self._loop())
@@ -66,7 +68,9 @@ class Daemon:
             result = yield from self.drive(self.engine.round(self.node.monotonic()))
             if result.exited:
                 break
-            yield from self._sleep_until(started + self.world.mutant.wait(self, result.wait))
+            wait = self.world.mutant.wait(self, result.wait)
+            self.invariants.round_ended(self, wait)
+            yield from self._sleep_until(started + wait)
         yield from self.close()
         self.world.log(f"{self} exits")
         self.node.daemon_ended(self, killed=False)
@@ -120,7 +124,7 @@ class Daemon:
 
     def ReadView(self, _):
         self.view = None
-        self.view = self.node.view()
+        self.view = self.node.view(None if self.is_old else self.node.fast_view())
         return self.view
 
     def AcquireLock(self, effect):
@@ -138,12 +142,51 @@ class Daemon:
         copy = self.node.copy
         return self.clock.now - copy.seen[effect.name] if copy.up and copy.lock(effect.name) else None
 
+    def _copy(self):
+        if not self.node.copy.up:
+            raise EffectError("pmxcfs is not running")
+        return self.node.copy
+
+    def ReadLock(self, effect):
+        copy = self._copy()
+        if (lock := copy.lock(effect.name)) is None:
+            return None
+        return LockFacts(
+            acquisition=lock.acquisition,
+            checksum=str(lock),
+            age=self.clock.now - copy.seen[effect.name],
+            is_own=self.lease(effect.name).is_mine,
+            is_witnessed=self.node.writable and copy.seen[effect.name] > copy.caught_up_at,
+            is_replicated=self.cluster.is_replicated(self.node),
+        )
+
+    def BreakLock(self, effect):
+        yield from self.ready()
+        lock = self.node.copy.lock(effect.name)
+        if lock is not None and str(lock) == effect.checksum:
+            self.invariants.lock_broken(self, effect.name, lock)
+            self.cluster.write(self.node, ("lock", effect.name), None)
+        return self.node.copy.lock(effect.name) is None
+
+    def ReadTimers(self, effect):
+        return self._copy().files.get(("timers", effect.name))
+
+    def PublishTimers(self, effect):
+        yield from self.ready()
+        self.cluster.write(self.node, ("timers", effect.name), effect.timers)
+
+    def LimitWatchdog(self, effect):
+        device_seconds = self.node.watchdog.limit(self, effect.timeout)
+        self.invariants.check_published_waits(self.node)
+        return device_seconds
+
     def PrepareWatchdog(self, _):
         self.node.watchdog.prepare()
 
     def FeedWatchdog(self, effect):
         self.node.watchdog.feed(self, effect.since + self.clock.now - self.node.monotonic())
         self.invariants.watchdog_fed(self)
+        self.invariants.check_published_waits(self.node)
 
     def CloseWatchdog(self, _):
         if self.kind == "lrm" and self in self.node.watchdog.fed:
@@ -230,7 +273,8 @@ class CrmDaemon(Daemon):
                 self.cluster.write(node, key, None)
 
     def close(self):
-        self.node.watchdog.fed.pop(self, None)
+        with suppress(EffectError):
+            self.node.watchdog.close(self)
         yield from self.lease(MANAGER_LOCK).release()
         yield from self.drive(self.fencer.abandon("the CRM stops"))
 

@@ -8,7 +8,6 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from quorate.ha.engine.effects import EffectError
-from tests.simulation.ha.cluster import FAILURE_SECONDS
 from tests.simulation.ha.config import Rule
 from tests.simulation.ha.daemons import Daemon, held_locks, record_and_break
 
@@ -27,6 +26,8 @@ class Trap:
     delay: int
     fault: str
     seconds: float
+    node: str | None = None
+    """Only a daemon of this node."""
     daemon: Daemon | None = None
 
 
@@ -91,7 +92,7 @@ class Faults:
 
     def _set_device(self, is_up: bool) -> None:
         self.cluster.device_up = is_up
-        self.cluster.changed(0 if is_up else FAILURE_SECONDS)
+        self.cluster.changed(0 if is_up else self.world.scenario.failure_seconds)
 
     def dead_bmc(self, who: str, seconds: float) -> None:
         self.node(who).bmc_dead_until = self.clock.now + seconds
@@ -117,20 +118,20 @@ class Faults:
         for daemon in list(watchdog.fed):
             watchdog.expire(daemon, killed=True)
 
-    def restart(self, who: str, kind: str) -> None:
+    def restart(self, who: str, kind: str, seconds: float = 2.0) -> None:
         node = self.node(who)
         if kind in node.daemons:
             node.daemons[kind].request_stop("restart")
         elif kind in ("pmxcfs", "corosync") and node.powered and not node.shutting_down:
-            node.spawn(self._restart_cluster_service(node, kind))
+            node.spawn(self._restart_cluster_service(node, kind, seconds))
 
-    def _restart_cluster_service(self, node: Node, kind: str):
+    def _restart_cluster_service(self, node: Node, kind: str, seconds: float):
         yield from node.announce_leave()
         if kind == "pmxcfs":
-            node.stop_pmxcfs(2.0)
+            node.stop_pmxcfs(seconds)
         elif node.corosync:
             self.cluster.leave(node)
-            node.after(2.0, node.start_corosync)
+            node.after(seconds, node.start_corosync)
 
     def kill_pmxcfs(self, who: str, seconds: float) -> None:
         self.node(who).stop_pmxcfs(seconds)
@@ -140,13 +141,13 @@ class Faults:
         if node.powered and not node.shutting_down:
             node.spawn(node.shut_down(cause, seconds))
 
-    def trap(self, effect: str, delay: int, fault: str, seconds: float) -> None:
-        self.traps.append(Trap(effect, delay, fault, seconds))
+    def trap(self, effect: str, delay: int, fault: str, seconds: float, node: str | None = None) -> None:
+        self.traps.append(Trap(effect, delay, fault, seconds, node))
 
     def spring_trap(self, daemon: Daemon, effect: str) -> bool:
         """Called before every effect; returns whether a fault was injected."""
         for trap in self.traps:
-            if trap.daemon is None and trap.effect == effect:
+            if trap.daemon is None and trap.effect == effect and trap.node in (None, daemon.node.name):
                 trap.daemon = daemon
             if trap.daemon is daemon:
                 trap.delay -= 1
@@ -211,6 +212,20 @@ class Faults:
 
     def break_lines(self, broken: tuple[str, ...]) -> None:
         self._edit(("config",), lambda config: replace(config, broken=broken))
+
+    def fast_failover(self, enabled: bool) -> None:
+        self._edit(("fast",), lambda _: enabled)
+
+    def planned_work(self, who: str, seconds: float) -> None:
+        node = self.node(who)
+        if node.powered:
+            node.spawn(node.pause_fast_failover(seconds))
+
+    def downgrade(self, who: str) -> None:
+        """The node's daemons are replaced by a release without fast failover."""
+        self.node(who).is_downgraded = True
+        for kind in ("lrm", "crm"):
+            self.restart(who, kind)
 
     def lock_domain(self) -> None:
         """A process dies while it holds ``domain-ha``."""

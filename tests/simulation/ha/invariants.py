@@ -12,6 +12,9 @@
    killed. It is power-fenced only while it is no member. After two quorate partitions have merged, an
    older agent lock can lock a node out, which counts as being unable to renew.
 8. Restarting daemons resets no node and stops no guest.
+9. Fast failover: while a member has a fence wait F for a lock, the holder's watchdog obeys
+   F >= 1.02 (T + 2W) + M. A lock is broken early only M after its armed holder was reset.
+10. Fast failover: a short timeout obeys T >= S + 2r + 5 s, so one node's failure resets no other.
 
 Each check names its exceptions. One applies to 1 and 2: after the file system's history has forked in one of
 the ways that G3 and G5 list, their violation is reported as `KnownLimit`.
@@ -39,6 +42,8 @@ REST_SECONDS = 45.0
 """Longer than the balancer's three rounds."""
 FEED_SLACK = 20.0
 """The part of a watchdog's timeout that a healthy node may need to feed it: a round before, one after."""
+FAST_FEED_SLACK = 5.0
+"""The same with a short timeout."""
 MAX_COMMAND_DELAY = 140.0
 """A change may have to wait for a new master."""
 MAX_ROUNDS = 600
@@ -77,6 +82,8 @@ class Invariants:
         self._rounds: dict[tuple[Daemon, int], int] = defaultdict(int)
         self._covered: dict[tuple[str, str, float], float] = {}
         """By guest, node and boot: when the node failed while the guest was known to be protected."""
+        self._last_armed: dict[tuple[str, int | None], float] = {}
+        """By lock and inode: when its holder lost power with an armed watchdog."""
 
     def fail(self, invariant: int, text: str) -> NoReturn:
         text = f"at {self.clock.now:.2f} s: {text}"
@@ -246,6 +253,8 @@ class Invariants:
 
     def node_fails(self, node: Node) -> None:
         """The node loses power, or its reset has become inevitable."""
+        for daemon in node.watchdog.fed:
+            self._last_armed[_guarded_lock(daemon)] = self.clock.now
         for sid, service in self.world.newest().view_fields()["manager"].service_status.items():
             if service.node == node.name and service.running and not service.unprotected:
                 self._covered.setdefault((sid, node.name, node.booted_at), self.clock.now)
@@ -323,10 +332,11 @@ class Invariants:
             self.fail(8, f"{daemon} lets {node.name} be reset because of a restart")
         if node.shutting_down and any(self.world.guests.failures.values()):
             return
-        begin = now - node.watchdog.timeout
+        timeout = node.watchdog.timeout_of(daemon)
+        begin = now - timeout
         periods = self._impaired[node.name] + self._pauses[node.name]
         impaired = sum(max(0.0, min(end, now) - max(start, begin)) for start, end in periods)
-        if impaired < node.watchdog.timeout - FEED_SLACK:
+        if impaired < timeout - (FAST_FEED_SLACK if daemon in node.watchdog.limits else FEED_SLACK):
             self.fail(7, f"{daemon} lets {node.name} be reset, which was impaired for only {impaired:.0f} s")
 
     def power_fence_began(self, daemon: Daemon, victim: str) -> None:
@@ -335,3 +345,41 @@ class Invariants:
             self.fail(8, f"{daemon} switches {victim} off because of a restart")
         if victim in daemon.node.ring and self.clock.now - daemon.process.paused_until > 1:
             self.fail(7, f"{daemon} switches off the member {victim}")
+
+    # 9 and 10. The numbers are spelled out, so that they do not follow a mistake in the engine.
+
+    def check_published_waits(self, node: Node) -> None:
+        watchdog, scenario = node.watchdog, self.world.scenario
+        if watchdog.reset_at is not None or ("fast",) not in node.copy.files:
+            return
+        for daemon in watchdog.fed:
+            timeout, (name, inode) = watchdog.timeout_of(daemon), _guarded_lock(daemon)
+            needed = 1.02 * (timeout + 2 * watchdog.device_seconds) + scenario.write_margin
+            for member in node.group:
+                timers = member.copy.files.get(("timers", name))
+                applies = timers is not None and timers.acquisition == f"{node.name}:{inode}"
+                if applies and timers.fence_wait and timers.fence_wait < min(needed, LOCK_LIFETIME):
+                    self.fail(
+                        9,
+                        f"{daemon} needs {needed:.1f} s, but {member.name} would wait {timers.fence_wait} s",
+                    )
+
+    def round_ended(self, daemon: Daemon, wait: float) -> None:
+        timeout = daemon.node.watchdog.limits.get(daemon)
+        if timeout and timeout < self.world.scenario.failure_seconds + 2 * wait + 5 - 1e-6:
+            self.fail(10, f"{daemon} sleeps for {wait:.1f} s with a timeout of {timeout} s")
+
+    def lock_broken(self, daemon: Daemon, name: str, lock) -> None:
+        """Except without the majority, where a lock proves nothing."""
+        holder, key = self.world.nodes[lock.holder], (name, lock.inode)
+        if not daemon.node.trust().majority:
+            return
+        if holder.powered and key in map(_guarded_lock, holder.watchdog.fed):
+            self.fail(9, f"{daemon} breaks {name} before {holder.name} is reset")
+        if self.clock.now - self._last_armed.get(key, -LOCK_LIFETIME) < self.world.scenario.write_margin:
+            self.fail(9, f"{daemon} breaks {name} while writes of {holder.name} may be under way")
+
+
+def _guarded_lock(daemon: Daemon) -> tuple[str, int | None]:
+    name = agent_lock(daemon.node.name) if daemon.kind == "lrm" else MANAGER_LOCK
+    return name, daemon.lease(name).inode

@@ -16,6 +16,7 @@ class Production:
     invariant = 0
     policy = PRODUCTION
     renewals = RENEWALS
+    pauses_for_restarts = True
 
     def perform(self, daemon, effect):
         return daemon.perform(effect)

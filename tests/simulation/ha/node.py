@@ -5,14 +5,16 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import TYPE_CHECKING
 
+from quorate.cfs.ha_timers import LENGTHEN_SECONDS, PAUSE_SECONDS
 from quorate.config.availability.ha_state import parse_agent_status, parse_manager_status
+from quorate.config.availability.ha_timers import FastSettings
 from quorate.ha.engine.effects import EffectError
 from quorate.ha.engine.trust import assess_trust
-from quorate.ha.engine.view import ClusterView, QuorumTrust
+from quorate.ha.engine.view import ClusterView, FastView, QuorumTrust
 from quorate.ha.watchdog.client import MAX_FIRST_FEED_AGE
-from quorate.ha.watchdog.protocol import client_timeout
+from quorate.ha.watchdog.protocol import MAX_LIMIT_AGE, MIN_DEVICE_TIMEOUT, client_timeout
 from tests.simulation.ha.clock import Process
-from tests.simulation.ha.cluster import FAILURE_SECONDS, JOIN_SECONDS, Copy
+from tests.simulation.ha.cluster import JOIN_SECONDS, Copy
 from tests.simulation.ha.config import parse
 from tests.simulation.ha.daemons import CrmDaemon, Daemon, LrmDaemon
 
@@ -32,10 +34,39 @@ class Watchdog:
 
     def __init__(self, node: Node) -> None:
         self.node, self.clock = node, node.world.clock
-        self.device_seconds = node.world.scenario.device_seconds
+        self.limits: dict[Daemon, int] = {}
+        self._requests: dict[Daemon, int | None] = {}
+        self.is_old = node.boots <= 1 and node.name in node.world.scenario.old_multiplexer
         self.timeout = client_timeout(self.device_seconds)
         self.fed: dict[Daemon, float] = {}
         self.reset_at: float | None = None
+
+    @property
+    def device_seconds(self) -> int:
+        """A device with more than the usual 10 s cannot be shortened."""
+        seconds = self.node.world.scenario.device_seconds
+        return MIN_DEVICE_TIMEOUT if self.limits and seconds == 10 else seconds
+
+    def timeout_of(self, daemon: Daemon) -> float:
+        return self.limits.get(daemon, self.timeout)
+
+    def limit(self, daemon: Daemon, timeout: int | None) -> int | None:
+        """A shorter timeout takes effect with the next tick, the standard one at once."""
+        self.prepare()
+        self._requests[daemon] = timeout
+        if timeout is None:
+            self.limits.pop(daemon, None)
+            self._schedule(daemon)
+        elif self.limits.get(daemon) == timeout:
+            return self.device_seconds
+        elif not self.is_old and self.clock.now - self.fed[daemon] <= MAX_LIMIT_AGE:
+            self.clock.after(0.9, lambda: self._apply_limit(daemon))
+        return None
+
+    def _apply_limit(self, daemon: Daemon) -> None:
+        if (timeout := self._requests.get(daemon)) and daemon in self.fed:
+            self.limits[daemon] = timeout
+            self._schedule(daemon)
 
     def prepare(self) -> None:
         if self.node.name in self.node.world.scenario.without_watchdog:
@@ -48,10 +79,18 @@ class Watchdog:
         if daemon not in self.fed and self.clock.now - since > MAX_FIRST_FEED_AGE:
             raise EffectError("the lock was renewed too long ago")
         self.fed[daemon] = since
-        left = max(0.0, since + self.timeout - self.clock.now)
-        self.clock.after(left, lambda: self.fed.get(daemon) == since and self.expire(daemon))
+        self._schedule(daemon)
+
+    def _schedule(self, daemon: Daemon) -> None:
+        state = self.fed[daemon], self.timeout_of(daemon)
+        left = max(0.0, sum(state) - self.clock.now)
+        self.clock.after(
+            left, lambda: (self.fed.get(daemon), self.timeout_of(daemon)) == state and self.expire(daemon)
+        )
 
     def close(self, daemon: Daemon) -> None:
+        self.limits.pop(daemon, None)
+        self._requests.pop(daemon, None)
         if self.fed.pop(daemon, None) is not None and self.reset_at is not None:
             raise EffectError("the watchdog has expired")
 
@@ -63,13 +102,17 @@ class Watchdog:
         node.world.invariants.node_fails(node)
         if not killed:
             node.world.invariants.watchdog_expired(daemon)
-        self.reset_at = self.clock.now + 1 + self.device_seconds
-        self.clock.after(1 + self.device_seconds, lambda: node.watchdog is self and node.reset("watchdog"))
+        self.reset_at = self.clock.now + self._delay()
+        self.clock.after(self._delay(), lambda: node.watchdog is self and node.reset("watchdog"))
+
+    def _delay(self) -> float:
+        """With short timers, the multiplexer is killed at the last moment, which feeds the device again."""
+        return 2 * self.device_seconds if self.limits else 1 + self.device_seconds
 
     def deadline(self, daemon: Daemon | None) -> float | None:
         """Return when the node is reset unless the daemon feeds again."""
         if self.reset_at is None and daemon in self.fed:
-            return self.fed[daemon] + self.timeout + 1 + self.device_seconds
+            return self.fed[daemon] + self.timeout_of(daemon) + self._delay()
         return self.reset_at
 
 
@@ -78,7 +121,7 @@ class Node:
         self.world, self.name, self.clock = world, name, world.clock
         self.copy = Copy(files)
         self.powered = self.corosync = self.quorate = self.stalled = self.has_seen_all = False
-        self.shutting_down = self.was_reset = False
+        self.shutting_down = self.was_reset = self.is_downgraded = False
         self.ring: frozenset[str] = frozenset()
         self.group: list[Node] = []
         self.expected = 0
@@ -135,7 +178,7 @@ class Node:
         self.world.guests.node_died(self)
         if self.corosync:
             self.corosync = False
-            self.world.cluster.changed(FAILURE_SECONDS)
+            self.world.cluster.changed(self.world.scenario.failure_seconds)
         self.ring, self.group = frozenset(), []
         if boot_after is not None:
             self.boot_later(boot_after)
@@ -163,7 +206,21 @@ class Node:
         self.world.cluster.leave(self)
         self.power_off(boot_after)
 
+    def pause_fast_failover(self, seconds: float):
+        """The steps of ``quorate.cfs.ha_timers.pause_fast_failover``."""
+        if not self.copy.files.get(("fast",)) or not (yield from self.world.cluster.ready(self)):
+            return
+        self.world.cluster.write(self, ("pause", self.name), self.clock.now + seconds)
+        deadline = self.clock.now + LENGTHEN_SECONDS
+        while self.copy.up and self.clock.now < deadline:
+            online = {each.name for each in self.group}
+            if not any(timers.timeout and timers.node in online for timers in self.current_timers().values()):
+                return
+            yield 0.2
+
     def announce_leave(self):
+        if self.world.mutant.pauses_for_restarts:
+            yield from self.pause_fast_failover(PAUSE_SECONDS)
         if (yield from self.world.cluster.ready(self)):
             self.world.cluster.write(self, ("leaving", self.name), True)
 
@@ -211,7 +268,7 @@ class Node:
 
     def inputs_changed(self, key) -> None:
         """``key`` None: quorum or membership."""
-        if key is None or key[0] not in ("lock", "trusted"):
+        if key is None or key[0] not in ("lock", "trusted", "timers"):
             self._view = None
             for daemon in self.daemons.values():
                 daemon.input_changed(key)
@@ -219,10 +276,38 @@ class Node:
     def trust(self) -> QuorumTrust:
         return self.view_fields()["trust"]
 
-    def view(self) -> ClusterView:
+    def current_timers(self) -> dict:
+        published = (
+            (name, self.copy.lock(name), self.copy.files.get(("timers", name))) for name in self.copy.seen
+        )
+        return {
+            name: timers
+            for name, lock, timers in published
+            if lock and timers and lock.acquisition == timers.acquisition
+        }
+
+    def fast_view(self) -> FastView | None:
+        files, scenario = self.copy.files, self.world.scenario
+        if ("fast",) not in files:
+            return None
+        blocker = None
+        if any(files.get(("pause", name), 0) > self.clock.now for name in self.world.nodes):
+            blocker = "paused"
+        elif self.world.cluster.total_votes < 3:
+            blocker = "no third vote"
+        return FastView(
+            settings=FastSettings(enabled=files["fast",], write_margin=scenario.write_margin),
+            stall=scenario.failure_seconds,
+            blocker=blocker,
+            timers=self.current_timers(),
+        )
+
+    def view(self, fast: FastView | None = None) -> ClusterView:
         if not self.copy.up:
             raise EffectError("pmxcfs is not running")
-        return ClusterView(wall_time=int(EPOCH + self.clock.now + self.wall_skew), **self.view_fields())
+        return ClusterView(
+            wall_time=int(EPOCH + self.clock.now + self.wall_skew), fast=fast, **self.view_fields()
+        )
 
     def view_fields(self) -> dict:
         if self._view is None:

@@ -11,9 +11,10 @@ import time
 from collections.abc import Iterator
 from dataclasses import fields, replace
 
+from tests.simulation.ha.fast_mutants import FAST_MUTANTS
 from tests.simulation.ha.invariants import KnownLimit, Violation
 from tests.simulation.ha.mutants import MUTANTS, Production
-from tests.simulation.ha.scenario import Scenario, generate
+from tests.simulation.ha.scenario import Scenario, generate, generate_fast
 from tests.simulation.ha.world import World
 
 
@@ -69,18 +70,19 @@ def _without_one(items: tuple) -> list[tuple]:
 
 def main() -> int:
     """Exit with status 1 if a seed fails."""
-    mutants = {mutant.__name__: mutant for mutant in MUTANTS}
+    mutants = {mutant.__name__: mutant for mutant in (*MUTANTS, *FAST_MUTANTS)}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seed", type=int, default=0, help="the first seed")
     parser.add_argument("--count", type=int, default=1, help="the number of seeds")
     parser.add_argument("--shrink", action="store_true", help="reduce failing scenarios, and print them")
     parser.add_argument("--trace", action="store_true", help="print every event and decision")
     parser.add_argument("--mutant", choices=sorted(mutants), metavar="NAME", help="a bug from mutants.py")
+    parser.add_argument("--fast", action="store_true", help="scenarios with fast failover")
     arguments = parser.parse_args()
     mutant = mutants.get(arguments.mutant, Production)
     failed, forks, limits, resets, starts, simulated = [], 0, 0, 0, 0, 0.0
     for seed in range(arguments.seed, arguments.seed + arguments.count):
-        scenario = generate(seed)
+        scenario = generate_fast(seed) if arguments.fast else generate(seed)
         if arguments.shrink and violation_of(scenario, mutant):
             scenario = shrink(scenario, mutant)
             print(describe(scenario))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from random import Random
 
 from tests.simulation.ha.config import Config, Rule
@@ -16,6 +16,8 @@ TRAPPED_EFFECTS = (
 )
 DURATIONS = (2, 10, 25, 45, 55, 65, 100, 115, 130, 200)
 """Around the limits: the membership change, the watchdog and the lock."""
+FAST_DURATIONS = (2, 5, 9, 13, 16, 22, 29, 33, 40, 65, 130)
+FAST_EFFECTS = ("ReadLock", "ReadTimers", "PublishTimers", "PublishTimers", "LimitWatchdog", "BreakLock")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -38,6 +40,13 @@ class Scenario:
     """When the faults are repaired."""
     stay_off: tuple[str, ...] = ()
     """Nodes that neither boot after a reset nor are switched on by the repair."""
+    fast: bool = False
+    """Fast failover is on from the start."""
+    write_margin: int = 5
+    failure_seconds: float = 7.0
+    """How long a ring that has lost a member orders no messages."""
+    old_multiplexer: tuple[str, ...] = ()
+    """Nodes whose multiplexer ignores limits until they reboot."""
 
     @property
     def names(self) -> list[str]:
@@ -55,6 +64,11 @@ class Scenario:
 
 def generate(seed: int) -> Scenario:
     return _Generator(seed).scenario()
+
+
+def generate_fast(seed: int) -> Scenario:
+    """Return a scenario with fast failover, which is also switched in the middle of the other events."""
+    return _FastGenerator(seed).scenario()
 
 
 class _Generator:
@@ -245,3 +259,46 @@ class _Generator:
         kinds = self.choice((["crm"], ["lrm"], ["pmxcfs"], ["corosync"], ["pmxcfs", "lrm", "crm"]))
         nodes = self.choice(([self.who()], self.names))
         return [(self.random.uniform(0, 3), "restart", node, kind) for node in nodes for kind in kinds]
+
+
+class _FastGenerator(_Generator):
+    def scenario(self) -> Scenario:
+        scenario = super().scenario()
+        events = list(scenario.events)
+        for _ in range(0 if scenario.only_restarts else self.random.randint(0, 3)):
+            time = self.choice(scenario.events)[0] + self.random.uniform(-12, 4)
+            events += [(round(max(0, time + delay), 2), *event) for delay, *event in self.switches()]
+        return replace(
+            scenario,
+            events=tuple(sorted(events, key=lambda event: event[0])),
+            fast=self.chance(0.9),
+            write_margin=self.choice((5, 5, 20)),
+            failure_seconds=self.choice((7.0, 15.6)) if self.quorum == "qdevice" else 7.0,
+            old_multiplexer=self.some(self.names, 0.1),
+        )
+
+    def duration(self) -> float:
+        return round(self.choice(FAST_DURATIONS) * self.random.uniform(0.9, 1.1), 1)
+
+    def switches(self) -> list[tuple]:
+        later = self.random.uniform(0.5, 10)
+        fault = self.choice(("pause", "cut", "cut_at_write", "cut_at_write", "kill_pmxcfs"))
+        seconds = self.choice((self.duration(), 130))
+        trap = (
+            self.choice((0, later)),
+            "trap",
+            self.choice(FAST_EFFECTS),
+            self.random.randrange(4),
+            fault,
+            seconds,
+        )
+        switch = self.choice(
+            [
+                [(0, "fast_failover", False)],
+                [(0, "fast_failover", True)],
+                [(0, "fast_failover", False), (later, "fast_failover", True)],
+                [(0, "planned_work", self.who(), later)],
+                [(0, "downgrade", self.who())],
+            ]
+        )
+        return [*switch, trap] if self.chance(0.6) else switch

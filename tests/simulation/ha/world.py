@@ -26,6 +26,8 @@ class World:
         self.serial = itertools.count(1).__next__
         self.resets: list[tuple[float, str, str]] = []
         files = {("config",): scenario.config, **{("owner", sid): node for sid, node in scenario.owners}}
+        if scenario.fast:
+            files["fast",] = True
         self.nodes = {name: Node(self, name, files) for name in scenario.names}
         self.cluster = Cluster(self)
         self.guests = Guests(self)
@@ -88,6 +90,6 @@ class World:
         return (
             not node.shutting_down
             and watchdog.reset_at is None
-            and all(now - fed < 15 for fed in watchdog.fed.values())
+            and all(now - fed < watchdog.timeout_of(daemon) / 4 for daemon, fed in watchdog.fed.items())
             and all(process.paused_until <= now for process in node.processes if process.alive)
         )

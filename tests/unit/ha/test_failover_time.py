@@ -1,8 +1,5 @@
 """The failover time that is shown for a node follows what the node has published."""
 
-import time
-from types import SimpleNamespace
-
 import pytest
 
 from quorate.config.availability import ha_timers
@@ -13,9 +10,6 @@ from quorate.ha.failover_time import fence_wait, why_not_fast
 
 class Files(dict):
     read_fresh = dict.get
-
-    def members(self):
-        return SimpleNamespace(nodes=["n1", "n2"])
 
     def publish(self, lock, node="n1", **values):
         timers = LockTimers(node=node, acquisition="1:7", **values)
@@ -47,9 +41,8 @@ def test_manager_lock_counts_for_the_master(cfs, master, expected):
 
 
 def test_pause_is_a_reason_only_on_request(cfs):
-    cfs.publish(agent_lock("n1"), reason="paused")
-    cfs[ha_timers.pauses_file("n2")] = ha_timers.dump_pauses({"an upgrade": int(time.time()) + 900})
-    assert (why_not_fast(cfs, "n1"), why_not_fast(cfs, "n1", planned=True)) == (None, "paused")
+    cfs.publish(agent_lock("n1"), reason="paused for work")
+    assert (why_not_fast(cfs, "n1"), why_not_fast(cfs, "n1", planned=True)) == (None, "paused for work")
 
 
 @pytest.mark.parametrize("wait", [3, -1, "31", True, 31.5, None])

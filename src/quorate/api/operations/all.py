@@ -51,6 +51,7 @@ _MODULES: Final = {
     "nodes.lxc.log": "nodes/*/lxc",
     "nodes.lxc.status": "nodes/*/lxc",
     "cluster.availability.ha": "cluster/ha",
+    "cluster.availability.ha_fast_failover": "cluster/ha",
     "cluster.availability.ha_fencing": "cluster/ha",
     "cluster.availability.ha_preview": "cluster/ha",
     "cluster.availability.health": "cluster/health",

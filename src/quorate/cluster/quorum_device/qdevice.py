@@ -13,6 +13,8 @@ from quorate.cluster import conffile
 from quorate.corosync.conf import CorosyncConf, Section, text_of
 from quorate.node.host import Host
 
+FAST_TIMEOUTS: Final = {"timeout": 3000, "sync_timeout": 9000}
+"""Milliseconds, for fast failover. The defaults let a failure stall the other nodes for up to 30 s more."""
 SOCKET_SECONDS: Final = 10.0
 MAX_ANSWER: Final = 64 * 1024
 STATUS_KEYS: Final = frozenset(

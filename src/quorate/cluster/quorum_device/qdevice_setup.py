@@ -13,8 +13,10 @@ from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError, Result
 from quorate.base.undo import UndoList, taken_back
 from quorate.cfs.client import Members
+from quorate.cfs.ha_timers import is_enabled
 from quorate.cluster import conffile, running_name
 from quorate.cluster.ha_guard import ha_disarmed
+from quorate.cluster.quorum_device.qdevice import FAST_TIMEOUTS
 from quorate.cluster.quorum_device.qdevice_files import KEY_FILE, read_answer
 from quorate.cluster.remote import Remote
 from quorate.cluster.votes import count
@@ -50,7 +52,7 @@ def setup(host: Host, address: str, *, force: bool, answer: bytes | None = None)
     """
     conffile.require_cluster(host)
     allow_server(host, address)
-    members = _all_online(host)
+    members = require_all_online(host)
     conf = conffile.read(host)
     if "device" in conf.quorum:
         raise ClusterError("QDevice already configured! Run 'pvecm qdevice remove' first")
@@ -117,7 +119,7 @@ def remove(host: Host) -> None:
     Repeating the call after an error resumes the removal.
     """
     conffile.require_cluster(host)
-    nodes = sorted(_all_online(host).nodes)
+    nodes = sorted(require_all_online(host).nodes)
     if "device" not in conffile.read(host).quorum and not host.settings.qdevice_store.exists():
         raise ClusterError("No QDevice configured!")
     with ha_disarmed(host):
@@ -129,12 +131,14 @@ def remove(host: Host) -> None:
     host.out.line("\nRemoved Qdevice.")
 
 
-def with_device(conf: CorosyncConf, address: str, algorithm: str) -> CorosyncConf:
+def with_device(conf: CorosyncConf, address: str, algorithm: str, *, fast: bool = False) -> CorosyncConf:
     """The configuration with the device; only ffsplit has a fixed vote (pvecm 5.1)."""
     changed = copy.deepcopy(conf)
     device: Section = {"model": "net", "net": {"tls": "on", "host": address, "algorithm": algorithm}}
     if algorithm == "ffsplit":
         device["votes"] = "1"
+    if fast:
+        device.update({key: str(value) for key, value in FAST_TIMEOUTS.items()})
     quorum = changed.main.setdefault("quorum", {"provider": "corosync_votequorum"})
     if isinstance(quorum, dict):
         quorum["device"] = device
@@ -147,7 +151,7 @@ def without_device(conf: CorosyncConf) -> CorosyncConf:
     return changed
 
 
-def _all_online(host: Host) -> Members:
+def require_all_online(host: Host) -> Members:
     members = host.cfs.members()
     for node, member in sorted(members.nodes.items()):
         if not member.online:
@@ -165,7 +169,7 @@ def _configure(host: Host, address: str, algorithm: str, undo: UndoList) -> None
             undo.commit()  # a concurrent setup finished first; do not roll back its work
             raise ClusterError("Qdevice already configured, must be removed before setting up new one!")
         held.remaining()
-        conffile.activate(host, with_device(conf, address, algorithm))
+        conffile.activate(host, with_device(conf, address, algorithm, fast=is_enabled(host.cfs)))
 
 
 def _unconfigure(host: Host, nodes: Sequence[str]) -> None:

@@ -20,6 +20,8 @@ MAX_WRITE_MARGIN: Final = 60
 """Seconds. The standard timers leave 40."""
 MIN_FENCE_WAIT: Final = 31
 """Seconds. No node publishes less, so a record that says so is damaged."""
+PAUSED: Final = "paused for"
+"""Begins the reason of a holder that has the standard timers for planned work."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from typing import Any, Final
 
 from quorate.cfs.client import CfsError
-from quorate.cfs.lease import Lease, lock_age
+from quorate.cfs.ha_timers import read_timers
+from quorate.cfs.lease import Lease, break_lock, lock_age, lock_identity
+from quorate.config.availability.ha_timers import TIMERS_DIRECTORY, dump_timers, timers_file
+from quorate.ha.daemons.fast_view import FastViewReader
 from quorate.ha.engine import effects
 from quorate.ha.engine.effects import Effect, EffectError
 from quorate.ha.engine.view import ClusterView
@@ -33,6 +37,7 @@ class Executor:
         """The latest view, or None if it could not be read."""
         self._cfs = host.cfs
         self._reader = ViewReader(host)
+        self._fast_reader = FastViewReader(host)
         self._watchdog = WatchdogClient(host.settings, name)
         self._leases: dict[str, Lease] = {}
         self._held: set[str] = set()
@@ -42,6 +47,11 @@ class Executor:
             effects.AcquireLock: self._acquire_lock,
             effects.ReleaseLock: self._release_lock,
             effects.ReadLockAge: self._read_lock_age,
+            effects.ReadLock: self._read_lock,
+            effects.BreakLock: self._break_lock,
+            effects.ReadTimers: lambda effect: read_timers(self._cfs, effect.name),
+            effects.PublishTimers: self._publish_timers,
+            effects.LimitWatchdog: lambda effect: self._watchdog.limit(effect.timeout),
             effects.PrepareWatchdog: lambda _: self._watchdog.prepare(),
             effects.FeedWatchdog: lambda effect: self._watchdog.feed(effect.since),
             effects.CloseWatchdog: lambda _: self._watchdog.close(),
@@ -60,7 +70,8 @@ class Executor:
 
     def _read_view(self, _: effects.ReadView) -> ClusterView:
         self.view = None
-        self.view = self._reader.read()
+        view = self._reader.read()
+        self.view = replace(view, fast=self._fast_reader.read(view.members))
         return self.view
 
     def _acquire_lock(self, effect: effects.AcquireLock) -> bool:
@@ -77,6 +88,34 @@ class Executor:
     def _release_lock(self, effect: effects.ReleaseLock) -> None:
         self._held.discard(effect.name)
         self._lease(effect.name).release()
+
+    def _read_lock(self, effect: effects.ReadLock) -> effects.LockFacts | None:
+        # An older pmxcfs refuses the first request, so that its node keeps the standard timers.
+        witnessed = self._cfs.witnessed_lock_state(effect.name)
+        if (state := witnessed or self._cfs.lock_state(effect.name)) is None:
+            return None
+        return effects.LockFacts(
+            acquisition=state.acquisition,
+            checksum=state.checksum.hex(),
+            age=state.age,
+            is_own=self._lease(effect.name).has_created(state),
+            is_witnessed=witnessed is not None,
+            is_replicated=state.replicated,
+        )
+
+    def _break_lock(self, effect: effects.BreakLock) -> bool:
+        identity = lock_identity(self._cfs, effect.name)
+        return identity is None or break_lock(
+            self._cfs, effect.name, identity._replace(checksum=effect.checksum)
+        )
+
+    def _publish_timers(self, effect: effects.PublishTimers) -> None:
+        self._cfs.require_quorate()
+        if effect.timers is None:
+            self._cfs.remove(timers_file(effect.name))
+        else:
+            self._cfs.make_directory(TIMERS_DIRECTORY)
+            self._cfs.write(timers_file(effect.name), dump_timers(effect.timers))
 
     def _lease(self, name: str) -> Lease:
         if name not in self._leases:

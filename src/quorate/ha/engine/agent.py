@@ -43,6 +43,8 @@ class Agent:
             wall_time=0, quorate=False, members={}, owners={}, config=HaConfig(), manager=None
         )
         """The last view that could be read."""
+        self.has_view = False
+        """Whether this round could read the view."""
         self.is_fresh = False
         """Whether this round could read the view and ``manager_status``."""
         self.assignments = Assignments(node, ManagerStatus(), policy)
@@ -85,12 +87,13 @@ class Agent:
         Orders that let the watchdog be closed count only once ``confirmed`` by a later write: a node that is
         just being cut off can see a ``manager_status`` that the other nodes never get.
         """
-        self.is_fresh, members = False, self.view.members
+        self.has_view, self.is_fresh, members = False, False, self.view.members
         try:
             self.view = yield from ReadView()
         except EffectError as err:
             yield from self._complain("read", f"cannot read the cluster state: {err}")
             return
+        self.has_view = True
         if self.view.members != members:
             self.lock.recheck()
         if (status := self.view.manager) is None:
@@ -182,6 +185,7 @@ class Agent:
             waiting=dict(self.jobs.waiting) if self._policy.explain else {},
             unavailable=unavailable,
             guests_stopped=self.guests_stopped,
+            acquisition=self.lock.timers.acquisition,
         )
         if not always and status == self._published:
             return True
@@ -215,7 +219,8 @@ class Agent:
 
     def _why_unfed(self) -> str:
         if self.assignments.fence_requested:
-            return "the HA master is fencing it, because it was offline for more than a minute"
+            limit = "its watchdog timeout" if self.lock.timers.is_promised else "a minute"
+            return f"the HA master is fencing it, because it was offline for more than {limit}"
         if not self.view.quorate:
             return "it lost the cluster quorum while it had active HA services"
         if not self.has_quorum:

@@ -69,6 +69,8 @@ class Crm:
             return RoundResult(0, exited=True)
         if self.state == "lost_manager_lock":
             yield from self._enter("wait_for_quorum")
+        if view is not None:
+            yield from self._lock.adjust_timers(self.node, view.fast)
         pause = ROUND_INTERVAL
         if self.state == "master":
             pause = POLL_INTERVAL if view is None else (yield from self._lead(view, now, regular))

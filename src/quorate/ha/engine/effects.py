@@ -12,7 +12,11 @@ from typing import Any, Generic, Literal, TypeAlias, TypeVar
 
 from quorate.base.errors import QuorateError
 from quorate.config.availability.ha_state import AgentStatus, ExitCode, ManagerStatus
-from quorate.config.availability.ha_timers import MANAGER_LOCK as MANAGER_LOCK, agent_lock as agent_lock
+from quorate.config.availability.ha_timers import (
+    MANAGER_LOCK as MANAGER_LOCK,
+    LockTimers,
+    agent_lock as agent_lock,
+)
 from quorate.ha.engine.view import ClusterView, Load
 
 T = TypeVar("T")
@@ -112,6 +116,60 @@ class ReadLockAge(Effect[float | None]):
     """Return the approximate seconds since a lock's last renewal, or None. For explanations only."""
 
     name: str
+
+
+@dataclass(frozen=True, kw_only=True)
+class LockFacts:
+    acquisition: str
+    checksum: str
+    """Changes with every renewal."""
+    age: float
+    """Never more than the seconds since the renewal with this checksum."""
+    is_own: bool
+    is_witnessed: bool
+    """This node received that renewal itself, and cannot have missed a change since."""
+    is_replicated: bool
+    """The nodes that have this node's changes cannot be outvoted by the others."""
+
+
+@dataclass(frozen=True)
+class ReadLock(Effect[LockFacts | None]):
+    """Return None if the lock is free."""
+
+    name: str
+
+
+@dataclass(frozen=True)
+class BreakLock(Effect[bool]):
+    """Remove a lock if it still has this checksum in the cluster's total order; return whether it is gone."""
+
+    name: str
+    checksum: str
+
+
+@dataclass(frozen=True)
+class ReadTimers(Effect[LockTimers | None]):
+    """Return what was last published for a lock, possibly by an earlier holder."""
+
+    name: str
+
+
+@dataclass(frozen=True)
+class PublishTimers(Effect[None]):
+    """Replace the timers of a lock; None removes them. After a failure the change may still take effect."""
+
+    name: str
+    timers: LockTimers | None
+
+
+@dataclass(frozen=True)
+class LimitWatchdog(Effect[int | None]):
+    """Request a short timeout for this daemon's armed watchdog, or with None the standard one.
+
+    Returns the device's real timeout once the running multiplexer reports that it obeys the short one.
+    """
+
+    timeout: int | None
 
 
 @dataclass(frozen=True)

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Final
 
 from quorate.ha.engine.effects import (
-    AcquireLock,
     CloseWatchdog,
     EffectError,
     FeedWatchdog,
@@ -14,8 +13,10 @@ from quorate.ha.engine.effects import (
     Report,
     Steps,
 )
+from quorate.ha.engine.fast_timers import HolderTimers, take_lock
 from quorate.ha.engine.policy import Policy
-from quorate.ha.engine.timing import EARLY, RENEW_INTERVAL
+from quorate.ha.engine.timing import EARLY
+from quorate.ha.engine.view import FastView
 
 WATCHDOG_RETRY_INTERVAL: Final = 60.0
 """Seconds. Preparing a watchdog starts a systemd unit, which should not fail every second."""
@@ -33,6 +34,8 @@ class GuardedLock:
         self.watchdog_error: str | None = None
         self.may_be_reset = False
         """The watchdog has only just failed, which is also how an imminent reset looks."""
+        self.timers = HolderTimers(name)
+        self._fast: FastView | None = None
         self._failed_at = 0.0
         self._policy = policy
         self._renewed_at = 0.0
@@ -52,7 +55,7 @@ class GuardedLock:
 
     def renewal_in(self, now: float) -> float:
         """Return the seconds until the lock must be renewed."""
-        return self._renewed_at + RENEW_INTERVAL - now
+        return self._renewed_at + self.timers.renew_interval - now
 
     def keep(self, now: float, *, arm: bool) -> Steps[bool]:
         """Take the lock, or renew it if that is due; at most once per round.
@@ -62,17 +65,26 @@ class GuardedLock:
         recent = self._policy.event_driven and self.held and self.renewal_in(now) > EARLY
         if (self._in_doubt or not recent) and not self._attempted:
             self._attempted, self._in_doubt = True, False
-            was_held, self.held = self.held, (yield from AcquireLock(self.name))
+            was_held = self.held
+            # A holder must learn that it has lost its lock before it takes it again.
+            self.held = yield from take_lock(self.name, None if was_held else self._fast)
             if not self.held:
                 if was_held:
                     yield from Report(f"lost lock '{self.name}'", level="warning")
                 return False
             self._renewed_at = now
+            self.timers.lock_renewed()
             if not was_held:
                 yield from Report(f"successfully acquired lock '{self.name}'")
             if arm:
                 return (yield from self.feed(now))
         return self.held and (not arm or (self.armed and self.watchdog_error is None))
+
+    def adjust_timers(self, node: str, fast: FastView | None) -> Steps[None]:
+        """Follow the settings of fast failover. Call it once per round, with that round's view."""
+        self._fast = fast
+        if self.held and self.watchdog_error is None:
+            yield from self.timers.adjust(node, fast, armed=self.armed)
 
     def prepare(self, now: float) -> Steps[bool]:
         """Make sure that this node has a working watchdog. After a failure, waits before it tries again."""
@@ -90,6 +102,8 @@ class GuardedLock:
 
     def feed(self, now: float) -> Steps[bool]:
         """Arm or feed the watchdog, counting from the last renewal of the lock."""
+        if not self.armed and self.timers.is_promised:
+            return False  # it would start with the standard timeout; the caller releases the lock
         try:
             yield from FeedWatchdog(self._renewed_at)
         except EffectError as err:
@@ -115,11 +129,12 @@ class GuardedLock:
         else:
             yield from Report("watchdog closed (disabled)")
         self.armed = False
+        self.timers.watchdog_closed()
 
     def release(self) -> Steps[None]:
         """Close the watchdog and remove the lock."""
         yield from self.close_watchdog()
-        self.held = False
+        self.held, self.timers = False, HolderTimers(self.name)
         yield from ReleaseLock(self.name)
 
     def _fail(self, now: float, err: EffectError) -> Steps[None]:

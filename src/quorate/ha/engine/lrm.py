@@ -67,6 +67,8 @@ class Lrm:
 
         yield from agent.jobs.collect(agent.view.config, now)
         yield from agent.advance(now, regular)
+        if agent.has_view:
+            yield from agent.lock.adjust_timers(self.node, agent.view.fast)
         agent.accept()
         if agent.state == "maintenance" and agent.view.manager is None and not policy.survive_failed_reads:
             return _EXIT

@@ -87,6 +87,7 @@ class Master:
         if master.regular or status != self._written:
             yield from self._write()
         yield from self._fencing.release_locks()
+        yield from self._fencing.break_orphaned_locks()
         if (yield from remove_applied(master)):
             yield from self._write()
 

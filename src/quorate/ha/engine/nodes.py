@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from quorate.config.availability.ha_state import ManagerStatus, NodeState
-from quorate.ha.engine.effects import EffectError, ForgetPoweredOff, Report, Steps
+from quorate.ha.engine.effects import EffectError, ForgetPoweredOff, Report, Steps, agent_lock
 from quorate.ha.engine.policy import Policy
 from quorate.ha.engine.view import ClusterView
 
@@ -88,9 +88,14 @@ class Nodes:
     def is_powered_off(self, node: str) -> bool:
         return self._policy.power_fencing and node in self._view.powered_off and not self.is_member(node)
 
+    def fence_delay(self, node: str) -> float:
+        """Return the offline time after which a node is fenced: the timeout of its watchdog."""
+        timers = None if self._view.fast is None else self._view.fast.timers.get(agent_lock(node))
+        return timers.timeout if timers and timers.fence_wait and timers.timeout else FENCE_DELAY
+
     def is_lost(self, node: str) -> bool:
         """Return whether it is time to fence a node."""
-        return self.offline_time(node) >= FENCE_DELAY or self.is_powered_off(node)
+        return self.offline_time(node) >= self.fence_delay(node) or self.is_powered_off(node)
 
     def why_no_jobs(self, node: str) -> str | None:
         """Return why the LRM of an online node does not hold its lock and is not about to take it."""

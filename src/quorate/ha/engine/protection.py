@@ -9,7 +9,6 @@ from __future__ import annotations
 from quorate.config.availability.ha_state import MOVING, AgentStatus, Service
 from quorate.ha.engine.effects import Steps
 from quorate.ha.engine.master_state import MasterState, Wait
-from quorate.ha.engine.nodes import FENCE_DELAY
 
 
 def covers_move(agent: AgentStatus | None, uid: str) -> bool:
@@ -50,7 +49,7 @@ def fence_if_lost(master: MasterState, sid: str) -> Steps[bool]:
         master.waits[sid] = Wait(objection, alarming=lost)
         return False
     if not lost:
-        left = FENCE_DELAY - nodes.offline_time(node)
+        left = nodes.fence_delay(node) - nodes.offline_time(node)
         master.waits[sid] = Wait(f"node '{node}' is offline; it is fenced unless it returns", left)
         return False
     yield from master.change(sid, "fence")

@@ -8,7 +8,6 @@ from typing import Final
 
 from quorate.config.availability.ha_state import FENCED, Service
 from quorate.ha.engine.effects import (
-    AcquireLock,
     EffectError,
     NotifyFencing,
     ReadLockAge,
@@ -19,12 +18,14 @@ from quorate.ha.engine.effects import (
     TakeOverGuest,
     agent_lock,
 )
+from quorate.ha.engine.fast_timers import break_if_silent, read_fence_wait, take_lock
 from quorate.ha.engine.master_state import MasterState, Wait
 from quorate.ha.engine.protection import distrust
-from quorate.ha.engine.timing import LOCK_LIFETIME
 
 MAX_TAKEOVERS: Final = 250
 """Per round. Each one writes to pmxcfs, and the master must get back to its lock and watchdog."""
+MAX_FAST_TAKEOVERS: Final = 25
+"""The same with the short watchdog timeout of fast failover."""
 
 
 class Fencing:
@@ -61,6 +62,15 @@ class Fencing:
             if state == "fence" and node not in fenced:
                 fenced[node] = yield from self._fence(node)
         return any(fenced.values())
+
+    def break_orphaned_locks(self) -> Steps[None]:
+        """Free the old lock of a node that rebooted before it was fenced. It cannot break that one itself."""
+        view = self._master.view
+        if view.fast is None:
+            return
+        for node, agent in sorted(view.agents.items()):
+            if agent.acquisition is None and self._master.nodes.is_member(node):
+                yield from break_if_silent(agent_lock(node), view.fast)
 
     def release_locks(self) -> Steps[None]:
         """Give a fenced node its lock back once its services are gone, or once it has returned."""
@@ -100,7 +110,7 @@ class Fencing:
         master, lock = self._master, agent_lock(node)
         if (objection := distrust(master, node)) is not None:
             return Wait(objection, alarming=True)
-        if not (yield from AcquireLock(lock)):
+        if not (yield from take_lock(lock, master.view.fast)):
             reason = f"waiting for the lock of node '{node}' to expire, which proves that the node was reset"
             return Wait(reason, (yield from self._time_left(lock)))
         if master.policy.release_fenced_lock:
@@ -123,9 +133,10 @@ class Fencing:
             return None
         try:
             age = yield from ReadLockAge(lock)
+            _, lifetime = yield from read_fence_wait(lock, self._master.view.fast)
         except EffectError:
             return None
-        return None if age is None else LOCK_LIFETIME - age
+        return None if age is None else lifetime - age
 
     def _notify(self, node: str, *, succeeded: bool, sids: tuple[str, ...] = ()) -> Steps[None]:
         try:
@@ -143,7 +154,8 @@ def recover(master: MasterState, sid: str, service: Service) -> Steps[None]:
         return
     if master.is_set_aside(sid):
         return
-    if master.policy.event_driven and master.takeovers >= MAX_TAKEOVERS:
+    limit = MAX_FAST_TAKEOVERS if master.view.fast and master.view.fast.timers else MAX_TAKEOVERS
+    if master.policy.event_driven and master.takeovers >= limit:
         master.hurry(0)
         return
     selection = yield from master.chooser.select(sid, "best", recovery=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from typing import Final
 
 ROUND_INTERVAL: Final = 10.0
@@ -14,6 +15,30 @@ LOCK_LIFETIME: Final = 120.0
 """Enforced by pmxcfs; the engine only uses it to estimate waits."""
 EARLY: Final = 0.05
 """A timer that is this close counts as due, so that rounding never causes a round of its own."""
+
+FAST_RENEW_INTERVAL: Final = 1.0
+FAST_SLACK: Final = 5.0
+"""For a busy node to renew its lock after a stall."""
+MIN_FAST_TIMEOUT: Final = 15
+"""Allows for a stall of 8 s, which also covers pmxcfs's wait for a silent member."""
+MAX_FAST_TIMEOUT: Final = 50
+"""The standard timeout can be as short as this."""
+CLOCK_DRIFT: Final = 1.02
+"""How much faster one node's clock may run than another node's clock or watchdog."""
+
+
+def fast_timeout(stall: float) -> int:
+    """Return the shortest watchdog timeout that a healthy node keeps if writes stall for ``stall``."""
+    return max(MIN_FAST_TIMEOUT, math.ceil(stall + 2 * FAST_RENEW_INTERVAL + FAST_SLACK))
+
+
+def fast_fence_wait(timeout: int, device_timeout: int, write_margin: int) -> int:
+    """Return how long after a lock's last renewal its holder is reset and its last write has arrived.
+
+    The device's timeout counts twice: the kernel feeds it once more if the multiplexer is killed.
+    """
+    wait = CLOCK_DRIFT * (timeout + 2 * device_timeout) + write_margin
+    return math.ceil(min(wait, LOCK_LIFETIME))
 
 
 class Cadence:

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 from quorate.config.availability.ha_model import HaConfig
 from quorate.config.availability.ha_state import AgentStatus, ManagerStatus
+from quorate.config.availability.ha_timers import FastSettings, LockTimers
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -21,6 +22,19 @@ class QuorumTrust:
     """The explanation and remedy for the administrator, unless it has the majority."""
     lost: bool = False
     """It has neither the majority nor quorum, according to Corosync. pmxcfs learns that a moment later."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FastView:
+    """The inputs of fast failover."""
+
+    settings: FastSettings = field(default_factory=FastSettings)
+    stall: float | None = None
+    """Seconds for which the running Corosync can block the healthy nodes after one failure."""
+    blocker: str | None = None
+    """Why this node must have the standard timers now."""
+    timers: Mapping[str, LockTimers] = field(default_factory=dict)
+    """By lock: what its present holder has published. Not recent enough to break a lock by."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,6 +62,8 @@ class ClusterView:
     """Nodes that a fence agent or the administrator confirmed to be off, and that have not returned."""
     stale: bool = False
     """The members and owners could not be refreshed. Only simulated: a real `ReadView` fails instead."""
+    fast: FastView | None = None
+    """None if fast failover was never configured. Only the daemons read it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -60,6 +60,16 @@ def read_trust(host: Host, powered_off: Collection[str]) -> QuorumTrust:
     return assess_trust(ballot, powered_off)
 
 
+def why_no_failover(host: Host) -> str | None:
+    """Return why no node can fail and leave the others a majority, or None. Raises CfsError."""
+    config = read_vote_config(host)
+    if config is None or len(config.votes) < 2:
+        return "the cluster has only one node"
+    if len(config.votes) == 2 and not config.device_votes:
+        return "two nodes need a QDevice for it; see 'pvecm qdevice setup'"
+    return None
+
+
 def read_vote_config(host: Host) -> VoteConfig | None:
     """Return the votes in the file that Corosync reads, or None without a cluster. Raises CfsError."""
     try:

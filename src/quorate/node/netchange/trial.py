@@ -17,11 +17,13 @@ from dataclasses import asdict
 from typing import Final
 
 from quorate.base.durable import sync_directory, write_file
+from quorate.base.errors import raising
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.base.process.commands import CommandError
 from quorate.base.process.units import in_unit, is_systemd_running
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
+from quorate.cfs.ha_timers import PAUSE_SECONDS, pause_fast_failover
 from quorate.config.lines import decode
 from quorate.corosync.conf import ConfError, node_links, parse
 from quorate.node.files import HostFileError, changing, read_file, replace_file
@@ -49,6 +51,8 @@ def apply(settings: Settings, seconds: int = DEFAULT_SECONDS) -> None:
     with _trial_lock(host, 0), _ignoring_hangups():
         _roll_back(host)  # a trial left by a process that has just died
         evidence = witnesses.gather(host, _member_addresses(host))
+        with raising(HostFileError, CfsError):
+            pause_fast_failover(host.cfs, "a change of the network", seconds + PAUSE_SECONDS)
         before, after = _begin(host)
         try:
             _try_out(host, before, after, evidence, seconds)

@@ -15,6 +15,7 @@ from quorate.api.operations.cluster.availability.ha import OPERATIONS
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
 from quorate.cli.commands.ha_manager import output
+from quorate.cli.commands.ha_manager.fast_failover import fast_failover_commands
 from quorate.cli.commands.ha_manager.fencing import fencing_commands
 from quorate.cli.commands.ha_manager.protection import protection_commands
 from quorate.cli.commands.ha_manager.waiting import STALL_SECONDS, WAIT, Follower, Request, await_first_report
@@ -74,7 +75,7 @@ def build_tree(settings: Settings) -> CommandTree:
         operation_command(settings, name, each, _BY_NAME[each.operation], group=2)
         for name, each in _PLAIN.items()
     )
-    fencing = fencing_commands(settings, group=3)
+    fencing = [*fencing_commands(settings, group=3), *fast_failover_commands(settings, group=3)]
     return tree_with_help(
         PROGRAM, [*_reports(settings), *_requests(settings), *plain, *fencing, what_if_command(settings)]
     )

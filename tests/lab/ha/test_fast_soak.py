@@ -1,0 +1,73 @@
+"""With fast failover, CPU and disk load, single link failures, restarts and an upgrade reset no node.
+
+It takes an hour, or ``QUORATE_SOAK_MINUTES``. Each kind of event happens at least once.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from random import Random
+
+import pytest
+
+from lab.cluster import wait_writable
+from lab.guests.ha import HaCluster
+from tests.lab.ha.support_faults import keep_running
+from tests.lab.ha.support_ha import NODE_FAILURE, run_maintainer_script
+from tests.support.seeds import seed_of_run
+
+SECONDS = 60 * float(os.environ.get("QUORATE_SOAK_MINUTES", "60"))
+pytestmark = [pytest.mark.long, pytest.mark.timeout(SECONDS + 1800)]
+
+LOAD = {
+    "cpu": "while :; do :; done",
+    "disk": "while dd if=/dev/zero of=/var/lib/soak bs=1M count=128 conv=fsync status=none; do :; done",
+}
+UNITS = ("corosync", "pve-cluster", "pve-ha-lrm", "pve-ha-crm")
+LINK_SECONDS = 25
+"""Longer than the short timeout and the device's together."""
+
+
+def test_load_and_routine_events_reset_nobody(new_cluster, tmp_path, allow_warnings):
+    allow_warnings(NODE_FAILURE)
+    ha, random = HaCluster(new_cluster(links=2, token=None), tmp_path), Random(seed_of_run(0))
+    vms = {node: ha.add_vm(100 + number, node) for number, node in enumerate(ha.nodes)}
+    ha.enable_fast_failover(*ha.nodes)
+    for node in ha.nodes:
+        for name, script in LOAD.items():
+            node.run(["systemd-run", f"--unit=soak-{name}", "sh", "-c", script])
+
+    def fail_link(node, link):
+        ha.lab.cut(node.name, link)
+        keep_running(ha, vms, LINK_SECONDS)
+        ha.lab.heal()
+
+    def fail_switch(_, link):
+        ha.lab.split([[node.name] for node in ha.nodes], link)
+        keep_running(ha, vms, LINK_SECONDS)
+        ha.lab.heal()
+
+    def restart(node, unit):
+        node.run(["systemctl", "restart", unit], timeout=300)
+
+    def upgrade(node, version):
+        run_maintainer_script(node, "prerm", "upgrade", version)
+        run_maintainer_script(node, "postinst", "configure", version)
+
+    links = [(event, link) for event in (fail_link, fail_switch) for link in (0, 1)]
+    planned = [*((restart, unit) for unit in UNITS), (upgrade, "0.4.0")]
+    pending, end = planned + links, time.monotonic() + SECONDS
+    while pending or time.monotonic() < end:
+        # Planned work pauses fast failover for a minute, so it is the exception
+        event, argument = pending.pop() if pending else random.choice(links * 4 + planned)
+        node = random.choice(ha.nodes)
+        print(f"{time.strftime('%X')} {event.__name__} {argument} on {node.name}", flush=True)
+        event(node, argument)
+        wait_writable(node)
+        ha.wait_fast(*ha.nodes)
+        keep_running(ha, vms, LINK_SECONDS)
+    for node, vm in vms.items():
+        assert all(node.is_active(f"soak-{name}") for name in LOAD)
+        vm.verify(node)
+    assert ha.lab.watchdog_resets() == {}
