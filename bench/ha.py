@@ -9,6 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from bench import lines
+from bench.ha_fast import fast_failover
 from bench.measure import Figures, Report
 from lab import Lab, LabError, Node, wait_for
 from lab.cluster import form_cluster, wait_started
@@ -21,7 +22,13 @@ QUIET_SECONDS = 35.0
 
 
 def ha(figures: Figures, rounds: int, report: Report, *, only: str = "") -> None:
-    """Measure each line with ``only`` in its name, on three nodes with Corosync's default timeouts."""
+    """Measure each line with ``only`` in its name, with Corosync's default timeouts."""
+    if not only.startswith("fast"):
+        _standard(figures, rounds, report, only)
+    fast_failover(figures, rounds, report, only)
+
+
+def _standard(figures: Figures, rounds: int, report: Report, only: str) -> None:
     report("a cluster for HA")
     with tempfile.TemporaryDirectory(prefix="quorate-bench-") as directory, Lab(nodes=3) as lab:
         form_cluster(lab, token=None)

@@ -281,6 +281,16 @@ HA_FAILOVER = {
     for by_power in (False, True)
     for is_master in (False, True)
 }
+HA_FAST = {
+    (qdevice, is_master): Line(
+        f"fast, {'QDevice' if qdevice else 'three nodes'}, {'master' if is_master else 'other node'}",
+        "s",
+        Goal(45 if qdevice else 37),
+    )
+    for qdevice in (False, True)
+    for is_master in (False, True)
+}
+HA_FAST_LOSS = Line("fast, QDevice, lost writes", "s", Goal(15))
 HA_COMMANDS = {name: Line(f"HA command: {name}", "s", Goal(2)) for name in ("start", "stop", "migrate")}
 HA_DORMANT = {f"pve-ha-{name}": Line(f"RSS, {name} without HA", "MiB", None) for name in ("crm", "lrm")}
 HA_ACTIVE = {unit: Line(f"RSS, {unit}", "MiB", None) for unit in (*HA_DORMANT, "watchdog-mux")}
@@ -323,6 +333,8 @@ ONCE = (
     *(line for group in STORAGE.values() for line in group.values()),
     *FREE.values(),
     *(line for group in (HA_FAILOVER, HA_COMMANDS, HA_DORMANT, HA_ACTIVE) for line in group.values()),
+    *HA_FAST.values(),
+    HA_FAST_LOSS,
     *(line for group in RESTS.values() for line in group),
 )
 """Measured on the lab only: they restart daemons or need more than one node."""
