@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Final
 from urllib.parse import quote
 
 from quorate.base.records import Record
 from quorate.base.settings import Settings
+from quorate.tasks import TaskStore, Upid, UpidError, task_status
 
 JOURNAL: Final = "/var/lib/vzdump"
 """The directory of `journal`, which the scheduler watches without importing that module."""
@@ -46,6 +47,19 @@ def read_state(settings: Settings, job: str) -> JobState | None:
             **{key: data[key] for key, kind in _TYPES.items() if isinstance(data.get(key), kind)}
         )
     )
+
+
+def with_result(settings: Settings, state: JobState) -> JobState:
+    """Add the result of a task that has ended since the state was saved."""
+    if state.state != "started":
+        return state
+    try:
+        upid = Upid.parse(state.upid or "")
+    except UpidError:
+        return replace(state, state="stopped", msg="unexpected status")
+    if upid.is_running():
+        return state
+    return replace(state, state="stopped", msg=task_status(TaskStore(settings).log_path(upid)))
 
 
 def write_state(settings: Settings, job: str, state: JobState) -> None:

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from functools import lru_cache
 from typing import Any, Final
 
-from quorate.backup.job_state import read_state
+from quorate.backup.job_state import read_state, with_result
 from quorate.backup.jobs import read_jobs
 from quorate.base.process.commands import run_command
 from quorate.doctor.checks.table import SLOW
@@ -39,7 +39,7 @@ def collect_facts(host: Host, missing_archives: Mapping[str, int]) -> NodeFacts:
         backup_runs={
             name: (state.time, (state.error or "OK")[:MAX_RESULT] if state.state == "stopped" else "running")
             for name in read_jobs(host.cfs, with_cron=False)
-            if (state := read_state(settings, name)) and state.time
+            if (saved := read_state(settings, name)) and (state := with_result(settings, saved)).time
         },
         deliveries=_deliveries(host, reach),
         can_notify=reach.blocker(health_event(host, "", "", Severity.ERROR)) is None,

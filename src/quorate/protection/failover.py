@@ -56,7 +56,9 @@ class Failovers:
         if (forecast := forecasts.get(sid)) is None:
             return answers.unknown("it has just moved")
         if forecast.target is None:
-            return answers.stays_down(forecast.reason)
+            return answers.stays_down(
+                forecast.reason.replace("no recovery node found", "no node can take it")
+            )
         return self._on_target(vmid, forecast, forecast.target, seconds)
 
     def _on_target(self, vmid: int, forecast: GuestForecast, target: str, seconds: int) -> Answer:

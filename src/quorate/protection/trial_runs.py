@@ -31,7 +31,7 @@ def measure_job(host: Host, job_id: str, max_loss: int) -> None:
     for _ in range(MAX_TRIALS):
         _run(host, job, verbose=False)
         state = States(host.settings).of(job)
-        duration, freeze = state.duration or 0.0, getattr(state, "freeze", None) or 0.0
+        duration, freeze = state.duration or 0.0, state.freeze or 0.0
         host.out.line(f"  a run took {duration:.1f} s" + (f", {freeze:.2f} s of it frozen" if freeze else ""))
         if (problem := unsustainable(max_loss, duration, freeze)) is None:
             return

@@ -9,7 +9,14 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from quorate.backup.job_state import JOURNAL, JobState, read_state, remove_other_states, write_state
+from quorate.backup.job_state import (
+    JOURNAL,
+    JobState,
+    read_state,
+    remove_other_states,
+    with_result,
+    write_state,
+)
 from quorate.backup.jobs import next_run, read_jobs
 from quorate.base.failures import Failures
 from quorate.base.settings import Settings
@@ -17,7 +24,7 @@ from quorate.config.backup.jobs import Job
 from quorate.node.host import Host
 from quorate.scheduler.planner import Spawner
 from quorate.schema.permissions import ROOT
-from quorate.tasks import TaskError, TaskStore, Upid, UpidError, start_worker, task_status
+from quorate.tasks import TaskError, Upid, start_worker
 
 _log = logging.getLogger(__name__)
 
@@ -90,18 +97,10 @@ class BackupPlanner:
             state = replace(state, time=min(state.time, now), updated=now)
         if state.state == "starting":
             state = replace(state, state="stopped", msg="the scheduler stopped before the task began")
-        elif state.state == "started" and (result := self._result(state.upid)) is not None:
-            state = replace(state, state="stopped", msg=result)
+        state = with_result(self._host.settings, state)
         if state != stored:
             self._write(job, state)
         return state
-
-    def _result(self, task: str | None) -> str | None:
-        try:
-            upid = Upid.parse(task or "")
-        except UpidError:
-            return "unexpected status"
-        return None if upid.is_running() else task_status(TaskStore(self._host.settings).log_path(upid))
 
     def _write(self, job: Job, state: JobState) -> None:
         what = f"save the state of backup job '{job.id}'"

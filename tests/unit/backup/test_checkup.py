@@ -129,7 +129,7 @@ def test_guest_without_any_backup_is_overdue_once_its_job_was_due_twice(world):
 def test_job_that_died_is_reported_until_its_guests_have_a_newer_backup(world):
     host, now = host_of(world), int(time.time())
     (world.mount / "jobs.cfg").write_text("vzdump: a\n\tschedule daily\n\tvmid 100\n\tstorage nas\n")
-    write_state(host.settings, "a", JobState(state="stopped", time=now - 60, msg="unexpected status"))
+    write_state(host.settings, "a", JobState(state="started", time=now - 60))
     assert findings(host) == [("BACKUP_JOB_FAILED", "job 'a' on n1: unexpected status")]
     status.record_success(host.cfs, 100, now, "nas:backup/x", "n1")
     assert findings(host) == []

@@ -67,7 +67,9 @@ def test_job_waits_for_its_previous_task(world, monkeypatch):
     node.run(0, 3)
     state = read_state(node.host.settings, "nightly")
     write_state(node.host.settings, "nightly", replace(state, state="started", upid="task"))
-    monkeypatch.setattr(backups.BackupPlanner, "_result", lambda *_: "OK" if node.hour >= 28 else None)
+    monkeypatch.setattr(
+        backups, "with_result", lambda _, old: replace(old, state="stopped") if node.hour >= 28 else old
+    )
     node.run(3, 40)
     assert node.starts == [2, 28]
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 
 from quorate.access.directory import directory_of
-from quorate.backup.job_state import read_state
+from quorate.backup.job_state import JobState, read_state, with_result
 from quorate.backup.jobs import hidden_job_problems, next_run, read_jobs
 from quorate.backup.log import TIME_FORMAT
 from quorate.backup.options import Options
@@ -100,8 +100,8 @@ def _job_troubles(host: Host, jobs: Mapping[str, Job], guests: Sequence[Protecti
 
 def _run_trouble(host: Host, job: Job, guests: Sequence[Protection]) -> Trouble | None:
     """Report a failed run whose damage no guest's record shows, as after a power cut."""
-    state = read_state(host.settings, job.id)
-    if state is None or state.error is None or job.values.get("node", host.node).lower() != host.node.lower():
+    state = with_result(host.settings, read_state(host.settings, job.id) or JobState())
+    if state.error is None or job.values.get("node", host.node).lower() != host.node.lower():
         return None
     records = [guest.backup for guest in guests if job.id in guest.jobs]
     missed = any(each.error is None and (each.time or 0) < state.time for each in records)

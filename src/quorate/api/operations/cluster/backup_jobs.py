@@ -220,7 +220,9 @@ _JOB: Final = Object(
         "enabled": Integer(description="Whether it is enabled.", enum=(0, 1)),
         "schedule": String(description="When it runs.", optional=True),
         "next-run": Integer(description="Its next start; only in the list.", unit="epoch", optional=True),
-        "last-run": Integer(description="Its last start; only in the list.", unit="epoch", optional=True),
+        "last-run": Integer(
+            description="Its last scheduled start, in the list.", unit="epoch", optional=True
+        ),
         "last-result": String(description="'OK', 'running', or each node's error.", optional=True),
         "error": String(description="Its unusable lines, because of which it fails.", optional=True),
     },
