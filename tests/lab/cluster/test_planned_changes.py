@@ -46,7 +46,7 @@ def wait_votes(node: Node, *lines: str) -> None:
 
 @pytest.mark.long
 def test_a_qdevice_without_its_server_is_taken_back(lab: Lab, allow_warnings: Callable[[str], None]) -> None:
-    allow_warnings("corosync-qdevice")
+    allow_warnings("corosync-qdevice|lacks the QDevice's vote")  # if the attempt takes more than a minute
     n1, n2, server, _ = lab.nodes
     server.run(["systemctl", "stop", "corosync-qnetd"])
     said = refused(n1, "qdevice", "setup", server.address())
