@@ -68,7 +68,13 @@ PLACES: Final = {
 
 VMIDS: Final = {"qemu": "100", "lxc": "101"}
 
+_FINDING: Final = {"code": "NODE_SILENT", "subject": f"node/{NODE}"}
+_MUTE: Final = {**_FINDING, "reason": "no daemon runs here", "until": "1d"}
+
 SELDOM_VALID: Final = {
+    "POST /cluster/health/mutes": _MUTE,
+    "POST /cluster/ha/protect": {"vmids": "100"},
+    "POST /cluster/ha/unprotect": {"vmids": "100"},
     "POST /nodes/{node}/qemu/{vmid}/move_disk": {"disk": "scsi0", "storage": "local"},
     "POST /nodes/{node}/qemu/{vmid}/clone": {"newid": "987"},
     "POST /nodes/{node}/lxc/{vmid}/clone": {"newid": "987"},
@@ -144,6 +150,11 @@ def right_calls(password: str, console_ticket: str, running: str) -> list[Call]:
     levels = ("/cluster", "/nodes/{node}", "/nodes/{node}/qemu/{vmid}", "/nodes/{node}/lxc/{vmid}")
     return [
         *(call for level in levels for call in _firewall_calls(f"{level}/firewall")),
+        ("POST /cluster/health/mutes", {}, _MUTE),
+        ("GET /cluster/health", {}, {}),
+        ("DELETE /cluster/health/mutes", {}, _FINDING),
+        ("POST /cluster/health/refresh", {}, {}),
+        ("GET /cluster/protection/{vmid}", {"vmid": "100"}, {}),
         ("POST /access/ticket", {}, {"username": "admin@pve", **confirmed}),
         (
             "POST /access/vncticket",
@@ -375,6 +386,10 @@ WITHOUT_SUCCESS: Final = {
     "DELETE /cluster/ha/fencing/devices/{device}/nodes/{node}": _FENCING,
     "POST /cluster/ha/fencing/test": _FENCING,
     "POST /cluster/ha/fencing/confirm-off": _FENCING,
+    **dict.fromkeys(
+        ("GET /cluster/ha/protect", "POST /cluster/ha/protect", "POST /cluster/ha/unprotect"),
+        "needs a cluster; test_protect.py has one",
+    ),
     "GET /cluster/ha/status/what-if": "needs the name of a node; test_what_if.py has it",
     **{
         call.replace(" ", " /cluster/ha/"): "needs guests or old groups; test_ha_operations.py has them"
