@@ -9,6 +9,7 @@ import { useRights } from "../api/rights";
 import { go } from "../app/useRoute";
 import { guestNames } from "../logic/ha";
 import { Failure } from "../shared/Failure";
+import { FastFailover } from "./FastFailover";
 import { Fencing } from "./Fencing";
 import { Manager } from "./Manager";
 import { Nodes } from "./Nodes";
@@ -51,6 +52,7 @@ export default function HighAvailability({ tab, live }: { tab: string; live: Liv
         {part === "ha-rules" && <Rules view={view} />}
         {part === "ha-preview" && <WhatIf view={view} />}
         {part === "ha-fencing" && <Fencing view={view} />}
+        {part === "ha-fencing" && <FastFailover view={view} />}
       </div>
     </>
   );

@@ -118,6 +118,7 @@ const PRESENT: Readonly<Record<string, string>> = {
   prunebackups: "Prune backups",
   hastart: "Request HA start of guest",
   hastop: "Request HA stop of guest",
+  hafastfailover: "Configure fast failover",
   hamigrate: "Request HA migration of guest",
   migrateall: "Migrate all guests",
   vncproxy: "Console of guest",
