@@ -76,9 +76,9 @@ def build_tree(settings: Settings) -> CommandTree:
         for name, each in _PLAIN.items()
     )
     fencing = [*fencing_commands(settings, group=3), *fast_failover_commands(settings, group=3)]
-    return tree_with_help(
-        PROGRAM, [*_reports(settings), *_requests(settings), *plain, *fencing, what_if_command(settings)]
-    )
+    commands = [*_reports(settings), *_requests(settings), *plain, *fencing, what_if_command(settings)]
+    older = [command.name for command in commands if not command.name.startswith("fast-failover")]
+    return tree_with_help(PROGRAM, commands, older)
 
 
 def _reports(settings: Settings) -> Iterator[Command]:
