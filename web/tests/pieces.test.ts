@@ -151,12 +151,12 @@ describe("small things", () => {
     ]);
   });
 
-  it("an axis tells its ends apart in few letters", () => {
+  it("an axis is labelled with the time, the day or the month", () => {
     const noon = new Date(2026, 10, 29, 12, 5, 30).getTime() / 1000;
     expect(axisTime(noon, 4200)).toBe("12:05");
-    expect(axisTime(noon, 86_400)).toBe("11-29 12:05");
-    expect(axisTime(noon, 604_800)).toBe("2026-11-29");
-    expect([axisTime(undefined, 0), axisTime(undefined, 86_400), axisTime(undefined, 604_800)]).toEqual(["–", "–", "–"]);
+    expect(axisTime(noon, 86_400)).toBe("12:05");
+    expect(axisTime(noon, 604_800)).toBe("11-29");
+    expect(axisTime(noon, 31_536_000)).toBe("2026-11");
   });
 
   it("routes survive the address bar", () => {

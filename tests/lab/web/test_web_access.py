@@ -101,11 +101,12 @@ def test_a_user_sees_what_the_role_on_a_path_allows(browser: Browser, node: Node
     expect(tree.get_by_role("treeitem", name=re.compile("database-1"))).to_have_count(0)
     tabs = page.get_by_role("navigation", name="Datacenter", exact=True)
     expect(tabs.get_by_role("tab", name="Summary")).to_be_visible()
-    for hidden in ("Cluster", "Options"):
+    for hidden in ("Cluster", "Settings"):
         expect(tabs.get_by_role("tab", name=hidden, exact=True)).to_have_count(0)
     bob.picture("22-few-rights")
     bob.go("node/n1/services")
-    expect(page.get_by_role("alert")).to_contain_text("Permission check failed")
+    expect(page.get_by_text("requires the privilege Sys.Audit on /nodes/n1")).to_be_visible()
+    expect(page.get_by_role("tab")).to_have_text(["Summary", "Replication", "Logs"])
     assert bob.barriers() == []
     bob.picture("22-refused")
     assert bob.faults == []

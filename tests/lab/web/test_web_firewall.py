@@ -87,7 +87,9 @@ def test_rules_are_edited_ordered_explained_counted_and_logged(lab, log_in):
     look_at(person, "firewall-rules")
     person.go("node/n1/firewall")
     open_part(page, "Log")
-    expect(table_row(page, "Firewall log", "DPT=8080")).to_contain_text("REJECT")
+    page.reload()  # the sub-tab is in the address
+    page.get_by_label("Filter the log").fill("port:8080")
+    expect(table_row(page, "Firewall log", "8080")).to_contain_text("REJECT")
     look_at(person, "firewall-log")
 
 

@@ -216,7 +216,7 @@ def test_every_page_fits_a_phone_and_keeps_nobody_out(
     for where, tab in places[::stride]:
         place = f"{where}/{tab}"
         person.go(place)
-        shown = person.page.get_by_role("tab", selected=True)
+        shown = person.page.get_by_role("tab", selected=True).last
         expect(shown).to_have_attribute("href", re.compile(rf"#/{place}$"))
         expect(shown).to_be_in_viewport(ratio=0.95)
         expect(person.page.get_by_role("progressbar", name=re.compile("^Loading"))).to_have_count(0)

@@ -10,9 +10,8 @@ import re
 import pytest
 from playwright.sync_api import expect
 
-from tests.lab.web.support_web import barriers
 from tests.real.api.api_host import PASSWORDS
-from tests.real.web.web_forms import check_layout, fill, open_dialog, row_action, submit, table_row
+from tests.real.web.web_forms import fill, look_at, open_dialog, row_action, submit, table_row
 from tests.real.web.web_page import a_cluster
 
 pytestmark = [pytest.mark.real, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
@@ -53,13 +52,18 @@ def search_for(page, text):
     return page.get_by_role("listbox", name="Matches").get_by_role("option")
 
 
-def look_at(visitor, name):
-    """Check the layout, and take a picture in dark mode as well."""
-    check_layout(visitor, name)
-    visitor.page.emulate_media(color_scheme="dark")
-    visitor.picture(f"{name}-dark")
-    assert barriers(visitor.page) == []
-    visitor.page.emulate_media(color_scheme="light")
+@pytest.mark.long
+def test_search_queries_running_guests_for_a_dynamic_address(visitor, page):
+    nic = {"name": "eth0", "ip-addresses": [{"ip-address": "192.0.2.9"}]}
+    visitor.answer("/cluster/guest-addresses", [])
+    visitor.answer("/nodes/n1/qemu/100/agent/network-get-interfaces", {"result": [nic]})
+    visitor.open("datacenter/roles")
+    expect(page.get_by_role("treeitem", name="backups")).to_be_visible()
+    matches = search_for(page, "192.0.2.9")
+    expect(page.get_by_text("0 matches. Only static addresses are known.")).to_be_visible()
+    page.get_by_role("button", name="Query running guests").click()
+    expect(matches).to_contain_text("100 (web)")
+    look_at(visitor, "search-address")
 
 
 def test_search_opens_every_kind_of_resource_by_keyboard(visitor, page):
@@ -177,9 +181,10 @@ def test_bulk_start_retries_only_the_node_that_failed(visitor, page):
 
 @pytest.mark.long
 def test_auditor_is_offered_no_guest_or_pool_action(host, visitor, page):
-    visitor.open("datacenter/summary", host.login("alice@pve", PASSWORDS["alice"]))
-    expect(table_row(page, "Guests", "mail")).to_be_visible()
+    visitor.open("datacenter/users", host.login("alice@pve", PASSWORDS["alice"]))
     expect(page.get_by_role("tab", name="Pools")).to_be_visible()  # so the privileges have been read
+    visitor.go("datacenter/summary")
+    expect(table_row(page, "Guests", "mail")).to_be_visible()
     expect(page.get_by_role("checkbox")).to_have_count(0)
     actions = page.get_by_role("button", name=re.compile("^(Create|Start|Shut down|Migrate|Edit|Actions)"))
     expect(actions).to_have_count(0)

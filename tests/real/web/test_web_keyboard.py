@@ -137,6 +137,8 @@ def test_the_tree_is_walked_by_arrows_and_a_node_is_opened(visitor: Visitor) -> 
     keys.press("Shift+Tab")
     keys.press("Tab")  # the tree is one stop, and it is where one was
     expect(items["n2"]).to_be_focused()
+    tab_to(page, page.get_by_role("tab", name="System", exact=True))
+    keys.press("Enter")
     tab_to(page, page.get_by_role("tab", name="Certificates"))
     keys.press("Enter")
     expect(page).to_have_url(re.compile("#/node/n2/certificates$"))

@@ -198,6 +198,8 @@ def test_an_auditor_gets_no_buttons_that_fail(host: ApiHost, visitor: Visitor) -
     visitor.go(f"node/{host.node}/network")
     expect(page.get_by_role("grid", name="Network interfaces")).to_contain_text("eth0")
     expect(page.get_by_role("button", name=re.compile("^(Actions: |Add )"))).to_have_count(0)
+    page.get_by_role("tab", name="Logs").click()
+    expect(page.get_by_role("tab", name="Task History")).to_be_visible()
     expect(page.get_by_role("tab", name="System Log")).to_have_count(0)
 
 

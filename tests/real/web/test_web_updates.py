@@ -54,4 +54,6 @@ def test_auditor_has_no_updates_tab(visitor, host):
     with page.expect_response("**/access/permissions*"):
         visitor.open(f"node/{host.node}/updates", host.login("alice@pve", PASSWORDS["alice"]))
     expect(page.get_by_role("heading", name="Now")).to_be_visible()
+    page.get_by_role("tab", name="System", exact=True).click()
+    expect(page.get_by_role("tab", name="Services")).to_be_visible()
     expect(page.get_by_role("tab", name="Updates")).to_have_count(0)

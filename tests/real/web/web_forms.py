@@ -43,3 +43,12 @@ def check_layout(visitor, name):
     problems = barriers(visitor.page)
     assert not problems, problems
     visitor.pictures(name)
+
+
+def look_at(visitor, name):
+    """Check the layout, and take a picture in dark mode as well."""
+    check_layout(visitor, name)
+    visitor.page.emulate_media(color_scheme="dark")
+    visitor.picture(f"{name}-dark")
+    assert barriers(visitor.page) == []
+    visitor.page.emulate_media(color_scheme="light")

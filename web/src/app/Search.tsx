@@ -7,11 +7,12 @@ import { useEffect, useId, useMemo, useState, type KeyboardEvent as ReactKeyboar
 
 import { useLive } from "../api/live";
 import { formatRoute } from "../logic/route";
-import { search } from "../logic/search";
+import { addressIn, search } from "../logic/search";
 import { resourceItem } from "../logic/tree";
 import { useFocusBack } from "../shared/useFocusBack";
 import { Tags } from "../tags/Tags";
 import { ResourceIcon } from "./ResourceIcon";
+import { useAddresses } from "./useAddresses";
 import { go } from "./useRoute";
 
 const MAX_RESULTS = 20;
@@ -51,7 +52,9 @@ function SearchDialog({ onClose }: { onClose: () => void }): ReactElement {
   const [query, setQuery] = useState("");
   // By ID, not by position: the results change with the cluster
   const [activeId, setActiveId] = useState<string>();
-  const { best, total } = useMemo(() => search(live.resources, query, MAX_RESULTS), [live.resources, query]);
+  const prefix = addressIn(query);
+  const { addresses, coverage, queryGuests } = useAddresses(live, prefix !== undefined);
+  const { best, total } = useMemo(() => search(live.resources, query, MAX_RESULTS, addresses), [live.resources, query, addresses]);
   const active = Math.max(0, best.findIndex((resource) => resource.id === activeId));
 
   const onKey = (event: ReactKeyboardEvent): void => {
@@ -82,7 +85,7 @@ function SearchDialog({ onClose }: { onClose: () => void }): ReactElement {
             aria-expanded={best.length > 0}
             aria-controls={id}
             aria-activedescendant={best.length > 0 ? `${id}-${active}` : undefined}
-            placeholder="Name, ID, tag, pool, storage or node"
+            placeholder="Name, ID, IP address, tag, pool, storage or node"
             autoComplete="off"
             autoFocus
             value={query}
@@ -100,19 +103,28 @@ function SearchDialog({ onClose }: { onClose: () => void }): ReactElement {
           {best.map((resource, index) => {
             const item = resourceItem(resource);
             const place = item.level === 3 ? [resource.node, resource.pool && `pool ${resource.pool}`] : [];
+            const address = prefix && addresses.get(item.id)?.find((own) => own.startsWith(prefix));
             return (
               <a key={item.id} id={`${id}-${index}`} role="option" aria-selected={index === active} tabIndex={-1} href={formatRoute(item.route)} onClick={onClose}>
                 <ResourceIcon item={item} />
                 <span className="q-tree-label">{item.label}</span>
                 {resource.tags && <Tags tags={resource.tags} />}
-                <span className="q-tree-word">{[...place, item.word].filter(Boolean).join(" · ")}</span>
+                <span className="q-tree-word">{[address, ...place, item.word].filter(Boolean).join(" · ")}</span>
               </a>
             );
           })}
         </div>
         <p role="status" className="q-subtle">
           {status}
+          {prefix && `. ${coverage}`}
         </p>
+        {prefix && queryGuests && (
+          <div>
+            <Button variant="link" isInline onClick={queryGuests}>
+              Query running guests
+            </Button>
+          </div>
+        )}
       </ModalBody>
     </Modal>
   );

@@ -108,9 +108,9 @@ export function Shell({ session }: { session: Session }): ReactElement {
           <Boundary place={formatRoute(route)} what="The page">
             <Suspense fallback={<Spinner className="q-waiting" aria-label="Loading the page" />}>
               {route.place === "datacenter" && <DatacenterPage tab={route.tab} live={live} />}
-              {route.place === "node" && <NodePage key={route.node} node={route.node} tab={route.tab} live={live} />}
+              {route.place === "node" && <NodePage key={route.node} node={route.node} live={live} />}
               {route.place === "pool" && <PoolPage key={route.pool} pool={route.pool} tab={route.tab} live={live} />}
-              {route.place === "guest" && <GuestPage key={route.id} id={route.id} tab={route.tab} live={live} />}
+              {route.place === "guest" && <GuestPage key={route.id} id={route.id} live={live} />}
               {route.place === "storage" && <StoragePage key={`${route.node}/${route.storage}`} node={route.node} storage={route.storage} tab={route.tab} live={live} />}
             </Suspense>
           </Boundary>

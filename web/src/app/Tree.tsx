@@ -150,7 +150,8 @@ export function Tree({ live, route, onChoose }: Props): ReactElement {
                 <ResourceIcon item={item} />
                 <span className="q-tree-label">{item.label}</span>
                 {item.tags && <TreeTags tags={item.tags} />}
-                {item.word !== "" && <span className="q-tree-word">{item.word}</span>}
+                {/* The usual state leaves its room to the tags */}
+                {item.word !== "" && <span className={item.word === "running" ? "pf-v6-screen-reader" : "q-tree-word"}>{item.word}</span>}
               </a>
             </li>
           ))}

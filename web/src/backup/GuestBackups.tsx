@@ -1,4 +1,4 @@
-/* A guest's Backups tab: its backups on all storages of its node, and making one now. */
+/* A guest's Backups tab: its backups on the storages of all nodes, and making one now. */
 
 import { Button } from "@patternfly/react-core";
 import { useState, type ReactElement } from "react";
@@ -14,45 +14,50 @@ import { COMPRESSIONS, MODES } from "../logic/backup";
 import { guestLabel } from "../logic/bulk";
 import { bytes, time } from "../logic/format";
 import { kindOf, nounOf } from "../logic/guest";
+import { onlineNodes } from "../logic/tree";
 import { DataTable } from "../shared/DataTable";
 import { CheckField, ChoiceField, TextField } from "../shared/fields";
 import { FormDialog } from "../shared/FormDialog";
 import { Columns } from "../shared/forms/layout";
-import { StorageField, useVolumes } from "../shared/forms/pickers";
+import { StorageField } from "../shared/forms/pickers";
 import { storageOf, useArchiveActions } from "./useArchiveActions";
+import { useGuestArchives } from "./useGuestArchives";
 
 type Vzdump = ParametersOf<"POST", "/nodes/{node}/vzdump">;
 
 export default function GuestBackups({ guest }: { guest: Resource }): ReactElement {
-  const node = guest.node ?? "";
+  const live = useLive();
+  const online = onlineNodes(live.members, live.resources).sort((one, other) => Number(other === guest.node) - Number(one === guest.node));
+  const offline = live.resources.flatMap(({ type, node = "" }) => (type === "node" && !online.includes(node) ? [node] : []));
   const [changes, setChanges] = useState(0);
   // Backups and removals are tasks
-  const ended = useLive().tasks.filter((task) => task.endtime && ["vzdump", "imgdel", "prunebackups"].includes(task.type));
-  const { volumes, problems } = useVolumes(node, "backup", { vmid: guest.vmid, revision: `${changes} ${ended.map((task) => task.upid).join()}` });
+  const ended = live.tasks.filter((task) => task.endtime && ["vzdump", "imgdel", "prunebackups"].includes(task.type));
+  const { archives, problems, isComplete } = useGuestArchives(String(guest.vmid), online, `${changes} ${ended.map((task) => task.upid).join()}`);
   const reload = (): void => setChanges((count) => count + 1);
-  const { actions, dialog } = useArchiveActions(node, reload);
+  const { actions, dialog } = useArchiveActions(reload);
   const [isAsked, setAsked] = useState(false);
   const mayStore = useRights().within("/storage", "Datastore.AllocateSpace");
   return (
     <>
       <div className="q-buttons">{mayStore && <Button onClick={() => setAsked(true)}>Back up now</Button>}</div>
       <Warnings texts={problems} variant="danger" />
+      <Warnings texts={offline.map((node) => `${node} is offline: backups on its local storages are not listed.`)} />
       {dialog}
       <DataTable
         label="Backups"
-        rows={volumes?.sort((one, other) => other.ctime - one.ctime)}
-        hasFailed={problems.length > 0}
-        rowKey={(row) => row.volid}
+        rows={isComplete || archives.length > 0 ? archives : undefined}
+        rowKey={(row) => `${row.node} ${row.volid}`}
         rowName={(row) => time(row.ctime)}
-        empty={problems.length > 0 ? "The other storages have none." : `The storages of ${node} have no backup of this ${nounOf(kindOf(guest))} that you may see.`}
+        empty={problems.length + offline.length > 0 ? "The other storages have none." : `No storage has a backup of this ${nounOf(kindOf(guest))} that you may see.`}
         columns={[
           { label: "Date", show: (row) => time(row.ctime), by: (row) => row.ctime },
           { label: "Storage", show: storageOf, by: storageOf },
+          { label: "Node", show: (row) => (row.isShared ? "shared" : row.node), by: (row) => (row.isShared ? "" : row.node) },
           { label: "Notes", show: (row) => [row.protected && "Protected.", row.notes].filter(Boolean).join(" ") || "–", isLong: true },
-          { label: "Format", show: (row) => row.format },
+          { label: "Format", show: (row) => row.format, onPhone: "hidden" },
           { label: "Size", show: (row) => bytes(row.size), by: (row) => row.size },
         ]}
-        actions={actions}
+        actions={(row) => actions(row.node, row)}
       />
       {isAsked && <BackupDialog guest={guest} onClose={() => setAsked(false)} />}
     </>

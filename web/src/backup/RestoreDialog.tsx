@@ -66,6 +66,11 @@ export function RestoreDialog({ node, archive, onClose }: ArchiveProps): ReactEl
     >
       {(errors) => (
         <>
+          {original && original.node !== node && (
+            <p>
+              This creates a new {noun} on {node}. To replace {noun} {original.vmid} instead, first migrate it from {original.node} to {node}.
+            </p>
+          )}
           {mayReplace && mayCreate && (
             <ChoiceField label="Target" value={wanted} onChange={setTarget} choices={[["new", `A new ${noun}`], ["replace", `Replace ${noun} ${guestLabel(original)}`]]} />
           )}

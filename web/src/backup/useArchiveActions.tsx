@@ -24,19 +24,19 @@ import { RestoreDialog, type ArchiveProps } from "./RestoreDialog";
 const REMOVE_SECONDS = 5;
 const DIALOGS = { Restore: RestoreDialog, "Show configuration": ConfigDialog, "Edit notes and protection": NotesDialog, Remove: RemoveDialog };
 
-export function useArchiveActions(node: string, onChange: () => void): { actions: (archive: Volume) => RowAction[]; dialog: ReactElement } {
+export function useArchiveActions(onChange: () => void): { actions: (node: string, archive: Volume) => RowAction[]; dialog: ReactElement } {
   const rights = useRights();
   const tasks = useTasks();
   const { resources } = useLive();
   const verify = useSubmit();
-  const [asked, setAsked] = useState<{ title: keyof typeof DIALOGS; archive: Volume }>();
+  const [asked, setAsked] = useState<{ title: keyof typeof DIALOGS; node: string; archive: Volume }>();
   const mayCreate = mayCreateGuest(rights, resources);
-  const actions = (archive: Volume): RowAction[] => {
+  const actions = (node: string, archive: Volume): RowAction[] => {
     const onStorage = (privilege: string): boolean => rights.on(`/storage/${storageOf(archive)}`, privilege);
     const mayBackUp = rights.on(`/vms/${archive.vmid ?? ""}`, "VM.Backup");
     if (!onStorage("Datastore.Allocate") && !(mayBackUp && onStorage("Datastore.AllocateSpace"))) return [];
     const isGuest = archive.subtype === "qemu" || archive.subtype === "lxc";
-    const ask = (title: keyof typeof DIALOGS): RowAction => ({ title, onClick: () => setAsked({ title, archive }) });
+    const ask = (title: keyof typeof DIALOGS): RowAction => ({ title, onClick: () => setAsked({ title, node, archive }) });
     const startVerify = async (): Promise<void> => tasks.open(await change("POST", "/nodes/{node}/vzdump/verify", { node, volume: archive.volid }));
     return [
       ...(isGuest && (mayBackUp || mayCreate) ? [ask("Restore")] : []),
@@ -54,7 +54,7 @@ export function useArchiveActions(node: string, onChange: () => void): { actions
   const dialog = (
     <>
       <Failure failure={verify.failure} title="The verification could not be started" />
-      {asked && Dialog && <Dialog node={node} archive={asked.archive} onClose={close} />}
+      {asked && Dialog && <Dialog node={asked.node} archive={asked.archive} onClose={close} />}
     </>
   );
   return { actions, dialog };

@@ -1,15 +1,13 @@
 /* The tabs of the datacenter. Those that need more rights than the user has are not there. */
 
-import { Spinner, Tab, Tabs, TabTitleText, Title } from "@patternfly/react-core";
-import { Suspense, type ReactElement } from "react";
+import { Title } from "@patternfly/react-core";
+import type { ReactElement } from "react";
 
 import type { Live } from "../api/live";
 import { useRights } from "../api/rights";
 import { may } from "../api/session";
-import { go } from "../app/useRoute";
-import { Boundary } from "../shared/Boundary";
 import { lazy } from "../shared/lazy";
-import { useTabInView } from "../shared/useTabInView";
+import { PageTabs } from "../shared/PageTabs";
 import { Summary } from "./Summary";
 
 const Cluster = lazy(() => import("./Cluster"));
@@ -27,60 +25,45 @@ const Tokens = lazy(() => import("../access/Tokens"));
 const Groups = lazy(() => import("../access/Groups"));
 const Roles = lazy(() => import("../access/Roles"));
 const Permissions = lazy(() => import("../access/Permissions"));
+const Realms = lazy(() => import("../access/Realms"));
 const TaskList = lazy(() => import("../tasks/TaskList"));
 const ClusterLog = lazy(() => import("../tasks/ClusterLog"));
 
 export function DatacenterPage({ tab, live }: { tab: string; live: Live }): ReactElement {
   const rights = useRights();
   const audit = may("dc", "Sys.Audit");
-  const tabs: [key: string, label: string, show: () => ReactElement][] = [["summary", "Summary", () => <Summary live={live} />]];
-  if (audit) {
-    tabs.push(["cluster", "Cluster", () => <Cluster live={live} />]);
-    tabs.push(["options", "Options", () => <Options />]);
-    tabs.push(["ha", "HA", () => <HighAvailability tab={tab} live={live} />]);
-    tabs.push(["backup", "Backup", () => <Backup live={live} />]);
-    tabs.push(["firewall", "Firewall", () => <Firewall place={{ level: "cluster" }} />]);
-  }
-  if (["Datastore.Audit", "Datastore.AllocateSpace"].some((privilege) => may("storage", privilege))) {
-    tabs.push(["storage", "Storage", () => <Storages live={live} />]);
-  }
-  if (may("vms", "VM.Audit")) tabs.push(["replication", "Replication", () => <Replication live={live} />]);
-  if (["Mapping.Audit", "Mapping.Modify", "Mapping.Use"].some((privilege) => may("mapping", privilege))) {
-    tabs.push(["mappings", "Mappings", () => <Mappings live={live} />]);
-    tabs.push(["notifications", "Notifications", () => <Notifications />]);
-  }
-  if (rights.within("/pool", "Pool.Audit")) tabs.push(["pools", "Pools", () => <Pools live={live} />]);
-  tabs.push(["tasks", "Tasks", () => <TaskList live={live} />]);
-  tabs.push(["log", "Cluster log", () => <ClusterLog />]);
-  tabs.push(["users", "Users", () => <Users />]);
-  tabs.push(["tokens", "API Tokens", () => <Tokens />]);
-  tabs.push(["groups", "Groups", () => <Groups />]);
-  tabs.push(["roles", "Roles", () => <Roles />]);
-  tabs.push(["permissions", "Permissions", () => <Permissions />]);
-  // "ha-rules" is a part of the tab "ha"
-  const present = tabs.find(([key]) => key === tab.split("-")[0]) ?? tabs[0];
-  useTabInView(present?.[0]);
+  const seesStorages = ["Datastore.Audit", "Datastore.AllocateSpace"].some((privilege) => may("storage", privilege));
+  const seesMappings = ["Mapping.Audit", "Mapping.Modify", "Mapping.Use"].some((privilege) => may("mapping", privilege));
+  const seesRealms = ["Sys.Audit", "Realm.Allocate"].some((privilege) => rights.on("/access/realm", privilege));
   return (
     <>
       <Title headingLevel="h1" size="xl">
         Datacenter{live.cluster && ` (${live.cluster.name})`}
       </Title>
-      <Tabs
-        activeKey={present?.[0]}
-        onSelect={(_, key) => go({ place: "datacenter", tab: String(key) })}
-        aria-label="Datacenter"
-        className="q-many-tabs"
-        component="nav"
-      >
-        {tabs.map(([key, label]) => (
-          <Tab key={key} eventKey={key} tabContentId="tab-content" href={`#/datacenter/${key}`} title={<TabTitleText>{label}</TabTitleText>} />
-        ))}
-      </Tabs>
-      <div className="q-tab" id="tab-content">
-        <Boundary place={present?.[0]} what={`The tab ${present?.[1]}`}>
-          <Suspense fallback={<Spinner className="q-waiting" aria-label="Loading the tab" />}>{present?.[2]()}</Suspense>
-        </Boundary>
-      </div>
+      <PageTabs
+        label="Datacenter"
+        tabs={[
+          { key: "summary", label: "Summary", show: () => <Summary live={live} /> },
+          audit && { key: "cluster", label: "Cluster", show: () => <Cluster live={live} /> },
+          seesStorages && { key: "storage", label: "Storage", show: () => <Storages live={live} /> },
+          audit && { key: "ha", label: "HA", show: () => <HighAvailability tab={tab} live={live} /> },
+          may("vms", "VM.Audit") && { key: "replication", label: "Replication", show: () => <Replication live={live} /> },
+          audit && { key: "backup", label: "Backup", show: () => <Backup live={live} /> },
+          audit && { key: "firewall", label: "Firewall", show: () => <Firewall place={{ level: "cluster" }} /> },
+          { group: "Access", key: "users", label: "Users", show: () => <Users /> },
+          { group: "Access", key: "tokens", label: "API Tokens", show: () => <Tokens /> },
+          { group: "Access", key: "groups", label: "Groups", show: () => <Groups /> },
+          rights.within("/pool", "Pool.Audit") && { group: "Access", key: "pools", label: "Pools", show: () => <Pools live={live} /> },
+          { group: "Access", key: "roles", label: "Roles", show: () => <Roles /> },
+          { group: "Access", key: "permissions", label: "Permissions", show: () => <Permissions /> },
+          seesRealms && { group: "Access", key: "realms", label: "Realms", show: () => <Realms /> },
+          audit && { group: "Settings", key: "options", label: "Options", show: () => <Options /> },
+          seesMappings && { group: "Settings", key: "notifications", label: "Notifications", show: () => <Notifications /> },
+          seesMappings && { group: "Settings", key: "mappings", label: "Mappings", show: () => <Mappings live={live} /> },
+          { group: "Logs", key: "tasks", label: "Tasks", show: () => <TaskList live={live} /> },
+          { group: "Logs", key: "log", label: "Cluster log", show: () => <ClusterLog /> },
+        ]}
+      />
     </>
   );
 }

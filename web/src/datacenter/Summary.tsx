@@ -182,16 +182,16 @@ function NodeTable({ live }: { live: Live }): ReactElement {
       openLabel={(row) => `Node ${row.name}`}
       columns={[
         { label: "Name", show: (row) => <a href={`#/node/${row.name}/summary`}>{row.name}</a>, by: (row) => row.name },
-        { label: "State", show: (row) => <NodeState status={row.status} />, by: (row) => row.status },
-        { label: "ID", show: (row) => row.id || "–", by: (row) => row.id },
-        { label: "Address", show: (row) => row.address || "–", by: (row) => row.address },
+        { label: "State", show: (row) => <NodeState status={row.status} />, by: (row) => row.status, onPhone: "bare" },
+        { label: "ID", show: (row) => row.id || "–", by: (row) => row.id, onPhone: "hidden" },
+        { label: "Address", show: (row) => row.address || "–", by: (row) => row.address, onPhone: "hidden" },
         { label: "CPU", show: (row) => percent(row.usage?.cpu), by: (row) => row.usage?.cpu ?? 0 },
         {
           label: "Memory",
           show: (row) => percent(row.usage?.mem, row.usage?.maxmem),
           by: (row) => row.usage?.mem ?? 0,
         },
-        { label: "Uptime", show: (row) => duration(row.usage?.uptime), by: (row) => row.usage?.uptime ?? 0 },
+        { label: "Uptime", show: (row) => duration(row.usage?.uptime), by: (row) => row.usage?.uptime ?? 0, onPhone: "hidden" },
       ]}
     />
   );

@@ -1,10 +1,11 @@
 /* The Firewall tab of the datacenter, a node or a guest. */
 
-import { Tab, Tabs, TabTitleText } from "@patternfly/react-core";
-import { useState, type ReactElement } from "react";
+import type { ReactElement } from "react";
 
 import { useRights } from "../api/rights";
+import { useRoute } from "../app/useRoute";
 import { useOnlineNodes } from "../guest/create/usePlacement";
+import { TabRow } from "../shared/PageTabs";
 import { Log } from "./Log";
 import { Aliases, Groups, IpSets } from "./Names";
 import { Options } from "./Options";
@@ -19,7 +20,7 @@ const TRIAL_SECONDS = 2;
 export default function Firewall({ place }: { place: Place }): ReactElement {
   const { level } = place;
   const rights = useRights();
-  const [wanted, setPart] = useState("rules");
+  const { tab: wanted } = useRoute();
   const node = useOnlineNodes().find((name) => rights.on(`/nodes/${name}`, "Sys.Audit"));
   // Every node reads the cluster's file, so any of them can report its problems
   const status = useFirewall(level !== "cluster" ? place : node === undefined ? undefined : { level: "node", node }, "status", {}, 30);
@@ -33,24 +34,20 @@ export default function Firewall({ place }: { place: Place }): ReactElement {
     onChange: () => [status, options, trial].forEach(({ reload }) => reload()),
   };
   const parts: [key: string, label: string, isOffered: boolean, show: () => ReactElement][] = [
-    ["rules", "Rules", true, () => <Rules scope={scope} />],
-    ["options", "Options", true, () => <Options scope={scope} options={options} />],
-    ["groups", "Security groups", level === "cluster", () => <Groups scope={scope} />],
-    ["aliases", "Aliases", level !== "node", () => <Aliases scope={scope} />],
-    ["sets", "IP sets", level !== "node", () => <IpSets scope={scope} />],
-    ["test", "Test", true, () => <Simulate place={place} />],
-    ["log", "Log", level !== "cluster" && rights.on(path, level === "guest" ? "VM.Console" : "Sys.Syslog"), () => <Log place={place} />],
+    ["firewall", "Rules", true, () => <Rules scope={scope} />],
+    ["firewall-options", "Options", true, () => <Options scope={scope} options={options} />],
+    ["firewall-groups", "Security groups", level === "cluster", () => <Groups scope={scope} />],
+    ["firewall-aliases", "Aliases", level !== "node", () => <Aliases scope={scope} />],
+    ["firewall-sets", "IP sets", level !== "node", () => <IpSets scope={scope} />],
+    ["firewall-test", "Test", true, () => <Simulate place={place} />],
+    ["firewall-log", "Log", level !== "cluster" && rights.on(path, level === "guest" ? "VM.Console" : "Sys.Syslog"), () => <Log place={place} />],
   ];
   const offered = parts.filter(([, , isOffered]) => isOffered);
   const part = offered.find(([key]) => key === wanted) ?? offered[0];
   return (
     <>
-      <Tabs isSubtab activeKey={part?.[0]} onSelect={(_, key) => setPart(String(key))} aria-label="Firewall" component="nav">
-        {offered.map(([key, label]) => (
-          <Tab key={key} eventKey={key} tabContentId="firewall-content" title={<TabTitleText>{label}</TabTitleText>} />
-        ))}
-      </Tabs>
-      <div className="q-stack" id="firewall-content">
+      <TabRow isSubtab label="Firewall" tabs={offered.map(([key, label]) => ({ key, label }))} selected={part?.[0]} />
+      <div className="q-stack">
         <Trial scope={scope} trial={trial} />
         <Status place={place} status={status} />
         {/* The end of a trial may have replaced what is shown */}

@@ -1,23 +1,18 @@
 /* One guest: its state and usage, and what can be done with it. */
 
-import { Spinner, Tab, Tabs, TabTitleText, Title } from "@patternfly/react-core";
-import { Suspense, type ReactElement } from "react";
+import { Title } from "@patternfly/react-core";
+import type { ReactElement } from "react";
 
 import type { Live } from "../api/live";
-import type { Resource } from "../api/model";
 import { useRights } from "../api/rights";
-import { may } from "../api/session";
-import { go } from "../app/useRoute";
 import { kindOf } from "../logic/guest";
-import { formatRoute } from "../logic/route";
 import { isRemoved } from "../logic/tree";
-import { Boundary } from "../shared/Boundary";
 import { Failure } from "../shared/Failure";
 import { lazy } from "../shared/lazy";
+import { PageTabs, type PageTab } from "../shared/PageTabs";
 import { RowMenu } from "../shared/RowMenu";
 import { GuestState } from "../shared/Status";
 import { TakeOver } from "../shared/TakeOver";
-import { useTabInView } from "../shared/useTabInView";
 import Summary from "./Summary";
 import { GuestTags } from "../tags/GuestTags";
 import { useGuestActions } from "./useGuestActions";
@@ -36,35 +31,30 @@ const Replication = lazy(() => import("../replication/Replication"));
 const Tasks = lazy(() => import("./Tasks"));
 const Snapshots = lazy(() => import("./Snapshots"));
 
-export default function GuestPage({ id, tab, live }: { id: string; tab: string; live: Live }): ReactElement {
+export default function GuestPage({ id, live }: { id: string; live: Live }): ReactElement {
   const guest = live.resources.find((resource) => resource.id === id);
   const isLeft = guest?.node !== undefined && live.ready && isRemoved(guest.node, live.members, live.resources);
   const { actions, failure, dialog } = useGuestActions(isLeft ? undefined : guest);
   const rights = useRights();
-  const tabs: [key: string, label: string, show: (guest: Resource) => ReactElement][] = [["summary", "Summary", (shown) => <Summary guest={shown} />]];
-  if (guest && !isLeft) {
-    if (may("vms", "VM.Console")) tabs.push(["console", "Console", (shown) => <Console guest={shown} />]);
-    if (guest.type === "lxc") {
-      if (rights.on(`/vms/${guest.vmid ?? ""}`, "VM.Console")) tabs.push(["log", "Output", (shown) => <ContainerLog key={id} guest={shown} />]);
-      tabs.push(["resources", "Resources", (shown) => <Resources key={id} guest={shown} />]);
-      tabs.push(["options", "Options", (shown) => <ContainerOptions key={id} guest={shown} />]);
-    } else {
-      tabs.push(["hardware", "Hardware", (shown) => <Hardware key={id} guest={shown} />]);
-      tabs.push(["cloud-init", "Cloud-init", (shown) => <CloudInit key={id} guest={shown} />]);
-      tabs.push(["options", "Options", (shown) => <Options key={id} guest={shown} />]);
-    }
-    tabs.push(["snapshots", "Snapshots", (shown) => <Snapshots guest={shown} />]);
-    tabs.push(["replication", "Replication", (shown) => <Replication key={id} live={live} vmid={shown.vmid} />]);
-    if (rights.on(`/vms/${guest.vmid ?? ""}`, "VM.Backup")) tabs.push(["backups", "Backups", (shown) => <Backups key={id} guest={shown} />]);
-    tabs.push(["firewall", "Firewall", (shown) => <Firewall key={id} place={{ level: "guest", kind: kindOf(shown), node: shown.node ?? "", vmid: String(shown.vmid) }} />]);
-    tabs.push(["tasks", "Tasks", (shown) => <Tasks key={id} guest={shown} />]);
-    const path = `/vms/${guest.vmid ?? ""}`;
-    if (rights.on(path, "Permissions.Modify") || rights.on("/access", "Sys.Audit")) tabs.push(["permissions", "Permissions", (shown) => <Permissions key={id} path={path} pool={shown.pool} />]);
-  }
-  const present = tabs.find(([key]) => key === tab) ?? tabs[0];
-  useTabInView(present?.[0]);
   if (!guest) return <p>{live.unread.has("resources") ? "Loading …" : `There is no guest ${id}, or you may not see it.`}</p>;
   const label = `${guest.type === "lxc" ? "Container" : "Virtual machine"} ${guest.vmid ?? ""}`;
+  const path = `/vms/${guest.vmid ?? ""}`;
+  const isVm = guest.type !== "lxc";
+  const tabs: (PageTab | false)[] = [
+    { key: "summary", label: "Summary", show: () => <Summary guest={guest} /> },
+    rights.on(path, "VM.Console") && { key: "console", label: "Console", show: () => <Console guest={guest} /> },
+    !isVm && rights.on(path, "VM.Console") && { key: "log", label: "Output", show: () => <ContainerLog guest={guest} /> },
+    !isVm && { key: "resources", label: "Resources", show: () => <Resources guest={guest} /> },
+    isVm && { key: "hardware", label: "Hardware", show: () => <Hardware guest={guest} /> },
+    isVm && { key: "cloud-init", label: "Cloud-init", show: () => <CloudInit guest={guest} /> },
+    { key: "options", label: "Options", show: () => (isVm ? <Options guest={guest} /> : <ContainerOptions guest={guest} />) },
+    { key: "snapshots", label: "Snapshots", show: () => <Snapshots guest={guest} /> },
+    { key: "replication", label: "Replication", show: () => <Replication live={live} vmid={guest.vmid} /> },
+    rights.on(path, "VM.Backup") && { key: "backups", label: "Backups", show: () => <Backups guest={guest} /> },
+    { key: "firewall", label: "Firewall", show: () => <Firewall place={{ level: "guest", kind: kindOf(guest), node: guest.node ?? "", vmid: String(guest.vmid) }} /> },
+    { key: "tasks", label: "Tasks", show: () => <Tasks guest={guest} /> },
+    (rights.on(path, "Permissions.Modify") || rights.on("/access", "Sys.Audit")) && { key: "permissions", label: "Permissions", show: () => <Permissions path={path} pool={guest.pool} /> },
+  ];
   return (
     <>
       <div className="q-heading">
@@ -78,19 +68,14 @@ export default function GuestPage({ id, tab, live }: { id: string; tab: string; 
       </div>
       <Failure failure={failure} title={`${label} could not be changed`} />
       {dialog}
-      {tabs.length > 1 && (
-        <Tabs activeKey={present?.[0]} onSelect={(_, key) => go({ place: "guest", id, tab: String(key) })} aria-label={label} className="q-many-tabs" component="nav">
-          {tabs.map(([key, title]) => (
-            <Tab key={key} eventKey={key} tabContentId="tab-content" href={formatRoute({ place: "guest", id, tab: key })} title={<TabTitleText>{title}</TabTitleText>} />
-          ))}
-        </Tabs>
+      {isLeft ? (
+        <div className="q-tab">
+          <TakeOver guest={guest} live={live} />
+          <Summary guest={guest} />
+        </div>
+      ) : (
+        <PageTabs label={label} tabs={tabs} />
       )}
-      <div className="q-tab" id="tab-content">
-        <Boundary place={present?.[0]} what={`The tab ${present?.[1]}`}>
-          {isLeft && <TakeOver guest={guest} live={live} />}
-          <Suspense fallback={<Spinner className="q-waiting" aria-label="Loading the tab" />}>{present?.[2](guest)}</Suspense>
-        </Boundary>
-      </div>
     </>
   );
 }

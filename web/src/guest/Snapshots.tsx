@@ -1,6 +1,6 @@
 /* A guest's snapshots: taking one, going back to one, removing one. */
 
-import { Button } from "@patternfly/react-core";
+import { Alert, Button } from "@patternfly/react-core";
 import { useState, type ReactElement } from "react";
 
 import { change } from "../api/client";
@@ -19,6 +19,11 @@ import type { RowAction } from "../shared/RowMenu";
 
 type Dialog = { kind: "take" } | { kind: "back" | "remove"; name: string };
 
+const UNSUPPORTED = {
+  qemu: "A disk of this VM does not support snapshots. Under Hardware, move it to the format qcow2, or to LVM-thin, ZFS, btrfs or Ceph.",
+  lxc: "A volume of this container does not support snapshots. They need volumes on LVM-thin, ZFS, btrfs or Ceph; move them under Resources.",
+};
+
 export default function Snapshots({ guest }: { guest: Resource }): ReactElement {
   const one = { node: guest.node ?? "", vmid: String(guest.vmid) };
   const kind = kindOf(guest);
@@ -29,6 +34,9 @@ export default function Snapshots({ guest }: { guest: Resource }): ReactElement 
   const [dialog, setDialog] = useState<Dialog>();
   const mayChange = rights.on(`/vms/${guest.vmid}`, "VM.Snapshot");
   const mayReturn = mayChange || rights.on(`/vms/${guest.vmid}`, "VM.Snapshot.Rollback");
+  const mayTake = mayChange && guest.template !== 1;
+  const support = usePolled(mayTake ? `/nodes/{node}/${kind}/{vmid}/feature` : null, { ...one, feature: "snapshot" }, 30, ["tasks"]);
+  const isUnsupported = support.data?.hasFeature === 0;
   const reload = { onSuccess: found.reload };
   const close = (): void => setDialog(undefined);
   const actions = (name: string): RowAction[] => [
@@ -37,9 +45,12 @@ export default function Snapshots({ guest }: { guest: Resource }): ReactElement 
   ];
   return (
     <>
-      <div className="q-buttons">
-        {mayChange && guest.template !== 1 && <Button onClick={() => setDialog({ kind: "take" })}>Take snapshot</Button>}
-      </div>
+      {isUnsupported && <Alert isInline isPlain variant="info" component="p" title={UNSUPPORTED[kind]} />}
+      {mayTake && !isUnsupported && (
+        <div className="q-buttons">
+          <Button isDisabled={!support.data && !support.failure} onClick={() => setDialog({ kind: "take" })}>Take snapshot</Button>
+        </div>
+      )}
       <Failure failure={found.failure} title="The snapshots could not be read" />
       <DataTable
         label="Snapshots"

@@ -1,7 +1,7 @@
 /* A guest's summary: state, usage, addresses, notes and graphs. */
 
-import { DescriptionList, DescriptionListDescription, DescriptionListGroup, DescriptionListTerm, Progress } from "@patternfly/react-core";
-import type { ReactElement, ReactNode } from "react";
+import { Progress } from "@patternfly/react-core";
+import type { ReactElement } from "react";
 
 import { useHaStatus } from "../api/haStatus";
 import { usePolled } from "../api/hooks";
@@ -12,6 +12,7 @@ import { bytes, duration, percent } from "../logic/format";
 import { isOn, kindOf } from "../logic/guest";
 import { explain } from "../logic/ha";
 import { formatRoute } from "../logic/route";
+import { Fact, Facts } from "../shared/Facts";
 import { Section } from "../shared/Section";
 import { Addresses } from "./summary/Addresses";
 import { Graphs } from "./summary/Graphs";
@@ -34,7 +35,7 @@ export default function Summary({ guest }: { guest: Resource }): ReactElement {
     <>
       <div className="q-cards q-guest-cards">
         <Section title="Status">
-          <DescriptionList isHorizontal isCompact className="q-guest-facts">
+          <Facts>
             <Fact term="Node">
               <a href={formatRoute({ place: "node", node, tab: "summary" })}>{node}</a>
             </Fact>
@@ -57,22 +58,13 @@ export default function Summary({ guest }: { guest: Resource }): ReactElement {
                 bytes(guest.maxdisk || undefined)
               )}
             </Fact>
-          </DescriptionList>
+          </Facts>
         </Section>
         {isReadable && !isTemplate && <Addresses kind={kind} node={node} vmid={vmid} isRunning={guest.status === "running"} config={config.data} />}
         {isReadable && <Notes kind={kind} node={node} vmid={vmid} config={config} />}
       </div>
       {isReadable && !isTemplate && <Graphs kind={kind} node={node} vmid={vmid} />}
     </>
-  );
-}
-
-function Fact({ term, children }: { term: string; children: ReactNode }): ReactElement {
-  return (
-    <DescriptionListGroup>
-      <DescriptionListTerm>{term}</DescriptionListTerm>
-      <DescriptionListDescription>{children}</DescriptionListDescription>
-    </DescriptionListGroup>
   );
 }
 

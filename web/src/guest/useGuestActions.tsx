@@ -11,7 +11,6 @@ import { useTasks } from "../app/tasksContext";
 import { go } from "../app/useRoute";
 import { MigrateContainerDialog } from "../container/MigrateDialog";
 import { CONFIRMATIONS, isOn, kindOf, nounOf, powerActions, type Command } from "../logic/guest";
-import { parseRoute, resourceId } from "../logic/route";
 import { Boundary } from "../shared/Boundary";
 import { DeleteDialog } from "../shared/DeleteDialog";
 import { lazy } from "../shared/lazy";
@@ -19,6 +18,7 @@ import type { RowAction } from "../shared/RowMenu";
 import { useSubmit } from "../shared/useSubmit";
 import { CloneDialog } from "./CloneDialog";
 import { MigrateDialog } from "./MigrateDialog";
+import { RemoveDialog } from "./RemoveDialog";
 
 const ManageGuestDialog = lazy(() => import("../ha/ManageGuestDialog"));
 
@@ -100,19 +100,7 @@ export function useGuestActions(guest: Resource | undefined): Found {
       />
     );
   } else if (asked === "remove") {
-    dialog = (
-      <DeleteDialog
-        what={label}
-        detail={`Its disks are removed as well${guest.hastate ? ", and so are its replicas and its place in HA, rules and jobs" : ""}. This cannot be undone.`}
-        forceHint="Go on if a storage does not respond or another guest has one of its disks. Those disks stay."
-        onDelete={async (isForced) => {
-          const options = { purge: guest.hastate ? true : undefined, force: isForced || undefined };
-          tasks.notify(await change("DELETE", `/nodes/{node}/${kind}/{vmid}`, { ...one, ...options }));
-          if (resourceId(parseRoute(location.hash)) === guest.id) go({ place: "datacenter", tab: "summary" });
-        }}
-        onClose={close}
-      />
-    );
+    dialog = <RemoveDialog guest={guest} label={label} onClose={close} />;
   } else if (asked !== undefined) {
     dialog = (
       <DeleteDialog {...CONFIRMATIONS[asked]} what={label} onDelete={() => send(asked)} onClose={close} />

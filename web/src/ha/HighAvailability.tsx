@@ -1,14 +1,13 @@
 /* Datacenter -> HA: its four parts, which share the status of the HA manager. */
 
-import { Tab, Tabs, TabTitleText } from "@patternfly/react-core";
 import type { ReactElement } from "react";
 
 import { useHaStatus } from "../api/haStatus";
 import type { Live } from "../api/live";
 import { useRights } from "../api/rights";
-import { go } from "../app/useRoute";
 import { guestNames } from "../logic/ha";
 import { Failure } from "../shared/Failure";
+import { TabRow } from "../shared/PageTabs";
 import { FastFailover } from "./FastFailover";
 import { Fencing } from "./Fencing";
 import { Manager } from "./Manager";
@@ -35,18 +34,14 @@ export default function HighAvailability({ tab, live }: { tab: string; live: Liv
   };
   return (
     <>
-      <Tabs isSubtab activeKey={part} onSelect={(_, key) => go({ place: "datacenter", tab: String(key) })} aria-label="High availability" component="nav">
-        {PARTS.map(([key, label]) => (
-          <Tab key={key} eventKey={key} tabContentId="ha-content" href={`#/datacenter/${key}`} title={<TabTitleText>{label}</TabTitleText>} />
-        ))}
-      </Tabs>
+      <TabRow isSubtab label="High availability" tabs={PARTS.map(([key, label]) => ({ key, label }))} selected={part} />
       <div className="q-stack" id="ha-content">
         <Failure failure={status.failure} title={`The HA status could not be read${status.data ? "; what is shown may be outdated" : ""}`} />
         {part === "ha" && (
           <>
             <Manager view={view} />
-            <Nodes view={view} />
             <Resources view={view} />
+            <Nodes view={view} />
           </>
         )}
         {part === "ha-rules" && <Rules view={view} />}

@@ -1,6 +1,6 @@
 /* The firewall's forms, and rules in words. */
 
-import { choice, field, option, phrase, single, type Choices, type Config, type Field, type Form, type Setting, type Values } from "./settings";
+import { choice, field, option, phrase, single, subKey, type Choices, type Config, type Field, type Form, type Setting, type Values } from "./settings";
 import { integer, type Check } from "./validation";
 
 export type Level = "cluster" | "node" | "guest";
@@ -97,6 +97,20 @@ export function entryForm(isNew: boolean): Form {
   return { title: "entry", fields: [...(isNew ? [address] : []), COMMENT, field("Exception", "switch", option("nomatch", "0"), { hint: "Leave it out of a larger network of the set." })] };
 }
 
+const limitKey = (part: string, fallback: string): ReturnType<typeof subKey> => subKey("log_ratelimit", part, fallback, "enable");
+const IS_LIMITED = field("Limit the log", "switch", limitKey("enable", "1"));
+const RATE = field("Rate", "text", limitKey("rate", "1/second"), {
+  hint: "Packets that each rule logs.",
+  check: (text) => (/^[1-9]\d{0,8}\/(second|minute|hour|day)$/.test(text) ? undefined : "A number per second, minute, hour or day, such as 10/minute."),
+});
+const BURST = field("Burst", "number", limitKey("burst", "5"), { hint: "Packets that are logged before the rate applies.", check: integer(0, 2 ** 31 - 1) });
+const LOG_RATE_LIMIT: Setting = {
+  label: "Log rate limit",
+  keys: ["log_ratelimit"],
+  describe: (config) => (IS_LIMITED.read(config) === "1" ? `${RATE.read(config).replace("/", " per ")} for each rule, after a burst of ${BURST.read(config)}` : "No limit"),
+  form: () => ({ title: "Log rate limit", fields: [IS_LIMITED, RATE, BURST] }),
+};
+
 export function optionSettings(level: Level): Setting[] {
   const toggle = (label: string, key: string, fallback: string, hint?: string): Setting => single(field(label, "switch", option(key, fallback), { hint }));
   const pick = (label: string, choices: Choices, key: string, fallback: string): Setting => single(choice(label, choices, option(key, fallback)));
@@ -108,7 +122,7 @@ export function optionSettings(level: Level): Setting[] {
       toggle("Firewall", "enable", "0", "Without it nothing is filtered, neither nodes nor guests."),
       ...policies,
       pick("Policy for routed traffic", ACTIONS.slice(0, 2), "policy_forward", "ACCEPT"),
-      single(field("Log rate limit", "text", option("log_ratelimit"), { placeholder: "enable=1,rate=1/second,burst=5" })),
+      LOG_RATE_LIMIT,
     ];
   }
   if (level === "node") {

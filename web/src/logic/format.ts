@@ -1,7 +1,6 @@
 /* Numbers as people read them. */
 
-const HALF_A_DAY = 43_200;
-const THREE_DAYS = 3 * 86_400;
+const DAY = 86_400;
 const UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
 
 export function bytes(value: number | undefined): string {
@@ -45,11 +44,11 @@ export function time(epoch: number | undefined): string {
   return `${day} ${two(date.getHours())}:${two(date.getMinutes())}:${two(date.getSeconds())}`;
 }
 
-/** The same at the end of an axis of `span` seconds: no more of it than tells its ends apart. */
-export function axisTime(epoch: number | undefined, span: number): string {
+/** The label of a tick on an axis of `span` seconds: the time of day, the day, or the month. */
+export function axisTime(epoch: number, span: number): string {
   const whole = time(epoch);
-  if (span < HALF_A_DAY) return whole.slice(-8, -3) || whole;
-  return span < THREE_DAYS ? whole.slice(-14, -3) || whole : whole.slice(0, 10);
+  if (span <= 2.5 * DAY) return whole.slice(11, 16);
+  return span <= 150 * DAY ? whole.slice(5, 10) : whole.slice(0, 7);
 }
 
 const SEVERITIES = ["panic", "alert", "critical", "error", "warning", "notice", "info", "debug"];

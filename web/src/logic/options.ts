@@ -273,7 +273,7 @@ export const OPTION_ROWS: readonly OptionRow[] = [
         key: "shape",
         label: "Shape",
         kind: "choice",
-        choices: [["", "Default (circle)"], ...words("full", "circle", "dense", "none")],
+        choices: [["", "Default (full)"], ...words("full", "circle", "dense", "none")],
       },
       {
         key: "ordering",

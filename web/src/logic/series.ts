@@ -29,6 +29,26 @@ export function niceTop(values: readonly number[], base = 10): number {
   return ([1, 2, 5].find((step) => step * power >= most) ?? 10) * power;
 }
 
+/** The values of the grid lines from `top` down to 0, at round numbers. */
+export function valueTicks(top: number, base = 10): number[] {
+  const steps = base === 10 && top.toExponential().startsWith("5") ? 5 : 4;
+  return Array.from({ length: steps + 1 }, (_, index) => (top * (steps - index)) / steps);
+}
+
+const MAX_TIME_TICKS = 5;
+const TICK_SECONDS = [60, 300, 900, 1800, 3600, 10_800, 21_600, 43_200, ...[1, 2, 7, 14, 30, 120].map((days) => days * 86_400)];
+
+/** Round local times between `first` and `last`, with their places from 0 to 1. None is so near an end that its label would be cut off. */
+export function timeTicks(first: number, last: number): { time: number; place: number }[] {
+  const span = last - first;
+  if (span <= 0) return [];
+  const step = TICK_SECONDS.find((seconds) => span / seconds <= MAX_TIME_TICKS) ?? span / MAX_TIME_TICKS;
+  const offset = (time: number): number => new Date(time * 1000).getTimezoneOffset() * 60;
+  const start = Math.ceil((first - offset(first)) / step) * step;
+  const times = Array.from({ length: MAX_TIME_TICKS + 1 }, (_, index) => start + index * step).map((local) => local + offset(local + offset(first)));
+  return times.map((time) => ({ time, place: (time - first) / span })).filter(({ place }) => place > 0.02 && place < 0.96);
+}
+
 /** A line that is interrupted where values are missing. */
 export function linePath(samples: readonly Sample[], name: string, top: number, frame: Frame): string {
   const first = samples[0]?.time ?? 0;

@@ -31,7 +31,7 @@ export function tagStyle(options: TagOptions | undefined): TagStyle {
     if (tag && background) colors.set(tag, { background: `#${background}`, color: color ? `#${color}` : readableOn(background) });
   }
   return {
-    shape: SHAPES.find((shape) => shape === style["shape"]) ?? "circle",
+    shape: SHAPES.find((shape) => shape === style["shape"]) ?? "full",
     isSorted: style["ordering"] !== "config",
     isCaseSensitive: Boolean(style["case-sensitive"]),
     colors,

@@ -1,18 +1,15 @@
 /* The tabs of one node. Any node's page serves them: requests go on to the node that is meant. */
 
-import { Spinner, Tab, Tabs, TabTitleText, Title } from "@patternfly/react-core";
-import { Suspense, type ReactElement } from "react";
+import { Title } from "@patternfly/react-core";
+import { useMemo, type ReactElement } from "react";
 
 import { stateOf, type Live } from "../api/live";
 import { useRights } from "../api/rights";
-import { may } from "../api/session";
-import { go } from "../app/useRoute";
 import { isRemoved } from "../logic/tree";
-import { Boundary } from "../shared/Boundary";
 import { lazy } from "../shared/lazy";
+import { PageTabs } from "../shared/PageTabs";
 import { NodeState } from "../shared/Status";
 import { TakeOver } from "../shared/TakeOver";
-import { useTabInView } from "../shared/useTabInView";
 import Summary from "./NodeSummary";
 import { Power } from "./Power";
 
@@ -26,27 +23,15 @@ const History = lazy(() => import("./TaskHistory"));
 const SystemLog = lazy(() => import("./SystemLog"));
 const Shell = lazy(() => import("./Shell"), true);
 const Updates = lazy(() => import("./Updates"));
+const HostSettings = lazy(() => import("./HostSettings"));
+const GuestList = lazy(() => import("../guest/bulk/GuestList"));
 const Certificates = lazy(() => import("./Certificates"));
 
-export default function NodePage({ node, tab, live }: { node: string; tab: string; live: Live }): ReactElement {
+export default function NodePage({ node, live }: { node: string; live: Live }): ReactElement {
   const member = live.members.find((entry) => entry.name === node);
   const rights = useRights();
-  const tabs: [key: string, label: string, show: () => ReactElement][] = [
-    ["summary", "Summary", () => <Summary node={node} />],
-    ["network", "Network", () => <Network node={node} />],
-    ["firewall", "Firewall", () => <Firewall key={node} place={{ level: "node", node }} />],
-    ["disks", "Disks", () => <Disks node={node} />],
-    ["ceph", "Ceph", () => <Ceph node={node} />],
-    ["replication", "Replication", () => <Replication key={node} live={live} node={node} />],
-    ["services", "Services", () => <Services node={node} />],
-    ["tasks", "Task History", () => <History node={node} />],
-    ["certificates", "Certificates", () => <Certificates node={node} />],
-  ];
-  if (rights.on(`/nodes/${node}`, "Sys.Modify")) tabs.splice(-2, 0, ["updates", "Updates", () => <Updates node={node} />]);
-  if (may("nodes", "Sys.Syslog")) tabs.splice(-1, 0, ["syslog", "System Log", () => <SystemLog node={node} />]);
-  if (may("nodes", "Sys.Console")) tabs.splice(1, 0, ["shell", "Shell", () => <Shell node={node} />]);
-  const present = tabs.find(([key]) => key === tab) ?? tabs[0];
-  useTabInView(present?.[0]);
+  const may = (privilege: string): boolean => rights.on(`/nodes/${node}`, privilege);
+  const audit = may("Sys.Audit");
   if (live.ready && isRemoved(node, live.members, live.resources)) return <Removed node={node} live={live} />;
   return (
     <>
@@ -57,21 +42,36 @@ export default function NodePage({ node, tab, live }: { node: string; tab: strin
         {member && <NodeState status={stateOf(live, node)} />}
         <Power node={node} live={live} />
       </div>
-      <Tabs
-        activeKey={present?.[0]}
-        onSelect={(_, key) => go({ place: "node", node, tab: String(key) })}
-        aria-label={`Node ${node}`}
-        component="nav"
-      >
-        {tabs.map(([key, label]) => (
-          <Tab key={key} eventKey={key} tabContentId="tab-content" href={`#/node/${encodeURIComponent(node)}/${key}`} title={<TabTitleText>{label}</TabTitleText>} />
-        ))}
-      </Tabs>
-      <div className="q-tab" id="tab-content">
-        <Boundary place={present?.[0]} what={`The tab ${present?.[1]}`}>
-          <Suspense fallback={<Spinner className="q-waiting" aria-label="Loading the tab" />}>{present?.[2]()}</Suspense>
-        </Boundary>
-      </div>
+      {rights.isKnown && (
+        <PageTabs
+          label={`Node ${node}`}
+          tabs={[
+            { key: "summary", label: "Summary", show: () => (audit ? <Summary node={node} /> : <OwnGuests node={node} live={live} />) },
+            may("Sys.Console") && { key: "shell", label: "Shell", show: () => <Shell node={node} /> },
+            (audit || may("Sys.Modify")) && { key: "network", label: "Network", show: () => <Network node={node} /> },
+            audit && { key: "firewall", label: "Firewall", show: () => <Firewall place={{ level: "node", node }} /> },
+            (audit || rights.on("/", "Sys.Audit")) && { key: "disks", label: "Disks", show: () => <Disks node={node} /> },
+            (rights.on("/", "Sys.Audit") || rights.on("/", "Datastore.Audit")) && { key: "ceph", label: "Ceph", show: () => <Ceph node={node} /> },
+            rights.within("/vms", "VM.Audit") && { key: "replication", label: "Replication", show: () => <Replication live={live} node={node} /> },
+            audit && { group: "System", key: "services", label: "Services", show: () => <Services node={node} /> },
+            may("Sys.Modify") && { group: "System", key: "updates", label: "Updates", show: () => <Updates node={node} /> },
+            audit && { group: "System", key: "dns", label: "DNS and time", show: () => <HostSettings node={node} /> },
+            audit && { group: "System", key: "certificates", label: "Certificates", show: () => <Certificates node={node} /> },
+            { group: "Logs", key: "tasks", label: "Task History", show: () => <History node={node} /> },
+            may("Sys.Syslog") && { group: "Logs", key: "syslog", label: "System Log", show: () => <SystemLog node={node} /> },
+          ]}
+        />
+      )}
+    </>
+  );
+}
+
+function OwnGuests({ node, live }: { node: string; live: Live }): ReactElement {
+  const guests = useMemo(() => live.resources.filter((resource) => resource.node === node && resource.vmid !== undefined), [live.resources, node]);
+  return (
+    <>
+      <p className="q-subtle">The state of this node requires the privilege Sys.Audit on /nodes/{node}.</p>
+      {guests.length > 0 && <GuestList guests={guests} live={live} />}
     </>
   );
 }

@@ -34,7 +34,7 @@ export default function NodeSummary({ node }: { node: string }): ReactElement {
         <ChoiceField label="Graphs over the last" value={frame} onChange={setFrame} choices={TIMEFRAMES} />
       </div>
       <Failure failure={usage.failure} title="The usage could not be read" />
-      <div className="q-cards">
+      <div className="q-charts">
         <Chart
           title="CPU"
           samples={samples}

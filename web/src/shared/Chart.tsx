@@ -3,8 +3,8 @@
 import { Card, CardBody, CardTitle } from "@patternfly/react-core";
 import { useState, type ReactElement } from "react";
 
-import { axisTime } from "../logic/format";
-import { linePath, nearest, niceTop, type Sample } from "../logic/series";
+import { axisTime, time } from "../logic/format";
+import { linePath, nearest, niceTop, timeTicks, valueTicks, type Sample } from "../logic/series";
 
 export interface Line {
   name: string;
@@ -22,11 +22,14 @@ interface Props {
 }
 
 const FRAME = { width: 600, height: 160 };
+/** Below these, the labels of an idle guest's axis would all be rounded to the same text. */
+const LEAST_TOP = { 2: 1024, 10: 0.2 };
 
 export function Chart({ title, samples, lines, show, top, base = 10 }: Props): ReactElement {
   const [place, setPlace] = useState<number>();
   const values = samples.flatMap((sample) => lines.map((line) => sample[line.name] ?? 0));
-  const most = top ?? niceTop(values, base);
+  const most = top ?? niceTop([...values, LEAST_TOP[base]], base);
+  const ticks = valueTicks(most, base);
   const present = place === undefined ? lastWith(samples, lines) : nearest(samples, place);
   const first = samples[0];
   const last = samples.at(-1);
@@ -38,51 +41,60 @@ export function Chart({ title, samples, lines, show, top, base = 10 }: Props): R
     <Card isCompact isFullHeight>
       <CardTitle component="h3">{title}</CardTitle>
       <CardBody>
-        <svg
-          viewBox={`-2 -4 ${FRAME.width + 4} ${FRAME.height + 8}`}
-          className="q-chart"
-          role="img"
-          aria-label={`${title}: ${words}`}
-          preserveAspectRatio="none"
-          onMouseMove={(event) => {
-            const box = event.currentTarget.getBoundingClientRect();
-            setPlace((event.clientX - box.left) / box.width);
-          }}
-          onMouseLeave={() => setPlace(undefined)}
-        >
-          {[0, 0.25, 0.5, 0.75, 1].map((share) => (
-            <line
-              key={share}
-              className="q-chart-grid"
-              x1={0}
-              x2={FRAME.width}
-              y1={FRAME.height * share}
-              y2={FRAME.height * share}
-            />
-          ))}
-          {lines.map((line, index) => (
-            <path
-              key={line.name}
-              className={`q-chart-line q-line-${index}`}
-              d={linePath(samples, line.name, most, FRAME)}
-              vectorEffect="non-scaling-stroke"
-            />
-          ))}
-          {place !== undefined && first && last && present && (
-            <line
-              className="q-chart-cursor"
-              x1={((present.time - first.time) / Math.max(1, last.time - first.time)) * FRAME.width}
-              x2={((present.time - first.time) / Math.max(1, last.time - first.time)) * FRAME.width}
-              y1={0}
-              y2={FRAME.height}
-              vectorEffect="non-scaling-stroke"
-            />
-          )}
-        </svg>
-        <div className="q-chart-axis">
-          <span>{axisTime(first?.time, span)}</span>
-          <span>up to {show(most)}</span>
-          <span>{axisTime(last?.time, span)}</span>
+        <div className="q-plot">
+          <div className="q-chart-values">
+            {ticks.map((value) => (
+              <span key={value}>{show(value).replace(/\.0+\b/, "")}</span>
+            ))}
+          </div>
+          <svg
+            viewBox={`-2 -4 ${FRAME.width + 4} ${FRAME.height + 8}`}
+            className="q-chart"
+            role="img"
+            aria-label={`${title}: ${words}`}
+            preserveAspectRatio="none"
+            onMouseMove={(event) => {
+              const box = event.currentTarget.getBoundingClientRect();
+              setPlace((event.clientX - box.left) / box.width);
+            }}
+            onMouseLeave={() => setPlace(undefined)}
+          >
+            {ticks.map((value) => value / most).map((share) => (
+              <line
+                key={share}
+                className="q-chart-grid"
+                x1={0}
+                x2={FRAME.width}
+                y1={FRAME.height * share}
+                y2={FRAME.height * share}
+              />
+            ))}
+            {lines.map((line, index) => (
+              <path
+                key={line.name}
+                className={`q-chart-line q-line-${index}`}
+                d={linePath(samples, line.name, most, FRAME)}
+                vectorEffect="non-scaling-stroke"
+              />
+            ))}
+            {place !== undefined && first && last && present && (
+              <line
+                className="q-chart-cursor"
+                x1={((present.time - first.time) / Math.max(1, last.time - first.time)) * FRAME.width}
+                x2={((present.time - first.time) / Math.max(1, last.time - first.time)) * FRAME.width}
+                y1={0}
+                y2={FRAME.height}
+                vectorEffect="non-scaling-stroke"
+              />
+            )}
+          </svg>
+          <div className="q-chart-times">
+            {timeTicks(first?.time ?? 0, last?.time ?? 0).map((tick) => (
+              <span key={tick.time} style={{ left: `${100 * tick.place}%` }}>
+                {axisTime(tick.time, span)}
+              </span>
+            ))}
+          </div>
         </div>
         <div className="q-legend">
           {lines.map((line, index) => (
@@ -91,6 +103,7 @@ export function Chart({ title, samples, lines, show, top, base = 10 }: Props): R
               {line.label}: <strong>{format(present?.[line.name], show)}</strong>
             </span>
           ))}
+          {place !== undefined && present && <span className="q-subtle">{time(present.time).slice(0, -3)}</span>}
         </div>
       </CardBody>
     </Card>

@@ -1,10 +1,11 @@
-/* A table of rows with their actions; on a narrow screen every row becomes a block with labels. */
+/* A table of rows with their actions; on a narrow screen the cells of a row flow like text. */
 
 import { Bullseye, Button, EmptyState, EmptyStateBody, Spinner } from "@patternfly/react-core";
 import { Table, Tbody, Td, Th, Thead, Tr } from "@patternfly/react-table";
 import { useState, type ReactElement, type ReactNode } from "react";
 
 import { RowMenu, type RowAction } from "./RowMenu";
+import "./table.css";
 
 export interface Column<T> {
   label: string;
@@ -13,6 +14,8 @@ export interface Column<T> {
   by?: (row: T) => string | number;
   /** Long text that may be broken anywhere. */
   isLong?: boolean;
+  /** On a narrow screen: leave the column out, or only its label. The first column never has a label there. */
+  onPhone?: "hidden" | "bare";
 }
 
 /** So many rows are shown at first: a thousand take a browser seconds, each time one of them changes. */
@@ -60,7 +63,7 @@ export function DataTable<T>(props: Props<T>): ReactElement | null {
   const rows = sorted(props.rows, sort && props.columns[sort.index]?.by, sort?.direction);
   return (
     <>
-      <Table aria-label={props.label} variant="compact" gridBreakPoint="grid-md">
+      <Table aria-label={props.label} variant="compact" gridBreakPoint="" className="q-table">
         <Thead>
           <Tr>
             {props.columns.map((column, index) => (
@@ -93,11 +96,15 @@ export function DataTable<T>(props: Props<T>): ReactElement | null {
                 onDoubleClick={() => props.onDoubleClick?.(row)}
                 aria-label={open ? props.openLabel?.(row) : undefined}
               >
-                {props.columns.map((column) => (
-                  <Td key={column.label} dataLabel={column.label} modifier={column.isLong ? "breakWord" : undefined}>
-                    {column.show(row)}
-                  </Td>
-                ))}
+                {props.columns.map((column) => {
+                  const content = column.show(row);
+                  const onPhone = content === "–" || content === "" ? "hidden" : column.onPhone;
+                  return (
+                    <Td key={column.label} dataLabel={column.label} data-phone={onPhone} modifier={column.isLong ? "breakWord" : undefined}>
+                      {content}
+                    </Td>
+                  );
+                })}
                 {props.actions && (
                   <Td isActionCell>
                     <RowMenu row={name} actions={props.actions(row)} />

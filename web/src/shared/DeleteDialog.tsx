@@ -1,6 +1,6 @@
 /* Asks before something is removed, or ended. */
 
-import { useState, type ReactElement } from "react";
+import { useState, type ReactElement, type ReactNode } from "react";
 
 import { CheckField } from "./fields";
 import { FormDialog } from "./FormDialog";
@@ -17,9 +17,11 @@ interface Props {
   forceHint?: string;
   onDelete: (isForced: boolean) => Promise<unknown>;
   onClose: () => void;
+  /** Further options. */
+  children?: ReactNode;
 }
 
-export function DeleteDialog({ what, verb = "Remove", submitLabel = verb, detail, forceHint, onDelete, onClose }: Props): ReactElement {
+export function DeleteDialog({ what, verb = "Remove", submitLabel = verb, detail, forceHint, onDelete, onClose, children }: Props): ReactElement {
   const [isForced, setForced] = useState(false);
   return (
     <FormDialog
@@ -35,6 +37,7 @@ export function DeleteDialog({ what, verb = "Remove", submitLabel = verb, detail
       {() => (
         <>
           <p>{detail ?? "This cannot be undone."}</p>
+          {children}
           {forceHint && <CheckField label="Force" hint={forceHint} value={isForced} onChange={setForced} />}
         </>
       )}

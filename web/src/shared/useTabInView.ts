@@ -4,7 +4,6 @@ import { useEffect } from "react";
 
 export function useTabInView(selected: string | undefined): void {
   useEffect(() => {
-    const tab = document.querySelector('[role="tab"][aria-selected="true"]');
-    tab?.scrollIntoView({ block: "nearest", inline: "center" });
+    for (const tab of document.querySelectorAll('[role="tab"][aria-selected="true"]')) tab.scrollIntoView({ block: "nearest", inline: "center" });
   }, [selected]);
 }

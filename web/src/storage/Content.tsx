@@ -50,7 +50,7 @@ export function Content({ node, status, content, revision, live }: Props): React
   const [dialog, setDialog] = useState<{ kind: "remove" | "import"; volume: Volume }>();
   const [tool, setTool] = useState<keyof typeof TOOLS>();
   const { reload } = volumes;
-  const archives = useArchiveActions(node, reload);
+  const archives = useArchiveActions(reload);
   useEffect(() => {
     if (revision !== "") reload();
   }, [revision, reload]);
@@ -120,7 +120,7 @@ export function Content({ node, status, content, revision, live }: Props): React
         rowName={nameOf}
         empty={wanted ? "Nothing matches the filter." : rights.on(path, "Datastore.Allocate") ? "There are none on this storage." : "There are none that you may see."}
         columns={columns.filter((column) => column !== false)}
-        actions={content === "backup" ? archives.actions : actions}
+        actions={content === "backup" ? (archive) => archives.actions(node, archive) : actions}
       />
       {dialog?.kind === "remove" && (
         <DeleteDialog

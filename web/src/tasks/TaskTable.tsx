@@ -28,7 +28,7 @@ export function TaskTable({ label, tasks, empty = "There are no tasks yet.", wit
       empty={empty}
       columns={[
         { label: "Start", show: (row) => time(row.starttime), by: (row) => row.starttime },
-        { label: "End", show: (row) => time(row.endtime), by: (row) => row.endtime ?? Infinity },
+        { label: "End", show: (row) => time(row.endtime), by: (row) => row.endtime ?? Infinity, onPhone: "hidden" },
         ...(withNode ? [{ label: "Node", show: (row: Task) => row.node, by: (row: Task) => row.node }] : []),
         { label: "User", show: (row) => row.tokenid ? `${row.user}!${row.tokenid}` : row.user, by: (row) => row.user },
         {
@@ -39,8 +39,9 @@ export function TaskTable({ label, tasks, empty = "There are no tasks yet.", wit
             </Button>
           ),
           by: (row) => row.type,
+          onPhone: "bare",
         },
-        { label: "Status", show: (row) => <TaskState status={row.status} />, by: (row) => row.status ?? "" },
+        { label: "Status", show: (row) => <TaskState status={row.status} />, by: (row) => row.status ?? "", onPhone: "bare" },
       ]}
     />
   );

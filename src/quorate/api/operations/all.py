@@ -44,6 +44,7 @@ _MODULES: Final = {
     "cluster.preflight": "cluster/config",
     "nodes.qemu.migration": "nodes/*/migrateall nodes/*/qemu",
     "cluster.node_cleanup": "cluster/config",
+    "nodes.guest.addresses": "cluster/guest-addresses",
     "nodes.guest.interfaces": "nodes/*/lxc",
     "nodes.guest.status": "nodes/*/lxc nodes/*/qemu",
     "nodes.lxc.config": "nodes/*/lxc",

@@ -61,13 +61,14 @@ export default function GuestList({ guests, live, rowActions }: Props): ReactEle
         actions={rowActions}
         columns={[
           { label: "ID", show: showId, by: (row) => row.vmid ?? 0 },
-          { label: "Name", show: showName, by: (row) => row.name ?? "" },
-          { label: "Node", show: (row) => row.node ?? "–", by: (row) => row.node ?? "" },
-          { label: "State", show: (row) => <GuestState status={row.status} template={row.template} />, by: (row) => (row.template ? "template" : (row.status ?? "")) },
-          { label: "CPU", show: (row) => (row.template ? "–" : percent(row.cpu)), by: (row) => row.cpu ?? 0 },
-          { label: "Memory", show: (row) => (row.template ? "–" : bytes(row.mem)), by: (row) => row.mem ?? 0 },
+          { label: "Name", show: showName, by: (row) => row.name ?? "", onPhone: "bare" },
+          { label: "Type", show: (row) => (row.type === "lxc" ? "Container" : "VM"), by: (row) => row.type, onPhone: "bare" },
+          { label: "Node", show: (row) => row.node ?? "–", by: (row) => row.node ?? "", onPhone: "bare" },
+          { label: "State", show: (row) => <GuestState status={row.status} template={row.template} />, by: (row) => (row.template ? "template" : (row.status ?? "")), onPhone: "bare" },
+          { label: "CPU", show: (row) => (row.template ? "–" : percent(row.cpu)), by: (row) => row.cpu ?? 0, onPhone: "hidden" },
+          { label: "Memory", show: (row) => (row.template ? "–" : bytes(row.mem)), by: (row) => row.mem ?? 0, onPhone: "hidden" },
           // The actions take its place, so that the table fits a laptop's screen
-          ...(rowActions ? [] : [{ label: "Uptime", show: (row: Resource) => duration(row.uptime || undefined), by: (row: Resource) => row.uptime ?? 0 }]),
+          ...(rowActions ? [] : [{ label: "Uptime", show: (row: Resource) => duration(row.uptime || undefined), by: (row: Resource) => row.uptime ?? 0, onPhone: "hidden" as const }]),
         ]}
       />
     );
@@ -75,7 +76,7 @@ export default function GuestList({ guests, live, rowActions }: Props): ReactEle
 
   return (
     <>
-      <div className="q-guest-toolbar">
+      <div className="q-toolbar">
         <TextInput type="search" aria-label="Filter guests" placeholder="Filter: name, ID, tag:prod, node:n1" value={query} onChange={(_, value) => setQuery(value)} />
         {canSelect && (
           <>
@@ -101,11 +102,10 @@ export default function GuestList({ guests, live, rowActions }: Props): ReactEle
   );
 }
 
-function showName({ name, type, tags }: Resource): ReactElement {
+function showName({ name, tags }: Resource): ReactElement {
   return (
     <span className="q-guest-name">
       {name ?? "–"}
-      {type === "lxc" && <span className="q-subtle">container</span>}
       {tags && <Tags tags={tags} />}
     </span>
   );

@@ -22,7 +22,7 @@ export function Graphs({ kind, node, vmid }: { kind: Kind; node: string; vmid: s
         <ChoiceField label="Graphs over the last" value={timeframe} onChange={setTimeframe} choices={TIMEFRAMES} />
       </div>
       <Failure failure={usage.failure} title="The usage could not be read" />
-      <div className="q-guest-graphs">
+      <div className="q-charts">
         <Chart title="CPU" samples={samples} top={1} show={(value) => percent(value)} lines={[{ name: "cpu", label: "CPU usage" }]} />
         <Chart title="Memory" samples={samples} base={2} show={bytes} lines={[{ name: "mem", label: "Used" }, { name: "maxmem", label: "Total" }]} />
         <Chart title="Network" samples={samples} base={2} show={rate} lines={[{ name: "netin", label: "In" }, { name: "netout", label: "Out" }]} />

@@ -1,4 +1,4 @@
-/* A guest's notes as plain text, and the dialog that edits them. */
+/* A guest's notes in Markdown, and the dialog that edits them. */
 
 import { Button } from "@patternfly/react-core";
 import { useState, type ReactElement } from "react";
@@ -11,6 +11,7 @@ import { nounOf, type Kind } from "../../logic/guest";
 import { Failure } from "../../shared/Failure";
 import { AreaField } from "../../shared/fields";
 import { FormDialog } from "../../shared/FormDialog";
+import { Markdown } from "../../shared/Markdown";
 import { Section } from "../../shared/Section";
 
 type Config = Readonly<Record<string, unknown>>;
@@ -36,9 +37,9 @@ export function Notes({ kind, node, vmid, config }: Props): ReactElement {
       <Failure failure={config.failure} title="The configuration could not be read" />
       {notes !== "" && (
         // eslint-disable-next-line jsx-a11y/no-noninteractive-tabindex -- long notes are scrolled with the keyboard
-        <p className="q-message q-guest-notes" tabIndex={0}>
-          {notes}
-        </p>
+        <div className="q-guest-notes" tabIndex={0}>
+          <Markdown text={notes} />
+        </div>
       )}
       {notes === "" && config.data && <p className="q-subtle">There are no notes.</p>}
       {isEditing && <NotesDialog kind={kind} node={node} vmid={vmid} config={config} onClose={() => setEditing(false)} />}
@@ -62,7 +63,7 @@ function NotesDialog({ kind, node, vmid, config, onClose }: Props & { onClose: (
   };
   return (
     <FormDialog title={`Notes of ${nounOf(kind)} ${vmid}`} submitLabel="Save" size="medium" onSubmit={() => renewing(config, save)} onClose={onClose} fields={["description"]}>
-      {(errors) => <AreaField label="Notes" value={text} onChange={setText} rows={12} autoFocus fault={errors["description"]} />}
+      {(errors) => <AreaField label="Notes" value={text} onChange={setText} rows={12} hint="Markdown, without HTML and images." autoFocus fault={errors["description"]} />}
     </FormDialog>
   );
 }

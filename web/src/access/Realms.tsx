@@ -1,0 +1,78 @@
+/* The realms. None can be added here, because only the two built-in ones accept logins. */
+
+import { useState, type ReactElement } from "react";
+
+import { change } from "../api/client";
+import { usePolled } from "../api/hooks";
+import type { Realm } from "../api/model";
+import { useRights } from "../api/rights";
+import { Warnings } from "../ha/HaState";
+import { difference } from "../logic/firewall";
+import { DataTable } from "../shared/DataTable";
+import { DeleteDialog } from "../shared/DeleteDialog";
+import { Failure } from "../shared/Failure";
+import { CheckField, TextField } from "../shared/fields";
+import { FormDialog } from "../shared/FormDialog";
+import type { RowAction } from "../shared/RowMenu";
+
+const BUILT_IN = new Map([["pam", "Accounts of the host"], ["pve", "Accounts of the cluster"]]);
+const TOTP = "type=oath";
+
+export default function Realms(): ReactElement {
+  const realms = usePolled("/access/domains", {}, 15, ["access"]);
+  const mayChange = useRights().on("/access/realm", "Realm.Allocate");
+  const [dialog, setDialog] = useState<{ kind: "edit" | "remove"; row: Realm }>();
+  const close = (): void => {
+    setDialog(undefined);
+    realms.reload();
+  };
+  const actions = (row: Realm): RowAction[] => [
+    { title: "Edit", onClick: () => setDialog({ kind: "edit", row }) },
+    ...(BUILT_IN.has(row.realm) ? [] : [{ title: "Remove", onClick: () => setDialog({ kind: "remove", row }) }]),
+  ];
+  return (
+    <>
+      <Failure failure={realms.failure} title="The realms could not be read" />
+      <DataTable
+        label="Realms"
+        rows={realms.data}
+        hasFailed={realms.failure !== undefined}
+        rowKey={(row) => row.realm}
+        empty="There are no realms."
+        columns={[
+          { label: "Realm", show: (row) => `${row.realm}${row.default ? " (default)" : ""}`, by: (row) => row.realm },
+          { label: "Type", show: (row) => BUILT_IN.get(row.type) ?? `${row.type}: logins are not supported`, onPhone: "bare" },
+          { label: "Second factor", show: (row) => (row.tfa ? "required" : "optional") },
+          { label: "Comment", show: (row) => row.comment || "–", isLong: true },
+        ]}
+        actions={mayChange ? actions : undefined}
+      />
+      {dialog?.kind === "edit" && <RealmDialog stored={dialog.row} onClose={close} />}
+      {dialog?.kind === "remove" && (
+        <DeleteDialog what={`the realm ${dialog.row.realm}`} detail="Its users are kept, but cannot log in." onDelete={() => change("DELETE", "/access/domains/{realm}", { realm: dialog.row.realm })} onClose={close} />
+      )}
+    </>
+  );
+}
+
+function RealmDialog({ stored, onClose }: { stored: Realm; onClose: () => void }): ReactElement {
+  const { realm } = stored;
+  const before = { comment: stored.comment, default: stored.default ? "1" : "", tfa: stored.tfa ? TOTP : "" };
+  const [values, setValues] = useState(before);
+  const changes = difference(before, values);
+  const save = async (): Promise<undefined> => {
+    await change("PUT", "/access/domains/{realm}", { realm, ...changes });
+  };
+  return (
+    <FormDialog title={`Edit realm ${realm}`} submitLabel="Save" canSubmit={Object.keys(changes).length > 0} fields={["comment"]} onSubmit={save} onClose={onClose}>
+      {(errors) => (
+        <>
+          <TextField label="Comment" hint="The login form shows it." value={values.comment} onChange={(comment) => setValues({ ...values, comment })} autoFocus fault={errors["comment"]} />
+          <CheckField label="Default realm" value={values.default !== ""} onChange={(isOn) => setValues({ ...values, default: isOn ? "1" : "" })} />
+          <CheckField label="Require a second factor" value={values.tfa !== ""} onChange={(isOn) => setValues({ ...values, tfa: isOn ? TOTP : "" })} />
+          {changes["tfa"] && <Warnings texts={[`Users of ${realm} who have not set up TOTP can no longer log in${realm === "pam" ? ", including root" : ""}.`]} />}
+        </>
+      )}
+    </FormDialog>
+  );
+}
