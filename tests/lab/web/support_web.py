@@ -107,8 +107,9 @@ class Person:
 
     def sees_quorum(self, votes: str, meaning: str) -> None:
         self.go("datacenter/summary")
-        expect(self.page.get_by_text(votes)).to_be_visible(timeout=PATIENCE)
-        expect(self.page.get_by_text(meaning)).to_be_visible(timeout=PATIENCE)
+        cards = self.page.locator(".q-overview")  # a finding may use the same words
+        expect(cards.get_by_text(votes)).to_be_visible(timeout=PATIENCE)
+        expect(cards.get_by_text(meaning)).to_be_visible(timeout=PATIENCE)
 
     def picture(self, name: str) -> None:
         PICTURES.mkdir(parents=True, exist_ok=True)

@@ -1,6 +1,5 @@
 """A container's life and the backups of guests in a browser, as root and as the administrator of one pool."""
 
-import re
 
 import pytest
 from playwright.sync_api import expect
@@ -168,7 +167,7 @@ def test_job_is_added_run_and_its_backups_are_pruned(lab, log_in):
     person = log_in("root", "datacenter/backup")
     page = person.page
     protection = table_row(page, "Protection of guests", "400 (db)")
-    expect(protection).to_contain_text("NoneNo")
+    expect(protection.get_by_role("img", name="not set up")).to_have_count(2, timeout=TASK_MS)
     dialog = open_dialog(page, "Add job")
     fill(dialog, {"Schedule": "every night"})
     expect(dialog.get_by_role("combobox", name="Schedule")).to_have_attribute("aria-invalid", "true")
@@ -184,7 +183,7 @@ def test_job_is_added_run_and_its_backups_are_pruned(lab, log_in):
 
     submit(act(person, "Backup jobs", "nightly", "Run now"), "Run")
     expect_done(page, "Back up guests on n1")
-    expect(protection).to_contain_text(re.compile(r"\d+ s agoYes"))
+    expect(protection).to_contain_text("a backup of", timeout=TASK_MS)
     look_at(person, "backup-datacenter")
 
     n1.run(["vzdump", "400", "--storage", "local"], timeout=180)

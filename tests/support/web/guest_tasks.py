@@ -15,7 +15,7 @@ USERS = {"root": (ROOT_PASSWORD, "root", "pam"), "pool-admin": (PASSWORD, "pat",
 
 @pytest.fixture(scope="module")
 def lab(laboratories):
-    with laboratories.cluster(nodes=2) as lab:
+    with laboratories.cluster(nodes=2, token=None) as lab:
         n1 = lab.nodes[0]
         n1.run(["pvesh", "create", "/pools", "--poolid", "dev"])
         n1.run(["pvesh", "set", "/pools", "--poolid", "dev", "--storage", "local"])

@@ -58,6 +58,12 @@ export type HaRule = Row<ResultOf<"GET", "/cluster/ha/rules">>;
 export type FenceDevice = Row<ResultOf<"GET", "/cluster/ha/fencing/devices">>;
 export type FenceOption = Row<ResultOf<"GET", "/cluster/ha/fencing/agents/{agent}">["options"]>;
 
+export type Health = ResultOf<"GET", "/cluster/health">;
+export type Finding = Row<Health["findings"]>;
+export type Protection = Row<ResultOf<"GET", "/cluster/protection">>;
+/** One of the two answers about a guest's protection. */
+export type Answer = Pick<Protection["failover"], "state" | "text" | "note">;
+
 export type NotificationTarget = Row<ResultOf<"GET", "/cluster/notifications/targets">>;
 export type Matcher = Row<ResultOf<"GET", "/cluster/notifications/matchers">>;
 

@@ -11,7 +11,7 @@ interface Snapshot<T> {
 }
 
 /** Create a hook for the result of `read`. It polls while a component uses it, and forgets the result afterwards. */
-export function sharedRead<T>(read: (signal: AbortSignal) => Promise<T>, rhythm: Rhythm): () => Snapshot<T> {
+export function sharedRead<T>(read: (signal: AbortSignal) => Promise<T>, rhythm: Rhythm): () => Snapshot<T> & { reload: () => void } {
   const listeners = new Set<() => void>();
   let snapshot: Snapshot<T> = {};
   let reading: Reading | undefined;
@@ -39,7 +39,8 @@ export function sharedRead<T>(read: (signal: AbortSignal) => Promise<T>, rhythm:
       snapshot = {};
     };
   };
+  const reload = (): void => reading?.reload();
   return function useShared() {
-    return useSyncExternalStore(subscribe, () => snapshot);
+    return { ...useSyncExternalStore(subscribe, () => snapshot), reload };
   };
 }

@@ -6,7 +6,10 @@ import AngleDownIcon from "@patternfly/react-icons/dist/esm/icons/angle-down-ico
 import AngleRightIcon from "@patternfly/react-icons/dist/esm/icons/angle-right-icon";
 import { Suspense, useCallback, useEffect, useLayoutEffect, useMemo, useRef, useState, type KeyboardEvent, type ReactElement } from "react";
 
+import { useHealth } from "../api/health";
 import type { Live } from "../api/live";
+import { Sign } from "../health/Sign";
+import { guestsBySubject, treeMarks } from "../logic/health";
 import type { Route } from "../logic/route";
 import { formatRoute, resourceId } from "../logic/route";
 import { treeItems, visibleItems, type TreeItem } from "../logic/tree";
@@ -39,13 +42,18 @@ export function Tree({ live, route, onChoose }: Props): ReactElement {
 
   const items = useMemo(() => treeItems(live.members, live.resources, live.isOld), [live.members, live.resources, live.isOld]);
   const visible = useMemo(() => visibleItems(items, toggled, filter), [items, toggled, filter]);
+  const findings = useHealth().data?.findings;
+  const marks = useMemo(() => treeMarks(findings ?? [], guestsBySubject(findings?.length ? live.resources : [])), [findings, live.resources]);
   const present = resourceId(route);
   const stop = [focus, present].find((id) => visible.some((item) => item.id === id)) ?? visible[0]?.id;
 
   // These two exist even when they are scrolled out of view, so that they can be focused and scrolled to
   const pinned = [stop, present].map((id) => visible.findIndex((item) => item.id === id));
   const rows = useRowWindow(list, visible.length, ROW_REM, pinned);
-  const rendered = rows.map((index) => [visible[index] as TreeItem, index] as const);
+  const rendered = rows.map((index) => {
+    const item = visible[index] as TreeItem;
+    return [item, index, marks[item.isOpen === false ? "below" : "own"].get(item.id)] as const;
+  });
   useLayoutEffect(() => {
     if (pendingFocus.current !== undefined) rowOf(list.current, pendingFocus.current)?.focus();
     pendingFocus.current = undefined;
@@ -111,7 +119,7 @@ export function Tree({ live, route, onChoose }: Props): ReactElement {
       )}
       <div className="q-tree-rows" ref={list}>
         <ul role="tree" aria-label="Resources" style={{ height: `${visible.length * ROW_REM}rem` }}>
-          {rendered.map(([item, index]) => (
+          {rendered.map(([item, index, mark]) => (
             <li key={item.id} role="none" style={{ top: `${index * ROW_REM}rem`, height: `${ROW_REM}rem` }}>
               <a
                 role="treeitem"
@@ -147,11 +155,13 @@ export function Tree({ live, route, onChoose }: Props): ReactElement {
                 >
                   {item.isOpen !== undefined && item.level > 1 && (item.isOpen ? <AngleDownIcon /> : <AngleRightIcon />)}
                 </span>
-                <ResourceIcon item={item} />
+                {/* Nothing with a finding is green */}
+                <ResourceIcon item={mark && item.state === "good" ? { ...item, state: "unknown" } : item} />
                 <span className="q-tree-label">{item.label}</span>
                 {item.tags && <TreeTags tags={item.tags} />}
                 {/* The usual state leaves its room to the tags */}
                 {item.word !== "" && <span className={item.word === "running" ? "pf-v6-screen-reader" : "q-tree-word"}>{item.word}</span>}
+                {mark && <Sign state={mark.severity} title={mark.title} />}
               </a>
             </li>
           ))}

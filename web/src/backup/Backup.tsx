@@ -1,69 +1,66 @@
-/* Datacenter -> Backup: the jobs, and what protects each guest. */
+/* Datacenter -> Backup: the jobs, and what each guest would survive. */
 
-import { TextInput } from "@patternfly/react-core";
-import { useState, type ReactElement, type ReactNode } from "react";
+import { FormSelect, FormSelectOption, TextInput } from "@patternfly/react-core";
+import { useState, type ReactElement } from "react";
 
+import { HEALTH_SECONDS } from "../api/health";
 import { usePolled } from "../api/hooks";
 import type { Live } from "../api/live";
-import type { ResultOf } from "../api/operations";
-import { HaState } from "../ha/HaState";
-import { age, time } from "../logic/format";
+import type { Protection } from "../api/model";
+import { go, useRoute } from "../app/useRoute";
+import { AnswerText } from "../health/Sign";
 import { formatRoute } from "../logic/route";
 import { DataTable } from "../shared/DataTable";
 import { Failure } from "../shared/Failure";
 import { Section } from "../shared/Section";
 import { Jobs } from "./Jobs";
 
-type Guest = ResultOf<"GET", "/cluster/backup-info/guests">[number];
-
-const FILTER_FROM = 10;
+const BY_URGENCY = ["error", "warning", "unknown", "ok", "none"] as const;
+const worst = ({ failover, backup }: Protection): string | undefined => BY_URGENCY.find((state) => state === failover.state || state === backup.state);
+/** By their tab in the address, since the first screen's counts link to them. */
+const SELECTIONS = new Map<string, [label: string, includes: (guest: Protection) => boolean]>([
+  ["backup", ["All guests", () => true]],
+  ["backup-at-risk", ["At risk", (guest) => worst(guest) === "error" || worst(guest) === "warning"]],
+  ["backup-unknown", ["Unknown", (guest) => worst(guest) === "unknown"]],
+  ["backup-protected", ["Protected", (guest) => worst(guest) === "ok"]],
+  ["backup-without-ha", ["Without HA", ({ failover }) => failover.state === "none"]],
+  ["backup-without-backup", ["Without backup job", ({ backup }) => backup.state === "none"]],
+]);
 
 export default function Backup({ live }: { live: Live }): ReactElement {
-  const guests = usePolled("/cluster/backup-info/guests", {}, 15, ["tasks"], 15);
+  const guests = usePolled("/cluster/protection", {}, HEALTH_SECONDS);
+  const { tab } = useRoute();
   const [filter, setFilter] = useState("");
-  const nameOf = ({ vmid, name }: Guest): string => `${vmid}${name ? ` (${name})` : ""}`;
-  const wanted = filter.trim().toLowerCase();
+  const nameOf = ({ vmid, name }: Protection): string => `${vmid}${name ? ` (${name})` : ""}`;
+  const matches = (guest: Protection): boolean => (SELECTIONS.get(tab)?.[1](guest) ?? true) && nameOf(guest).toLowerCase().includes(filter.trim().toLowerCase());
+  const selection = (
+    <FormSelect aria-label="Guests to show" value={tab} onChange={(_, wanted) => go({ place: "datacenter", tab: wanted })}>
+      {[...SELECTIONS].map(([key, [label]]) => <FormSelectOption key={key} value={key} label={label} />)}
+    </FormSelect>
+  );
   return (
     <>
       <Jobs live={live} onChange={guests.reload} />
       <Section title="Protection of guests">
-        <Failure failure={guests.failure} title="The guests' backups could not be read" />
-        {(guests.data?.length ?? 0) >= FILTER_FROM && <TextInput type="search" aria-label="Filter guests" placeholder="Filter guests" value={filter} onChange={(_, text) => setFilter(text)} />}
+        <Failure failure={guests.failure} title="The protection of the guests could not be read" />
+        <div className="q-toolbar">
+          <TextInput type="search" aria-label="Filter guests" placeholder="Filter guests" value={filter} onChange={(_, text) => setFilter(text)} />
+          <div>{selection}</div>
+        </div>
         <DataTable
           label="Protection of guests"
-          rows={guests.data?.filter((guest) => nameOf(guest).toLowerCase().includes(wanted))}
+          rows={guests.failure ? undefined : guests.data?.filter(matches)}
           hasFailed={guests.failure !== undefined}
           rowKey={(guest) => String(guest.vmid)}
-          empty={wanted ? "Nothing matches the filter." : "There are no guests."}
+          empty={guests.data?.length ? "Nothing matches the filter." : "There are no guests."}
           columns={[
-            { label: "Guest", show: (guest) => <a href={formatRoute({ place: "guest", id: `${guest.type}/${guest.vmid}`, tab: "backups" })}>{nameOf(guest)}</a>, by: (guest) => guest.vmid },
+            { label: "Guest", show: (guest) => <a href={formatRoute({ place: "guest", id: `${guest.type}/${guest.vmid}`, tab: "summary" })}>{nameOf(guest)}</a>, by: (guest) => guest.vmid },
             { label: "Node", show: (guest) => guest.node, by: (guest) => guest.node },
-            { label: "HA", show: (guest) => (guest["ha-state"] ? <HaState state={guest["ha-state"]} /> : "–"), by: (guest) => guest["ha-state"] ?? "" },
-            { label: "Replica", show: showReplica, by: (guest) => guest["replica-age"] ?? Number.MAX_SAFE_INTEGER },
-            { label: "Last good backup", show: showBackup, by: (guest) => guest["backup-age"] ?? Number.MAX_SAFE_INTEGER, isLong: true },
-            { label: "In a job", show: (guest) => (guest["in-backup-job"] ? "Yes" : <HaState state="No" tone="warning" />), by: (guest) => guest["in-backup-job"] },
+            { label: "If its node dies", show: ({ failover }) => <AnswerText answer={failover} />, by: ({ failover }) => BY_URGENCY.indexOf(failover.state), isLong: true },
+            { label: "If its disks are destroyed", show: ({ backup }) => <AnswerText answer={backup} />, by: ({ backup }) => BY_URGENCY.indexOf(backup.state), isLong: true },
           ]}
         />
       </Section>
-    </>
-  );
-}
-
-function showReplica(guest: Guest): ReactNode {
-  const seconds = guest["replica-age"];
-  return seconds === undefined ? "–" : <span title={time(guest["replica-time"])}>{`${age(seconds)} old, on ${guest["replica-node"] ?? ""}`}</span>;
-}
-
-function showBackup(guest: Guest): ReactNode {
-  const seconds = guest["backup-age"];
-  return (
-    <>
-      {seconds === undefined ? <HaState state="None" tone="warning" /> : <span title={time(guest["last-backup"])}>{age(seconds)} ago</span>}
-      {guest["backup-error"] && (
-        <div>
-          <HaState state="Last attempt failed" tone="danger" /> <span className="q-subtle">{guest["backup-error"]}</span>
-        </div>
-      )}
     </>
   );
 }

@@ -10,8 +10,9 @@ import type { Live } from "../api/live";
 import { useRights } from "../api/rights";
 import { useTasks } from "../app/tasksContext";
 import { HaState } from "../ha/HaState";
+import { Signed } from "../health/Sign";
 import { describeRetention, describeSelection, jobForm, nodesOf, runParameters, type Job } from "../logic/backup";
-import { time } from "../logic/format";
+import { ago, time } from "../logic/format";
 import { DataTable } from "../shared/DataTable";
 import { DeleteDialog } from "../shared/DeleteDialog";
 import { Failure } from "../shared/Failure";
@@ -19,7 +20,7 @@ import { Section } from "../shared/Section";
 import { JobDialog } from "./JobDialog";
 
 export function Jobs({ live, onChange }: { live: Live; onChange: () => void }): ReactElement {
-  const jobs = usePolled("/cluster/backup", {}, 30, ["config"]);
+  const jobs = usePolled("/cluster/backup", {}, 30, ["config", "tasks"]);
   const mayChange = useRights().on("/", "Sys.Modify");
   const [dialog, setDialog] = useState<{ kind: "edit"; job?: Job } | { kind: "run" | "remove"; job: Job }>();
   const close = (): void => {
@@ -42,6 +43,7 @@ export function Jobs({ live, onChange }: { live: Live; onChange: () => void }): 
           { label: "Job", show: nameOf, by: nameOf, isLong: true },
           { label: "Guests", show: describeSelection, isLong: true },
           { label: "Schedule", show: (job) => jobForm(job).schedule },
+          { label: "Last run", show: showLastRun, isLong: true },
           { label: "Next run", show: showNextRun, isLong: true },
           { label: "Storage", show: (job) => jobForm(job).storage || "Default" },
           { label: "Keeps", show: (job) => describeRetention(job["prune-backups"]) },
@@ -62,6 +64,18 @@ export function Jobs({ live, onChange }: { live: Live; onChange: () => void }): 
         <DeleteDialog what={`the job ${nameOf(dialog.job)}`} detail="Its backups are kept." onDelete={() => change("DELETE", "/cluster/backup/{id}", { id: dialog.job.id })} onClose={close} />
       )}
     </Section>
+  );
+}
+
+function showLastRun(job: Job): ReactNode {
+  const { "last-run": started, "last-result": result } = job;
+  if (typeof started !== "number") return "no scheduled run yet";
+  if (result === "running") return <HaState state="running" tone="busy" />;
+  return (
+    <Signed state={result === "OK" ? "ok" : result === undefined ? "unknown" : "error"}>
+      <span title={time(started)}>{ago(started)}</span>
+      {typeof result === "string" && result !== "OK" && <div className="q-subtle">{result}</div>}
+    </Signed>
   );
 }
 

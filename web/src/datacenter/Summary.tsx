@@ -1,4 +1,4 @@
-/* How the cluster is: quorum in words, its nodes, its guests. */
+/* The first screen: the verdict, then quorum, usage, nodes and guests. */
 
 import { Card, CardBody, CardTitle, Progress, ProgressMeasureLocation, Spinner } from "@patternfly/react-core";
 import CheckCircleIcon from "@patternfly/react-icons/dist/esm/icons/check-circle-icon";
@@ -9,11 +9,15 @@ import { Suspense, useMemo, type ReactElement } from "react";
 
 import { stateOf, type Live } from "../api/live";
 import type { Resource } from "../api/model";
+import { may } from "../api/session";
+import { Verdict } from "../health/Verdict";
 import { bytes, duration, percent } from "../logic/format";
 import { DataTable } from "../shared/DataTable";
 import { lazy } from "../shared/lazy";
 import { NodeState } from "../shared/Status";
 import { go } from "../app/useRoute";
+import { GuestsCard } from "./GuestsCard";
+import { StorageCard } from "./StorageCard";
 import { useQuorum } from "./useQuorum";
 
 const ICONS = {
@@ -29,10 +33,12 @@ export function Summary({ live }: { live: Live }): ReactElement {
   const guests = useMemo(() => live.resources.filter((resource) => resource.vmid !== undefined), [live.resources]);
   return (
     <>
-      <div className="q-cards">
-        <QuorumCard live={live} />
-        <UsageCard live={live} />
+      <Verdict live={live} />
+      <div className="q-overview">
         <GuestsCard guests={guests} isUnread={live.unread.has("resources")} />
+        <StorageCard live={live} />
+        {may("dc", "Sys.Audit") && <QuorumCard live={live} />}
+        {may("nodes", "Sys.Audit") && <UsageCard live={live} />}
       </div>
       <Card isCompact>
         <CardTitle component="h2">Nodes</CardTitle>
@@ -124,26 +130,6 @@ function UsageCard({ live }: { live: Live }): ReactElement {
 function whyNoUsage({ members, unread }: Live): string {
   if (unread.has("resources")) return "Unknown";
   return members.length > 0 || unread.has("status") ? "No data yet." : "You have no permission to see the usage of nodes.";
-}
-
-function GuestsCard({ guests, isUnread }: { guests: readonly Resource[]; isUnread: boolean }): ReactElement {
-  const running = guests.filter((guest) => guest.status === "running").length;
-  const templates = guests.filter((guest) => guest.template).length;
-  return (
-    <Card isCompact>
-      <CardTitle component="h2">Guests</CardTitle>
-      <CardBody>
-        {guests.length === 0 ? (
-          <p className="q-subtle">{isUnread ? "Unknown" : "There are no guests."}</p>
-        ) : (
-          <p>
-            <strong>{running}</strong> of <strong>{guests.length - templates}</strong> running
-          </p>
-        )}
-        {templates > 0 && <p className="q-subtle">{templates === 1 ? "1 template" : `${templates} templates`}</p>}
-      </CardBody>
-    </Card>
-  );
 }
 
 interface NodeRow {

@@ -1,22 +1,25 @@
-/* A guest's summary: state, usage, addresses, notes and graphs. */
+/* A guest's summary: findings, state, protection, addresses, notes and graphs. */
 
 import { Progress } from "@patternfly/react-core";
 import type { ReactElement } from "react";
 
 import { useHaStatus } from "../api/haStatus";
+import { HEALTH_SECONDS } from "../api/health";
 import { usePolled } from "../api/hooks";
-import type { Resource } from "../api/model";
+import type { Answer, Resource } from "../api/model";
 import { may } from "../api/session";
 import { HaState } from "../ha/HaState";
+import { FindingsOf } from "../health/Findings";
 import { bytes, duration, percent } from "../logic/format";
 import { isOn, kindOf } from "../logic/guest";
-import { explain } from "../logic/ha";
+import { explain, resourceTone } from "../logic/ha";
 import { formatRoute } from "../logic/route";
 import { Fact, Facts } from "../shared/Facts";
 import { Section } from "../shared/Section";
 import { Addresses } from "./summary/Addresses";
 import { Graphs } from "./summary/Graphs";
 import { Notes } from "./summary/Notes";
+import { Protection } from "./summary/Protection";
 import "./summary/summary.css";
 
 const CONFIG_SECONDS = 15;
@@ -29,10 +32,12 @@ export default function Summary({ guest }: { guest: Resource }): ReactElement {
   const isReadable = guest.status !== "unknown";
   const isTemplate = guest.template === 1;
   const config = usePolled(isReadable ? `/nodes/{node}/${kind}/{vmid}/config` : null, { node, vmid, current: true }, CONFIG_SECONDS);
+  const answers = usePolled(isTemplate ? null : "/cluster/protection/{vmid}", { vmid: Number(vmid) }, HEALTH_SECONDS);
   const on = isOn(guest.status);
   const cpus = `${guest.maxcpu ?? "?"} ${guest.maxcpu === 1 ? "CPU" : "CPUs"}`;
   return (
     <>
+      <FindingsOf subject={`guest/${vmid}`} />
       <div className="q-cards q-guest-cards">
         <Section title="Status">
           <Facts>
@@ -43,7 +48,7 @@ export default function Summary({ guest }: { guest: Resource }): ReactElement {
             {!isTemplate && <Fact term="Uptime">{duration(guest.uptime || undefined)}</Fact>}
             {!isTemplate && (
               <Fact term="HA state">
-                <HighAvailability guest={guest} />
+                <HighAvailability guest={guest} failover={answers.failure ? undefined : answers.data?.failover} />
               </Fact>
             )}
             {guest.lock && <Fact term="Lock">{guest.lock}</Fact>}
@@ -60,6 +65,7 @@ export default function Summary({ guest }: { guest: Resource }): ReactElement {
             </Fact>
           </Facts>
         </Section>
+        {!isTemplate && <Protection guest={guest} answers={answers} />}
         {isReadable && !isTemplate && <Addresses kind={kind} node={node} vmid={vmid} isRunning={guest.status === "running"} config={config.data} />}
         {isReadable && <Notes kind={kind} node={node} vmid={vmid} config={config} />}
       </div>
@@ -77,14 +83,14 @@ function Usage({ label, share, text }: { label: string; share: number; text: str
   );
 }
 
-function HighAvailability({ guest }: { guest: Resource }): ReactElement {
+function HighAvailability({ guest, failover }: { guest: Resource; failover: Answer | undefined }): ReactElement {
   const status = useHaStatus(5, guest.hastate !== undefined && may("dc", "Sys.Audit"));
   const service = status.data?.find((entry) => entry.sid?.endsWith(`:${guest.vmid ?? ""}`));
   const state = service?.state ?? guest.hastate;
   if (state === undefined) return <>not managed</>;
   return (
     <>
-      <HaState state={state} /> {service && explain(service)}
+      <HaState state={state} tone={resourceTone(state, failover)} /> {service && explain(service)}
     </>
   );
 }

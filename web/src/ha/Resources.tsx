@@ -4,8 +4,10 @@ import { Button, TextInput } from "@patternfly/react-core";
 import { useState, type ReactElement } from "react";
 
 import { change } from "../api/client";
+import { useFailovers } from "../api/health";
 import type { HaEntry } from "../api/model";
-import { byUrgency, explain, guestLabel } from "../logic/ha";
+import { AnswerText } from "../health/Sign";
+import { byUrgency, explain, guestLabel, resourceTone } from "../logic/ha";
 import { DataTable } from "../shared/DataTable";
 import { DeleteDialog } from "../shared/DeleteDialog";
 import type { RowAction } from "../shared/RowMenu";
@@ -24,6 +26,9 @@ export function Resources({ view }: { view: HaView }): ReactElement {
   const [dialog, setDialog] = useState<{ kind: "add" } | { kind: Command; entry: HaEntry; sid: string }>();
   const [filter, setFilter] = useState("");
   const services = entriesOf(view, "service");
+  const failovers = useFailovers();
+  const showState = ({ problem, state = "unknown", sid = "" }: HaEntry): ReactElement =>
+    problem ? <HaState state="set aside" tone="danger" /> : <HaState state={state} tone={resourceTone(state, failovers.get(sid))} />;
   const label = ({ sid = "" }: HaEntry): string => guestLabel(sid, view.names.get(sid));
   const matches = (row: HaEntry): boolean => `${label(row)} ${row.node} ${row.state ?? ""}`.toLowerCase().includes(filter.trim().toLowerCase());
   const close = (): void => {
@@ -45,16 +50,17 @@ export function Resources({ view }: { view: HaView }): ReactElement {
       )}
       <DataTable
         label="HA resources"
-        rows={services && byUrgency(services.filter(matches))}
+        rows={services && byUrgency(services.filter(matches), failovers)}
         hasFailed={view.status.failure !== undefined}
         rowKey={(row) => row.sid ?? row.id}
         empty={filter ? "No resource matches the filter." : "HA manages no guests. A managed guest is restarted on another node when its node fails."}
         columns={[
           { label: "Resource", show: label, by: label },
-          { label: "State", show: (row) => (row.problem ? <HaState state="set aside" tone="danger" /> : <HaState state={row.state ?? "unknown"} />), by: (row) => row.state ?? "" },
+          { label: "State", show: showState, by: (row) => row.state ?? "", onPhone: "bare" },
           { label: "Node", show: (row) => (row.target ? `${row.node} → ${row.target}` : row.node), by: (row) => row.node },
           { label: "Requested", show: (row) => row.request_state ?? "–" },
-          { label: "Details", show: (row) => explain(row) || <span className="q-subtle">{row.comment || "–"}</span>, isLong: true },
+          { label: "If its node dies", show: (row) => <AnswerText answer={failovers.get(row.sid ?? "")} />, isLong: true },
+          { label: "Details", show: (row) => explain(row) || (row.comment ? <span className="q-subtle">{row.comment}</span> : "–"), isLong: true, onPhone: "bare" },
         ]}
         actions={actions}
       />

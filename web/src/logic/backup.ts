@@ -134,7 +134,7 @@ export function jobParameters(form: JobForm, stored?: Job): Record<string, strin
   return { ...Object.fromEntries(changed.filter(([, value]) => value !== "")), ...(removed.length > 0 && { delete: removed.join(",") }) };
 }
 
-const SCHEDULING = new Set(["id", "type", "schedule", "starttime", "dow", "enabled", "comment", "repeat-missed", "next-run", "digest", "node", "error"]);
+const SCHEDULING = new Set(["id", "type", "schedule", "starttime", "dow", "enabled", "comment", "repeat-missed", "next-run", "last-run", "last-result", "digest", "node", "error"]);
 
 /** The parameters of `vzdump` that run the job once. */
 export function runParameters(job: Job): Record<string, unknown> {

@@ -1,5 +1,7 @@
 /* The firewall's forms, and rules in words. */
 
+import type { Answer } from "../api/model";
+import type { ResultOf } from "../api/operations";
 import { choice, field, option, phrase, single, subKey, type Choices, type Config, type Field, type Form, type Setting, type Values } from "./settings";
 import { integer, type Check } from "./validation";
 
@@ -68,6 +70,16 @@ export function difference(before: Config, after: Config): Record<string, string
   const changed = Object.entries(after).filter(([key, value]) => value !== (before[key] ?? ""));
   const removed = changed.filter(([, value]) => value === "").map(([key]) => key);
   return { ...Object.fromEntries(changed.filter(([, value]) => value !== "")), ...(removed.length > 0 && { delete: removed.join(",") }) };
+}
+
+/** Whether a guest's traffic is filtered by its present rules. */
+export function guestFiltering(status: ResultOf<"GET", "/nodes/{node}/firewall/status">): Answer {
+  if (!status.enabled) return { state: "none", text: "off for the whole datacenter" };
+  if (!status.filtering) return { state: "none", text: "off for this guest or its network interfaces" };
+  const error = status.error ?? status.problems.find(({ severity }) => severity === "error")?.message;
+  if (error !== undefined) return { state: "error", text: `faulty: ${error}` };
+  if (!status.running) return { state: "error", text: "on, but pve-firewall does not run on its node" };
+  return status.pending || status["rolled-back"] ? { state: "warning", text: "on, but the newest rules are not loaded" } : { state: "ok", text: "on" };
 }
 
 /** What a rule matches besides its addresses. */

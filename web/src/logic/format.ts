@@ -35,6 +35,10 @@ export function age(seconds: number): string {
   return `${Math.max(0, Math.floor(seconds / size))} ${unit}`;
 }
 
+export function ago(epoch: number): string {
+  return `${age(Date.now() / 1000 - epoch)} ago`;
+}
+
 /** Seconds since 1970 as local date and time. */
 export function time(epoch: number | undefined): string {
   if (!epoch) return "–";
@@ -115,6 +119,7 @@ const PRESENT: Readonly<Record<string, string>> = {
   vzdump: "Backup",
   verifybackup: "Verify backup",
   prunebackups: "Prune backups",
+  haprotect: "Protect guest",
   hastart: "Request HA start of guest",
   hastop: "Request HA stop of guest",
   hafastfailover: "Configure fast failover",

@@ -1,6 +1,6 @@
 /* HA as the web UI shows and edits it: states, their explanations, and the forms of resources and rules. */
 
-import type { HaEntry, HaRule, Resource } from "../api/model";
+import type { Answer, HaEntry, HaRule, Resource } from "../api/model";
 import { splitEmpty, splitList, type FormValue } from "./parameters";
 
 export type Tone = "success" | "warning" | "danger" | "busy" | "neutral";
@@ -34,6 +34,13 @@ export function toneOf(state: string): Tone {
   return TONES[state] ?? "busy";
 }
 
+/** A resource is green only if it is known to survive the failure of its node. */
+export function resourceTone(state: string, failover: Answer | undefined): Tone {
+  const tone = toneOf(state);
+  if (tone !== "success" || failover?.state === "ok") return tone;
+  return failover?.state === "error" || failover?.state === "warning" ? "warning" : "neutral";
+}
+
 /** Why an entry is in its state, with the time left and its warnings; empty in a settled state. */
 export function explain(entry: Pick<HaEntry, "problem" | "reason" | "time_left" | "warnings" | "unavailable">): string {
   const left = entry.time_left ? ` (${countdown(entry.time_left)} left)` : "";
@@ -47,10 +54,10 @@ export function statusParts(status: string): string[] {
 }
 
 /** Resources that need attention come first. */
-export function byUrgency(entries: readonly HaEntry[]): HaEntry[] {
+export function byUrgency(entries: readonly HaEntry[], failovers?: ReadonlyMap<string, Answer>): HaEntry[] {
   const order: Tone[] = ["danger", "warning", "busy"];
   const rank = (entry: HaEntry): number => {
-    const index = order.indexOf(entry.problem ? "danger" : toneOf(entry.state ?? ""));
+    const index = order.indexOf(entry.problem ? "danger" : resourceTone(entry.state ?? "", failovers?.get(entry.sid ?? "")));
     return index < 0 ? order.length : index;
   };
   const vmid = (entry: HaEntry): number => Number(entry.sid?.split(":")[1]);

@@ -42,32 +42,32 @@ export default function NodePage({ node, live }: { node: string; live: Live }): 
         {member && <NodeState status={stateOf(live, node)} />}
         <Power node={node} live={live} />
       </div>
-      {rights.isKnown && (
-        <PageTabs
-          label={`Node ${node}`}
-          tabs={[
-            { key: "summary", label: "Summary", show: () => (audit ? <Summary node={node} /> : <OwnGuests node={node} live={live} />) },
-            may("Sys.Console") && { key: "shell", label: "Shell", show: () => <Shell node={node} /> },
-            (audit || may("Sys.Modify")) && { key: "network", label: "Network", show: () => <Network node={node} /> },
-            audit && { key: "firewall", label: "Firewall", show: () => <Firewall place={{ level: "node", node }} /> },
-            (audit || rights.on("/", "Sys.Audit")) && { key: "disks", label: "Disks", show: () => <Disks node={node} /> },
-            (rights.on("/", "Sys.Audit") || rights.on("/", "Datastore.Audit")) && { key: "ceph", label: "Ceph", show: () => <Ceph node={node} /> },
-            rights.within("/vms", "VM.Audit") && { key: "replication", label: "Replication", show: () => <Replication live={live} node={node} /> },
-            audit && { group: "System", key: "services", label: "Services", show: () => <Services node={node} /> },
-            may("Sys.Modify") && { group: "System", key: "updates", label: "Updates", show: () => <Updates node={node} /> },
-            audit && { group: "System", key: "dns", label: "DNS and time", show: () => <HostSettings node={node} /> },
-            audit && { group: "System", key: "certificates", label: "Certificates", show: () => <Certificates node={node} /> },
-            { group: "Logs", key: "tasks", label: "Task History", show: () => <History node={node} /> },
-            may("Sys.Syslog") && { group: "Logs", key: "syslog", label: "System Log", show: () => <SystemLog node={node} /> },
-          ]}
-        />
-      )}
+      <PageTabs
+        label={`Node ${node}`}
+        tabs={[
+          { key: "summary", label: "Summary", show: () => (audit ? <Summary node={node} /> : <OwnGuests node={node} live={live} />) },
+          may("Sys.Console") && { key: "shell", label: "Shell", show: () => <Shell node={node} /> },
+          (audit || may("Sys.Modify")) && { key: "network", label: "Network", show: () => <Network node={node} /> },
+          audit && { key: "firewall", label: "Firewall", show: () => <Firewall place={{ level: "node", node }} /> },
+          (audit || rights.on("/", "Sys.Audit")) && { key: "disks", label: "Disks", show: () => <Disks node={node} /> },
+          (rights.on("/", "Sys.Audit") || rights.on("/", "Datastore.Audit")) && { key: "ceph", label: "Ceph", show: () => <Ceph node={node} /> },
+          rights.within("/vms", "VM.Audit") && { key: "replication", label: "Replication", show: () => <Replication live={live} node={node} /> },
+          audit && { group: "System", key: "services", label: "Services", show: () => <Services node={node} /> },
+          may("Sys.Modify") && { group: "System", key: "updates", label: "Updates", show: () => <Updates node={node} /> },
+          audit && { group: "System", key: "dns", label: "DNS and time", show: () => <HostSettings node={node} /> },
+          audit && { group: "System", key: "certificates", label: "Certificates", show: () => <Certificates node={node} /> },
+          { group: "Logs", key: "tasks", label: "Task History", show: () => <History node={node} /> },
+          may("Sys.Syslog") && { group: "Logs", key: "syslog", label: "System Log", show: () => <SystemLog node={node} /> },
+        ]}
+      />
     </>
   );
 }
 
-function OwnGuests({ node, live }: { node: string; live: Live }): ReactElement {
+function OwnGuests({ node, live }: { node: string; live: Live }): ReactElement | null {
+  const { isKnown } = useRights();
   const guests = useMemo(() => live.resources.filter((resource) => resource.node === node && resource.vmid !== undefined), [live.resources, node]);
+  if (!isKnown) return null;
   return (
     <>
       <p className="q-subtle">The state of this node requires the privilege Sys.Audit on /nodes/{node}.</p>

@@ -13,6 +13,7 @@ import { useState, type ReactElement } from "react";
 
 import { usePolled } from "../api/hooks";
 import type { NodeStatus } from "../api/model";
+import { FindingsOf } from "../health/Findings";
 import { bytes, duration, percent } from "../logic/format";
 import { TIMEFRAMES, type Timeframe } from "../logic/series";
 import { Chart } from "../shared/Chart";
@@ -28,6 +29,7 @@ export default function NodeSummary({ node }: { node: string }): ReactElement {
   return (
     <>
       <Failure failure={status.failure} title={`The state of ${node} could not be read`} />
+      <FindingsOf subject={`node/${node}`} />
       {status.data && <Present status={status.data} />}
       <Doctor key={node} node={node} />
       <div className="q-buttons">

@@ -4,6 +4,7 @@ import { Alert, Button, Label } from "@patternfly/react-core";
 import { useState, type ReactElement } from "react";
 
 import { change, get } from "../api/client";
+import { HEALTH_SECONDS } from "../api/health";
 import { usePolled } from "../api/hooks";
 import type { Matcher, NotificationTarget } from "../api/model";
 import { useRights } from "../api/rights";
@@ -14,6 +15,7 @@ import { Failure } from "../shared/Failure";
 import type { RowAction } from "../shared/RowMenu";
 import { Section } from "../shared/Section";
 import { useSubmit } from "../shared/useSubmit";
+import { Deliveries } from "./Deliveries";
 import { MatcherDialog } from "./MatcherDialog";
 import { TargetDialog } from "./TargetDialog";
 
@@ -24,7 +26,7 @@ type Dialog =
   | { kind: "remove"; entry: Entry };
 
 export default function Notifications(): ReactElement {
-  const targets = usePolled("/cluster/notifications/targets", {}, 15, ["config"]);
+  const targets = usePolled("/cluster/notifications/targets", {}, HEALTH_SECONDS, ["config"], HEALTH_SECONDS);
   const matchers = usePolled("/cluster/notifications/matchers", {}, 15, ["config"]);
   const [dialog, setDialog] = useState<Dialog>();
   const [test, setTest] = useState<{ name: string; isSent: boolean }>();
@@ -39,10 +41,18 @@ export default function Notifications(): ReactElement {
     targets.reload();
     matchers.reload();
   };
-  const sendTest = async (name: string): Promise<void> => {
+  const sendTest = async (name: string, node?: string): Promise<void> => {
     setTest({ name, isSent: false });
-    setTest({ name, isSent: await testing.run(() => change("POST", "/cluster/notifications/targets/{name}/test", { name })) });
+    setTest({ name, isSent: await testing.run(() => change("POST", "/cluster/notifications/targets/{name}/test", { name, node })) });
+    targets.reload();
   };
+  // Only a success on the node itself clears its failure
+  const tests = ({ name, deliveries = [] }: NotificationTarget): RowAction[] =>
+    [undefined, ...deliveries.filter(({ error }) => error).map(({ node }) => node)].map((node) => ({
+      title: node ? `Test from ${node}` : "Test",
+      onClick: () => void sendTest(name, node),
+      isDisabled: testing.busy,
+    }));
   // Read anew, with the digest: saving must not overwrite what somebody else has changed.
   const edit = async (entry: Entry): Promise<void> => {
     const { name } = entry;
@@ -74,9 +84,10 @@ export default function Notifications(): ReactElement {
             { label: "Target", show: (row) => row.name, by: (row) => row.name },
             { label: "Type", show: (row) => TARGET_TYPES[row.type], by: (row) => row.type },
             { label: "State", show: (row) => <EntryState entry={row} />, isLong: true },
+            { label: "Last delivery", show: (row) => <Deliveries target={row} />, isLong: true },
             { label: "Comment", show: (row) => row.comment ?? "–", isLong: true },
           ]}
-          actions={(row) => [{ title: "Test", onClick: () => void sendTest(row.name), isDisabled: testing.busy }, ...actions(row, mayEditTargets)]}
+          actions={(row) => [...tests(row), ...actions(row, mayEditTargets)]}
         />
       </Section>
       <Section title="Matchers" buttons={mayModify && <Button variant="secondary" onClick={() => setDialog({ kind: "matcher" })}>Add matcher</Button>}>
@@ -112,7 +123,7 @@ function EntryState({ entry }: { entry: Entry }): ReactElement {
       </div>
     );
   }
-  return entry.disable ? <Label color="grey" isCompact>disabled</Label> : <Label status="success" isCompact>enabled</Label>;
+  return entry.disable ? <Label color="grey" isCompact>disabled</Label> : <Label variant="outline" isCompact>enabled</Label>;
 }
 
 function RemoveDialog({ entry, onClose }: { entry: Entry; onClose: () => void }): ReactElement {

@@ -8,6 +8,7 @@ import type { Live } from "../api/live";
 import type { ResultOf } from "../api/operations";
 import { useRights } from "../api/rights";
 import { Warnings } from "../ha/HaState";
+import { FindingsOf } from "../health/Findings";
 import { bytes, percent } from "../logic/format";
 import { CONTENT_LABELS, formValues, listOf, sourceOf, STORAGE_TYPES } from "../logic/storage";
 import { Chart } from "../shared/Chart";
@@ -40,6 +41,7 @@ export function StorageSummary({ node, status, live, onChange }: { node: string;
   return (
     <>
       <Warnings texts={[status.warning, inactive].filter((text) => text !== undefined)} />
+      <FindingsOf subject={`storage/${node}/${storage}`} />
       <Section title="Status" buttons={mayEdit && <Button variant="secondary" onClick={() => setEdited(config)}>Edit</Button>}>
         {total > 0 && (
           <div className="q-usage">

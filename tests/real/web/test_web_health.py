@@ -1,0 +1,114 @@
+"""The verdict and guests' protection in a browser, with reports that the tests supply.
+
+tests/lab/web/test_web_protection.py has real ones.
+"""
+
+import os
+import re
+import time
+
+import pytest
+from playwright.sync_api import expect
+
+from tests.real.api.api_host import PASSWORDS
+from tests.real.web.web_forms import fill, look_at, open_dialog
+from tests.real.web.web_page import a_cluster
+
+pytestmark = [pytest.mark.real, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
+
+RUNNING = {"node": "n1", "status": "running", "hastate": "started"}
+RESOURCES = [
+    {"id": "qemu/100", "type": "qemu", "vmid": 100, "name": "shop", "tags": "prod;web", **RUNNING},
+    {"id": "lxc/101", "type": "lxc", "vmid": 101, "name": "db", **RUNNING},
+    {"id": "storage/n2/nas", "type": "storage", "node": "n2", "storage": "nas", "status": "inactive"},
+    *({"id": f"node/{node}", "type": "node", "node": node} for node in ("n1", "n2", "n3")),
+]
+COUNTS = {"total": 2, "protected": 1, "at-risk": 1, "unknown": 0, "without-ha": 0, "without-backup": 1}
+
+
+def finding(code, subject, title, severity="error", **more):
+    texts = {"title": title, "evidence": "/mnt/nas is not mounted", "meaning": "No backup can be written."}
+    entry = {"code": code, "subject": subject, "severity": severity, "since": 1, "nodes": ["n1"]}
+    return entry | texts | {"commands": ["pvesm status"], **more}
+
+
+def report(visitor, status, findings=(), partial=0):
+    health = {"status": status, "summary": "", "partial": partial, "findings": findings, "guests": COUNTS}
+    visitor.answer("/cluster/health", health)
+
+
+@pytest.fixture
+def page(visitor):
+    a_cluster(visitor)
+    visitor.answer("/cluster/resources", RESOURCES)
+    visitor.answer("/cluster/tasks", [])
+    return visitor.page
+
+
+def test_first_screen_links_each_finding_and_the_tree_marks_its_subject(visitor, page):
+    mute = {"reason": "being rebuilt", "until": 2_000_000_000, "user": "root@pam"}
+    findings = [
+        finding("BACKUP_FAILED", "guest/100", "The last backup failed"),
+        finding("STORAGE_INACTIVE", "storage/n2/nas", "The storage is inactive", "warning"),
+        finding("BACKUP_NONE", "guest/101", "There is no backup", muted=mute),
+    ]
+    report(visitor, "error", findings)
+    now = int(time.time())
+    task = {"node": "n1", "type": "vzdump", "id": "100", "user": "root@pam", "starttime": now, "endtime": now}
+    visitor.answer("/cluster/tasks", [task | {"upid": end, "status": end} for end in ("OK", "job errors")])
+    visitor.open()
+    health = page.get_by_role("region", name="Health")
+    expect(health).to_contain_text("1 error and 1 warning need attention")
+    expect(health).to_contain_text("being rebuilt")
+    expect(page.get_by_role("region", name="Failed tasks").get_by_role("button")).to_have_text(["Backup 100"])
+    marked = page.get_by_role("treeitem").filter(has=page.get_by_role("img"))
+    expect(marked).to_have_text([re.compile(name) for name in ("Datacenter", "shop", "nas")])
+    health.get_by_role("button", name="Details").first.click()
+    expect(health).to_contain_text("pvesm status")
+    look_at(visitor, "health-findings")
+    health.get_by_role("link", name="Open backups").first.click()
+    expect(page).to_have_url(re.compile("#/guest/qemu/100/backups$"))
+
+
+@pytest.mark.long
+def test_verdict_claims_no_more_than_is_known(host, visitor, page):
+    report(visitor, "ok", partial=1)
+    visitor.open("", host.login("bob@pve", PASSWORDS["bob"]))
+    health = page.get_by_role("region", name="Health")
+    expect(health).to_have_text("No problems found in what you can see")
+    expect(page.get_by_text("1 protected")).to_be_visible()
+    page.route("**/cluster/health", lambda route: route.abort())
+    expect(health).to_contain_text("The health is not known")
+    expect(page.get_by_role("img", name="OK", exact=True)).to_have_count(0)
+
+
+@pytest.mark.long
+def test_protect_is_offered_only_for_a_dry_run_without_blockers(visitor, page):
+    blockers = ["n2 has no bridge vmbr1", "n2 has no watchdog"]
+    answers = {
+        "failover": {"state": "error", "text": "stays down"},
+        "backup": {"state": "none", "text": "no"},
+    }
+    start = int(time.time()) - 4200
+    usage = [{"time": start + 60 * step, "mem": step << 20, "maxmem": 128 << 20} for step in range(70)]
+    visitor.answer("/nodes/n1/qemu/100/rrddata?*", usage)
+    visitor.answer("/nodes/n1/qemu/100/config?*", {})
+    visitor.answer("/nodes/n1/storage?*", [])
+    visitor.answer("/cluster/protection/100", answers)
+    visitor.answer("/cluster/ha/protect?*", {"blockers": blockers, "steps": ["add to HA"], "notes": []})
+    visitor.answer("/cluster/ha/protect?*nodes=n3", {"blockers": [], "steps": ["copy to n3"], "notes": []})
+    visitor.open("guest/qemu/100")
+    expect(page.get_by_role("region", name="Protection")).to_contain_text("stays down")
+    state = page.get_by_role("region", name="Status").locator(".pf-v6-c-label")
+    expect(state).to_have_class(re.compile("pf-m-warning"))
+    page.get_by_role("img", name="Network").scroll_into_view_if_needed()
+    expect(page.get_by_text("96 MiB", exact=True)).to_be_visible()  # on the axis
+    look_at(visitor, "health-graphs")
+    dialog = open_dialog(page, "Protect")
+    expect(dialog.get_by_role("list", name="Blockers").get_by_role("listitem")).to_have_text(blockers)
+    expect(dialog.get_by_role("button", name="Protect")).to_be_disabled()
+    look_at(visitor, "health-blockers")
+    fill(dialog, {"n3": True})
+    with page.expect_request(lambda request: request.method == "POST") as sent:
+        dialog.get_by_role("button", name="Protect").click()
+    assert sent.value.post_data == "vmids=100&nodes=n3"

@@ -1,0 +1,44 @@
+/* How many guests run, how many are protected, and for how many no protection was asked. */
+
+import { Card, CardBody, CardTitle } from "@patternfly/react-core";
+import type { ReactElement } from "react";
+
+import { useHealth } from "../api/health";
+import type { Resource } from "../api/model";
+import { may } from "../api/session";
+import { Signed } from "../health/Sign";
+
+const COUNTS = [
+  ["at-risk", "error", "at risk"],
+  ["unknown", "unknown", "unknown"],
+  ["protected", "ok", "protected"],
+  ["without-ha", "none", "without HA"],
+  ["without-backup", "none", "without backup job"],
+] as const;
+
+export function GuestsCard({ guests, isUnread }: { guests: readonly Resource[]; isUnread: boolean }): ReactElement {
+  const { data, failure } = useHealth();
+  const counts = failure ? undefined : data?.guests;
+  const running = guests.filter((guest) => guest.status === "running").length;
+  const templates = guests.filter((guest) => guest.template).length;
+  return (
+    <Card isCompact>
+      <CardTitle component="h2">Guests</CardTitle>
+      <CardBody>
+        {guests.length === 0 ? (
+          <p className="q-subtle">{isUnread ? "Unknown" : "There are no guests."}</p>
+        ) : (
+          <p>
+            <strong>{running}</strong> of <strong>{guests.length - templates}</strong> running
+          </p>
+        )}
+        {COUNTS.filter(([key]) => counts?.[key]).map(([key, state, label]) => (
+          <Signed key={key} state={state}>
+            {may("dc", "Sys.Audit") ? <a href={`#/datacenter/backup-${key}`}>{counts?.[key]} {label}</a> : `${counts?.[key]} ${label}`}
+          </Signed>
+        ))}
+        {templates > 0 && <p className="q-subtle">{templates === 1 ? "1 template" : `${templates} templates`}</p>}
+      </CardBody>
+    </Card>
+  );
+}

@@ -1,0 +1,95 @@
+/* `ha-manager protect` as a dialog. It shows the dry run of what is entered, and submits only that. */
+
+import { Alert, List, ListItem, Spinner } from "@patternfly/react-core";
+import { useState, type ReactElement } from "react";
+
+import { change } from "../../api/client";
+import { renewing, usePolled } from "../../api/hooks";
+import { useLive } from "../../api/live";
+import type { Resource } from "../../api/model";
+import type { ResultOf } from "../../api/operations";
+import { useRights } from "../../api/rights";
+import { useTasks } from "../../app/tasksContext";
+import { guestLabel } from "../../logic/bulk";
+import { age } from "../../logic/format";
+import { kindOf, nounOf } from "../../logic/guest";
+import { Failure } from "../../shared/Failure";
+import { ChoiceField, ManyField } from "../../shared/fields";
+import { FormDialog } from "../../shared/FormDialog";
+import { Columns } from "../../shared/forms/layout";
+
+const LOSSES = [["15s", "15 seconds"], ["30s", "30 seconds"], ["1m", "1 minute"], ["5m", "5 minutes"], ["15m", "15 minutes"], ["1h", "1 hour"]] as const;
+
+export function ProtectDialog({ guest, presentLoss, onClose }: { guest: Resource; presentLoss: number | undefined; onClose: () => void }): ReactElement {
+  const tasks = useTasks();
+  const rights = useRights();
+  const others = useLive().resources.flatMap(({ type, node }) => (type === "node" && node && node !== guest.node ? [node] : []));
+  const [maxLoss, setMaxLoss] = useState("");
+  const [nodes, setNodes] = useState<ReadonlySet<string>>(new Set());
+  const [backup, setBackup] = useState("");
+  const mayAddJob = rights.on("/", "Sys.Modify");
+  const storages = usePolled(mayAddJob ? "/nodes/{node}/storage" : null, { node: guest.node ?? "", enabled: true, content: "backup" });
+  const offered = (storages.data ?? []).filter(({ storage }) => rights.on(`/storage/${storage}`, "Datastore.Allocate"));
+  const request = { vmids: String(guest.vmid), "max-loss": maxLoss || undefined, nodes: [...nodes].sort().join(",") || undefined, backup: backup || undefined };
+  const plan = usePolled("/cluster/ha/protect", request);
+  const protect = async (): Promise<undefined> => {
+    tasks.open(await change("POST", "/cluster/ha/protect", request));
+  };
+  return (
+    <FormDialog
+      title={`Protect ${nounOf(kindOf(guest))} ${guestLabel(guest)}`}
+      description="HA restarts it on another node when its own fails. Local disks are replicated for that."
+      size="medium"
+      submitLabel="Protect"
+      canSubmit={!plan.failure && plan.data?.blockers.length === 0 && plan.data.steps.length > 0}
+      onSubmit={() => renewing(plan, protect)}
+      onClose={onClose}
+    >
+      {() => (
+        <>
+          <Columns>
+            <ChoiceField label="Maximum data loss" hint="Of writes to local disks." value={maxLoss} onChange={setMaxLoss} choices={[["", presentLoss ? `Unchanged (${age(presentLoss)})` : "Default (1 minute)"], ...LOSSES]} />
+            {mayAddJob && (
+              <ChoiceField
+                label="Back up to"
+                value={backup}
+                onChange={setBackup}
+                choices={[["", "Add no backup job"], ...offered.map(({ storage, shared }) => [storage, shared ? storage : `${storage} (on the same node)`] as const)]}
+                fault={storages.failure?.message}
+              />
+            )}
+          </Columns>
+          {others.length > 1 && <ManyField label="Failover nodes" hint="Select none for an automatic choice." value={nodes} onChange={setNodes} choices={others} />}
+          <div className="q-stack" aria-live="polite">
+            <Failure failure={plan.failure} title="The dry run failed" />
+            {plan.data ? <Plan {...plan.data} /> : !plan.failure && <Spinner size="lg" aria-label="Checking what is needed" />}
+          </div>
+        </>
+      )}
+    </FormDialog>
+  );
+}
+
+function Plan({ blockers, steps, notes }: ResultOf<"GET", "/cluster/ha/protect">): ReactElement {
+  // The dialog's title names the guest
+  const items = (texts: readonly string[]): ReactElement[] => texts.map((text) => <ListItem key={text} className="q-message">{text.replace(/^(vm|ct):\d+: /, "")}</ListItem>);
+  return (
+    <>
+      {blockers.length > 0 && (
+        <Alert isInline variant="danger" component="p" title="It cannot be protected yet">
+          <List aria-label="Blockers">{items(blockers)}</List>
+        </Alert>
+      )}
+      {steps.length > 0 && (
+        <div>
+          <strong>Planned steps</strong>
+          <List component="ol" aria-label="Planned steps">{items(steps)}</List>
+        </div>
+      )}
+      {blockers.length + steps.length === 0 && <p>Nothing needs to change.</p>}
+      {notes.map((note) => (
+        <p key={note} className="q-subtle">{note}</p>
+      ))}
+    </>
+  );
+}

@@ -1,0 +1,72 @@
+/* What a guest would survive now, and whether its traffic is filtered. */
+
+import { Alert, Button } from "@patternfly/react-core";
+import { useState, type ReactElement } from "react";
+
+import { change } from "../../api/client";
+import type { Polled } from "../../api/hooks";
+import type { Protection as Answers, Resource } from "../../api/model";
+import { useRights } from "../../api/rights";
+import { useFirewall } from "../../firewall/scope";
+import { AnswerText } from "../../health/Sign";
+import { guestLabel } from "../../logic/bulk";
+import { guestFiltering } from "../../logic/firewall";
+import { kindOf, nounOf } from "../../logic/guest";
+import { DeleteDialog } from "../../shared/DeleteDialog";
+import { Section } from "../../shared/Section";
+import { ProtectDialog } from "./ProtectDialog";
+
+const FIREWALL_SECONDS = 30;
+
+export function Protection({ guest, answers }: { guest: Resource; answers: Polled<Answers> }): ReactElement {
+  const rights = useRights();
+  const vmid = String(guest.vmid);
+  const kind = kindOf(guest);
+  const firewall = useFirewall(guest.status === "unknown" ? undefined : { level: "guest", kind, node: guest.node ?? "", vmid }, "status", {}, FIREWALL_SECONDS);
+  const [dialog, setDialog] = useState<"protect" | "unprotect">();
+  const [removed, setRemoved] = useState<readonly string[]>([]);
+  const current = answers.failure ? undefined : answers.data;
+  const open = (wanted: typeof dialog): void => {
+    setRemoved([]);
+    setDialog(wanted);
+  };
+  const close = (): void => {
+    setDialog(undefined);
+    answers.reload();
+  };
+  const buttons = rights.on("/", "Sys.Console") && rights.on(`/vms/${vmid}`, "VM.Replicate") && (
+    <>
+      {current && current.failover.state !== "none" && <Button variant="link" size="sm" onClick={() => open("unprotect")}>Unprotect</Button>}
+      <Button variant="secondary" size="sm" onClick={() => open("protect")}>Protect</Button>
+    </>
+  );
+  const rows = [
+    ["If its node dies now", current?.failover],
+    ["If its disks are destroyed now", current?.backup],
+    ["Firewall", firewall.data && !firewall.failure ? guestFiltering(firewall.data) : undefined],
+  ] as const;
+  return (
+    <Section title="Protection" buttons={buttons}>
+      {answers.failure && <p className="q-subtle q-message">The protection could not be read: {answers.failure.message}</p>}
+      <dl className="q-guest-answers">
+        {rows.map(([question, answer]) => (
+          <div key={question}>
+            <dt>{question}</dt>
+            <dd><AnswerText answer={answer} hasNote /></dd>
+          </div>
+        ))}
+      </dl>
+      {removed.length > 0 && <Alert isInline variant="info" role="status" component="p" title="Unprotect has finished"><p className="q-message">{removed.join("\n")}</p></Alert>}
+      {dialog === "protect" && <ProtectDialog guest={guest} presentLoss={current?.failover["max-loss"]} onClose={close} />}
+      {dialog === "unprotect" && (
+        <DeleteDialog
+          verb="Unprotect"
+          what={`${nounOf(kind)} ${guestLabel(guest)}`}
+          detail="This removes what Protect added: its HA resource, its replicas and its place in the backup job. The guest keeps running, and its backups and whatever was set up separately are kept."
+          onDelete={async () => setRemoved(await change("POST", "/cluster/ha/unprotect", { vmids: vmid }))}
+          onClose={close}
+        />
+      )}
+    </Section>
+  );
+}

@@ -1,0 +1,106 @@
+/* Findings, each with a link to the page that fixes it, its details, and muting. */
+
+import { Button } from "@patternfly/react-core";
+import { Suspense, useMemo, useState, type ReactElement } from "react";
+
+import { change } from "../api/client";
+import { useHealth } from "../api/health";
+import { useLive } from "../api/live";
+import type { Finding } from "../api/model";
+import { useRights } from "../api/rights";
+import { useRoute } from "../app/useRoute";
+import { time } from "../logic/format";
+import { fixOf, guestsBySubject, subjectLabel, type Guests } from "../logic/health";
+import { formatRoute } from "../logic/route";
+import { Failure } from "../shared/Failure";
+import { lazy } from "../shared/lazy";
+import { Section } from "../shared/Section";
+import { useSubmit } from "../shared/useSubmit";
+import { Signed } from "./Sign";
+
+const MuteDialog = lazy(() => import("./MuteDialog"));
+
+const SHOWN_AT_FIRST = 6;
+const STEP = 50;
+
+/** Those of one node, storage or guest, for its own page. */
+export function FindingsOf({ subject }: { subject: string }): ReactElement | null {
+  const findings = useHealth().data?.findings.filter((finding) => finding.subject === subject) ?? [];
+  if (findings.length === 0) return null;
+  return (
+    <Section title="Needs attention">
+      <Findings findings={findings} />
+    </Section>
+  );
+}
+
+export function Findings({ findings }: { findings: readonly Finding[] }): ReactElement {
+  const { resources } = useLive();
+  const guests = useMemo(() => guestsBySubject(resources), [resources]);
+  const [limit, setLimit] = useState(SHOWN_AT_FIRST);
+  // Kept here, because the finding's row may go while the user types
+  const [muting, setMuting] = useState<Finding>();
+  return (
+    <>
+      <ul className="q-findings" aria-label="Findings">
+        {findings.slice(0, limit).map((finding) => (
+          <FindingRow key={`${finding.code} ${finding.subject}`} finding={finding} guests={guests} onMute={() => setMuting(finding)} />
+        ))}
+      </ul>
+      {findings.length > limit && (
+        <div>
+          <Button variant="link" isInline onClick={() => setLimit(limit + STEP)}>
+            Show more ({findings.length - limit})
+          </Button>
+        </div>
+      )}
+      <Suspense>{muting && <MuteDialog finding={muting} label={subjectLabel(muting.subject, guests)} onClose={() => setMuting(undefined)} />}</Suspense>
+    </>
+  );
+}
+
+function FindingRow({ finding, guests, onMute }: { finding: Finding; guests: Guests; onMute: () => void }): ReactElement {
+  const { code, subject, muted } = finding;
+  const rights = useRights();
+  const route = useRoute();
+  const { reload } = useHealth();
+  const unmuting = useSubmit();
+  const [isOpen, setOpen] = useState(false);
+  const fix = fixOf(finding, guests, rights.on("/", "Sys.Audit"));
+  const unmute = (): void => void unmuting.run(() => change("DELETE", "/cluster/health/mutes", { code, subject })).then(reload);
+  return (
+    <li>
+      <Signed state={muted ? "muted" : finding.severity}>
+        <div className="q-finding">
+          <div>
+            <strong>{subjectLabel(subject, guests)}:</strong> {finding.title}
+            {muted && <p className="q-subtle">Muted by {muted.user} until {time(muted.until).slice(0, -3)}: {muted.reason}</p>}
+            {(isOpen || !muted) && <p className={`q-subtle ${isOpen ? "q-message" : "q-one-line"}`}>{isOpen ? finding.evidence : finding.evidence.replaceAll("\n", "; ")}</p>}
+          </div>
+          {formatRoute(fix.route) !== formatRoute(route) && <a href={formatRoute(fix.route)}>Open {fix.label}</a>}
+          <Button variant="link" isInline aria-expanded={isOpen} onClick={() => setOpen(!isOpen)}>
+            Details
+          </Button>
+        </div>
+        {isOpen && (
+          <div className="q-finding-details">
+            <p>{finding.meaning}</p>
+            {finding.commands.length > 0 && <pre className="q-log">{finding.commands.join("\n")}</pre>}
+            <Failure failure={unmuting.failure} title="The finding could not be unmuted" />
+            <div className="q-finding">
+              <span className="q-subtle">
+                {code} since {time(finding.since)}
+                {finding.nodes.length > 0 && `, reported by ${finding.nodes.join(", ")}`}
+              </span>
+              {rights.on("/", "Sys.Modify") && (
+                <Button variant="secondary" size="sm" isDisabled={unmuting.busy} onClick={muted ? unmute : onMute}>
+                  {muted ? "Unmute" : "Mute"}
+                </Button>
+              )}
+            </div>
+          </div>
+        )}
+      </Signed>
+    </li>
+  );
+}
