@@ -1,6 +1,5 @@
 """A container's life and the backups of guests in a browser, as root and as the administrator of one pool."""
 
-
 import pytest
 from playwright.sync_api import expect
 

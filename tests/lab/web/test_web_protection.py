@@ -138,7 +138,7 @@ def test_target_shows_that_it_cannot_deliver_and_then_its_delivery(lab, log_in):
 
 
 def test_failed_job_shows_its_result_and_unprotect_removes_what_protect_added(lab, log_in):
-    job = "--id broken --vmid 100 --storage backups --schedule */2 --script /usr/bin/false"
+    job = "--id broken --vmid 100 --storage backups --schedule minutely --script /usr/bin/false"
     lab.nodes[0].run(f"pvesh create /cluster/backup {job}".split())
     person = log_in("root", "datacenter/backup")
     page = person.page

@@ -29,7 +29,7 @@ class Visitor:
         self.host = host
         self.page = page
         self.faults: list[str] = []
-        page.set_default_timeout(PATIENCE_MS)
+        page.context.set_default_timeout(PATIENCE_MS)  # also for further tabs
         page.on("pageerror", lambda error: self.faults.append(str(error)))
 
     def open(self, place: str = "", session: Session | None = None) -> None:

@@ -301,6 +301,7 @@ EXPECTED: Final[dict[str, Expected]] = {
     "POST /cluster/ha/protect": needs("/", "Sys.Console"),
     "POST /cluster/ha/unprotect": needs("/", "Sys.Console"),
     "GET /cluster/backup-info/guests": LOGGED_IN,  # the handler: guests
+    "GET /cluster/guest-addresses": LOGGED_IN,  # the handler: guests
     "GET /cluster/backup-info": LOGGED_IN,
     "GET /cluster/backup-info/not-backed-up": LOGGED_IN,  # the handler: guests
     "GET /cluster/ceph": LOGGED_IN,
