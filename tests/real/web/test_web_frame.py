@@ -217,3 +217,17 @@ def test_nested_pool_is_created_edited_and_removed(host, root, visitor, page):
     for pool in ("team/web", "team"):
         submit(row_action(page, pool, "Remove"), "Remove")
     assert host.api("GET", "/pools", root).data == []
+
+
+@pytest.mark.long
+def test_firewall_log_has_an_address_columns_and_a_filter(visitor, page):
+    line = "0 6 HOST-IN 29/Nov/2026:12:05:30 +0100 policy DROP: SRC=192.0.2.9 DST=10.0.0.1 PROTO=TCP DPT="
+    visitor.answer("/nodes/n1/firewall/status", {"enabled": 1, "running": 1, "filtering": 1, "problems": []})
+    visitor.answer("/nodes/n1/firewall/log?*", [{"n": port, "t": f"{line}{port}"} for port in (22, 2222)])
+    visitor.open("node/n1/firewall-log")
+    rows = table_row(page, "Firewall log", "DROP")
+    expect(rows).to_have_count(2)
+    page.get_by_label("Filter the log").fill("port:22")
+    cells = ["12:05:30", "policy DROP", "192.0.2.9", "10.0.0.1", "TCP", "22", "HOST-IN"]
+    expect(rows.get_by_role("gridcell")).to_have_text(cells)
+    look_at(visitor, "firewall-columns")

@@ -45,9 +45,10 @@ export default function Options(): ReactElement {
         onDoubleClick={canEdit ? setEditing : undefined}
         columns={[
           { label: "Option", show: (row) => row.label },
-          { label: "Value", show: (row) => showOption(row, options.data?.[row.key]), isLong: true },
+          { label: "Value", onPhone: "bare" as const, show: (row) => showOption(row, options.data?.[row.key]), isLong: true },
           {
             label: "Edit",
+            onPhone: "bare" as const,
             show: (row) => (
               <Button
                 variant="plain"
