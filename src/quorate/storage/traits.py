@@ -47,6 +47,7 @@ TRAITS: Final = {
         ("lvs", "thin_check"),
         is_thin=True,
         overwrites_in_place=True,
+        cuts_containers=True,
         pool_may_come_later=True,
     ),
     "rbd": Traits("ceph.rbd:RbdDriver", ("rbd",), is_ceph=True),

@@ -87,6 +87,7 @@ def test_container_replica_is_one_moment_of_all_volumes_with_all_metadata(ct):
     ct.node.run([PYTHON, "-c", MAPPED_WRITES, f"/proc/{ct.init()}/root/big", ct.job], timeout=300)
     assert ct.in_replica("head -c 5 big") == "later"
     assert len(ct.cuts(ct.node)) == 2
+    assert ("shared" in sh(ct.node, f"filefrag -v {ct.cuts(ct.node)[0]}")) == (ct.kind == "reflinks")
 
 
 def test_container_fails_over_and_migrates_back(ct):
@@ -123,7 +124,8 @@ def test_replica_follows_resize_backup_and_restore(ct):
     dumps = f"/var/tmp/{ct.vmid}"
     sh(ct.node, f"mkdir {dumps}; vzdump {ct.vmid} --dumpdir {dumps} & {runs} wait $!")
     assert ct.status()["fail_count"] == 0
-    ct.pct("resize", "mp0", "+24M")
+    # Growing a mounted ext4 needs CAP_SYS_RESOURCE, which the machine may lack
+    sh(ct.node, f"pct stop {ct.vmid}; pct resize {ct.vmid} mp0 +24M; pct start {ct.vmid}")
     ct.sh("yes | head -c 25000000 > /data/large; rm /big")
     ct.pct("fstrim")
     ct.run_incrementally()

@@ -1,0 +1,79 @@
+"""The life of one container that is replicated on LVM-thin. The tests build on each other."""
+
+import pytest
+
+from lab.cluster import wait_writable
+from lab.handmade import form_by_hand
+from tests.lab.containers.support_running_containers import prepare_node
+from tests.lab.replication.support_containers import COUNTER, HIDDEN_CHANGE, METADATA, Replicated
+from tests.lab.replication.support_replication import sh
+from tests.lab.storage.support_lvm import speed_up
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
+PREPARE = """
+pvecm updatecerts; mkdir -p /etc/pve/local/lxc
+chrt --all-tasks --other --pid 0 $(pidof corosync)  # a real-time process blocks this kernel's CPU controller
+vgcreate local /dev/ubdb; lvcreate --thinpool data --size 1G local
+"""
+STORAGE = "\nlvmthin: disks\n\tvgname local\n\tthinpool data\n\tcontent rootdir\n"
+
+
+@pytest.fixture(scope="module")
+def ct(laboratories):
+    """The nodes run only Corosync and pmxcfs, which saves minutes."""
+    with laboratories.lab(nodes=2, daemons=False, kernel="uml") as lab:
+        first, second = lab.nodes
+        for node in lab.nodes:
+            node.systemctl("unmask", "pve-cluster")
+        form_by_hand(lab, token=first.required_token)
+        for node in lab.nodes:
+            wait_writable(node)
+            speed_up(node)
+            sh(node, PREPARE)
+        prepare_node(first)
+        first.run(["tee", "-a", "/etc/pve/storage.cfg"], input=STORAGE)
+        yield Replicated("thin", first, second)
+
+
+def test_thin_replica_is_one_moment_and_receives_only_the_changes(ct, allow_warnings):
+    allow_warnings("nobody starts the synchronisation")  # while slow nodes form the cluster
+    assert "the container was frozen for" in ct.run()
+    ct.sh(COUNTER.format(200_000) + HIDDEN_CHANGE.format("one"))
+    earliest = int(ct.sh("cat /data/counter"))
+    ct.run_incrementally()
+    ct.sh("kill $(cat /count.pid)")
+    first, second = (int(ct.in_replica("cat counter", disk)) for disk in (0, 1))
+    assert earliest <= second <= first <= second + 1
+    assert ct.in_replica(METADATA) == ct.on_node(METADATA)
+    assert len(ct.cuts(ct.node)) == 2
+
+
+def test_thin_replica_follows_a_rollback_and_starts(ct):
+    before = ct.sh("md5sum < /big")
+    ct.pct("snapshot", "before")
+    ct.sh("echo two 1<> /big")
+    ct.run_incrementally()
+    ct.pct("rollback", "before")
+    ct.run_incrementally()
+    ct.fail_over()
+    assert ct.sh("md5sum < /big") == before
+
+
+def test_thin_container_migrates_back_once_it_has_no_snapshot(ct, allow_warnings):
+    allow_warnings("non-migratable snapshot|vzmigrate")
+    assert "never replicated" not in ct.run()
+    assert ct.cuts(ct.other) == []
+    assert "lacks snapshot 'before'" in ct.refusal("migrate", ct.other.name, "--restart", "1")
+    ct.pct("delsnapshot", "before")
+    ct.sh("echo last > /data/file")
+    assert "comparing" not in ct.migrate()
+    assert ct.sh("cat /data/file") == "last"
+    assert ct.cuts(ct.other) == []
+
+
+def test_thin_replica_grows_and_goes_with_its_job(ct):
+    ct.pct("resize", "mp0", "+8M")
+    ct.run()
+    assert ct.in_replica("stat -f -c %b .", 1) == ct.on_node("stat -f -c %b data")
+    sh(ct.node, f"pvesr delete {ct.job}; pvesr run --id {ct.job}")
+    assert ct.stored(ct.other) == ct.cuts(ct.node) == []
