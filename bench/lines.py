@@ -283,14 +283,14 @@ HA_FAILOVER = {
 }
 HA_FAST = {
     (qdevice, is_master): Line(
-        f"fast, {'QDevice' if qdevice else 'three nodes'}, {'master' if is_master else 'other node'}",
+        f"fast, {'QDevice' if qdevice else '3 nodes'} {'master' if is_master else 'other'}",
         "s",
         Goal(45 if qdevice else 37),
     )
     for qdevice in (False, True)
     for is_master in (False, True)
 }
-HA_FAST_LOSS = Line("fast, QDevice, lost writes", "s", Goal(15))
+HA_FAST_LOSS = Line("fast, QDevice loss", "s", Goal(15))
 HA_COMMANDS = {name: Line(f"HA command: {name}", "s", Goal(2)) for name in ("start", "stop", "migrate")}
 HA_DORMANT = {f"pve-ha-{name}": Line(f"RSS, {name} without HA", "MiB", None) for name in ("crm", "lrm")}
 HA_ACTIVE = {unit: Line(f"RSS, {unit}", "MiB", None) for unit in (*HA_DORMANT, "watchdog-mux")}
