@@ -1,15 +1,18 @@
 """The failover time that is shown for a node follows what the node has published."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from quorate.config.availability import ha_timers
 from quorate.config.availability.ha_state import AgentStatus, dump_agent_status
 from quorate.config.availability.ha_timers import MANAGER_LOCK, FastSettings, LockTimers, agent_lock
+from quorate.doctor.checks.ha import check_fast_failover
 from quorate.ha.failover_time import fence_wait, why_not_fast
 
 
 class Files(dict):
-    read_fresh = dict.get
+    read = read_fresh = dict.get
 
     def publish(self, lock, node="n1", **values):
         timers = LockTimers(node=node, acquisition="1:7", **values)
@@ -26,6 +29,13 @@ def cfs():
 
 def test_published_wait_applies_to_its_node_only(cfs):
     assert [(fence_wait(cfs, n), why_not_fast(cfs, n)) for n in ("n1", "n2")] == [(31, None), (120, None)]
+
+
+def test_node_with_the_standard_timers_is_a_health_finding(cfs):
+    host, cfs["ha/resources.cfg"] = SimpleNamespace(cfs=cfs, node="n1"), b"vm: 100\n"
+    assert check_fast_failover(host) == []
+    cfs.publish(agent_lock("n1"), reason="old multiplexer")
+    assert [each.evidence for each in check_fast_failover(host)] == ["n1: old multiplexer"]
 
 
 def test_timers_do_not_outlive_a_downgrade(cfs):
