@@ -16,7 +16,7 @@ from quorate.base.errors import raising
 from quorate.cfs.client import CfsError, Guest
 from quorate.cfs.state import State, number
 from quorate.config.availability.ha import resource_id
-from quorate.config.guest import GuestFile, is_true, path_of
+from quorate.config.guest import LOST_SNAPSHOT, PENDING, GuestFile, is_true, path_of
 from quorate.config.lines import decode
 from quorate.config.mappings import Kind, MappingFile, Mappings
 from quorate.config.storage import FILE as STORAGE_FILE, Storage, parse_storages
@@ -25,6 +25,7 @@ from quorate.guests.core.replicas.entries import local_entries
 from quorate.guests.core.replicas.records import read_replicas, replicas_of
 from quorate.guests.core.replicas.risk import read_risk
 from quorate.guests.core.startup import MAX_SECONDS, StartupError, parse_startup
+from quorate.guests.migration.disks import exports_snapshots
 from quorate.guests.migration.vm.blockers import node_blockers
 from quorate.guests.qemu.host import node_support
 from quorate.ha.engine.effects import StartupOrder
@@ -201,6 +202,8 @@ class GuestFacts:
                 mappings=self._mappings,
                 replicas=replicas,
             )
+        if not recovery and (reason := _snapshot_blocker(file, self._storages)):
+            return dict.fromkeys(others, reason)
         reasons = {
             node: _container_blocker(
                 file.current.values, self._storages, node, recovery, replicas.get(node, ())
@@ -249,6 +252,16 @@ def _node_load(static_info: bytes | None, columns: Sequence[str] | None) -> Node
 
 def _value(sample: Mapping[str, str], key: str) -> float:
     return max(number(sample.get(key, "")) or 0, 0)
+
+
+def _snapshot_blocker(file: GuestFile, storages: Mapping[str, Storage]) -> str | None:
+    for name in file:
+        if name == PENDING["lxc"] or file[name].values.get("snapstate") == LOST_SNAPSHOT:
+            continue
+        for entry in local_entries(file[name].values, storages):
+            if not exports_snapshots(entry.volume, storages):
+                return f"snapshot '{name}' of local volume '{entry.volume}' cannot be migrated"
+    return None
 
 
 def _container_blocker(

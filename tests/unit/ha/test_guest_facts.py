@@ -97,6 +97,24 @@ def test_container_blockers(cluster, facts, config, reason):
     assert facts.blockers("ct:101", recovery=True).get("n1") == reason
 
 
+@pytest.mark.parametrize(
+    ("volume", "state", "is_blocked"),
+    [
+        ("thin:vm-101-disk-0", "", True),
+        ("thin:vm-101-disk-0", "snapstate: lost", False),
+        ("zfs:subvol-101-disk-0", "", False),
+        ("tree:101/vm-101-disk-0.raw", "", False),
+        ("tree:101/subvol-101-disk-0.subvol", "", False),
+    ],
+)
+def test_container_is_not_moved_with_a_snapshot_that_cannot_travel(cluster, facts, volume, state, is_blocked):
+    cluster.files["storage.cfg"] = (
+        b"lvmthin: thin\n\tvgname a\n\tthinpool b\n\nzfspool: zfs\n\tpool tank\n\nbtrfs: tree\n\tpath /t\n"
+    )
+    cluster.files[CT] = f"rootfs: {volume}\n\n[old]\nrootfs: {volume}\n{state}".encode()
+    assert ("snapshot 'old'" in facts.blockers("ct:101", recovery=False).get("n1", "")) == is_blocked
+
+
 def test_blockers_are_read_again_only_after_a_change(cluster, facts):
     cluster.files[VM] = b"scsi0: nas:100/vm-100-disk-0.raw\n"
     assert facts.blockers("vm:100", recovery=True) == facts.blockers("vm:100", recovery=True) == {}

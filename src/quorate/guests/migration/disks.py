@@ -143,16 +143,20 @@ def _disks_of(file: GuestFile, storages: Mapping[str, Storage]) -> list[Disk]:
             if drive.volume is not None and disk.storage in storages:
                 disk.shared |= storages[disk.storage].shared
     for disk in found.values():
-        disk.exports_snapshots = disk.has_snapshots and not disk.shared and _exports_snapshots(disk, storages)
+        disk.exports_snapshots = (
+            disk.has_snapshots and not disk.shared and exports_snapshots(disk.file, storages)
+        )
     return [found[key] for key in sorted(found)]
 
 
-def _exports_snapshots(disk: Disk, storages: Mapping[str, Storage]) -> bool:
-    if disk.storage not in storages:
+def exports_snapshots(volid: str, storages: Mapping[str, Storage]) -> bool:
+    """Return whether a volume's snapshots can travel to another node."""
+    name = volid.partition(":")[0]
+    if name not in storages:
         return True  # refused for that reason
     try:
-        driver = load_driver(disk.storage, storages[disk.storage], Host())  # no I/O, so any host will do
-        volume = driver.parse_name(parse_volume_id(disk.file).name)
+        driver = load_driver(name, storages[name], Host())  # no I/O, so any host will do
+        volume = driver.parse_name(parse_volume_id(volid).name)
         return bool(driver.export_formats(volume, Transfer(with_snapshots=True)))
     except StorageError:
         return False
