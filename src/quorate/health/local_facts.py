@@ -32,7 +32,8 @@ def collect_facts(host: Host, missing_archives: Mapping[str, int]) -> NodeFacts:
     settings, reach = host.settings, Reach(host.settings)
     return NodeFacts(
         bridges=sorted(path.parent.name for path in settings.at("/sys/class/net").glob("*/bridge")),
-        has_crm=settings.at("/run/systemd/units/invocation:pve-ha-crm.service").is_symlink(),
+        has_crm=_is_started(host, "pve-ha-crm"),
+        has_scheduler=_is_started(host, "pvescheduler"),
         watchdog_problem=_watchdog_problem(host),
         failing_jobs=[status.job.id for status in read_replication(host) if status.state.fail_count],
         missing_archives=missing_archives,
@@ -44,6 +45,10 @@ def collect_facts(host: Host, missing_archives: Mapping[str, int]) -> NodeFacts:
         deliveries=_deliveries(host, reach),
         can_notify=reach.blocker(health_event(host, "", "", Severity.ERROR)) is None,
     )
+
+
+def _is_started(host: Host, service: str) -> bool:
+    return host.settings.at(f"/run/systemd/units/invocation:{service}.service").is_symlink()
 
 
 def _deliveries(host: Host, reach: Reach) -> dict[str, Mapping[str, Any]]:

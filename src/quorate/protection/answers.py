@@ -125,7 +125,7 @@ def backup_answer(facts: BackupFacts) -> Answer:
     codes = [code for code, problem in problems.items() if problem]
     text = "; ".join([text, *(str(problems[code]) for code in codes)])
     if facts.unavailable:
-        codes.append("BACKUP_UNAVAILABLE")
+        codes.insert(0, "BACKUP_UNAVAILABLE")
     if status.time is None or not facts.has_data:
         codes.append("BACKUP_NONE")
     return Answer("warning", text, codes[0], details) if codes else Answer("ok", text, None, details)

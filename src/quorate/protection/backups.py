@@ -51,6 +51,8 @@ class Backups:
             return "it has an unusable line"
         if next_run(job, self._snapshot.now) is None:
             return "its schedule has no further event"
+        if node in self._snapshot.facts and not self._snapshot.facts[node].has_scheduler:
+            return f"pvescheduler is stopped on {node}"
         storage = job.values.get("storage")
         if storage is None or "script" in job.values or not self._snapshot.online.get(node):
             return None  # a hook may be what mounts the storage

@@ -110,6 +110,8 @@ class Failovers:
             problem = "is disabled"
         elif node in snapshot.facts and job.id in snapshot.facts[node].failing_jobs:
             problem = "fails"
+        elif node in snapshot.facts and not snapshot.facts[node].has_scheduler:
+            problem = "does not run while pvescheduler is stopped"
         elif job.max_loss is not None and loss + REPORT_INTERVAL > job.max_loss:
             problem = "is close to its max_loss, beyond which the guest stays down"
         elif limit is None and _is_late(job, replica.time, snapshot.now):

@@ -17,6 +17,7 @@ KEY: Final = "kv/health-facts"
 class NodeFacts:
     bridges: Sequence[str] = ()
     has_crm: bool = True
+    has_scheduler: bool = True
     watchdog_problem: str | None = None
     failing_jobs: Sequence[str] = ()
     """The replication jobs whose last run failed."""
@@ -33,9 +34,11 @@ class NodeFacts:
 
 
 def read_node_facts(cfs: Cfs) -> dict[str, NodeFacts]:
-    """Return the last facts of each node that has published any. Raises CfsError."""
-    facts = {}
+    """Return the last facts of each member that has published any. Raises CfsError."""
+    facts, members = {}, cfs.members().nodes
     for node, value in sorted(cfs.status_of_all(KEY).items()):
+        if members and node not in members:  # pmxcfs keeps the values of a removed node
+            continue
         with suppress(ValueError, TypeError):
             values = unpack(value)
             facts[node] = NodeFacts(**{key: values[key] for key in NodeFacts.__slots__ if key in values})

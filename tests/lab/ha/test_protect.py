@@ -6,7 +6,8 @@ from urllib.parse import urlencode
 import pytest
 
 from lab import wait_for
-from lab.guests.ha import HaCluster
+from lab.cluster import wait_writable
+from lab.guests.ha import FAILOVER_SECONDS, HaCluster
 from tests.lab.ha.support_ha import NODE_FAILURE
 from tests.lab.ha.support_health import findings, protection, sh, wait_findings
 
@@ -105,6 +106,7 @@ def test_lasting_faults_become_findings_are_notified_once_and_clear(nodes):
     keys += ["NODE_SILENT node/n3", "SERVICE_DOWN node/n1", "SLOW_COMMANDS node/n1"]
     before = wait_findings(n2, *keys)
     assert "exceeds its limit of 40s" in protection(n2, 100)["failover"]["text"]
+    assert "pvescheduler is stopped on n1" in protection(n2, 100)["backup"]["text"]
     assert n2.run(["pvecm", "health"], check=False).returncode == 2
     assert "quorate_health_status 2" in sh(n2, "pvesh get /nodes/n2/metrics")
     record = "cat /etc/pve/health-notified.json || true"
@@ -203,3 +205,13 @@ def test_unprotect_keeps_the_replica_of_a_guest_whose_node_is_down(nodes):
     wait_findings(n2, "NODE_OFFLINE node/n1")
     assert "may be the only copy" in sh(n2, "ha-manager unprotect 100", fails=True)
     assert "unknown, because its node n1 is offline" in sh(n2, "ha-manager protection", fails=True)
+
+
+def test_unprotect_after_a_failover_keeps_the_lost_writes(nodes):
+    n1, n2, _ = nodes
+    wait_for(lambda: "running" in sh(n2, "qm list"), timeout=FAILOVER_SECONDS, period=3, what="the recovery")
+    sh(n2, "ha-manager unprotect 100")
+    n1.power_on()
+    wait_writable(n1)
+    wait_for(lambda: "protect\n" not in sh(n2, FILES), timeout=400, period=3, what="the job's removal")
+    assert "vm-100-" in sh(n1, "pvesr lost")
