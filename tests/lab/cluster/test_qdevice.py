@@ -9,6 +9,7 @@ import pytest
 from lab import Lab, wait_for
 from lab.cluster import form_cluster, is_writable, wait_mounted
 from lab.roots.plain import ensure_archive
+from tests.lab.ha.support_health import wait_codes
 from tests.lab.package.support_package import SEEN, apt
 from tests.support.cluster.qdevice import SETUP_SECONDS, set_up_by_file
 
@@ -71,6 +72,7 @@ def test_vote_survives_a_package_upgrade_and_its_loss_is_notified(new_lab, allow
     n1.run(["sh", "-ec", CAPTURE_MAIL])
     n1.systemctl("stop", "corosync-qdevice")
     advice = n1.run(["pvecm", "ok-to-stop", "n2"], check=False)
+    wait_codes(n1, "QDEVICE_SILENT")
     assert "corosync-qdevice" in advice.stdout + advice.stderr
     wait_for(
         lambda: "node 'n1' lacks the QDevice's vote" in n1.read_file("/var/tmp/mail"),

@@ -33,5 +33,16 @@ def wait_findings(node, *keys, only=False):
     return last
 
 
+def wait_codes(node, *codes):
+    """Wait for findings with these codes, whatever their subjects."""
+    wait_for(
+        lambda: {each["code"] for each in findings(node).values()} >= set(codes),
+        timeout=FINDING_SECONDS * node.slowness,
+        period=5 * node.slowness,
+        what=f"the findings {codes}",
+        seen=lambda: findings(node),
+    )
+
+
 def protection(node, vmid):
     return json.loads(sh(node, f"pvesh get /cluster/protection/{vmid} --output-format json"))

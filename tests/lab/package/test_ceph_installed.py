@@ -11,6 +11,7 @@ from lab.roots.releases import node_suite
 from quorate.ceph.setup import DISK_PACKAGES, PACKAGES
 from tests.lab.ceph.support_ceph import query, refused, run, troubles, wait_clean, wait_until
 from tests.lab.containers.support_running_containers import BUSYBOX, Ct, upload_template
+from tests.lab.ha.support_health import findings, wait_findings
 from tests.lab.package.support_installed import IDLE_VM, has_pattern, sh, write_pattern
 from tests.lab.package.support_package import APT_SECONDS, SEEN, install_by_readme
 
@@ -79,6 +80,17 @@ def test_guests_keep_their_data_over_a_restore_and_start_after_a_reboot(node):
     assert "vzdump-qemu-100" in run(node, "pvesm list files")
     sh(node, "for id in 100 101; do qm stop $id; qm destroy $id; done")
     assert query(node, "rbd ls vms") == []
+
+
+def test_hung_cephfs_becomes_a_finding_and_clears(node):
+    key = "STORAGE_INACTIVE storage/n1/files"
+    wait_until(node, "a report without it", lambda: not {key, "NODE_SILENT node/n1"} & findings(node).keys())
+    node.systemctl("kill", "--signal=STOP", "ceph-mds@n1")
+    try:
+        wait_findings(node, key)
+    finally:
+        node.systemctl("kill", "--signal=CONT", "ceph-mds@n1")
+    wait_until(node, "the finding to clear", lambda: key not in findings(node))
 
 
 def set_ratios(node, *ratios):
