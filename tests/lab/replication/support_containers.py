@@ -4,6 +4,7 @@ import json
 import re
 from itertools import count
 
+from lab.guests.checking_vm import PYTHON
 from tests.lab.containers.support_running_containers import Ct
 from tests.lab.replication.support_replication import sh
 
@@ -22,6 +23,23 @@ until [ -s /data/counter ]; do sleep 1; done
 """At any one moment, the first counter equals the second or is one ahead."""
 METADATA = """
 cd srv/samples; stat -c '%n %i %h %u:%g %a %s %b %y' *; getfattr -d -m - -e hex *; lsattr; md5sum ../../big
+"""
+STALLED_RUN = """
+import os, pathlib, time
+from quorate.guests.replication.container import cuts
+from quorate.guests.workflows.replication import run_job
+from quorate.node.host import Host
+
+def stall(take):
+    def stalled(*arguments):
+        take(*arguments)
+        pathlib.Path("/run/stalled").write_text(str(os.getpid()))
+        time.sleep(3600)
+    return stalled
+
+for cut in (cuts._ImageCut, cuts._ThinCut):
+    cut.take = stall(cut.take)
+run_job(Host(), "{}")
 """
 HIDDEN_CHANGE = "touch -r /big /tmp/time; echo {} 1<> /big; touch -r /tmp/time /big; sleep 3"
 
@@ -42,6 +60,14 @@ class Replicated(Ct):
 
     def run_incrementally(self):
         assert not re.search("full sync|comparing|reading all", log := self.run()), log
+
+    def stall_run(self):
+        """Start a run that hangs while the container is frozen; return its PID."""
+        self.node.write_file("/root/stall.py", STALLED_RUN.format(self.job))
+        sh(self.node, f"rm -f /run/stalled; setsid {PYTHON} stall.py > stall.log 2>&1 &")
+        pid = self.wait(lambda: sh(self.node, "cat /run/stalled 2> /dev/null || true"), "the stalled run")
+        assert self.is_frozen()
+        return pid
 
     def status(self):
         return json.loads(sh(self.node, f"pvesr status --guest {self.vmid} --output-format json"))[0]

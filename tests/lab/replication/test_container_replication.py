@@ -18,22 +18,6 @@ STORAGES = {
     "plain": (LOOP.format("ext4"), "dir disks --path /srv/disks"),
     "reflinks": (LOOP.format("btrfs --mixed"), "dir disks --path /srv/disks"),
 }
-STALLED_RUN = """
-import os, pathlib, time
-from quorate.guests.replication.container import cuts
-from quorate.guests.workflows.replication import run_job
-from quorate.node.host import Host
-
-def stall(take):
-    def stalled(*arguments):
-        take(*arguments)
-        pathlib.Path("/run/stalled").write_text(str(os.getpid()))
-        time.sleep(3600)
-    return stalled
-
-cuts._ImageCut.take = stall(cuts._ImageCut.take)
-run_job(Host(), "{}")
-"""
 MAPPED_WRITES = """
 import mmap, subprocess, sys, time
 with open(sys.argv[1], "r+b") as file, mmap.mmap(file.fileno(), 0) as memory:
@@ -144,12 +128,9 @@ def test_killed_run_leaves_the_container_running_and_the_replica_intact(ct, allo
     allow_warnings("thawed CT")
     ct.sh("echo old > /file")
     ct.run()
-    ct.node.write_file("/root/stall.py", STALLED_RUN.format(ct.job))
     for with_watchers in (False, True):
         ct.sh("echo new > /file")
-        sh(ct.node, f"rm -f /run/stalled; setsid {PYTHON} stall.py > stall.log 2>&1 &")
-        pid = ct.wait(lambda: sh(ct.node, "cat /run/stalled 2> /dev/null || true"), "the stalled run")
-        assert ct.is_frozen()
+        pid = ct.stall_run()
         sh(ct.node, f"kill -9 $(ps -o pid= --ppid {pid}) {pid}" if with_watchers else f"kill -9 {pid}")
         if with_watchers:
             assert ct.is_frozen()

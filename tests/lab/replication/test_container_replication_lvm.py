@@ -1,5 +1,7 @@
 """The life of one container that is replicated on LVM-thin. The tests build on each other."""
 
+import re
+
 import pytest
 
 from lab.cluster import wait_writable
@@ -13,7 +15,11 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 PREPARE = """
 pvecm updatecerts; mkdir -p /etc/pve/local/lxc
 chrt --all-tasks --other --pid 0 $(pidof corosync)  # a real-time process blocks this kernel's CPU controller
-vgcreate local /dev/ubdb; lvcreate --thinpool data --size 1G local
+vgcreate local /dev/ubdb; lvcreate --thinpool data --size 256M local
+"""
+FILL = """
+lvchange --errorwhenfull y local/data; lvcreate -n filler -V 1G -T local/data
+! dd if=/dev/zero of=/dev/local/filler bs=1M oflag=direct
 """
 STORAGE = "\nlvmthin: disks\n\tvgname local\n\tthinpool data\n\tcontent rootdir\n"
 
@@ -46,6 +52,22 @@ def test_thin_replica_is_one_moment_and_receives_only_the_changes(ct, allow_warn
     assert earliest <= second <= first <= second + 1
     assert ct.in_replica(METADATA) == ct.on_node(METADATA)
     assert len(ct.cuts(ct.node)) == 2
+
+
+def test_thin_replica_survives_a_killed_run_and_a_full_pool(ct, allow_warnings):
+    allow_warnings("thawed CT|replication job error")
+    before = ct.in_replica("md5sum < big")
+    ct.sh("head -c 8000000 /dev/urandom > /more; echo changed 1<> /big")
+    sh(ct.node, f"kill -9 {ct.stall_run()}")
+    ct.wait(lambda: not ct.is_frozen(), "the thaw")
+    sh(ct.other, FILL)
+    assert re.search("space|full", ct.run(fails=True))
+    sh(ct.other, "lvremove -y local/filler")
+    assert ct.in_replica("md5sum < big") == before
+    ct.run()
+    assert ct.in_replica("md5sum big more") == ct.on_node("md5sum big more")
+    assert len(ct.cuts(ct.node)) == 2
+    ct.sh("rm /more")
 
 
 def test_thin_replica_follows_a_rollback_and_starts(ct):
