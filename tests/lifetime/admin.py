@@ -9,7 +9,7 @@ MIN_VMS, MIN_CONTAINERS, MIN_PROTECTED = 3, 1, 2
 BLOCK_STORAGES, MIN_ON_BLOCK_STORAGE = ("thin", "zfs", "ceph"), 2
 """A run that has one of these is meant to test it, so new guests go there while too few use it."""
 FAULT_RATE, HEALING_RATE, INTERRUPT_RATE = 0.08, 0.3, 0.25
-BYSTANDER_RATE = 0.1
+BYSTANDER_RATE, ONE_COMMAND_RATE = 0.1, 0.3
 AIMED_FAULT_RATE = 0.3
 """How often a fault follows work on a protected guest, before replication can catch up."""
 
@@ -122,6 +122,8 @@ def _protection(rng, world):
     for seen in sorted(guests, key=lambda seen: (not seen.job, rng.random())):
         name = "protect" if not seen.job else "replicate" if seen.requested else "manage"
         name = "manage" if _uses(seen, "ceph") else name
+        if name == "protect" and not _uses(seen, "shared") and rng.random() < ONE_COMMAND_RATE:
+            name = "ha-protect"
         if not is_protected(seen) and (choices := OPERATIONS[name].choices(world, seen)):
             return Step(name, (seen.vmid, *rng.choice(choices))) if rng.random() < 0.6 else None
     return None

@@ -72,7 +72,9 @@ def _set_disk(seen, key, volume):
 
 
 def _can_replicate(seen, place):
-    return not place.startswith(SHARED if seen.is_vm else (*SHARED, "dir", "thin"))
+    """A container's volumes must all go by snapshots, or all by blocks."""
+    methods = {each.startswith(("dir", "thin")) for each in (place, *seen.disks.values())}
+    return not place.startswith(SHARED) and (seen.is_vm or len(methods) == 1)
 
 
 def _suits_job(seen, place):
@@ -342,6 +344,13 @@ OPERATIONS = {
         _script("pvesr {} $id-0"),
     ),
     "manage": Operation(12, _when(lambda seen: not seen.requested), _script("ha-manager add {sid}")),
+    "ha-protect": Operation(
+        6,
+        _when(lambda seen: not seen.requested),
+        _script("ha-manager protect $id --max-loss 10m"),
+        is_task=True,
+    ),
+    "ha-unprotect": Operation(0.5, _when(lambda seen: seen.requested), _script("ha-manager unprotect $id")),
     "unmanage": Operation(0.5, _when(lambda seen: seen.requested), _script("ha-manager remove {sid}")),
     "request": Operation(
         1,
