@@ -11,10 +11,14 @@ from random import Random
 
 import pytest
 
-from lab.cluster import wait_writable
+from lab.building.package import ensure_package
+from lab.cluster import form_cluster, wait_writable
 from lab.guests.ha import HaCluster
+from lab.roots.plain import OFFERED, ensure_plain_root
+from lab.roots.releases import node_suite
 from tests.lab.ha.support_faults import keep_running
-from tests.lab.ha.support_ha import NODE_FAILURE, run_maintainer_script
+from tests.lab.ha.support_ha import NODE_FAILURE
+from tests.lab.package.support_package import SEEN, apt, install_by_readme
 from tests.support.seeds import seed_of_run
 
 SECONDS = 60 * float(os.environ.get("QUORATE_SOAK_MINUTES", "60"))
@@ -29,9 +33,17 @@ LINK_SECONDS = 25
 """Longer than the short timeout and the device's together."""
 
 
-def test_load_and_routine_events_reset_nobody(new_cluster, tmp_path, allow_warnings):
+def test_load_and_routine_events_reset_nobody(new_lab, tmp_path, allow_warnings):
     allow_warnings(NODE_FAILURE)
-    ha, random = HaCluster(new_cluster(links=2, token=None), tmp_path), Random(seed_of_run(0))
+    lab = new_lab(
+        nodes=3,
+        links=2,
+        root=ensure_plain_root(node_suite(), OFFERED),
+        seen={str(ensure_package().parent): SEEN},
+    )
+    install_by_readme(lab.nodes)
+    form_cluster(lab, links=2, token=None)
+    ha, random = HaCluster(lab, tmp_path), Random(seed_of_run(0))
     vms = {node: ha.add_vm(100 + number, node) for number, node in enumerate(ha.nodes)}
     ha.enable_fast_failover(*ha.nodes)
     for node in ha.nodes:
@@ -51,12 +63,14 @@ def test_load_and_routine_events_reset_nobody(new_cluster, tmp_path, allow_warni
     def restart(node, unit):
         node.run(["systemctl", "restart", unit], timeout=300)
 
-    def upgrade(node, version):
-        run_maintainer_script(node, "prerm", "upgrade", version)
-        run_maintainer_script(node, "postinst", "configure", version)
+    def upgrade(node, package):
+        """dpkg treats a reinstallation as an upgrade."""
+        output = apt(node, f"install --reinstall {package}")
+        assert "Setting up quorate" in output
+        assert "has not restarted" not in output
 
     links = [(event, link) for event in (fail_link, fail_switch) for link in (0, 1)]
-    planned = [*((restart, unit) for unit in UNITS), (upgrade, "0.4.0")]
+    planned = [*((restart, unit) for unit in UNITS), (upgrade, f"{SEEN}/quorate*.deb")]
     pending, end = planned + links, time.monotonic() + SECONDS
     while pending or time.monotonic() < end:
         # Planned work pauses fast failover for a minute, so it is the exception
