@@ -148,4 +148,4 @@ class CheckingVM:
         return [gzip.decompress(base64.b64decode(text)) for text in encoded]
 
     def _qmp(self, node: Node, command: str) -> None:
-        node.run([PYTHON, "-S", "-c", _QMP, f"/run/qemu-server/{self.vmid}.qmp", command])
+        node.run(["python3", "-S", "-c", _QMP, f"/run/qemu-server/{self.vmid}.qmp", command])
