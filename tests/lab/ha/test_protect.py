@@ -7,6 +7,7 @@ import pytest
 
 from lab import wait_for
 from lab.cluster import wait_writable
+from lab.guests.checking_vm import PYTHON
 from lab.guests.ha import FAILOVER_SECONDS, HaCluster
 from tests.lab.ha.support_ha import NODE_FAILURE
 from tests.lab.ha.support_health import findings, protection, sh, wait_findings
@@ -59,6 +60,16 @@ def test_all_blockers_are_reported_at_once_and_nothing_changes(nodes):
         assert blocker in refusal
     assert sh(n1, FILES) == before
     sh(n1, "qm destroy 102")
+
+
+def test_protect_waits_for_the_first_report_of_a_node(nodes):
+    n1, n2, _ = nodes
+    forget = "from quorate.node.host import Host; Host().cfs.status_set('kv/health-facts', b'')"
+    sh(n2, f'systemctl stop pve-health; {PYTHON} -c "{forget}"')
+    command = "ha-manager protect 100 --nodes n2 --dry-run"
+    assert "n2 has not reported" in sh(n1, command, fails=True)
+    sh(n2, "systemctl start pve-health")
+    assert "create replication job" in sh(n1, command)
 
 
 def test_protect_from_another_node_makes_guests_green_and_is_idempotent(nodes):

@@ -8,10 +8,14 @@ from typing import TYPE_CHECKING, Any, Final
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.cluster.replication import host_of
 from quorate.api.operations.nodes.guest.backup_access import require
+from quorate.base.waiting import wait_until
 from quorate.cfs.log import record
 from quorate.cfs.state import State
 from quorate.config.availability.durations import duration_text, parse_duration
+from quorate.health.reports import request_refresh
 from quorate.health.verdict import read_verdict
+from quorate.node.host import Host
+from quorate.protection.node_facts import read_node_facts
 from quorate.protection.schedules import DEFAULT_MAX_LOSS, MIN_MAX_LOSS
 from quorate.schema import (
     VERIFICATION_FAILED,
@@ -29,7 +33,9 @@ from quorate.schema import (
 from quorate.tasks import start_worker
 
 if TYPE_CHECKING:
-    from quorate.protection.planner import Request
+    from quorate.protection.planner import Plan, Request
+
+FIRST_REPORT_SECONDS: Final = 45.0
 
 
 def _list(ctx: Context) -> list[dict[str, object]]:
@@ -56,19 +62,29 @@ def _row(
     return {**row, "failover": failover, "backup": backup}
 
 
-def _plan(ctx: Context, **values: Any) -> dict[str, object]:
+def _make_plan(host: Host, request: Request) -> Plan:
     from quorate.protection.planner import make_plan
 
-    plan = make_plan(host_of(ctx), _request(ctx, **values))
+    def have_all_reported() -> bool:
+        online = {name for name, member in host.cfs.members().nodes.items() if member.online}
+        return online <= read_node_facts(host.cfs).keys()
+
+    if not have_all_reported():  # a node has just booted or joined
+        request_refresh(host.cfs)
+        wait_until(have_all_reported, FIRST_REPORT_SECONDS, 0.5, host.clock)
+    return make_plan(host, request)
+
+
+def _plan(ctx: Context, **values: Any) -> dict[str, object]:
+    plan = _make_plan(host_of(ctx), _request(ctx, **values))
     return {"blockers": plan.blockers, "steps": [step.text for step in plan.steps], "notes": plan.notes}
 
 
 def _protect(ctx: Context, **values: Any) -> str:
-    from quorate.protection.planner import make_plan
     from quorate.protection.protect import protect
 
     host, request = host_of(ctx), _request(ctx, **values)
-    plan = make_plan(host, request)
+    plan = _make_plan(host, request)
     if plan.blockers:
         raise ApiError(
             500, "\n".join(["nothing was changed, because:", *(f"- {each}" for each in plan.blockers)])
