@@ -132,9 +132,16 @@ class Client:
 
     def guest_properties(self, names: Sequence[str], vmid: int = 0) -> dict[int, dict[str, str]]:
         """The named properties in the configuration of guest ``vmid``, or of all guests for 0."""
-        found = self._json(
-            Op.GET_GUEST_CONFIG_PROPERTIES, operations.guest_properties(vmid, names), strict=False
-        )
+        try:
+            found = self._json(
+                Op.GET_GUEST_CONFIG_PROPERTIES, operations.guest_properties(vmid, names), strict=False
+            )
+        except IpcError as error:
+            if error.errno != errno.ENOBUFS or len(names) < 2:
+                raise
+            # With thousands of guests, they exceed one message
+            first, second = (self.guest_properties(half, vmid) for half in (names[::2], names[1::2]))
+            return {each: {**first.get(each, {}), **second.get(each, {})} for each in {**first, **second}}
         return {int(number): values for number, values in found.items()}
 
     def verify_token(self, token: str) -> bool:

@@ -39,6 +39,15 @@ def tells(node: Node) -> bool:
     return value_of(node, "kv/ipc", "n1") == "from n1\0" and "pve2-storage/n1/ipc:1800000000:5:4\n" in rrd
 
 
+def test_large_responses_arrive_despite_the_units_sandbox(cluster):
+    n1, value = cluster.nodes[0], "x" * 100_000
+    for vmid in range(900, 906):
+        n1.write_file(f"/etc/pve/local/qemu-server/{vmid}.conf", f"name: {value}\ntags: {value}\n")
+    found = ask(n1, "client.guest_properties(['name', 'tags'])")
+    n1.run(["sh", "-c", "rm /etc/pve/local/qemu-server/90?.conf"])
+    assert [each == {"name": value, "tags": value} for each in found.values()] == [True] * 6
+
+
 def test_what_one_client_says_all_nodes_answer(cluster: Lab) -> None:
     n1, n2, n3 = cluster.nodes
     ask(n1, "client.set_status('kv/ipc', b'from n1\\0')")
