@@ -114,29 +114,32 @@ class ClusterState:
         self._resources_content = b""
         self._resources: Mapping[str, Mapping[str, object]] = {}
 
-    def state(self) -> State:
-        """Raises CfsError; for FAILED_SECONDS the same again, so that waiting threads do not queue up."""
+    def state(self, *, with_usage: bool = True) -> State:
+        """Raises CfsError; for FAILED_SECONDS the same again, so that waiting threads do not queue up.
+
+        Without ``with_usage``, the usage data may be old or missing. It is by far the largest part.
+        """
         with self._lock:
             if self._failure is not None and self._monotonic() < self._failed_until:
                 raise self._failure.with_traceback(None)
             try:
                 self._failure = None
-                return self._read()
+                return self._read(with_usage)
             except CfsError as err:
                 self._failure = err
                 self._failed_until = self._monotonic() + FAILED_SECONDS
                 raise
 
-    def _read(self) -> State:
+    def _read(self, with_usage: bool) -> State:
         changes = self._source.changes()
-        parts = self._parts(changes)
+        parts = self._parts(changes, with_usage)
         if self._state is None or parts:
             self._serial += 1
             before = self._state or State(members=self._source.members())
             self._state = replace(before, serial=self._serial, **parts)
         return self._state
 
-    def _parts(self, changes: Changes) -> dict[str, Any]:
+    def _parts(self, changes: Changes, with_usage: bool) -> dict[str, Any]:
         """What has changed, read anew."""
         marks = (
             (changes.starttime, changes.clinfo),
@@ -172,7 +175,7 @@ class ClusterState:
         if marks[4] != self._marks[4]:
             values = self._source.status_of_all(inactive_storages.KEY)
             parts["inactive"] = {node: inactive_storages.from_value(value) for node, value in values.items()}
-        if now >= self._until:
+        if with_usage and now >= self._until:
             usage = self._source.rrd_dump()
             if self._state is None or usage != self._state.figures:
                 parts["figures"] = usage

@@ -119,5 +119,5 @@ class Verdict:
 
 def read_verdict(settings: Settings, *, with_answers: bool = False) -> Verdict:
     """Read the reports from the local pmxcfs. Needs no privileges. Raises CfsError."""
-    cfs, state = Cfs(settings), cluster_state_of(settings).state()
+    cfs, state = Cfs(settings), cluster_state_of(settings).state(with_usage=with_answers)
     return Verdict(state, read_reports(cfs, state.nodes(), with_answers=with_answers), int(cfs.clock.now()))
