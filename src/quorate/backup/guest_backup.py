@@ -94,6 +94,7 @@ class GuestBackup:
         self._started = time.time()
         self._base = self._name = ""
         self._stamp = b""
+        self._disks: list[str] | None = None
         self._has_journal_entry = self._is_published = self._is_complete = False
         self._scratch = self._directory
         if context.options["tmpdir"] is not None or self._directory is None:
@@ -199,6 +200,8 @@ class GuestBackup:
         with self._config.locked_as("backup"):
             source.recover(self.log)
             self._stamp = self._origin.stamp.to_bytes() if self._directory else b""  # while there is quorum
+            choices = sources.choose_volumes(self._kind, self._config.read().current.values)
+            self._disks = [each.key for each in choices if each.included]
             self._save(source)
         if _excludes_all_disks(self._kind, values):
             self.log.warning("all disks are excluded: the archive has no guest data, and nothing is pruned")
@@ -325,7 +328,7 @@ class GuestBackup:
         try:
             if self._is_published and self._directory is not None:
                 label = self._directory.label(self._name)
-                status.record_success(cfs, self._vmid, self._started, label, self._host.node)
+                status.record_success(cfs, self._vmid, self._started, label, self._host.node, self._disks)
             if error is not None:
                 status.record_failure(cfs, self._vmid, time.time(), error)
         except CfsError as err:

@@ -22,8 +22,10 @@ def read_status(cfs: Cfs, vmid: int) -> BackupStatus:
         return BackupStatus()
 
 
-def record_success(cfs: Cfs, vmid: int, time: float, archive: str, node: str) -> None:
-    _write(cfs, vmid, BackupStatus(time=int(time), archive=archive, node=node))
+def record_success(
+    cfs: Cfs, vmid: int, time: float, archive: str, node: str, disks: list[str] | None = None
+) -> None:
+    _write(cfs, vmid, BackupStatus(time=int(time), archive=archive, node=node, disks=disks))
 
 
 def record_failure(cfs: Cfs, vmid: int, time: float, error: str) -> None:
@@ -70,7 +72,7 @@ def retract(cfs: Cfs, directory: BackupDirectory, name: str, node: str | None) -
         if other.started is not None and other.started < archive.started
     ]
     time, label = max(earlier) if earlier else (None, None)
-    _write(cfs, archive.vmid, replace(status, time=time, archive=label, verified=None))
+    _write(cfs, archive.vmid, replace(status, time=time, archive=label, verified=None, disks=None))
 
 
 def _write(cfs: Cfs, vmid: int, status: BackupStatus) -> None:

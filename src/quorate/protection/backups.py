@@ -29,6 +29,10 @@ class Backups:
             choices = [each for each in choose_volumes(guest.kind, config) if each.key in disks]
         except (ValueError, QuorateError) as err:
             return Answer("warning", f"its config cannot be backed up: {err}", "BACKUP_JOB_INVALID")
+        saved = guest.backup.disks
+        missing = [
+            each.key for each in choices if not (each.included if saved is None else each.key in saved)
+        ]
         problems = [self._job_problem(job, guest.node) for job in jobs]
         place, unavailable = self._locate(guest) if guest.backup.archive else ("same-node", None)
         return backup_answer(
@@ -41,8 +45,9 @@ class Backups:
                 if jobs and all(problems)
                 else None,
                 is_overdue=is_overdue(snapshot.host.settings, guest, jobs, snapshot.now),
-                excluded=[each.key for each in choices if not each.included],
-                has_data=not choices or any(each.included for each in choices),
+                excluded=missing,
+                has_data=not choices
+                or (len(missing) < len(choices) and any(each.included for each in choices)),
             )
         )
 

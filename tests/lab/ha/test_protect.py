@@ -87,6 +87,8 @@ def test_protect_from_another_node_makes_guests_green_and_is_idempotent(nodes):
     assert sh(n1, FILES) == before
     sh(n1, "ha-manager protect 101 --nodes n3")
     assert protection(n1, 101)["failover"]["target"] == "n3"
+    sh(n1, "qm set 101 --scsi1 shared:0.01")
+    assert "without scsi1" in protection(n1, 101)["backup"]["text"]
 
 
 def test_cluster_that_can_notify_nobody_has_a_finding(nodes):

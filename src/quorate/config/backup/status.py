@@ -11,6 +11,8 @@ from typing import Final
 
 DIRECTORY: Final = "backup-status"
 VERSION: Final = 1
+_LATER: Final = {"verified": int, "disks": list}
+"""Keys that are written only if they are set."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -25,9 +27,11 @@ class BackupStatus:
     error_time: int | None = None
     verified: int | None = None
     """When the last good backup was last read back and found intact."""
+    disks: list[str] | None = None
+    """The keys of the disks that it contains, if they are known."""
 
     def to_bytes(self) -> bytes:
-        values = {key: value for key, value in asdict(self).items() if key != "verified" or value}
+        values = {key: value for key, value in asdict(self).items() if key not in _LATER or value is not None}
         return json.dumps({"version": VERSION, **values}).encode() + b"\n"
 
 
@@ -48,5 +52,5 @@ def parse_status(content: bytes) -> BackupStatus:
         return BackupStatus()
     if not isinstance(data, dict) or data.get("version") != VERSION:
         return BackupStatus()
-    types = {"time": int, "archive": str, "node": str, "error": str, "error_time": int, "verified": int}
+    types = {"time": int, "archive": str, "node": str, "error": str, "error_time": int, **_LATER}
     return BackupStatus(**{key: data[key] for key, kind in types.items() if isinstance(data.get(key), kind)})
