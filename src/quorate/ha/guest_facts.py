@@ -286,5 +286,5 @@ def _container_blocker(
         if name not in storages or not storages[name].is_for(node):
             return f"storage '{name}' is not available"
         if recovery and not storages[name].shared and volume not in replica:
-            return f"local volume '{volume}'"
+            return f"its replica lacks {volume}" if replica else f"local volume '{volume}'"
     return None
