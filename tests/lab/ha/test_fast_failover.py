@@ -51,7 +51,9 @@ def test_two_nodes_with_a_qdevice_and_short_timers(new_lab, tmp_path, allow_warn
     times = ha.fast_failover_times(survivor)[failed.name]
     assert (times["timeout"], times["fence-wait"]) == (23, 39)
     assert "9000ms" in failed.run(["corosync-qdevice-tool", "-sv"]).stdout
-    assert "restarting" not in failed.run(["ha-manager", "fast-failover", "on"]).stdout
+    assert (
+        "restarting" not in failed.run(["ha-manager", "fast-failover", "on"], timeout=FAILOVER_SECONDS).stdout
+    )
     fault(ha, failed)
     recover(ha, vm, failed)
     assert faults.early_breaks(ha, failed)
