@@ -79,7 +79,9 @@ def _keeps_lost_writes(player, _play, seen):
     for name, serials in player.world.guests[seen.vmid].owed.items():
         node = player.lab.node(name)
         own = [
-            each for each in site.ask(node, "volumes", *player.world.storages) if _owner(each) == seen.vmid
+            each
+            for each in site.ask(node, "volumes", *player.world.storages)
+            if _owner(each) == seen.vmid and ".staging" not in each
         ]
         if missing := serials - set(site.ask(node, "writes_in", *own)):
             raise ViolationError(
@@ -97,7 +99,9 @@ def _check_leftovers(player, node):
         seen = guests.get(_owner(volume))
         is_used = seen and volume in seen.volumes and (seen.node == node.name or volume.startswith(SHARED))
         is_replica = seen and seen.job and volume in seen.replicas.get(node.name, {}).get("volumes", ())
-        if not (is_used or is_replica or volume in said):
+        image = re.sub(r"/\.(.*)\.staging(\.json)?$", r"/\1", volume)
+        is_staging = seen and seen.job and seen.node == node.name and image in seen.volumes
+        if not (is_used or is_replica or is_staging or volume in said):
             text = f"nothing uses {volume} on {node.name}, and 'pvecm doctor' does not name it"
             player.report(_owner(volume), ViolationError(4, text))
     if node.has_own_kernel and (
