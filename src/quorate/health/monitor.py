@@ -142,5 +142,7 @@ class Monitor:
                 commands = (f"ha-manager protect {vmid} --dry-run", f"ha-manager what-if {self._host.node}")
                 yield Trouble(kind, evidence, commands, subject)
             if backup.code:
-                commands = ("pvenode task list --typefilter vzdump", f"vzdump {vmid} --storage STORAGE")
+                storage, is_volume, _ = str(backup.details.get("volid")).partition(":backup/")
+                again = f"vzdump {vmid} --storage {storage if is_volume else 'STORAGE'}"
+                commands = ("pvenode task list --typefilter vzdump", again)
                 yield Trouble(Kind[backup.code], f"guest {vmid}: {backup.text}", commands, subject)

@@ -8,7 +8,7 @@ from quorate.config.availability.ha import resource_id
 from quorate.config.replication import Job
 from quorate.guests.core.replicas import plan
 from quorate.guests.core.replicas.entries import local_entries
-from quorate.guests.core.replicas.jobs import job_to
+from quorate.guests.core.replicas.jobs import job_to, jobs_of
 from quorate.guests.core.replicas.records import read_replica
 from quorate.guests.core.replicas.risk import REPORT_INTERVAL, read_risk
 from quorate.ha.engine.what_if import GuestForecast
@@ -16,6 +16,7 @@ from quorate.ha.failover_time import fence_wait
 from quorate.ha.status import is_fresh
 from quorate.protection import answers
 from quorate.protection.answers import Answer, ReplicaUse
+from quorate.protection.node_facts import NodeFacts
 from quorate.protection.objectives import read_max_loss
 from quorate.protection.snapshot import Snapshot
 from quorate.schema.calendar import parse_schedule
@@ -56,9 +57,11 @@ class Failovers:
         if (forecast := forecasts.get(sid)) is None:
             return answers.unknown("it has just moved")
         if forecast.target is None:
-            return answers.stays_down(
-                forecast.reason.replace("no recovery node found", "no node can take it")
-            )
+            reasons = [forecast.reason.replace("no recovery node found", "no node can take it")]
+            for job in jobs_of(snapshot.cfs, vmid):
+                if problem := self._job_problem(job, guest.node):
+                    reasons.append(f"replication job {job.id} {problem}")
+            return answers.stays_down("; ".join(reasons))
         return self._on_target(vmid, forecast, forecast.target, seconds)
 
     def _on_target(self, vmid: int, forecast: GuestForecast, target: str, seconds: int) -> Answer:
@@ -105,18 +108,20 @@ class Failovers:
         if job is None or (replica := read_replica(cfs, job)) is None:
             return None
         loss, limit = read_risk(cfs, vmid, replica, snapshot.now).loss, read_max_loss(cfs, vmid)
-        problem = None
-        if job.disable:
-            problem = "is disabled"
-        elif node in snapshot.facts and job.id in snapshot.facts[node].failing_jobs:
-            problem = "fails"
-        elif node in snapshot.facts and not snapshot.facts[node].has_scheduler:
-            problem = "does not run while pvescheduler is stopped"
-        elif job.max_loss is not None and loss + REPORT_INTERVAL > job.max_loss:
+        problem = self._job_problem(job, node)
+        if not problem and job.max_loss is not None and loss + REPORT_INTERVAL > job.max_loss:
             problem = "is close to its max_loss, beyond which the guest stays down"
-        elif limit is None and _is_late(job, replica.time, snapshot.now):
+        elif not problem and limit is None and _is_late(job, replica.time, snapshot.now):
             problem = "is behind its schedule"
         return ReplicaUse(job=job.id, time=replica.time, loss=loss, max_loss=limit, job_problem=problem)
+
+    def _job_problem(self, job: Job, node: str) -> str | None:
+        facts = self._snapshot.facts.get(node, NodeFacts())
+        if job.disable:
+            return "is disabled"
+        if job.id in facts.failing_jobs:
+            return "fails"
+        return None if facts.has_scheduler else "does not run while pvescheduler is stopped"
 
 
 def _is_late(job: Job, replicated: int, now: float) -> bool:

@@ -223,6 +223,9 @@ def test_unprotect_keeps_the_replica_of_a_guest_whose_node_is_down(nodes):
 def test_unprotect_after_a_failover_keeps_the_lost_writes(nodes):
     n1, n2, _ = nodes
     wait_for(lambda: "running" in sh(n2, "qm list"), timeout=FAILOVER_SECONDS, period=3, what="the recovery")
+    job = sh(n2, "pvesr list | awk '$1 ~ /^100-/ && $1 != \"100-7\" {print $1}'").strip()
+    sh(n2, f"pvesr disable {job}")
+    assert f"replication job {job} is disabled" in protection(n2, 100)["failover"]["text"]
     sh(n2, "ha-manager unprotect 100")
     n1.power_on()
     wait_writable(n1)
