@@ -572,7 +572,7 @@ class Kind(Enum):
     )
     BACKUP_NONE = (
         _WARNING,
-        "a guest in a backup job has no backup",
+        "a guest in a backup job has a disk without a backup",
         "If its disks are destroyed before the job has saved them, nothing is left.",
     )
     BACKUP_UNAVAILABLE = (

@@ -40,6 +40,7 @@ class ReplicaUse:
     loss: int
     max_loss: int | None = None
     job_problem: str | None = None
+    lacks_snapshots: bool = False
 
 
 def describe(heading: str, failover: Mapping[str, Any], backup: Mapping[str, Any]) -> str:
@@ -78,6 +79,8 @@ def restarts(target: str, seconds: int, replica: ReplicaUse | None, doubts: Sequ
         if replica.job_problem:
             problems.append(f"replication job {replica.job} {replica.job_problem}")
     lost = f"the writes of the last {age_text(loss)}" if loss else "nothing"
+    if replica is not None and replica.lacks_snapshots:
+        lost = f"{lost} and its snapshots" if loss else "its snapshots"
     text = "; ".join([f"restarts on {target} in about {seconds} s, losing {lost}", *problems])
     return (
         Answer("warning", text, "FAILOVER_DEGRADED", details)
@@ -97,6 +100,8 @@ class BackupFacts:
     """Why none of the jobs could run."""
     is_overdue: bool = False
     excluded: Sequence[str] = ()
+    unsaved: Sequence[str] = ()
+    """Those of ``excluded`` that the next backup will have."""
     has_data: bool = True
 
 
@@ -126,7 +131,7 @@ def backup_answer(facts: BackupFacts) -> Answer:
     text = "; ".join([text, *(str(problems[code]) for code in codes)])
     if facts.unavailable:
         codes.insert(0, "BACKUP_UNAVAILABLE")
-    if status.time is None or not facts.has_data:
+    if status.time is None or not facts.has_data or facts.unsaved:
         codes.append("BACKUP_NONE")
     return Answer("warning", text, codes[0], details) if codes else Answer("ok", text, None, details)
 

@@ -46,6 +46,7 @@ class Backups:
                 else None,
                 is_overdue=is_overdue(snapshot.host.settings, guest, jobs, snapshot.now),
                 excluded=missing,
+                unsaved=[each.key for each in choices if each.included and each.key in missing],
                 has_data=not choices
                 or (len(missing) < len(choices) and any(each.included for each in choices)),
             )

@@ -61,6 +61,10 @@ class Failovers:
             for job in jobs_of(snapshot.cfs, vmid):
                 if problem := self._job_problem(job, guest.node):
                     reasons.append(f"replication job {job.id} {problem}")
+                if not view.members.get(job.target):
+                    reasons.append(f"its replica's node {job.target} is offline")
+                elif view.manager is not None and view.manager.wants_maintenance(job.target):
+                    reasons.append(f"its replica's node {job.target} is in maintenance")
             return answers.stays_down("; ".join(reasons))
         return self._on_target(vmid, forecast, forecast.target, seconds)
 
@@ -113,7 +117,17 @@ class Failovers:
             problem = "is close to its max_loss, beyond which the guest stays down"
         elif not problem and limit is None and _is_late(job, replica.time, snapshot.now):
             problem = "is behind its schedule"
-        return ReplicaUse(job=job.id, time=replica.time, loss=loss, max_loss=limit, job_problem=problem)
+        lacks = snapshot.preview.guests.lacks_snapshots(
+            resource_id(snapshot.state.guests[vmid].kind, vmid), target
+        )
+        return ReplicaUse(
+            job=job.id,
+            time=replica.time,
+            loss=loss,
+            max_loss=limit,
+            job_problem=problem,
+            lacks_snapshots=lacks,
+        )
 
     def _job_problem(self, job: Job, node: str) -> str | None:
         facts = self._snapshot.facts.get(node, NodeFacts())

@@ -28,7 +28,7 @@ def nodes(laboratories, tmp_path_factory):
         n1, n2, _ = lab.nodes
         sh(n2, BRIDGE)
         sh(n1, f"{BRIDGE}; pvesm set shared --content images,backup")
-        sh(n1, f"qm create 100 {VM} --scsi0 local:0.01 --net0 virtio,bridge=vmbr0; qm start 100")
+        sh(n1, f"qm create 100 {VM} --scsi0 local:0.01,format=qcow2 --net0 virtio,bridge=vmbr0; qm start 100")
         sh(n1, f"qm create 101 {VM} --scsi0 shared:0.01; qm start 101")
         wait_findings(n1, only=True)
         yield lab.nodes
@@ -89,6 +89,19 @@ def test_protect_from_another_node_makes_guests_green_and_is_idempotent(nodes):
     assert protection(n1, 101)["failover"]["target"] == "n3"
     sh(n1, "qm set 101 --scsi1 shared:0.01")
     assert "without scsi1" in protection(n1, 101)["backup"]["text"]
+    assert "back it up to 'shared' now" in sh(n1, "ha-manager protect 101 --backup shared")
+
+
+def test_snapshot_that_cannot_travel_and_a_target_in_maintenance_are_named(nodes):
+    n1 = nodes[0]
+    sh(n1, "qm snapshot 100 before")
+    assert "its snapshots" in protection(n1, 100)["failover"]["text"]
+    assert "snapshot" in sh(n1, "qm migrate 100 n2 --online", fails=True)
+    sh(n1, "qm delsnapshot 100 before; ha-manager crm-command node-maintenance enable n2 --wait")
+    try:
+        assert "n2 is in maintenance" in protection(n1, 100)["failover"]["text"]
+    finally:
+        sh(n1, "ha-manager crm-command node-maintenance disable n2")
 
 
 def test_cluster_that_can_notify_nobody_has_a_finding(nodes):
@@ -206,7 +219,7 @@ def test_unprotect_removes_only_what_protect_has_created(nodes):
     wait_for(lambda: "protect\n" not in sh(n1, FILES), timeout=120, period=2, what="the job's removal")
     assert "100-7" in sh(n1, FILES)
     assert "vm-100" not in sh(n2, "pvesm list local")
-    assert sh(n1, "pvesm list shared --content backup").count("vzdump-qemu") == 2
+    assert sh(n1, "pvesm list shared --content backup").count("vzdump-qemu") == 3
     assert "stopped" not in sh(n1, "qm list")
     assert [protection(n1, 100)[key]["state"] for key in ("failover", "backup")] == ["none", "none"]
 
@@ -217,6 +230,7 @@ def test_unprotect_keeps_the_replica_of_a_guest_whose_node_is_down(nodes):
     n1.power_cut()
     wait_findings(n2, "NODE_OFFLINE node/n1")
     assert "may be the only copy" in sh(n2, "ha-manager unprotect 100", fails=True)
+    assert "may be the only copy" in sh(n2, "pvesm free local:100/vm-100-disk-0.qcow2", fails=True)
     assert "unknown, because its node n1 is offline" in sh(n2, "ha-manager protection", fails=True)
 
 
@@ -230,4 +244,4 @@ def test_unprotect_after_a_failover_keeps_the_lost_writes(nodes):
     n1.power_on()
     wait_writable(n1)
     wait_for(lambda: "protect\n" not in sh(n2, FILES), timeout=400, period=3, what="the job's removal")
-    assert "vm-100-" in sh(n1, "pvesr lost")
+    assert "--vmid" in sh(n1, "pvesr rescue $(pvesr lost | grep -o 'local:100/[^ ]*')", fails=True)
