@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from quorate.doctor.checks.table import QUICK, SLOW, Check
+from quorate.doctor.checks.table import QUICK, REGULAR, SLOW, Check
 from quorate.doctor.problems import Kind, Trouble
 from quorate.health.child import Child, Outcome, attempt
 from quorate.node.host import Host
@@ -87,7 +87,8 @@ class Runner:
         if outcome.value is not None:
             slot.troubles, slot.time = outcome.value, int(self._host.clock.now() - (now - started))
         if problems := _problems(slot):
-            slot.due = min(slot.due, now + (CONFIRM_SECONDS if problems - before else SLOW))
+            again = REGULAR if slot.check.interval <= SLOW else SLOW
+            slot.due = min(slot.due, now + (CONFIRM_SECONDS if problems - before else again))
 
 
 def _problems(slot: Slot) -> set[object]:

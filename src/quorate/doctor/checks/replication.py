@@ -11,11 +11,12 @@ from quorate.doctor.problems import CLUSTER, Kind, Trouble
 from quorate.guests.core.replicas import plan
 from quorate.guests.core.replicas.jobs import read_file, read_jobs
 from quorate.guests.core.replicas.lost_expiry import expiry_of
-from quorate.guests.core.replicas.lost_writes import list_lost
+from quorate.guests.core.replicas.lost_writes import LostDisk, list_lost
 from quorate.guests.core.replicas.records import read_replica
 from quorate.guests.core.replicas.risk import read_risk
 from quorate.guests.replication.status import JobStatus, read_status
 from quorate.node.host import Host
+from quorate.storage.names import LOST_COPY
 
 OVERDUE: Final = 3600
 """Seconds. A due job may have to wait for the first copy of another."""
@@ -65,11 +66,21 @@ def check_lost_writes(host: Host) -> list[Trouble]:
             Kind.REPLICA_LOST_WRITES,
             f"'{disk.volid}' has writes of guest {disk.guest} that were never replicated"
             + _expiry_text(host, disk.volid),
-            (f"pvesr rescue {disk.volid}", f"pvesm free {disk.volid}  # if they are not needed"),
+            _lost_commands(host, disk),
             f"guest/{disk.guest}",
         )
         for disk in (list_lost(host)[0] if host.cfs.exists(FILE) else ())
     ]
+
+
+def _lost_commands(host: Host, disk: LostDisk) -> tuple[str, ...]:
+    guest = host.cfs.guests().get(disk.guest)
+    choice = "" if guest is not None and guest.node == host.node else " --vmid ID  # a guest on this node"
+    rescue = f"pvesr rescue {disk.volid}{choice}"
+    if LOST_COPY.search(disk.volid):
+        return rescue, f"pvesm free {disk.volid}  # if they are not needed"
+    # By the time that somebody reads this, a run may have made that volume the replica
+    return rescue, "pvesr lost  # if they are not needed, 'pvesm free' what it lists"
 
 
 def _expiry_text(host: Host, volid: str) -> str:

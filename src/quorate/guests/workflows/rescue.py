@@ -19,6 +19,11 @@ def rescue(host: Host, volid: str, vmid: int) -> str:
 
     Raises GuestError, StorageError.
     """
+    if (guest := host.cfs.guests_fresh().get(vmid)) is not None and guest.node != host.node:
+        raise GuestError(
+            f"the volume is on this node, but guest {vmid} is on '{guest.node}': choose a guest of this node"
+            " with --vmid, or migrate that one here"
+        )
     config, storages = load_guest(host, vmid).config, Storages(host)
     if left := find_left(host, volid):
         volid = _take_from_replication(host, volid, left[0])

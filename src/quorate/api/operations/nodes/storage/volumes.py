@@ -12,6 +12,7 @@ from quorate.api.operations.nodes.nodes import NODE
 from quorate.api.operations.nodes.storage.access import VolumeRule
 from quorate.api.operations.storage_changes import STORAGE
 from quorate.cfs.client import Cfs
+from quorate.cfs.state import is_online
 from quorate.node.host import Host
 from quorate.schema import (
     VERIFICATION_FAILED,
@@ -28,7 +29,7 @@ from quorate.schema import (
 from quorate.schema.permissions import ROOT
 from quorate.storage.access import Access
 from quorate.storage.archive_names import parse_archive_name
-from quorate.storage.names import StorageError
+from quorate.storage.names import StorageError, guest_of
 from quorate.storage.storages import Storages
 from quorate.tasks import TaskStore, start_worker, status_kind, task_status
 
@@ -143,8 +144,22 @@ def _check_unneeded(ctx: Context, volid: str, *, force: bool) -> None:
 
     CD images are exempt because they can be obtained again.
     """
+    from quorate.guests.core.replicas.records import replicas_of
     from quorate.guests.core.volumes.deletion import all_references
 
+    cfs, vmid = Cfs(ctx.settings), guest_of(volid)
+    if (
+        vmid
+        and not force
+        and any(each.node == ctx.node and volid in each.volumes for each in replicas_of(cfs, vmid))
+    ):
+        owner = cfs.guests().get(vmid)
+        if owner is not None and owner.node != ctx.node and not is_online(ctx.settings, owner.node):
+            raise ApiError(
+                500,
+                f"volume '{volid}' is a replica and may be the only copy, since node '{owner.node}' is"
+                " offline: recover the guest first, or pass '--force 1'",
+            )
     for each in all_references(Host(settings=ctx.settings, node=ctx.node), volid):
         text = f"volume '{volid}' {each.describe(volid)}"
         if each.is_attached and not each.doubt:
