@@ -8,7 +8,7 @@ from typing import Final, TextIO
 
 from quorate.base.process.waiting import wait_for_end
 from quorate.base.settings import Settings
-from quorate.tasks import TaskStore, Upid, stop_task, task_status
+from quorate.tasks import TaskStore, Upid, status_kind, stop_task, task_status
 
 POLL_SECONDS: Final = 0.1
 CHUNK: Final = 65536
@@ -37,6 +37,8 @@ def follow(upid: Upid, settings: Settings, stream: TextIO) -> int:
             wait_for_end(upid.pid, POLL_SECONDS)
     except KeyboardInterrupt:
         stop_task(upid, settings)
+        if status_kind(task_status(store.log_path(upid))) == "unknown":
+            print("interrupted: the task did not stop in time, and was killed", file=sys.stderr)
     finally:
         os.close(log)
     status = task_status(store.log_path(upid))
