@@ -127,6 +127,13 @@ def migrate_task(
                 f"HA cannot move {managed.label} to another storage: move its disks first, or take it out of"
                 f" HA for the migration with 'ha-manager set {managed.sid} --state ignored'"
             )
+        # HA's own task would fail, where a limited user cannot see it
+        if (
+            online
+            and guest.is_running()
+            and (blockers := guest.migration_blockers(target, with_local_disks=True))
+        ):
+            raise GuestError(f"cannot migrate {managed.label} to node '{target}': {'; '.join(blockers)}")
         unused = {
             "migration_type": options.type,
             "migration_network": options.network,
