@@ -14,11 +14,10 @@ import pytest
 from lab.building.package import ensure_package
 from lab.cluster import form_cluster, wait_writable
 from lab.guests.ha import HaCluster
-from lab.roots.plain import OFFERED, ensure_plain_root
-from lab.roots.releases import node_suite
+from lab.roots.plain import ensure_archive
 from tests.lab.ha.support_faults import keep_running
 from tests.lab.ha.support_ha import NODE_FAILURE
-from tests.lab.package.support_package import SEEN, apt, install_by_readme
+from tests.lab.package.support_package import SEEN, apt
 from tests.support.seeds import seed_of_run
 
 SECONDS = 60 * float(os.environ.get("QUORATE_SOAK_MINUTES", "60"))
@@ -28,6 +27,7 @@ LOAD = {
     "cpu": "while :; do :; done",
     "disk": "while dd if=/dev/zero of=/var/lib/soak bs=1M count=128 conv=fsync status=none; do :; done",
 }
+ARCHIVES = "/srv/archives"
 UNITS = ("corosync", "pve-cluster", "pve-ha-lrm", "pve-ha-crm")
 LINK_SECONDS = 25
 """Longer than the short timeout and the device's together."""
@@ -35,13 +35,13 @@ LINK_SECONDS = 25
 
 def test_load_and_routine_events_reset_nobody(new_lab, tmp_path, allow_warnings):
     allow_warnings(NODE_FAILURE)
+    package = ensure_package()
     lab = new_lab(
-        nodes=3,
-        links=2,
-        root=ensure_plain_root(node_suite(), OFFERED),
-        seen={str(ensure_package().parent): SEEN},
+        nodes=3, links=2, seen={str(package.parent): SEEN, str(ensure_archive("logrotate")): ARCHIVES}
     )
-    install_by_readme(lab.nodes)
+    for node in lab.nodes:  # over the lab's own installation, which saves installing the dependencies
+        node.run(["rm", "-f", "/usr/sbin/policy-rc.d"])
+        apt(node, f"-o Dpkg::Options::=--force-confnew install {SEEN}/{package.name} {ARCHIVES}/*.deb")
     form_cluster(lab, links=2, token=None)
     ha, random = HaCluster(lab, tmp_path), Random(seed_of_run(0))
     vms = {node: ha.add_vm(100 + number, node) for number, node in enumerate(ha.nodes)}
@@ -65,12 +65,13 @@ def test_load_and_routine_events_reset_nobody(new_lab, tmp_path, allow_warnings)
 
     def upgrade(node, package):
         """dpkg treats a reinstallation as an upgrade."""
+        before = node.read_file("/run/pve-cluster.pid")
         output = apt(node, f"install --reinstall {package}")
-        assert "Setting up quorate" in output
+        assert node.read_file("/run/pve-cluster.pid") != before
         assert "has not restarted" not in output
 
     links = [(event, link) for event in (fail_link, fail_switch) for link in (0, 1)]
-    planned = [*((restart, unit) for unit in UNITS), (upgrade, f"{SEEN}/quorate*.deb")]
+    planned = [*((restart, unit) for unit in UNITS), (upgrade, f"{SEEN}/{package.name}")]
     pending, end = planned + links, time.monotonic() + SECONDS
     while pending or time.monotonic() < end:
         # Planned work pauses fast failover for a minute, so it is the exception
