@@ -10,6 +10,7 @@ from bench.measure import Figures, Report
 from bench.pct import cpu_seconds
 from lab import Lab, Node, wait_for
 from lab.cluster import form_cluster
+from lab.errors import LabError
 
 GUESTS = 10_000
 IDLE_SECONDS = 300
@@ -48,6 +49,8 @@ def health(figures: Figures, rounds: int, report: Report) -> None:
 def _wait_assessed(node: Node, guests: int) -> None:
     def is_assessed() -> bool:
         result = node.run(["pvecm", "health", "--refresh", "--output-format=json"], check=False, timeout=120)
+        if not result.stdout:
+            raise LabError(result.stderr)
         counts = json.loads(result.stdout)["guests"]
         return "NODE_SILENT" not in result.stdout and (counts["total"], counts["unknown"]) == (guests, 0)
 
