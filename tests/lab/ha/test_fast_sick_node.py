@@ -12,7 +12,7 @@ from tests.lab.ha.support_ha import NODE_FAILURE
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(2400)]
 
-ORDER, STRUCK = "/run/sick-order", "/run/sick-struck"
+ORDER, STRUCK, REJOIN = "/run/sick-order", "/run/sick-struck", "/run/sick-rejoin"
 SICK_PMXCFS = f"""
 import os, pathlib, signal, time
 from quorate.cli.daemons.pmxcfs import entry
@@ -35,6 +35,12 @@ def run_and_strike(group, effects):
                 os.kill(os.getpid(), signal.SIGSTOP)
     run(group, effects)
 
+def tick_or_rejoin(group, tick=Group.tick):
+    if group.machine.member.has_updates and os.path.exists({REJOIN!r}):
+        os.unlink({REJOIN!r})
+        group._connection_lost()
+    tick(group)
+
 def hanging(write):
     def hang(*arguments, **options):
         while struck.exists():
@@ -43,6 +49,7 @@ def hanging(write):
     return hang
 
 Group.run, Journal.append, Store._write = run_and_strike, hanging(Journal.append), hanging(Store._write)
+Group.tick = tick_or_rejoin
 entry()
 """
 DROP_IN = """[Service]
@@ -67,10 +74,11 @@ def prepare(ha, allow_warnings):
     sick, healthy = ha.nodes[:2]
     vm = ha.add_vm(100, healthy)
     ha.make_master(healthy)
-    sick.write_file("/run/sick-pmxcfs.py", SICK_PMXCFS)
-    sick.run(["mkdir", "-p", "/run/systemd/system/pve-cluster.service.d"])
-    sick.write_file("/run/systemd/system/pve-cluster.service.d/sick.conf", DROP_IN)
-    sick.systemctl("daemon-reload")
+    for node in (sick, *ha.nodes[2:]):  # from their next start
+        node.write_file("/run/sick-pmxcfs.py", SICK_PMXCFS)
+        node.run(["mkdir", "-p", "/run/systemd/system/pve-cluster.service.d"])
+        node.write_file("/run/systemd/system/pve-cluster.service.d/sick.conf", DROP_IN)
+        node.systemctl("daemon-reload")
     ha.enable_fast_failover(healthy)
     return vm
 
@@ -88,8 +96,10 @@ def strike(ha, vm, fault, step):
     if fault == "disk" and len(ha.nodes) > 2:
         keep_running(ha, {healthy: vm}, 3)
         wait_writable(ha.nodes[2])
-        crash_pmxcfs(ha.nodes[2])  # a synchronisation that finds the daemon waiting for its disk
+        # A synchronisation that finds the daemon waiting for its disk. A crash would be a second failure
+        ha.nodes[2].write_file(REJOIN, "")
     keep_running(ha, {healthy: vm}, timeout + 7)
+    ha.nodes[-1].run(["test", "!", "-e", REJOIN])
     assert ha.fast_failover_times(healthy)[healthy.name]["state"] == "fast"
     healthy.write_file("/etc/pve/meanwhile", f"{fault} {step}")
     sick.run(["rm", STRUCK])
