@@ -27,6 +27,7 @@ from lab.nodes.processes import kill_cgroup, make_cgroup, remove_cgroup
 from lab.readable import make_readable
 from lab.record import Record
 from lab.roots.base import ensure_base
+from lab.roots.images import ensure_root_with
 from lab.roots.layer import DAEMONS, GUESTS, HA_DAEMONS, ROOT, binds, make_layer
 from lab.roots.node_python import prepare_python
 from lab.roots.plain import ensure_plain_root
@@ -52,6 +53,7 @@ class Lab:
     ``kernel``: "uml" or "qemu" gives each node a kernel of its own, a spare disk and ``memory`` MiB;
     ``zfs`` adds ZFS to "qemu", ``ceph`` adds Ceph's packages to any kernel. ``plain`` is short for
     ``root=ensure_plain_root()``. ``release``: the nodes' Debian, such as "trixie" (see `node_suite`).
+    ``packages``: further ones for all nodes.
     """
 
     def __init__(
@@ -74,6 +76,7 @@ class Lab:
         ceph: bool = False,
         iommu: bool = False,
         release: str | None = None,
+        packages: Sequence[str] = (),
     ) -> None:
         self.name = name or f"t{os.getpid()}-{next(_numbers)}"
         self._size = (nodes, links)
@@ -84,6 +87,7 @@ class Lab:
         self._root = root
         self._plain = plain
         self._release = release
+        self._packages = packages
         self._roots = dict(roots or {})
         self._seen = dict(seen or {})
         self._hardware = Hardware(kernel, memory, zfs, ceph, iommu)
@@ -155,6 +159,8 @@ class Lab:
         if self._plain and self._root is None:
             self._root = ensure_plain_root(suite)
         base = self._root or ensure_base(suite)
+        if self._packages:
+            base = ensure_root_with(base, self._packages)
         record = Record.new(
             self.name, nodes=nodes, links=links, base=base, keep=self._keep, roots=self._roots
         )
