@@ -59,13 +59,20 @@ def limits(conf: Mapping[str, str], bwlimit: float | None) -> Limits:
 
 
 def capabilities(
-    source: Collection[str], target: Collection[str], *, with_mirrors: bool = True, parallel: bool = True
+    source: Collection[str],
+    target: Collection[str],
+    *,
+    with_mirrors: bool = True,
+    parallel: bool = True,
+    with_bitmaps: bool = False,
 ) -> list[dict[str, object]]:
     """Build ``migrate-set-capabilities``: all that both sides know, with the wanted ones enabled.
 
     Only mirrors need the source to wait before the switch-over, which adds to the downtime.
     """
     wanted = {*WANTED} - (set() if with_mirrors else {"pause-before-switchover"})
+    if with_bitmaps:
+        wanted.add("dirty-bitmaps")
     if not parallel:
         wanted.remove("multifd")
     return [{"capability": name, "state": name in wanted} for name in sorted({*source} & {*target})]

@@ -50,6 +50,7 @@ from quorate.guests.qemu.run.control import end_process
 from quorate.guests.qemu.run.run_state import reactivate_disks
 from quorate.guests.qemu.run.running_guests import tell
 from quorate.guests.qemu.run.runtime import RuntimeFiles, running_pid
+from quorate.guests.qemu.write_tracking.markers import running_marker
 from quorate.node.host import Host
 from quorate.storage.backends.files.volume_files import BLOCK
 from quorate.storage.names import StorageError
@@ -92,6 +93,12 @@ class Journey(OutgoingMigration):
         """Extensions of the protocol that the target knows."""
         self.started: dict[str, Any] = {}
         self.replica: ReplicaTransfer | None = None
+
+    def sends_bitmaps(self) -> bool:
+        return (
+            "backup_bitmaps" in self.features
+            and running_marker(self.host.settings, self.record.vmid).exists()
+        )
 
 
 class Here(SourceNode):
@@ -175,6 +182,7 @@ class Here(SourceNode):
                 say=journey.say,
                 clock=self._host.clock,
                 replica=journey.replica,
+                with_bitmaps=journey.sends_bitmaps(),
             )
         journey.arrived = self._host.clock.monotonic()
         if has_connections and journey.tunnel is not None:
@@ -387,6 +395,7 @@ class There(RemoteTarget):
             config=conf,
             nbd_tls=way.type == "tls",
             unlocked=unlocked,
+            backup_bitmaps=journey.sends_bitmaps(),
             size_limits=way.volumes.size_limits,
         )
         values = {

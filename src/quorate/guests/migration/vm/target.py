@@ -31,6 +31,7 @@ from quorate.guests.qemu.run.launch import launch
 from quorate.guests.qemu.run.run_state import reactivate_disks
 from quorate.guests.qemu.run.running_guests import tell
 from quorate.guests.qemu.run.runtime import RuntimeFiles, running_pid, send_signal, wait_for_end
+from quorate.guests.qemu.write_tracking.markers import running_marker
 from quorate.node.host import Host
 from quorate.storage.names import guest_of
 from quorate.storage.storages import Storages
@@ -39,7 +40,7 @@ LOADED_SECONDS: Final = 60.0
 """Timeout from the last byte until QEMU has loaded the whole state."""
 KILL_SECONDS: Final = 10.0
 POLL_SECONDS: Final = 0.005
-EXTENSIONS: Final = ("config", "nbd_tls", "unlocked", "size_limits")
+EXTENSIONS: Final = ("config", "nbd_tls", "unlocked", "size_limits", "backup_bitmaps")
 """Fields of `Start` that version 0.2 refuses: a source sends them only if the target lists them."""
 LATE_LOCKS: Final = "late-block-activate"
 ARRIVED: Final = ("paused", "prelaunch", "postmigrate", "running", "shutdown", "suspended", "io-error")
@@ -63,6 +64,8 @@ class Start:
     """Disks arrive over TLS, not through SSH."""
     unlocked: list[str] = field(default_factory=list)
     """Disks that a fenced node has left locked, and that the source runs without locking."""
+    backup_bitmaps: bool = False
+    """The dirty bitmaps of incremental backups arrive with the memory."""
     size_limits: Mapping[str, int] = field(default_factory=dict)
     """By key: what the guest sees of a volume that is larger. A target that lists it has storage drivers."""
 
@@ -241,11 +244,13 @@ class Destination(TargetNode):
     def _listen(self, wanted: Start) -> str:
         monitor = self._qmp.open()
         self._capabilities = [each["capability"] for each in monitor.execute("query-migrate-capabilities")]
-        both = capabilities(wanted.capabilities, self._capabilities)
+        both = capabilities(wanted.capabilities, self._capabilities, with_bitmaps=wanted.backup_bitmaps)
         if not self._known.was_paused:
             # Lock the images only when the guest resumes. If this node died before that, a file server
             # would keep its locks, and the source could not resume the guest.
             both = [entry | {"state": True} if entry["capability"] == LATE_LOCKS else entry for entry in both]
+        if wanted.backup_bitmaps:
+            running_marker(self._host.settings, self._vmid).touch()
         monitor.execute("migrate-set-capabilities", {"capabilities": both})
         if wanted.type == "tls":
             add_credentials(self._host, self._qmp, "server")

@@ -28,6 +28,7 @@ from quorate.guests.qemu.disks.block_jobs import BlockJobError, BlockJobs, devic
 from quorate.guests.qemu.disks.mirror_target import nbd_target
 from quorate.guests.qemu.qmp.kept_monitor import KeptMonitor
 from quorate.guests.qemu.qmp.monitor import Monitor, MonitorError, MonitorTimeoutError, RefusedError
+from quorate.guests.qemu.write_tracking.backup_bitmaps import BackupBitmaps
 
 POLL_SECONDS: Final = 0.02
 EVENT_SECONDS: Final = 0.1
@@ -112,6 +113,7 @@ def send_memory(
     say: Say,
     clock: Clock,
     replica: Replica | None = None,
+    with_bitmaps: bool = False,
 ) -> None:
     """Send the memory; return once all has arrived and the guest is paused here.
 
@@ -121,12 +123,17 @@ def send_memory(
     known = [each["capability"] for each in monitor.execute("query-migrate-capabilities")]
     say("set migration capabilities")
     devices = [device_of(key) for key in mirrored]
+    mapping = BackupBitmaps(monitor).migration_mapping() if with_bitmaps else []
     chosen = capabilities(
         known,
         [*target],
         with_mirrors=bool(devices) or replica is not None,
         parallel=_is_parallel(monitor, limit),
+        with_bitmaps=bool(mapping),
     )
+    if mapping:
+        say("the dirty bitmaps for incremental backups move along")
+        monitor.execute("migrate-set-parameters", {"block-bitmap-mapping": mapping})
     monitor.execute("migrate-set-capabilities", {"capabilities": chosen})
     if limit.speed:
         say(f"migration speed limit: {render_bytes(limit.speed)}/s")

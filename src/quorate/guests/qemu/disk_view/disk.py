@@ -51,6 +51,9 @@ class Disk(Protocol):
     def keep_only(self, ranges: Iterable[Range]) -> None:
         """Give up all but these ascending ranges, so that the guest's other writes need no scratch space."""
 
+    def data_ranges(self, ranges: Iterable[Range]) -> Iterator[Range]:
+        """Yield the parts of these ascending ranges that are not known to be zeros."""
+
 
 class NbdDisk:
     """A `Disk` behind an NBD export."""
@@ -91,6 +94,14 @@ class NbdDisk:
         for start, end in (*ranges, (self.size, self.size)):
             self._trim(position, start)
             position = end
+
+    def data_ranges(self, ranges: Iterable[Range]) -> Iterator[Range]:
+        try:
+            yield from ((start, end) for start, end, has_data in self._segments(ranges) if has_data)
+        except NbdError as err:
+            self._check(err)
+            raise ViewError(str(err)) from err
+        self._check(None)
 
     def _release_some(self, done: Range, start: int, end: int) -> Range:
         """Add a range to the one that waits to be trimmed; return what still waits."""
@@ -164,6 +175,9 @@ class MemoryDisk:
 
     def keep_only(self, ranges: Iterable[Range]) -> None:
         """Nothing is stored for later writes."""
+
+    def data_ranges(self, ranges: Iterable[Range]) -> Iterator[Range]:
+        return iter(ranges)
 
 
 def _round_up(offset: int) -> int:

@@ -11,6 +11,7 @@ Hold `locks.graph_lock`. Everything raises MonitorError or ViewError.
 
 from __future__ import annotations
 
+import json
 import socket
 import time
 from collections.abc import Collection, Iterable, Mapping
@@ -19,12 +20,13 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from quorate.guests.qemu.disk_view.disk import CLUSTER, Range
 from quorate.guests.qemu.disk_view.locks import NODE_PREFIX, Purpose, ViewError
 from quorate.guests.qemu.disks.block_jobs import inserted_image
 from quorate.guests.qemu.hardware.disks import SAFE_IOTHREADS
 from quorate.guests.qemu.qmp.kept_monitor import KeptMonitor
 from quorate.guests.qemu.qmp.monitor import FLUSH_SECONDS, RefusedError
-from quorate.storage.transfer.libnbd import NbdClient, NbdError, short_path
+from quorate.storage.transfer.libnbd import DIRTY, NbdClient, NbdError, short_path
 
 EXPORT_TIMEOUT: Final = 60.0
 """Seconds for an export to finish its requests and disappear."""
@@ -73,6 +75,14 @@ def drive_nodes(monitor: KeptMonitor) -> dict[str, DriveNode]:
                 image["ro"],
             )
     return drives
+
+
+def node_path(name: str) -> str:
+    """Return the file or device of a node. QEMU names one that has special options by their JSON."""
+    options = json.loads(name.removeprefix("json:")) if name.startswith("json:") else name
+    while isinstance(options, dict):
+        options = options.get("filename", options.get("file", ""))
+    return str(options)
 
 
 def check_filterable(monitor: KeptMonitor, drives: Mapping[str, DriveNode]) -> None:
@@ -156,6 +166,27 @@ def remove_exports(monitor: KeptMonitor, prefix: str) -> None:
         for entry in exports:
             if not entry["shutting-down"]:
                 monitor.execute("block-export-del", {"id": entry["id"], "mode": "hard"})
+
+
+def dirty_ranges(
+    monitor: KeptMonitor, path: Path, name: str, node: str, bitmaps: Iterable[str]
+) -> list[Range]:
+    """Return the union of a node's bitmaps. One that records cannot be exported, so the copy ``name`` is."""
+    copy, ranges, position = {"node": node, "name": name}, list[Range](), 0
+    monitor.execute("block-dirty-bitmap-add", {**copy, "granularity": CLUSTER, "disabled": True})
+    monitor.execute("block-dirty-bitmap-merge", {"node": node, "target": name, "bitmaps": list(bitmaps)})
+    export(monitor, name, node, bitmaps=[name])
+    with closing(
+        NbdClient(path, name, f"the bitmap of '{_key(name)}'", f"qemu:dirty-bitmap:{name}")
+    ) as client:
+        while position < client.size:
+            for start, position, flags in client.extents(position, client.size):  # noqa: B020
+                if flags & DIRTY:
+                    is_adjacent = ranges and ranges[-1][1] == start
+                    ranges.append((ranges.pop()[0] if is_adjacent else start, position))
+    remove_exports(monitor, name)
+    monitor.execute("block-dirty-bitmap-remove", copy)
+    return ranges
 
 
 def discard_snapshots(path: Path, exports: Iterable[str]) -> None:

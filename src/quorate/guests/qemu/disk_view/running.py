@@ -12,7 +12,7 @@ from pathlib import Path
 from quorate.base.errors import raising
 from quorate.guests.qemu.config.drives import Drive
 from quorate.guests.qemu.disk_view import graph
-from quorate.guests.qemu.disk_view.disk import CLUSTER, Disk, MemoryDisk, NbdDisk, Range
+from quorate.guests.qemu.disk_view.disk import Disk, MemoryDisk, NbdDisk, Range
 from quorate.guests.qemu.disk_view.graph import DriveNode, Role, name_of
 from quorate.guests.qemu.disk_view.guardian import guarded
 from quorate.guests.qemu.disk_view.leftovers import EXIT_TIMEOUT, remove_views
@@ -24,7 +24,7 @@ from quorate.guests.qemu.qmp.monitor import MonitorError
 from quorate.guests.qemu.run.run_state import reactivate_disks
 from quorate.guests.qemu.run.runtime import running_pid, wait_for_end
 from quorate.node.host import Host
-from quorate.storage.transfer.libnbd import DIRTY, NbdClient, NbdError
+from quorate.storage.transfer.libnbd import NbdClient, NbdError
 
 
 class RunningView:
@@ -99,24 +99,9 @@ class RunningView:
         return disks
 
     def dirty_ranges(self, key: str, bitmaps: Sequence[str]) -> list[Range]:
-        drive, name = self.drives[key], name_of(self._purpose, key, Role.BITMAP)
-        copy = {"node": drive.node, "name": name}
-        ranges: list[Range] = []
-        with self._monitor() as monitor:  # a bitmap that is recording cannot be exported
-            monitor.execute("block-dirty-bitmap-add", {**copy, "granularity": CLUSTER, "disabled": True})
-            merge = {"node": drive.node, "target": name, "bitmaps": list(bitmaps)}
-            monitor.execute("block-dirty-bitmap-merge", merge)
-            graph.export(monitor, name, drive.node, bitmaps=[name])
-            context, position = f"qemu:dirty-bitmap:{name}", 0
-            with closing(NbdClient(self._socket, name, f"the bitmap of '{key}'", context)) as client:
-                while position < client.size:
-                    for start, position, flags in client.extents(position, client.size):  # noqa: B020
-                        if flags & DIRTY:
-                            is_adjacent = ranges and ranges[-1][1] == start
-                            ranges.append((ranges.pop()[0] if is_adjacent else start, position))
-            graph.remove_exports(monitor, name)
-            monitor.execute("block-dirty-bitmap-remove", copy)
-        return ranges
+        with self._monitor() as monitor:
+            name = name_of(self._purpose, key, Role.BITMAP)
+            return graph.dirty_ranges(monitor, self._socket, name, self.drives[key].node, bitmaps)
 
     def _export(self, key: str) -> str:
         return name_of(self._purpose, key, Role.SNAPSHOT)

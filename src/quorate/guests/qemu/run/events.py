@@ -34,8 +34,8 @@ from quorate.guests.qemu.run.announce import announce
 from quorate.guests.qemu.run.command import EVENT_SOCKET
 from quorate.guests.qemu.run.exit_watch import ExitWatch, run_qm
 from quorate.guests.qemu.run.running_guests import tell
+from quorate.guests.qemu.write_tracking.markers import has_bitmaps
 from quorate.node.host import Host
-from quorate.storage.replicas.paths import is_tracked
 
 QUIT_SECONDS: Final = 60.0
 """For the last writes to its disks."""
@@ -129,7 +129,7 @@ class EventServer:
 
     async def _quit(self, client: QMPClient, vmid: int, pid: int) -> None:
         _log.info("VM %d has powered off", vmid)
-        if is_tracked(self._settings, vmid):  # its dirty bitmaps would be lost
+        if has_bitmaps(self._settings, vmid):  # its dirty bitmaps would be lost
             with contextlib.suppress(CommandError):
                 await run_qm(Host(settings=self._settings, node=self._node), "cleanup", vmid, "1", "1")
         with contextlib.suppress(QMPError, EOFError):  # it may exit by itself

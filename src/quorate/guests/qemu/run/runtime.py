@@ -17,6 +17,7 @@ from quorate.guests.qemu.run.paths import DIRECTORY as DIRECTORY
 
 MAX_COMMAND_LINE: Final = 1 << 22
 _ENDED: Final = (
+    "backup-bitmaps",
     "mon",
     "qmp",
     "pid",

@@ -21,8 +21,8 @@ from quorate.guests.qemu.run.release import release_node
 from quorate.guests.qemu.run.running_guests import tell
 from quorate.guests.qemu.run.runtime import RuntimeFiles, running_pid, send_signal, wait_for_end
 from quorate.guests.qemu.write_tracking.hooks import quit_tracked
+from quorate.guests.qemu.write_tracking.markers import has_bitmaps
 from quorate.node.host import Host
-from quorate.storage.replicas.paths import is_tracked
 
 SHUTDOWN_SECONDS: Final = 60
 TERM_SECONDS: Final = 10.0
@@ -56,7 +56,7 @@ def end_process(host: Host, vmid: int, seconds: float = SHUTDOWN_SECONDS) -> Non
 
 def clean_up(host: Host, vmid: int) -> None:
     """Wait for the VM's process to exit, then release its resources and apply its pending changes."""
-    if is_tracked(host.settings, vmid):
+    if has_bitmaps(host.settings, vmid):
         _end_if_powered_off(host, vmid)
     if (pid := running_pid(host.settings, vmid)) is not None:
         wait_for_end(pid, CLEAN_UP_SECONDS)  # without the lock: this may be the process of a new start
@@ -67,7 +67,7 @@ def clean_up(host: Host, vmid: int) -> None:
 
 
 def _end_if_powered_off(host: Host, vmid: int) -> None:
-    """qmeventd leaves the QEMU of a replicated VM to us, since its dirty bitmaps must be saved first."""
+    """qmeventd leaves a QEMU with dirty bitmaps to us, since they must be saved first."""
     with config_lock(host, vmid), suppress(MonitorError):
         if running_pid(host.settings, vmid) is not None and state_of(host.settings, vmid) == "shutdown":
             end_process(host, vmid)

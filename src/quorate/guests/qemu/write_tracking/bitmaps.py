@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from typing import Final
@@ -79,7 +78,7 @@ class QemuBitmaps:
         for key, drive in self.drives.items():
             if not drive.read_only:
                 node = by_name[drive.node]
-                self._keys[_path(node["file"])] = key
+                self._keys[graph.node_path(node["file"])] = key
                 named = [bitmap for bitmap in node.get("dirty-bitmaps", ()) if "name" in bitmap]
                 self._counts[key] = {bitmap["name"]: bitmap["count"] for bitmap in named}
 
@@ -151,11 +150,3 @@ class QemuBitmaps:
         key = self.key_of(volid)
         assert key is not None
         return key, self.drives[key].node
-
-
-def _path(name: str) -> str:
-    """Return the file or device of a node. QEMU names one that has special options by their JSON."""
-    options = json.loads(name.removeprefix("json:")) if name.startswith("json:") else name
-    while isinstance(options, dict):
-        options = options.get("filename", options.get("file", ""))
-    return str(options)

@@ -6,19 +6,23 @@ Only `claim` can fail an operation. Every other failure is a warning, and costs 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from quorate.base.errors import raising
 from quorate.guests.core.errors import GuestError
 from quorate.guests.qemu.config.drives import DISKS, volumes
 from quorate.guests.qemu.disks import tpm
+from quorate.guests.qemu.qmp.kept_monitor import KeptMonitor
 from quorate.guests.qemu.qmp.monitor import MonitorError, MonitorTimeoutError, RefusedError
 from quorate.guests.qemu.run.runtime import running_pid, wait_for_end
+from quorate.guests.qemu.write_tracking import saved_bitmaps
 from quorate.guests.qemu.write_tracking.bitmaps import runtime_of, store_of, tracking
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
+from quorate.storage.replicas.paths import is_tracked
 from quorate.storage.replicas.record import Entry, Record
 from quorate.storage.replicas.store import write_record
 
@@ -58,13 +62,22 @@ def restore(host: Host, vmid: int, claimed: Mapping[str, Entry]) -> None:
 def quit_and_save(host: Host, vmid: int, timeout: float) -> bool:
     """Pause the guest, quit QEMU and record its bitmaps; return whether QEMU was told to quit."""
     pid, has_quit = running_pid(host.settings, vmid), False
-    with (
-        _tolerating(host, vmid),
-        tracking(host, vmid, store_of(host, vmid, STOP_TIMEOUT)) as (tracker, bitmaps),
-    ):
-        if pid is None or bitmaps is None:
-            return False
-        monitor = bitmaps.monitor
+    if pid is None:
+        return False
+    with ExitStack() as stack:
+        tracker = bitmaps = None
+        if is_tracked(host.settings, vmid):
+            stack.enter_context(_tolerating(host, vmid))
+            tracker, bitmaps = stack.enter_context(tracking(host, vmid, store_of(host, vmid, STOP_TIMEOUT)))
+            if bitmaps is None:
+                return False
+        else:
+            stack.enter_context(suppress(MonitorError))  # the caller's own attempt reports it
+        monitor = (
+            bitmaps.monitor
+            if bitmaps
+            else stack.enter_context(closing(KeptMonitor(host, vmid, STOP_TIMEOUT)))
+        )
 
         def quit_qemu() -> bool:
             nonlocal has_quit
@@ -79,8 +92,12 @@ def quit_and_save(host: Host, vmid: int, timeout: float) -> bool:
 
         # The connection stays open until QEMU has exited, so nothing can resume the guest.
         monitor.execute("stop", seconds=STOP_TIMEOUT)
-        bitmaps.refresh()
-        tracker.detach(quit_qemu)
+        finish = partial(saved_bitmaps.save_and_quit, host, vmid, monitor, quit_qemu)
+        if tracker is None or bitmaps is None:
+            finish()
+        else:
+            bitmaps.refresh()
+            tracker.detach(finish)
     return has_quit
 
 
