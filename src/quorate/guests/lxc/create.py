@@ -179,6 +179,7 @@ def building(
                 id_map=ids,
                 unlimited=tuple(_unlimited_trees(host, points)),
                 keep_existing=any(point.key not in new for point in points),
+                existing=tuple(str(Path("/", point.path)) for point in points if point.key not in new),
             )
             yield Draft(host, vmid, section, destination)
         undo.pop_all()  # a write that fails or is interrupted may still take effect

@@ -20,6 +20,7 @@ import threading
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
@@ -54,6 +55,17 @@ _SET_PARENT_DEATH_SIGNAL: Final = 1
 _SET_CHILD_SUBREAPER: Final = 36
 _DATA_ONLY: Final = Attribute.NODEV | Attribute.NOEXEC | Attribute.NOSUID
 _MAP_REQUEST: Final = b"\0"
+
+
+@dataclass(frozen=True, slots=True)
+class Provisions:
+    """For a program that needs more than tar. It also gets /dev/null, and an unlimited address space."""
+
+    target: str
+    """Instead of `TARGET`."""
+    files: Mapping[str, bytes]
+    """By path; private to the container's root."""
+    environment: Mapping[str, str]
 
 
 def run_confined(
@@ -105,6 +117,7 @@ def jailed(
     *,
     accounts: bool = True,
     extra: Mapping[str, Path] | None = None,
+    provisions: Provisions | None = None,
 ) -> Iterator[Child]:
     """Run a program of the node that sees only /usr, read-only, and the container's root at `TARGET`.
 
@@ -116,7 +129,14 @@ def jailed(
         for target, source in enumerate(copies):
             os.dup2(source, target)
         signal.signal(signal.SIGPIPE, signal.SIG_DFL)
-        os.execvpe(argv[0], list(argv), {"PATH": COMMAND_PATH, "LC_ALL": "C.UTF-8"})
+        os.execvpe(argv[0], list(argv), {"PATH": COMMAND_PATH, "LC_ALL": "C.UTF-8", **variables})
+
+    def enter() -> None:
+        if provisions is None:  # Go reserves far more than it uses
+            _limit_memory()
+        _enter_jail(root, id_map, accounts, extra or {}, provisions)
+
+    variables = provisions.environment if provisions else {}
 
     deadline = time.monotonic() + TIMEOUT
 
@@ -130,7 +150,7 @@ def jailed(
             parent_copies.callback(os.close, fd)
         with (
             _adopting_orphans(),
-            _child(lambda: _enter_jail(root, accounts, extra or {}), id_map, run, copies) as child,
+            _child(enter, id_map, run, copies) as child,
         ):
             parent_copies.close()
             child.receive(check)
@@ -280,15 +300,19 @@ def _leave_parent(keep: set[int]) -> None:
         if fd not in keep and fd != null:
             with suppress(OSError):  # the descriptor of the listing itself
                 os.dup2(null, fd) if fd <= 2 else os.close(fd)
+    os.umask(0o022)
+
+
+def _limit_memory() -> None:
     limit = int(Path("/proc/self/statm").read_bytes().split()[0]) * resource.getpagesize() + MAX_MEMORY
     if (inherited := resource.getrlimit(resource.RLIMIT_AS)[1]) != resource.RLIM_INFINITY:
         limit = min(limit, inherited)
     resource.setrlimit(resource.RLIMIT_AS, (limit, limit))
-    os.umask(0o022)
 
 
 def _enter_root(root: Path | int) -> None:
     """Change to a private copy of the container's mounts, which lasts while its descriptor is open."""
+    _limit_memory()
     if isinstance(root, int):
         init = os.pidfd_open(root)
         call_libc("setns", init, _NEW_MOUNT_NAMESPACE)
@@ -297,11 +321,15 @@ def _enter_root(root: Path | int) -> None:
     os.fchdir(_clone(root, _DATA_ONLY))
 
 
-def _enter_jail(root: Path, with_accounts: bool, extra: Mapping[str, Path]) -> None:
+def _enter_jail(
+    root: Path, id_map: IdMap, with_accounts: bool, extra: Mapping[str, Path], provisions: Provisions | None
+) -> None:
     call_libc("unshare", _NEW_MOUNT_NAMESPACE)
     call_libc("mount", None, b"/", None, ctypes.c_ulong(_RECURSIVE_SLAVE), None)
+    target = provisions.target if provisions else TARGET
+    null = clone_mount(os.open(os.devnull, os.O_PATH)) if provisions else -1
     trees = {
-        **{name: _clone(path, _DATA_ONLY) for name, path in {TARGET: root, **extra}.items()},
+        **{name: _clone(path, _DATA_ONLY) for name, path in {target: root, **extra}.items()},
         "/usr": _clone(Path("/usr"), Attribute.RO | Attribute.NODEV | Attribute.NOSUID),
     }
     # ACLs in archives name users and groups as the node that wrote the archive knows them.
@@ -320,7 +348,19 @@ def _enter_jail(root: Path, with_accounts: bool, extra: Mapping[str, Path]) -> N
     Path("/etc").mkdir()
     for name, content in accounts.items():
         Path("/etc", name).write_bytes(content)
+    if provisions is not None:
+        _create_files({**provisions.files, os.devnull: b""}, id_map)
+        set_attributes(null, Attribute.RO)
+        attach_mount(null, os.open(os.devnull, os.O_PATH))
     set_attributes(jail, Attribute.RO | _DATA_ONLY)
+
+
+def _create_files(files: Mapping[str, bytes], id_map: IdMap) -> None:
+    for name, content in files.items():
+        (path := Path(name)).parent.mkdir(parents=True, exist_ok=True)
+        path.touch(0o600)
+        path.write_bytes(content)
+        os.chown(path, *id_map.root)
 
 
 def _clone(path: Path, attributes: Attribute) -> int:

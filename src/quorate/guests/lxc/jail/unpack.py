@@ -33,6 +33,10 @@ RESERVE: Final = 1 << 30
 """Bytes that an unpacking leaves free on a file system that the container shares with others."""
 REPORT_INTERVAL: Final = 10.0
 MAX_MESSAGES: Final = 20
+SKIP_ADVICE: Final = (
+    "An unprivileged container cannot have device nodes, or owners outside its ID map;"
+    " 'ignore-unpack-errors' skips such files"
+)
 
 _MAGIC: Final = {b"\x1f\x8b": "gz", b"\xfd7zXZ\0": "xz", b"\x28\xb5\x2f\xfd": "zst", b"\x89LZO\0": "lzo"}
 _BZIP2: Final = re.compile(rb"BZh[1-9]1AY&SY")
@@ -62,6 +66,8 @@ class Destination:
     """Mount points of volumes without a size, which could fill their whole storage."""
     keep_existing: bool = False
     """Some volumes are not new: never replace a file."""
+    existing: tuple[str, ...] = ()
+    """Where those are mounted."""
 
 
 def detect_compression(head: bytes) -> str | None:
@@ -192,10 +198,7 @@ class _Messages:
         if self._is_damaged or not self._saw_end:
             raise GuestError(f"it is truncated, damaged or not a tar archive{first}: get a complete copy")
         if status != 0 and not ignore_errors:
-            raise GuestError(
-                f"some files could not be created{first}. An unprivileged container cannot have device nodes,"
-                " or owners outside its ID map; 'ignore-unpack-errors' skips such files"
-            )
+            raise GuestError(f"some files could not be created{first}. {SKIP_ADVICE}")
 
     def log(self, out: Output) -> None:
         for line in self._lines:
