@@ -21,6 +21,7 @@ from quorate.backup.archives.origin import CLUSTER_FILE, Stamp, cluster_id, read
 from quorate.backup.archives.writing import open_sink
 from quorate.backup.guest_backup import Outcome, RunContext
 from quorate.backup.log import format_size
+from quorate.backup.restic.cluster_config import save_config
 from quorate.backup.source import BackupError
 from quorate.configdb import backups
 from quorate.storage.archive_names import CHECKSUM
@@ -37,11 +38,14 @@ def back_up(context: RunContext, outcome: Outcome) -> None:
     started = time.time()
     context.log.info("Starting Backup of the cluster configuration")
     try:
-        directory = _private_directory(context)
-        name, outcome.size = _save(context, directory, int(started))
-        outcome.archive = str(directory.path / name)
+        directory = None
+        if context.target.repository is not None:
+            outcome.archive, outcome.size = save_config(context, context.target.repository, int(started))
+        else:
+            name, outcome.size = _save(context, directory := _private_directory(context), int(started))
+            outcome.archive = str(directory.path / name)
         context.log.info(f"saved '{outcome.archive}' ({format_size(outcome.size)})")
-        if context.options["remove"]:
+        if directory is not None and context.options["remove"]:
             _prune(context, directory, name)
         outcome.error = None
     except (*sources.FAILURES, backups.BackupError) as err:

@@ -87,6 +87,7 @@ class GuestBackup:
         self.log = context.log
         self.options = context.options.for_source()
         self._context, self._host, self._directory = context, context.host, context.target.directory
+        self._store = context.target.store
         self._kind, self._vmid, self._outcome = kind, vmid, outcome
         self._config = ConfigStore(context.host, vmid, kind)
         self._log_file = context.host.settings.at(LOG_DIRECTORY) / f"{kind}-{vmid}.log"
@@ -177,8 +178,11 @@ class GuestBackup:
         if directory is not None and isinstance(target, Path):
             directory.publish(target, self._name, self._companions(written.sha256))
             self.log.info(f"archive file size: {format_size(written.size)}")
+        self._published(written.size)
+
+    def _published(self, size: int) -> None:
         self._is_published = True
-        self._outcome.size, self._outcome.archive = written.size, self._path
+        self._outcome.size, self._outcome.archive = size, self._path
         self._hook("backup-end")
         self._is_complete = True
 
@@ -199,7 +203,7 @@ class GuestBackup:
         self._write_journal()
         with self._config.locked_as("backup"):
             source.recover(self.log)
-            self._stamp = self._origin.stamp.to_bytes() if self._directory else b""  # while there is quorum
+            self._stamp = self._origin.stamp.to_bytes() if self._store else b""  # while there is quorum
             choices = sources.choose_volumes(self._kind, self._config.read().current.values)
             self._disks = [each.key for each in choices if each.included]
             self._save(source)
@@ -227,16 +231,22 @@ class GuestBackup:
             raise BackupError("no archive was written")
 
     def _choose_name(self, source: Source) -> None:
-        taken = {name.partition(".")[0] for directory in self._directories() for name in directory.names()}
+        taken = {name.partition(".")[0] for name in self._taken_names()}
         for _ in range(MAX_NAME_ATTEMPTS):
             base = self._prefix + time.strftime(archive_names.TIME_FORMAT, time.localtime(self._started))
             if base not in taken and self._reserve(base):
                 self._base = base
-                self._name = f"{base}.{source.extension}{self._context.options.compression()[0]}"
+                self._name = f"{base}.{self._extension(source)}"
                 return
             time.sleep(1 - time.time() % 1)
             self._started = time.time()
         raise BackupError(f"files named '{base}.*' already exist: check the node's clock")
+
+    def _taken_names(self) -> list[str]:
+        return [name for directory in self._directories() for name in directory.names()]
+
+    def _extension(self, source: Source) -> str:
+        return source.extension + self._context.options.compression()[0]
 
     def _reserve(self, base: str) -> bool:
         """Claim a name in all directories or in none: jobs of several hosts start in the same second."""
@@ -251,10 +261,10 @@ class GuestBackup:
 
     def _check_limits(self) -> None:
         context = self._context
-        if self._directory is None:
+        if self._store is None:
             return
-        listing = self._directory.listing(self._kind, self._vmid)
-        if context.options["protected"] and self._directory.storage is not None:
+        listing = self._store.listing(self._kind, self._vmid)
+        if context.options["protected"] and self._store.storage is not None:
             check_protection_limit(context.target, listing, is_storage_admin=context.is_storage_admin)
         elif not context.options["remove"] and (limit := context.retention.limit):
             marks = listing.marks(context.retention).values()
@@ -266,8 +276,15 @@ class GuestBackup:
                 )
 
     def _companions(self, sha256: str) -> dict[str, bytes]:
-        options = self._context.options
+        notes, protected = self._annotations()
         files = {archive_names.CHECKSUM: checksum_line(self._name, sha256) + self._stamp}
+        if notes is not None:
+            files[archive_names.NOTES] = notes.encode("utf-8", "replace")
+        return {**files, archive_names.PROTECTED: b""} if protected else files
+
+    def _annotations(self) -> tuple[str | None, bool]:
+        """Return the new backup's notes, and whether it is protected."""
+        options, notes = self._context.options, None
         if options["storage"] is not None and options["notes-template"]:
             self.log.info("adding notes to backup")
             variables = {
@@ -277,14 +294,12 @@ class GuestBackup:
                 "vmid": str(self._vmid),
             }
             notes = expand_notes(options["notes-template"], variables)
-            files[archive_names.NOTES] = notes.encode("utf-8", "replace")
-        if options["storage"] is not None and options["protected"]:
+        if protected := bool(options["storage"] is not None and options["protected"]):
             self.log.info("marking backup as protected")
-            files[archive_names.PROTECTED] = b""
-        return files
+        return notes, protected
 
     def _prune(self) -> None:
-        retention, directory = self._context.retention, self._directory
+        retention, directory = self._context.retention, self._store
         if directory is None or not retention.rules or not self._context.options["remove"]:
             return
         self.log.info(f"prune older backups with retention: {retention.to_text(', ')}")
@@ -326,8 +341,8 @@ class GuestBackup:
             if self._has_journal_entry and self._config.read().current.values.get("lock") != "backup":
                 journal.end(self._host.settings, self._vmid)
         try:
-            if self._is_published and self._directory is not None:
-                label = self._directory.label(self._name)
+            if self._is_published and self._store is not None:
+                label = self._store.label(self._name)
                 status.record_success(cfs, self._vmid, self._started, label, self._host.node, self._disks)
             if error is not None:
                 status.record_failure(cfs, self._vmid, time.time(), error)

@@ -15,6 +15,7 @@ from quorate.backup import cluster_config, journal, report, sources, status
 from quorate.backup.guest_backup import INTERRUPTED, NOT_STARTED, GuestBackup, Outcome, RunContext
 from quorate.backup.log import RunLog
 from quorate.backup.options import Options
+from quorate.backup.restic.guest_backup import RepositoryBackup
 from quorate.backup.source import BackupError
 from quorate.backup.target import Target, open_target
 from quorate.base.durable import write_file
@@ -155,6 +156,8 @@ class Run:
         context = self._context()
         for warning in context.target.warnings:
             self._log.warning(warning)
+        if context.target.repository and self._options.given.keys() & {"compress", "zstd", "pigz"}:
+            self._log.info("the options for compression have no effect: restic always uses zstd")
         with self._node_lock(upid), self._watcher():
             journal.recover_all(self._host, self._log)
             try:
@@ -178,7 +181,9 @@ class Run:
                 outcome.error = f"unable to find VM '{vmid}'"
                 self._log.error(f"Backup of VM {vmid} failed - {outcome.error}")
             else:
-                GuestBackup(context, guest.kind, vmid, outcome).run()
+                (RepositoryBackup if context.target.repository else GuestBackup)(
+                    context, guest.kind, vmid, outcome
+                ).run()
         if journal.entries(self._host.settings) and self._host.cfs.quorate():
             journal.recover_all(self._host, self._log)  # guests that could not be unlocked
         if self._options["cluster-config"]:

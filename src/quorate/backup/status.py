@@ -6,11 +6,10 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final
 
-from quorate.backup.archives.directory import BackupDirectory
-from quorate.backup.archives.origin import own_archives, read_origin
+from quorate.backup.archives.origin import Store, own_archives, read_origin
 from quorate.cfs.client import Cfs
 from quorate.config.backup.status import DIRECTORY, BackupStatus, parse_status, status_path
-from quorate.storage.archive_names import parse_archive_name
+from quorate.storage.archive_names import parse_backup_name
 
 MAX_ERROR: Final = 300
 
@@ -41,20 +40,20 @@ def record_skipped(cfs: Cfs, vmids: Iterable[int], node: str, time: float, error
             record_failure(cfs, vmid, time, error)
 
 
-def record_verified(cfs: Cfs, directory: BackupDirectory, name: str, node: str | None, time: float) -> None:
+def record_verified(cfs: Cfs, directory: Store, name: str, node: str | None, time: float) -> None:
     """Record a verification if it was of the guest's last good backup. ``node``: as for `retract`."""
-    if (archive := parse_archive_name(name)) is not None and archive.vmid is not None:
+    if (archive := parse_backup_name(name)) is not None and archive.vmid is not None:
         status = read_status(cfs, archive.vmid)
         if status.archive == directory.label(name) and node in (None, status.node):
             _write(cfs, archive.vmid, replace(status, verified=int(time)))
 
 
-def retract(cfs: Cfs, directory: BackupDirectory, name: str, node: str | None) -> None:
+def retract(cfs: Cfs, directory: Store, name: str, node: str | None) -> None:
     """Stop counting a deleted or damaged archive as the last good one; the one before it takes its place.
 
     ``node``: the node that has the directory, None if all share it. Also raises BackupError.
     """
-    archive = parse_archive_name(name)
+    archive = parse_backup_name(name)
     if archive is None or archive.vmid is None or archive.started is None:
         return
     status = read_status(cfs, archive.vmid)

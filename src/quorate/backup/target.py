@@ -9,7 +9,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from quorate.backup.archives.directory import BackupDirectory, Listing
+from quorate.backup.archives.origin import Store
 from quorate.backup.options import TARGET_KEYS, Options
+from quorate.backup.restic.store import RepositoryStore
 from quorate.backup.source import BackupError
 from quorate.config.backup.options import DEFAULTS_FILE, KEEP_ALL, resembles_retention
 from quorate.config.editing_mistakes import detached_lines, detached_message, duplicate_sections
@@ -19,6 +21,7 @@ from quorate.config.storage import FILE, KINDS, Storage, declared_keys, read_sto
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
+from quorate.storage.traits import traits_of
 
 DEFAULT_MAX_PROTECTED: Final = 5
 """Per guest, for callers without Datastore.Allocate, on a storage without ``max-protected-backups``."""
@@ -28,10 +31,15 @@ _KEYS: Final = frozenset(key for kind in KINDS for key in declared_keys(kind))
 @dataclass(frozen=True, slots=True)
 class Target:
     directory: BackupDirectory | None
-    """None for standard output."""
+    """None for standard output and for a repository."""
     storage_options: Mapping[str, Any] = field(default_factory=dict)
     is_shared: bool = False
     warnings: tuple[str, ...] = ()
+    repository: RepositoryStore | None = None
+
+    @property
+    def store(self) -> Store | None:
+        return self.directory or self.repository
 
 
 def open_target(host: Host, options: Options) -> Target:
@@ -49,13 +57,16 @@ def open_target(host: Host, options: Options) -> Target:
 
 def open_storage(host: Host, name: str) -> Target:
     """Open a storage as a backup target. Raises BackupError."""
-    storage = check_storage(host, name)
+    storage, warnings = check_storage(host, name), retention_warnings(host, name)
+    options = {**storage.options, **KEEP_ALL} if warnings else storage.options
+    if traits_of(storage.kind).is_repository:
+        return Target(
+            None, options, storage.shared, warnings, RepositoryStore(Storages(host).repository(name))
+        )
     try:
         path = Storages(host).directory(name, "backup")
     except StorageError as err:
         raise BackupError(f"could not activate storage '{name}': {err}") from err
-    warnings = retention_warnings(host, name)
-    options = {**storage.options, **KEEP_ALL} if warnings else storage.options
     return Target(BackupDirectory(path, name), options, storage.shared, warnings)
 
 
@@ -80,10 +91,10 @@ def check_protection_limit(target: Target, listing: Listing, *, is_storage_admin
     limit = target.storage_options.get(
         "max-protected-backups", -1 if is_storage_admin else DEFAULT_MAX_PROTECTED
     )
-    if target.directory is not None and 0 <= limit <= len(listing.protected):
+    if target.store is not None and 0 <= limit <= len(listing.protected):
         raise BackupError(
             f"The number of protected backups per guest is limited to {limit}"
-            f" on storage '{target.directory.storage}'"
+            f" on storage '{target.store.storage}'"
         )
 
 

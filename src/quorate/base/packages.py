@@ -36,6 +36,7 @@ _TOOLS: Final = {
     "postfix": "sendmail",
     "qemu-system-x86": "qemu-system-x86_64",
     "qemu-utils": "qemu-img qemu-io qemu-nbd",
+    "restic": "restic",
     "rsync": "rsync",
     "skopeo": "skopeo",
     "smartmontools": "smartctl",

@@ -58,7 +58,7 @@ _HEAD: Final = re.compile(r"(\S+):\s*(\S+)(?:\s+#.*)?\s*", re.DOTALL)
 TYPES: Final = frozenset(
     (
         *("btrfs", "cephfs", "cifs", "dir", "esxi", "glusterfs", "iscsi", "iscsidirect", "lvm", "lvmthin"),
-        *("nfs", "pbs", "rbd", "zfs", "zfspool"),
+        *("nfs", "pbs", "rbd", "restic", "zfs", "zfspool"),
         *("ad", "ldap", "openid", "pam", "pve"),
         *("gotify", "matcher", "sendmail", "smtp", "webhook"),
         *("cpu-model", "ct", "local", "node-affinity", "realm-sync", "resource-affinity", "vm", "vzdump"),

@@ -182,6 +182,17 @@ _KINDS: Final[Mapping[str, _Kind]] = {
     "iscsi": _Kind(
         contents=("images", "none"), default="images", shared=True, own={"portal": _MUST, "target": _MUST}
     ),
+    "restic": _Kind(
+        contents=("backup",),
+        default="backup",
+        own={
+            **_BACKUPS,
+            "repository": _MUST,
+            **dict.fromkeys(("username", "region", "maintenance"), _text()),
+            **dict.fromkeys(("append-only", "password-saved"), _SWITCH),
+            "verify-days": Integer(optional=True, minimum=0, maximum=256),
+        },
+    ),
     "glusterfs": _Kind(shared=True, default="images", own={"path": _PATH}),
     "pbs": _Kind(shared=True, default="backup"),
     "iscsidirect": _Kind(shared=True, default="images"),

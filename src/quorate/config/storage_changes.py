@@ -17,7 +17,8 @@ from quorate.config.storage import KINDS, LOCAL, LOCAL_PATH, declared_keys, pars
 from quorate.schema import MISSING_PARAMETER, Integer, Parameter, PropertyString
 
 FIXED: Final = frozenset(
-    "path server export share vgname thinpool pool snapshot-as-volume-chain base portal target".split()  # noqa: SIM905
+    "path server export share vgname thinpool pool snapshot-as-volume-chain base portal target"  # noqa: SIM905
+    " repository".split()
 )
 """Keys that stay as they were when the storage was added: its volumes lie there."""
 
@@ -65,7 +66,13 @@ _TEXTS: Final = {
     "sparse": "Create ZFS volumes without reserving their space.",
     "subdir": "CIFS, CephFS: directory to mount.",
     "thinpool": "Thin pool of LVM.",
-    "username": "CIFS, Ceph: user.",
+    "username": "CIFS, Ceph, restic's REST server: user. restic on S3: access key.",
+    "repository": "restic: /DIRECTORY, sftp:USER@HOST:PATH, rest:https://HOST/PATH or s3:https://HOST/BUCKET.",
+    "region": "restic: region of the S3 bucket, if the server needs one.",
+    "append-only": "restic: the server forbids deleting, and applies the retention itself.",
+    "password-saved": "restic: a copy of the password is kept outside the cluster.",
+    "maintenance": "restic: schedule for verifying it and freeing space. Default: 12:00.",
+    "verify-days": "restic: days within which all data is read; 0: never. Default: 30.",
     "vgname": "Volume group of LVM.",
 }
 

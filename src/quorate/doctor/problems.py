@@ -580,6 +580,26 @@ class Kind(Enum):
         "a guest's last backup is not available",
         "It cannot be restored now. Older backups may still exist.",
     )
+    REPOSITORY_PASSWORD = (
+        _WARNING,
+        "a repository's password may exist only in this cluster",
+        "If the cluster is lost, nobody can read its backups.",
+    )
+    REPOSITORY_DAMAGED = (
+        _ERROR,
+        "a backup repository is damaged",
+        "New backups may reuse the damaged data until it is repaired. Nothing is pruned meanwhile.",
+    )
+    REPOSITORY_UNMAINTAINED = (
+        _WARNING,
+        "a backup repository is not maintained",
+        "Its data is not verified, and deleted backups keep their space.",
+    )
+    REPOSITORY_DROPPED = (
+        _ERROR,
+        "a restic storage has vanished from storage.cfg",
+        "Proxmox VE drops unknown types when it changes that file. The password and credentials are kept.",
+    )
     BACKUP_JOB_FAILED = (
         _WARNING,
         "a backup job did not finish",

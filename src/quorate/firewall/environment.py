@@ -13,6 +13,7 @@ from typing import Final
 from quorate.cfs.client import CfsError
 from quorate.config import datacenter
 from quorate.config.availability.fence import FENCE_FILE, parse_fence_config
+from quorate.config.backup.repository import remote_address
 from quorate.config.ceph import CephConf, CephConfError
 from quorate.config.fw.model import TCP, UDP, Network, Service
 from quorate.config.fw.values import parse_network
@@ -210,6 +211,9 @@ def _qdevice(conf: CorosyncConf, resolver: Resolver) -> Iterator[Server]:
 
 def _storage_servers(text: str, node: str, resolver: Resolver) -> Iterator[Server]:
     for name, storage in parse_storages(text).items():
+        if storage.covers(node) and (address := remote_address(storage.options)):
+            ports = (Service(TCP, dports=numbers(address.port)),)
+            yield Server(f"storage '{name}'", ports, _networks(resolver(address.host)))
         services = _STORAGE_SERVICES.get(storage.kind)
         if services is None or not storage.covers(node):
             continue

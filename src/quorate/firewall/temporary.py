@@ -7,6 +7,7 @@ from contextlib import suppress
 from typing import Final
 
 from quorate.base.lock import LockTimeoutError, file_lock
+from quorate.config.backup.repository import remote_address
 from quorate.firewall.endpoints import SERVER_KEYS, split_endpoint
 from quorate.firewall.state import State
 from quorate.node.host import Host
@@ -18,6 +19,8 @@ SECONDS: Final = 600
 
 def allow_servers(host: Host, options: Mapping[str, object]) -> None:
     """Call `allow_server` for the servers in a storage's options."""
+    if address := remote_address(options):
+        allow_server(host, address.host)
     for key in SERVER_KEYS:
         for server in split_list(str(options.get(key) or "")):
             allow_server(host, server)

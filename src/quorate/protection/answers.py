@@ -13,7 +13,7 @@ from quorate.guests.core.replicas.plan import age_text
 
 State = Literal["ok", "warning", "error", "none", "unknown"]
 """``none``: this protection was not asked for."""
-Place = Literal["same-node", "other-node", "shared"]
+Place = Literal["same-node", "other-node", "shared", "off-site"]
 
 CUT_OFF: Final = "If its node is only cut off, it also loses what it writes until that node is reset."
 
@@ -139,7 +139,7 @@ def backup_answer(facts: BackupFacts) -> Answer:
 def _describe_backup(facts: BackupFacts, time: int) -> str:
     status, archive = facts.status, facts.status.archive or ""
     storage = archive.rpartition("/")[0] if archive.startswith("/") else archive.partition(":")[0]
-    place = {"same-node": "same node", "other-node": f"node {status.node}", "shared": "shared"}[facts.place]
+    place = {"same-node": "same node", "other-node": f"node {status.node}"}.get(facts.place, facts.place)
     parts = [f"a backup of {_minute(time)} on '{storage}' ({place})"]
     parts.append(f"verified at {_minute(status.verified)}" if status.verified else "not verified")
     if facts.excluded:

@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from quorate.backup.jobs import next_run, read_jobs
 from quorate.backup.overview import Protection, is_overdue
 from quorate.backup.sources import choose_volumes
 from quorate.base.errors import QuorateError
 from quorate.config.backup.jobs import Job
+from quorate.config.backup.repository import remote_address
+from quorate.config.backup.status import BackupStatus
 from quorate.guests.core.replicas.entries import entries
 from quorate.protection.answers import Answer, BackupFacts, Place, backup_answer
 from quorate.protection.snapshot import Snapshot
+from quorate.storage.backends.restic.setup import read_state
+from quorate.storage.traits import traits_of
 
 
 class Backups:
@@ -18,6 +24,11 @@ class Backups:
     def __init__(self, snapshot: Snapshot) -> None:
         self._snapshot = snapshot
         self._jobs = read_jobs(snapshot.cfs)
+        self._repositories = {
+            name: read_state(snapshot.cfs, name)
+            for name, storage in snapshot.state.storages.items()
+            if traits_of(storage.kind).is_repository
+        }
 
     def answer(self, guest: Protection) -> Answer:
         snapshot, jobs = self._snapshot, [self._jobs[name] for name in guest.jobs if name in self._jobs]
@@ -37,7 +48,7 @@ class Backups:
         place, unavailable = self._locate(guest) if guest.backup.archive else ("same-node", None)
         return backup_answer(
             BackupFacts(
-                status=guest.backup,
+                status=self._with_verification(guest.backup),
                 jobs=guest.jobs,
                 place=place,
                 unavailable=unavailable,
@@ -51,6 +62,12 @@ class Backups:
                 or (len(missing) < len(choices) and any(each.included for each in choices)),
             )
         )
+
+    def _with_verification(self, status: BackupStatus) -> BackupStatus:
+        state = self._repositories.get((status.archive or "").partition(":")[0])
+        if state is None or state.verified <= max(status.time or 0, status.verified or 0):
+            return status
+        return replace(status, verified=state.verified)
 
     def _job_problem(self, job: Job, node: str) -> str | None:
         if job.problems:
@@ -72,6 +89,10 @@ class Backups:
         nodes = [holder] if snapshot.online.get(holder) else []
         if name in snapshot.state.storages and snapshot.state.storages[name].shared:
             place, nodes = "shared", [node for node, online in snapshot.online.items() if online]
+        if state := self._repositories.get(name):
+            place = "off-site" if remote_address(snapshot.state.storages[name].options) else place
+            if doubt := state.doubt((status.archive or "").rpartition("/")[2], status.time or 0):
+                return place, doubt
         if not nodes:
             return place, f"{holder} is offline"
         if not name.startswith("/"):

@@ -20,6 +20,8 @@ class JobKind:
     """Below /etc/pve."""
     load: Callable[[Settings, float], Planner]
     """Takes the time at which the scheduler started."""
+    keyword: bytes = b""
+    """A file without it counts as empty."""
 
 
 def _replication(settings: Settings, _started: float) -> Planner:
@@ -34,7 +36,15 @@ def _load_backups(settings: Settings, started: float) -> Planner:
     return load(settings, started)
 
 
+def _maintenance(settings: Settings, _started: float) -> Planner:
+    from quorate.node.host import Host
+    from quorate.scheduler.repositories import MaintenancePlanner
+
+    return MaintenancePlanner(Host(settings=settings))
+
+
 KINDS: Final[tuple[JobKind, ...]] = (
     JobKind("backup", ("jobs.cfg",), _load_backups),
     JobKind("replication", ("replication.cfg",), _replication),
+    JobKind("maintenance", ("storage.cfg",), _maintenance, b"restic"),
 )

@@ -8,12 +8,15 @@ from datetime import datetime
 from typing import Final
 
 EXTENSION: Final = r"tgz|(?:tar|vma)(?:\.(?:gz|lzo|zst|bz2))?"
+SNAPSHOT_SUFFIX: Final = ".restic"
+"""Of a backup in a repository, after eight random digits."""
 TIME_FORMAT: Final = "%Y_%m_%d-%H_%M_%S"
 NOTES: Final = ".notes"
 PROTECTED: Final = ".protected"
 CHECKSUM: Final = ".sha256"
 
 _ARCHIVE: Final = re.compile(rf"(?P<base>[^/]+)\.(?P<format>{EXTENSION})")
+_SNAPSHOT: Final = re.compile(r"(?P<base>[\w-]+)\.(?P<format>[0-9a-f]{8}\.restic)", re.ASCII)
 _GUEST: Final = re.compile(r"vzdump-(qemu|lxc|openvz)-(?:([1-9][0-9]{2,8})-)?")
 _TIME: Final = re.compile(r"([0-9]{4})_([0-9]{2})_([0-9]{2})-([0-9]{2})_([0-9]{2})_([0-9]{2})")
 
@@ -45,7 +48,20 @@ class ArchiveName:
 
 def parse_archive_name(name: str) -> ArchiveName | None:
     """Return None unless the name ends like an archive's."""
-    archive = _ARCHIVE.fullmatch(name)
+    return _parse(_ARCHIVE.fullmatch(name))
+
+
+def parse_snapshot_name(name: str) -> ArchiveName | None:
+    """Return None unless it names a guest's backup in a repository."""
+    found = _parse(_SNAPSHOT.fullmatch(name))
+    return found if found is not None and found.started is not None else None
+
+
+def parse_backup_name(name: str) -> ArchiveName | None:
+    return parse_archive_name(name) or parse_snapshot_name(name)
+
+
+def _parse(archive: re.Match[str] | None) -> ArchiveName | None:
     if archive is None:
         return None
     base, form = archive["base"], archive["format"]

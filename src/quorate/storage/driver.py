@@ -271,6 +271,14 @@ class Driver(ABC):
         """
         raise self.unsupported(volume, "renamed")
 
+    def attributes(self, volume: VolumeName) -> Volume:
+        """Return a backup's ``notes`` and ``protected``, where they are set."""
+        return {}
+
+    def annotate(self, volume: VolumeName, notes: str | None, protected: bool | None) -> None:
+        """Change the `attributes`; None leaves one as it is."""
+        raise StorageError("only backups have notes and protection")
+
     # Snapshots
 
     def duplicate(self, volume: VolumeName, new: VolumeName) -> None:

@@ -17,7 +17,7 @@ from quorate.storage.attempts import fingerprint, read_attempt
 from quorate.storage.space import SpaceError
 from quorate.storage.tools import missing_tool_text
 from quorate.storage.traits import traits_of
-from quorate.storage.usage import IscsiTarget, Status, local_storages, read_mounts, statuses
+from quorate.storage.usage import IscsiTarget, ResticRepository, Status, local_storages, read_mounts, statuses
 
 ALERTS_FILE: Final = "/var/lib/pve-manager/storage-alerts.json"
 PATIENCE: Final = 10.0
@@ -45,6 +45,8 @@ def measure(
 
 def with_cause(settings: Settings, status: Status, storage: Storage, mounted: Set[str]) -> Status:
     """Add what a query cannot show: a missing package, or why the activation failed."""
+    if isinstance(status.storage.place, ResticRepository):
+        return status  # that is the result of the last attempt
     if isinstance(status.space, SpaceError):
         if status.space.late or missing_tools(storage):
             return _with_package(status, storage)

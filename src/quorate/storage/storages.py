@@ -13,6 +13,7 @@ from collections.abc import Generator, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from dataclasses import replace
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from quorate.cfs.client import CfsError
 from quorate.config.lines import decode
@@ -38,11 +39,15 @@ from quorate.storage.names import (
 )
 from quorate.storage.own_snapshots import OwnSnapshots
 from quorate.storage.replicas.guard import ReplicaGuard
+from quorate.storage.traits import traits_of
 from quorate.storage.transfer import qemu_img
 from quorate.storage.transfer.raw_streams import Pieces
 from quorate.storage.transfer.streams import check_import, enlarge_pipe, naming_errors
 from quorate.storage.usage import Directory, local_storages
 from quorate.storage.volumes import KINDS, place_of
+
+if TYPE_CHECKING:
+    from quorate.storage.backends.restic.repository import Repository
 
 
 class Storages:
@@ -73,8 +78,8 @@ class Storages:
         return self._known if self._known is not None else parse_storages(self._text())
 
     def names(self) -> list[str]:
-        """List the storages that this node may use and whose volumes it can list."""
-        found = self.definitions().items()
+        """List the storages that this node may use and whose volumes it can list, except repositories."""
+        found = [each for each in self.definitions().items() if not traits_of(each[1].kind).is_repository]
         return [name for name, each in found if each.is_for(self._host.node) and each.kind in DRIVERS]
 
     def activate(self, name: str) -> None:
@@ -93,6 +98,14 @@ class Storages:
             raise StorageError(f"storage '{name}' holds no files")
         driver.activate()
         return driver.content_directory(content)
+
+    def repository(self, name: str) -> Repository:
+        """Return the repository of a restic storage. No I/O."""
+        from quorate.storage.backends.restic.repository import Repository
+
+        if not traits_of((storage := self.storage(name)).kind).is_repository:
+            raise StorageError(f"storage '{name}' is not of type 'restic'")
+        return Repository(self._host, name, storage)
 
     def mount_all(self) -> dict[str, str]:
         """Try to activate all storages that need a mount; return the error messages by storage name."""
@@ -347,14 +360,12 @@ class Storages:
     def attributes(self, volid: str) -> dict[str, object]:
         """Return a backup's ``notes`` and ``protected``; empty for other volumes."""
         driver, volume = self._volume(volid)
-        return driver.files.attributes(volume) if isinstance(driver, DirectoryDriver) else {}
+        return driver.attributes(volume)
 
     def annotate(self, volid: str, *, notes: str | None = None, protected: bool | None = None) -> None:
         """Set a backup's notes and protection flag; None leaves a value unchanged."""
         driver, volume = self._ready(volid)
-        if not isinstance(driver, DirectoryDriver):
-            raise StorageError("only backups have notes and protection")
-        driver.files.annotate(volume, notes, protected)
+        driver.annotate(volume, notes, protected)
 
     # Copies
 

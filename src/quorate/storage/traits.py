@@ -26,6 +26,8 @@ class Traits:
     """It has incremental streams, which replication uses."""
     cuts_containers: bool = False
     """Replication can take a mounted raw volume at one moment, and find the blocks that have changed."""
+    is_repository: bool = False
+    """It holds only backups, which have no path."""
     pool_may_come_later: bool = False
     """Released versions add it without checking the node, so scripts may create its pool afterwards."""
 
@@ -51,6 +53,7 @@ TRAITS: Final = {
         pool_may_come_later=True,
     ),
     "rbd": Traits("ceph.rbd:RbdDriver", ("rbd",), is_ceph=True),
+    "restic": Traits("restic.driver:ResticDriver", ("restic",), is_repository=True),
     "zfspool": Traits(
         "zfs.driver:ZfsPoolDriver", ("zfs",), is_thin=True, sends_snapshots=True, pool_may_come_later=True
     ),

@@ -23,6 +23,7 @@ from quorate.schema import TRUE_WORDS
 from quorate.storage import space
 from quorate.storage.backends.ceph import client as ceph_client
 from quorate.storage.backends.lvm.thin_alerts import Gauge, Level, pool_gauges
+from quorate.storage.backends.restic.last_contact import last_error
 from quorate.storage.names import StorageError
 from quorate.storage.space import SpaceError
 from quorate.storage.traits import traits_of
@@ -71,7 +72,12 @@ class IscsiTarget:
     name: str
 
 
-Place = Directory | VolumeGroup | ThinPool | Dataset | CephPool | IscsiTarget
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ResticRepository:
+    address: str
+
+
+Place = Directory | VolumeGroup | ThinPool | Dataset | CephPool | IscsiTarget | ResticRepository
 
 
 @dataclass(frozen=True, slots=True)
@@ -200,6 +206,10 @@ def _plan(storage: LocalStorage, mounted: Set[str], root: Path) -> Question | Sp
                 return SpaceError(str(err))
         case IscsiTarget(name=name):
             return _session(root, name)
+        case ResticRepository(address=address):
+            if error := last_error(Settings(root), storage.name):
+                return SpaceError(error, absent=True)
+            return space.directory(Path(address, "keys")) if address.startswith("/") else Space(0, 0)
 
 
 def _session(root: Path, target: str) -> Space | SpaceError:
@@ -236,7 +246,7 @@ def _gauges(place: Place, answer: Answer) -> tuple[Gauge, ...]:
 def _space(place: Place, answer: Answer) -> Space:
     """Extract a storage's usage from its query result. Raises SpaceError."""
     match place:
-        case Directory():
+        case Directory() | ResticRepository():
             return space.directory_space(answer)
         case VolumeGroup(group=group):
             return space.group_space(answer, group)
@@ -266,6 +276,8 @@ def _place(storage: Storage) -> Place | None:
         return ThinPool(group=values["vgname"], pool=values["thinpool"])
     if kind == "zfspool" and _DATASET.fullmatch(values.get("pool", "")):
         return Dataset(name=values["pool"])
+    if kind == "restic":
+        return ResticRepository(address=values["repository"])
     if kind == "rbd":
         return CephPool(storage=storage)
     if kind == "iscsi" and "target" in values:

@@ -357,6 +357,7 @@ WITHOUT_SUCCESS: Final = {
             *("POST /nodes/{node}/vzdump", "POST /nodes/{node}/vzdump/verify"),
             "GET /nodes/{node}/vzdump/extractconfig",
             *(f"{method} /nodes/{{node}}/storage/{{storage}}/prunebackups" for method in ("GET", "DELETE")),
+            *(f"{method} /nodes/{{node}}/storage/{{storage}}/maintenance" for method in ("GET", "POST")),
         ),
         "needs a guest or its backups; the tests in unit/backup have them",
     ),

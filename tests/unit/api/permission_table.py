@@ -284,6 +284,10 @@ EXPECTED: Final[dict[str, Expected]] = {
     "GET /nodes/{node}/storage/{storage}/prunebackups": needs(
         "/storage/local", "Datastore.Audit", "Datastore.AllocateSpace"
     ),
+    "GET /nodes/{node}/storage/{storage}/maintenance": needs(
+        "/storage/local", "Datastore.Audit", "Datastore.Allocate"
+    ),
+    "POST /nodes/{node}/storage/{storage}/maintenance": needs("/storage/local", "Datastore.Allocate"),
     # The handlers: storages and guests (test_backup_permissions)
     "DELETE /nodes/{node}/storage/{storage}/prunebackups": LOGGED_IN,
     "POST /nodes/{node}/vzdump": LOGGED_IN,

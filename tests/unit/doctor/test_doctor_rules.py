@@ -512,7 +512,7 @@ def test_the_table_has_every_trouble() -> None:
         if not k.name.startswith(
             ("HA_", "CT_", "CEPH_", "LVM_", "VM_CANNOT_START", "MAPPING_", "PASSTHROUGH_")
         )
-        and not k.name.startswith(("BACKUP_", "FIREWALL_", "REPLICA"))  # in their own directories
+        and not k.name.startswith(("BACKUP_", "FIREWALL_", "REPLICA", "REPOSITORY_"))  # in their directories
         and not k.name.startswith(
             ("NOTIFY_", "GUEST_", "FAILOVER_", "SLOW_C")
         )  # tests/lab/ha/test_protect.py

@@ -20,6 +20,7 @@ _MODULES: Final = {
     "cluster.backup_jobs": "cluster/backup cluster/jobs",
     "nodes.guest.vzdump": "nodes/*/vzdump",
     "nodes.storage.prune": "nodes/*/storage",
+    "nodes.storage.repository": "nodes/*/storage",
     "absent_features": "cluster/jobs cluster/metrics cluster/sdn nodes/*/sdn",
     "cluster.bulk_actions": "cluster/bulk-action",
     "cluster.metrics_export": "cluster/metrics",

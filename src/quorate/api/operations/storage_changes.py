@@ -43,7 +43,11 @@ from quorate.tasks import warn
 ADD_SECONDS: Final = 100.0
 """Mounting a share can be slow, but a cluster lock expires after 120 s."""
 
-_SECRET_TYPES: Final = {"password": ("cifs",), "keyring": ("rbd", "cephfs")}
+_SECRET_TYPES: Final = {
+    "password": ("cifs", "restic"),
+    "keyring": ("rbd", "cephfs"),
+    **dict.fromkeys(("secret", "ssh-key", "known-hosts", "ca-cert"), ("restic",)),
+}
 
 STORAGE: Final = String(description="Name of the storage.", format="pve-storage-id", max_length=100)
 
@@ -136,7 +140,9 @@ def _warn_of_unknown_nodes(ctx: Context, storage: str, nodes: object) -> None:
 
 def _take_secrets(kind: str | None, options: dict[str, object]) -> dict[str, str]:
     """Remove from ``options`` what must not be written to storage.cfg, and return it."""
-    secrets = {key: str(options.pop(key)) for key in _SECRET_TYPES if key in options}
+    secrets = {
+        key: str(options.pop(name)) for key in _SECRET_TYPES if (name := key.replace("-", "_")) in options
+    }
     for key in secrets:
         if kind is not None and kind not in _SECRET_TYPES[key]:
             raise StorageChangeError(f"storages of type '{kind}' have no such option", key)
@@ -182,8 +188,22 @@ _SECRETS: Final[dict[str, Parameter]] = {
         optional=True,
     ),
     "password": String(
-        description="CIFS: password of the user.", pattern=r"[^\r\n]+", max_length=256, optional=True
+        description="CIFS: password of the user. restic: of the repository; by default a random one.",
+        pattern=r"[^\r\n]+",
+        max_length=256,
+        optional=True,
     ),
+    **{
+        key: String(
+            description=f"restic: {text}. On the command line: a file.", max_length=32768, optional=True
+        )
+        for key, text in {
+            "secret": "the secret key for S3, or the password for the REST server",
+            "ssh-key": "the private key for SFTP, without a passphrase",
+            "known-hosts": "the SFTP server's host keys; by default those that it has now",
+            "ca-cert": "the CA certificate of the S3 or REST server, if the node does not trust it",
+        }.items()
+    },
 }
 _BACKUP_SERVER: Final = "Proxmox Backup Server"
 _ZFS_OVER_ISCSI: Final = "ZFS over iSCSI"

@@ -43,11 +43,11 @@ def verify(path: Path, say: Callable[[str], None], bwlimit: int = 0) -> None:
         say(f"there is no '{path.name}{CHECKSUM}': only the compression and the structure can be checked")
     else:
         buffer = bytearray(1 << 20)
-        with open_archive(path, bwlimit, decompress=False, progress=_reporter(say)) as raw:
+        with open_archive(path, bwlimit, decompress=False, progress=progress_reporter(say)) as raw:
             while raw.readinto(buffer):
                 pass
         say("checksum OK")
-    with open_archive(path, bwlimit, progress=_reporter(say)) as stream:
+    with open_archive(path, bwlimit, progress=progress_reporter(say)) as stream:
         try:
             if _is_vma(stream):
                 say(f"structure OK: {len(vma.verify(stream).devices)} disk(s)")
@@ -59,7 +59,7 @@ def verify(path: Path, say: Callable[[str], None], bwlimit: int = 0) -> None:
             raise DamagedArchiveError(f"archive '{path}' is damaged: {err}") from err
 
 
-def _reporter(say: Callable[[str], None]) -> Callable[[int], None]:
+def progress_reporter(say: Callable[[str], None]) -> Callable[[int], None]:
     last = time.monotonic()
 
     def report(done: int) -> None:

@@ -11,9 +11,10 @@ import re
 import secrets
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
 from quorate.backup.archives.directory import BackupDirectory, Listing
+from quorate.backup.archives.retention import Retention
 from quorate.cfs.client import Cfs
 from quorate.config.backup.status import DIRECTORY, origin_path, parse_status, status_path
 from quorate.storage.archive_names import CHECKSUM, ArchiveName
@@ -44,6 +45,28 @@ class Origin:
 
     def owns(self, archive: ArchiveName, stamp: Stamp | None) -> bool:
         return stamp == self.stamp or (stamp == Stamp() and 0 < archive.time <= self.adopts_until)
+
+
+class _Repository(Protocol):
+    """The methods of `BackupDirectory` that retention needs, and the stamps."""
+
+    storage: str
+
+    def label(self, name: str) -> str: ...
+
+    def listing(self, kind: str | None = None, vmid: int | None = None) -> Listing: ...
+
+    def creation_time(self, archive: ArchiveName) -> int: ...
+
+    def prune(
+        self, listing: Listing, retention: Retention, log: Callable[[str], None], spare: str = ""
+    ) -> int: ...
+
+    def stamps(self, names: Iterable[str]) -> dict[str, Stamp | None]: ...
+
+
+Store = BackupDirectory | _Repository
+"""A place that keeps backups."""
 
 
 def cluster_id(cfs: Cfs) -> str:
@@ -89,8 +112,10 @@ def parse_stamp(name: str, content: bytes) -> Stamp | None:
     return Stamp(found[1], found[2] or "") if (found := _COMMENT.search(text)) else Stamp()
 
 
-def read_stamps(directory: BackupDirectory, names: Iterable[str]) -> dict[str, Stamp | None]:
+def read_stamps(directory: Store, names: Iterable[str]) -> dict[str, Stamp | None]:
     """Return the stamp of each file; None if it has no checksum file of its own."""
+    if not isinstance(directory, BackupDirectory):
+        return directory.stamps(names)
 
     def read(name: str) -> Stamp | None:
         try:
@@ -103,7 +128,7 @@ def read_stamps(directory: BackupDirectory, names: Iterable[str]) -> dict[str, S
 
 
 def own_archives(
-    origin: Origin, directory: BackupDirectory, listing: Listing, log: Callable[[str], None] = lambda _: None
+    origin: Origin, directory: Store, listing: Listing, log: Callable[[str], None] = lambda _: None
 ) -> Listing:
     """Narrow the listing of a VMID to the guest's own archives. ``log`` gets what is left out, and why."""
     dated = [archive for archive in listing.archives if archive.started is not None]
@@ -121,7 +146,7 @@ def own_archives(
     return Listing(own, listing.protected)
 
 
-def histories(cfs: Cfs, directory: BackupDirectory, listing: Listing) -> list[Listing]:
+def histories(cfs: Cfs, directory: Store, listing: Listing) -> list[Listing]:
     """Group a listing for a requested prune: omit other clusters' archives, and separate former guests'.
 
     Archives without a stamp count as the present guest's.

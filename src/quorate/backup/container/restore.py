@@ -1,4 +1,4 @@
-"""Restores a container from a tar archive into new volumes."""
+"""Restores a container from a tar archive or a repository into new volumes."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from typing import Final, Protocol
 
 from quorate.backup.archives.reading import ArchiveStream, open_archive
 from quorate.backup.container.archive import read_head
+from quorate.backup.restic.store import StoredBackup
 from quorate.backup.restoring import (
     REPLICATION_TIMEOUT,
     advising_on_space,
@@ -35,6 +36,7 @@ from quorate.guests.lxc.config import options
 from quorate.guests.lxc.config.compared_config import compared_values, effective_values, set_compared
 from quorate.guests.lxc.config.options import MOUNT_POINTS, NICS, ROOTFS, UNUSED, MountPoint, MountType, Nic
 from quorate.guests.lxc.disks import volumes
+from quorate.guests.lxc.jail.unpack import Destination, unpack_tar
 from quorate.node.host import Host
 from quorate.storage.transfer.streams import enlarge_pipe, write_all
 
@@ -74,8 +76,16 @@ class Authority(Protocol):
     def may_set_firewall(self) -> bool: ...
 
 
+class SavedContainer(Protocol):
+    name: str
+    config: bytes
+    firewall: bytes
+
+    def unpack(self, target: Destination, bwlimit: int, *, ignore_errors: bool) -> None: ...
+
+
 def restore_container(
-    host: Host, vmid: int, archive: Path | None, request: RestoreOptions, authority: Authority
+    host: Host, vmid: int, archive: Path | StoredBackup | None, request: RestoreOptions, authority: Authority
 ) -> None:
     """Restore an archive (None: standard input) as container ``vmid`` of this node.
 
@@ -86,12 +96,11 @@ def restore_container(
     with (
         guest_lock(host, vmid, REPLICATION_TIMEOUT),
         advising_on_space(is_replacing=request.overwrite),
-        open_archive(archive) as stream,
+        _opened(host, archive) as backup,
     ):
-        head = read_head(stream)
         replaced = create.check_replaceable(config) if request.overwrite else GuestFile("")
         old = replaced.current
-        stored = GuestFile(decode(head.config, errors="surrogateescape"), vmid).current
+        stored = GuestFile(decode(backup.config, errors="surrogateescape"), vmid).current
         try:
             file = _plan(host, vmid, stored, old, request, is_root=authority.is_root)
             kept_mounts = _authorize(host, file.current, replaced, request, authority)
@@ -101,15 +110,14 @@ def restore_container(
             raise BackupError(f"the archive's configuration is invalid: {err}") from err
         is_template = is_true(file.current.values.pop("template", None))
         storages = [point.new[0] or request.storage for point in points if point.new is not None]
-        stream.limit_speed(copy_speed(host, "restore", *storages, limit=request.limit) // 1024)
-        rules = _allowed_rules(host, head.firewall, authority)
+        bwlimit = copy_speed(host, "restore", *storages, limit=request.limit) // 1024
+        rules = _allowed_rules(host, backup.firewall, authority)
         with (
             ExitStack() as until_written,
             create.building(host, vmid, file, storage=request.storage, overwrite=request.overwrite) as draft,
         ):
-            host.out.line(f"restoring '{stream.name}' now..")
-            with _piped(head.consumed, stream) as source:
-                draft.unpack(source, stream.name, ignore_errors=request.ignore_errors)
+            host.out.line(f"restoring '{backup.name}' now..")
+            backup.unpack(draft.destination, bwlimit, ignore_errors=request.ignore_errors)
             draft.set_up_restored()
             _reattach(file.current, kept_mounts)
             forget_replicas(host, vmid)
@@ -183,6 +191,28 @@ def _reattach(section: KeyValues, mounts: Collection[MountPoint]) -> None:
         section.values[point.key] = point.to_text()
         for key in [key for key, value in section.values.items() if key in UNUSED and value == point.volume]:
             del section.values[key]
+
+
+@contextmanager
+def _opened(host: Host, archive: Path | StoredBackup | None) -> Iterator[SavedContainer]:
+    if isinstance(archive, StoredBackup):
+        from quorate.backup.restic.containers import StoredContainer  # archives need no HTTP server
+
+        yield StoredContainer(archive)
+    else:
+        with open_archive(archive) as stream:
+            yield _Archive(host, stream)
+
+
+class _Archive:
+    def __init__(self, host: Host, stream: ArchiveStream) -> None:
+        self._out, self._stream, self._head = host.out, stream, read_head(stream)
+        self.name, self.config, self.firewall = stream.name, self._head.config, self._head.firewall
+
+    def unpack(self, target: Destination, bwlimit: int, *, ignore_errors: bool) -> None:
+        self._stream.limit_speed(bwlimit)
+        with _piped(self._head.consumed, self._stream) as source:
+            unpack_tar(self._out, target, source, self.name, compression=None, ignore_errors=ignore_errors)
 
 
 @contextmanager

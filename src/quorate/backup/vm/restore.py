@@ -1,15 +1,16 @@
-"""Restores a VM from a VMA archive into new volumes."""
+"""Restores a VM from a VMA archive or a repository into new volumes."""
 
 from __future__ import annotations
 
 import uuid
-from collections.abc import Mapping, Sequence
-from contextlib import ExitStack
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, NamedTuple, Protocol
 
 from quorate.backup.archives.reading import ArchiveStream, open_archive
+from quorate.backup.restic.store import StoredBackup
 from quorate.backup.restoring import REPLICATION_TIMEOUT, advising_on_space, forget_replicas
 from quorate.backup.source import BackupError
 from quorate.backup.vm.config import CONFIG_FILE, FIREWALL_FILE, DiskMap, disk_maps, restored_config
@@ -74,6 +75,13 @@ class Authority(Protocol):
     def may_set_firewall(self) -> bool: ...
 
 
+class SavedVm(Protocol):
+    header: Header
+
+    def write_disks(self, writers: Mapping[int, Write], bwlimit: int) -> None:
+        """Pass all data to the writer of its device, or raise. ``bwlimit``: KiB/s."""
+
+
 class _NewDisk(NamedTuple):
     storage: str
     format: str
@@ -82,7 +90,7 @@ class _NewDisk(NamedTuple):
 
 
 def restore_vm(
-    host: Host, vmid: int, archive: Path | None, options: RestoreOptions, authority: Authority
+    host: Host, vmid: int, archive: Path | StoredBackup | None, options: RestoreOptions, authority: Authority
 ) -> None:
     """Restore an archive (None: standard input) as VM ``vmid`` of this node.
 
@@ -94,11 +102,9 @@ def restore_vm(
         with (
             advising_on_space(is_replacing=old is not None),
             replacement.pending(),
-            open_archive(archive) as stream,
+            _opened(host, archive) as saved,
         ):
-            if stream.peek(_TAR_MAGIC.stop)[_TAR_MAGIC] == b"ustar":
-                raise BackupError("this is a tar archive: use 'pct restore' for a container's backup")
-            header = read_header(stream)
+            header = saved.header
             old_values = {} if old is None else old.current.values
             file, disks = _plan(host, vmid, header, options)
             stored = GuestFile(file.to_text(), vmid).current.values  # exactly what a start would read
@@ -112,8 +118,7 @@ def restore_vm(
             speed = copy_speed(
                 host, "restore", *(disk.storage for disk in disks.values()), limit=options.limit
             )
-            stream.limit_speed(speed // 1024)
-            _write_disks(host, stream, header, written)
+            _write_disks(host, saved, written, speed // 1024)
             firewall = header.configs.get(FIREWALL_FILE)
             if firewall is not None and not authority.may_set_firewall():
                 host.out.warning("the firewall rules are not restored: that needs VM.Config.Network")
@@ -210,22 +215,44 @@ def _own_cloud_init_volume(vmid: int, conf: Mapping[str, str], storage: str) -> 
     return next((volid for volid in own if volid.startswith(f"{storage}:")), None)
 
 
-def _write_disks(host: Host, stream: ArchiveStream, header: Header, targets: Mapping[int, str]) -> None:
-    """Return only if the archive was complete and intact, and all volumes are flushed."""
-    total, started = sum(device.size for device in header.devices.values()), host.clock.monotonic()
-    done = stored = percent = 0
-    with ExitStack() as stack:
-        writers: dict[int, Write] = {
-            device: stack.enter_context(open_volume(Storages(host), volid, Drive(volid).format))
-            for device, volid in targets.items()
-        }
-        for pieces, covered in read_extents(stream, header):
+@contextmanager
+def _opened(host: Host, archive: Path | StoredBackup | None) -> Iterator[SavedVm]:
+    if isinstance(archive, StoredBackup):
+        from quorate.backup.restic.vm_restore import StoredVm  # archives need no FUSE
+
+        yield StoredVm(archive)
+    else:
+        with open_archive(archive) as stream:
+            yield _Archive(host, stream)
+
+
+class _Archive:
+    def __init__(self, host: Host, stream: ArchiveStream) -> None:
+        if stream.peek(_TAR_MAGIC.stop)[_TAR_MAGIC] == b"ustar":
+            raise BackupError("this is a tar archive: use 'pct restore' for a container's backup")
+        self._host, self._stream, self.header = host, stream, read_header(stream)
+
+    def write_disks(self, writers: Mapping[int, Write], bwlimit: int) -> None:
+        host, total = self._host, sum(device.size for device in self.header.devices.values())
+        started, done, stored, percent = host.clock.monotonic(), 0, 0, 0
+        self._stream.limit_speed(bwlimit)
+        for pieces, covered in read_extents(self._stream, self.header):
             for device in {piece.device for piece in pieces}:
                 writers[device]([(offset, data) for number, offset, data in pieces if number == device])
             done, stored = done + covered, stored + sum(len(piece.data) for piece in pieces)
             if covered and done * 100 // total > percent:
                 percent, seconds = done * 100 // total, host.clock.monotonic() - started
                 host.out.line(f"progress {percent}% (read {done} bytes, duration {seconds:.0f} sec)")
-    if total:
-        share = 100 * (total - stored) / total
-        host.out.line(f"total bytes read {total}, sparse bytes {total - stored} ({share:.3g}%)")
+        if total:
+            share = 100 * (total - stored) / total
+            host.out.line(f"total bytes read {total}, sparse bytes {total - stored} ({share:.3g}%)")
+
+
+def _write_disks(host: Host, saved: SavedVm, targets: Mapping[int, str], bwlimit: int) -> None:
+    """Return only if the backup was complete and intact, and all volumes are flushed."""
+    with ExitStack() as stack:
+        writers = {
+            device: stack.enter_context(open_volume(Storages(host), volid, Drive(volid).format))
+            for device, volid in targets.items()
+        }
+        saved.write_disks(writers, bwlimit)

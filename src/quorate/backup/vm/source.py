@@ -1,13 +1,14 @@
-"""Backs up a VM: writes a point-in-time view of its disks as a VMA archive while the guest keeps running."""
+"""Backs up a VM: saves a point-in-time view of its disks while the guest keeps running."""
 
 from __future__ import annotations
 
 import uuid
-from collections.abc import Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import AbstractContextManager, ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
+from quorate.backup.restic.upload import UploadSession
 from quorate.backup.source import BackupError, Log, Mode, Session, Sink, SourceOptions
 from quorate.backup.vm.config import (
     CONFIG_FILE,
@@ -29,7 +30,7 @@ from quorate.guests.qemu.config.drives import Drive
 from quorate.guests.qemu.disk_view.disk import Disk
 from quorate.guests.qemu.disk_view.leftovers import remove_views
 from quorate.guests.qemu.disk_view.locks import Purpose
-from quorate.guests.qemu.disk_view.view import open_view
+from quorate.guests.qemu.disk_view.view import View, open_view
 from quorate.guests.qemu.disks.block_jobs import is_executing
 from quorate.guests.qemu.qmp.monitor import MonitorError
 from quorate.guests.qemu.run.runtime import running_pid
@@ -81,12 +82,8 @@ class VmSource:
         if has_hooks and self._mode == "snapshot":
             session.hook("pre-restart")
             session.hook("post-restart")
-        with _as_backup_error(), session.archive() as sink, ExitStack() as stack:
-            file, disks = self._cut(session, stack)
-            configs = {CONFIG_FILE: encode(archived_config(file, disks))}
-            with suppress(FileNotFoundError):
-                configs[FIREWALL_FILE] = self._host.cfs.read(f"firewall/{self._vmid}.fw")
-            write_archive(sink, configs, disks, session.log, self._host.clock)
+        with _as_backup_error():
+            self._write(session)
         if has_hooks and self._mode != "snapshot":
             session.hook("pre-restart")
             session.hook("post-restart")
@@ -96,7 +93,33 @@ class VmSource:
             RunState(self._host, self._vmid, log).undo()
         remove_views(self._host, self._vmid)
 
-    def _cut(self, session: Session, stack: ExitStack) -> tuple[GuestFile, dict[str, Disk]]:
+    def _write(self, session: Session) -> None:
+        if not isinstance(session, UploadSession):
+            with session.archive() as sink, ExitStack() as stack:
+                file, disks = self._cut(session, stack)
+                write_archive(sink, self._configs(file, disks), disks, session.log, self._host.clock)
+            return
+        from quorate.backup.restic.vm_backup import VmUpload  # archives need no FUSE
+
+        upload = VmUpload(session.upload(), self._vmid)
+        with ExitStack() as stack:
+            file, disks = self._cut(session, stack, upload.before_cut)
+            summary = upload.write(self._configs(file, disks), disks)
+        session.publish(summary)
+        upload.after_publishing()
+
+    def _configs(self, file: GuestFile, keys: Collection[str]) -> dict[str, bytes]:
+        configs = {CONFIG_FILE: encode(archived_config(file, keys))}
+        with suppress(FileNotFoundError):
+            configs[FIREWALL_FILE] = self._host.cfs.read(f"firewall/{self._vmid}.fw")
+        return configs
+
+    def _cut(
+        self,
+        session: Session,
+        stack: ExitStack,
+        before_cut: Callable[[View, Mapping[str, str], Collection[str]], None] = lambda *_: None,
+    ) -> tuple[GuestFile, dict[str, Disk]]:
         """Open the point-in-time view on ``stack``, interrupting the guest only while it is created."""
         host, vmid = self._host, self._vmid
         run_state = RunState(host, vmid, session.log)
@@ -112,6 +135,7 @@ class VmSource:
             view = stack.enter_context(
                 open_view(host, vmid, conf, keys, Purpose.BACKUP, scratch=self._scratch)
             )
+            before_cut(view, conf, keys)
             if self._is_executing and self._mode == "suspend":
                 disturbance.enter_context(run_state.paused())
             elif self._is_executing and self._mode == "snapshot":

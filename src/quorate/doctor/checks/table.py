@@ -19,6 +19,7 @@ from quorate.doctor.checks.notifications import check_notifications
 from quorate.doctor.checks.orphans import check_orphans
 from quorate.doctor.checks.passthrough import check_passthrough
 from quorate.doctor.checks.replication import check_lost_writes, check_replication
+from quorate.doctor.checks.repositories import LIST_TIMEOUT, check_repositories, check_repository_records
 from quorate.doctor.checks.templates import check_template_indexes
 from quorate.doctor.checks.vm_layouts import review_layouts
 from quorate.doctor.checks.vms import review_requirements
@@ -55,6 +56,8 @@ CHECKS: Final = (
     Check("the containers' volumes", check_container_volumes),
     Check("backups", check_backups, interval=REGULAR),
     Check("the backup archives", check_archives, interval=REGULAR),
+    Check("the repositories' records", check_repository_records, interval=QUICK),
+    Check("the repositories", check_repositories, timeout=LIST_TIMEOUT + 10),
     Check("fast failover", check_fast_failover, interval=QUICK),
     Check("notifications", check_notifications, interval=QUICK),
     Check("passed-through devices", check_passthrough),

@@ -25,6 +25,7 @@ from quorate.base.errors import raising
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
 from quorate.cli.commands.pvesm.backups import backup_commands
+from quorate.cli.commands.pvesm.repositories import repository_commands, with_recovery_sheet
 from quorate.cli.commands.pvesm.scan import scan_commands
 from quorate.cli.framework.commandtree import Command, CommandFailed, CommandTree, in_caller
 from quorate.cli.framework.operation_commands import Entry, by_name, call, operation_command, task_of
@@ -52,9 +53,10 @@ CLIENT_SECONDS: Final = 30.0
 """How long an import from a socket waits for its single client to connect."""
 
 _CONTENT: Final = "/nodes/{node}/storage/{storage}/content"
+_FILES: Final = ("keyring", "secret", "ssh-key", "known-hosts", "ca-cert")
 COMMANDS: Final[Mapping[str, Entry]] = {
-    "add": Entry("POST /storage", ("type", "storage"), silent=True, files=("keyring",)),
-    "set": Entry("PUT /storage/{storage}", ("storage",), silent=True, files=("keyring",)),
+    "add": Entry("POST /storage", ("type", "storage"), silent=True, files=_FILES),
+    "set": Entry("PUT /storage/{storage}", ("storage",), silent=True, files=_FILES),
     "remove": Entry("DELETE /storage/{storage}", ("storage",)),
 }
 _BY_NAME: Final = by_name([*STORAGES, *CHANGES, *CONTENT, *VOLUMES])
@@ -93,16 +95,18 @@ def entry() -> NoReturn:
 
 def build_tree(settings: Settings) -> CommandTree:
     """Return all commands, bound to ``settings``."""
+    add, *others = (
+        operation_command(settings, name, each, _BY_NAME[each.operation]) for name, each in COMMANDS.items()
+    )
     return tree_with_help(
         PROGRAM,
         [
-            *(
-                operation_command(settings, name, each, _BY_NAME[each.operation])
-                for name, each in COMMANDS.items()
-            ),
+            with_recovery_sheet(settings, add),
+            *others,
             *_own_commands(settings),
             *scan_commands(settings),
             *backup_commands(settings),
+            *repository_commands(settings),
         ],
         older=(*COMMANDS, *(command.name for command in _own_commands(settings)), "help"),
     )

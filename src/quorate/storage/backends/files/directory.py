@@ -61,6 +61,12 @@ class DirectoryDriver(Driver):
     def list_volumes(self, vmid: int | None = None) -> list[Volume]:
         return self.files.volumes()
 
+    def attributes(self, volume: VolumeName) -> Volume:
+        return self.files.attributes(volume)
+
+    def annotate(self, volume: VolumeName, notes: str | None, protected: bool | None) -> None:
+        self.files.annotate(volume, notes, protected)
+
     def content_directory(self, content: str) -> Path:
         """Return the directory that holds the files of a content type."""
         return self.files.place(content)

@@ -170,7 +170,9 @@ _ROW: Final = Object(
                 "time": _seconds("The start of its last good backup.", "epoch"),
                 "volid": String(description="That backup's volume ID or path.", optional=True),
                 "place": String(
-                    description="Where it is.", enum=("same-node", "other-node", "shared"), optional=True
+                    description="Where it is.",
+                    enum=("same-node", "other-node", "shared", "off-site"),
+                    optional=True,
                 ),
                 "verified": _seconds("When it was last verified.", "epoch"),
             },

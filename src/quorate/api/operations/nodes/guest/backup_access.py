@@ -8,16 +8,18 @@ from typing import Any
 
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.nodes.storage.access import authorize
+from quorate.backup.restic.store import StoredBackup
 from quorate.node.host import Host
 from quorate.schema import ApiError, Context
 from quorate.schema.permissions import ROOT
 from quorate.storage.access import Access
 from quorate.storage.names import parse_name, parse_volume_id
 from quorate.storage.storages import Storages
+from quorate.storage.traits import traits_of
 
 
-def resolve_archive(ctx: Context, archive: str, vmid: int | None = None) -> Path | None:
-    """Authorize the caller for a volume ID or a path, and return the file; None for ``-`` (standard input).
+def resolve_archive(ctx: Context, archive: str, vmid: int | None = None) -> Path | StoredBackup | None:
+    """Authorize the caller for a volume ID or a path, and return the backup; None for ``-`` (stdin).
 
     With VM.Backup on ``vmid``, a guest's own archives need no privilege on their storage. Raises ApiError,
     StorageError.
@@ -35,6 +37,8 @@ def resolve_archive(ctx: Context, archive: str, vmid: int | None = None) -> Path
             500, f"volume '{archive}' is not a backup: see 'pvesm list {storage} --content backup'"
         )
     storages = Storages(Host(settings=ctx.settings, node=ctx.node))
+    if traits_of(storages.storage(storage).kind).is_repository:
+        return StoredBackup(repository := storages.repository(storage), repository.find(volume.file))
     storages.info(archive)
     return Path(storages.path(archive))
 

@@ -12,7 +12,9 @@ from typing import Any, Final
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.nodes.guest.backup_access import require, require_options, resolve_archive
 from quorate.api.operations.nodes.nodes import NODE
+from quorate.backup.archives.origin import Store
 from quorate.backup.options import Options
+from quorate.backup.restic.store import RepositoryStore, StoredBackup
 from quorate.cfs.client import Cfs
 from quorate.config.backup.jobs import MAX_ID_LENGTH, select
 from quorate.config.backup.options import OPTIONS, as_text, selection_problems
@@ -31,7 +33,7 @@ from quorate.schema import (
     String,
 )
 from quorate.schema.permissions import ROOT
-from quorate.storage.archive_names import parse_archive_name
+from quorate.storage.archive_names import parse_backup_name
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 from quorate.tasks import start_worker
@@ -113,9 +115,9 @@ def _defaults(ctx: Context, node: str, storage: str | None = None) -> dict[str, 
     }
 
 
-def _archive(ctx: Context, volume: str) -> Path:
+def _archive(ctx: Context, volume: str) -> Path | StoredBackup:
     """Reading an archive also needs VM.Backup on its guest, even for an administrator of the storage."""
-    name = parse_archive_name(volume.rpartition("/")[2])
+    name = parse_backup_name(volume.rpartition("/")[2])
     if name is not None and name.vmid is not None:
         require(ctx, f"/vms/{name.vmid}", "VM.Backup")
     path = resolve_archive(ctx, volume)
@@ -126,34 +128,42 @@ def _archive(ctx: Context, volume: str) -> Path:
 
 def _extract_config(ctx: Context, node: str, volume: str) -> str:
     from quorate.backup.archives.contents import read_config
+    from quorate.backup.restic import contents
 
-    return decode(read_config(_archive(ctx, volume)))
+    archive = _archive(ctx, volume)
+    return decode(read_config(archive) if isinstance(archive, Path) else contents.read_config(archive))
 
 
 def _verify(ctx: Context, node: str, volume: str, bwlimit: int = 0) -> str:
     from quorate.backup import status
     from quorate.backup.archives import contents
     from quorate.backup.archives.directory import BackupDirectory
+    from quorate.backup.restic.contents import verify as verify_stored
 
     path, host = _archive(ctx, volume), Host(settings=ctx.settings, node=ctx.node)
-    name = parse_archive_name(path.name)
+    name = parse_backup_name(path.name)
 
     def work(_upid: object) -> None:
         host.out.line(f"verifying '{volume}'")
         try:
-            contents.verify(path, host.out.line, bwlimit)
+            if isinstance(path, Path):
+                contents.verify(path, host.out.line, bwlimit)
+            else:
+                verify_stored(path, host.out.line, bwlimit)
         except contents.DamagedArchiveError:
             record(status.retract)
             raise
         record(partial(status.record_verified, time=host.clock.now()))
 
-    def record(update: Callable[[Cfs, BackupDirectory, str, str | None], None]) -> None:
-        storage = _storage_of(host, volume, path)
-        is_shared = storage is not None and Storages(host).storage(storage).shared
+    def record(update: Callable[[Cfs, Store, str, str | None], None]) -> None:
+        store: Store = (
+            BackupDirectory(path.parent, _storage_of(host, volume, path))
+            if isinstance(path, Path)
+            else RepositoryStore(path.repository)
+        )
+        is_shared = store.storage is not None and Storages(host).storage(store.storage).shared
         if host.cfs.quorate():
-            update(
-                host.cfs, BackupDirectory(path.parent, storage), path.name, None if is_shared else host.node
-            )
+            update(host.cfs, store, path.name, None if is_shared else host.node)
 
     task_id = str(name.vmid) if name is not None and name.vmid is not None else ""
     return str(start_worker("verifybackup", task_id, ctx.user, work, ctx.settings))
@@ -163,7 +173,7 @@ def _storage_of(host: Host, volume: str, path: Path) -> str | None:
     """Return the storage of a volume ID, or of a path that is its guest's last good backup."""
     from quorate.backup.status import read_status
 
-    name = parse_archive_name(path.name)
+    name = parse_backup_name(path.name)
     if ":" not in volume.partition("/")[0] and name is not None and name.vmid is not None:
         recorded = read_status(host.cfs, name.vmid).archive or ""
         with suppress(StorageError, OSError):

@@ -8,8 +8,7 @@ from typing import Any, Final
 from quorate.api.operations.nodes.guest.backup_access import require
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.api.operations.storage_changes import STORAGE
-from quorate.backup.archives.directory import BackupDirectory
-from quorate.backup.archives.origin import histories
+from quorate.backup.archives.origin import Store, histories
 from quorate.backup.archives.retention import Mark, Retention
 from quorate.backup.source import BackupError
 from quorate.backup.target import open_storage
@@ -20,15 +19,15 @@ from quorate.schema import All, Array, Check, Context, Integer, Object, Operatio
 from quorate.tasks import start_worker
 
 
-def _open(ctx: Context, storage: str, rules: Mapping[str, Any] | None) -> tuple[BackupDirectory, Retention]:
+def _open(ctx: Context, storage: str, rules: Mapping[str, Any] | None) -> tuple[Store, Retention]:
     target = open_storage(Host(settings=ctx.settings, node=ctx.node), storage)
     if target.warnings and not rules:
         raise BackupError("; ".join(target.warnings))
     retention = Retention.from_options({"prune-backups": rules} if rules else target.storage_options)
     if retention is None:
         raise BackupError(f"no prune-backups options configured for storage '{storage}'")
-    assert target.directory is not None
-    return target.directory, retention
+    assert target.store is not None
+    return target.store, retention
 
 
 def _preview(

@@ -28,9 +28,10 @@ from quorate.schema import (
 )
 from quorate.schema.permissions import ROOT
 from quorate.storage.access import Access
-from quorate.storage.archive_names import parse_archive_name
+from quorate.storage.archive_names import parse_backup_name
 from quorate.storage.names import StorageError, guest_of
 from quorate.storage.storages import Storages
+from quorate.storage.traits import traits_of
 from quorate.tasks import TaskStore, start_worker, status_kind, task_status
 
 MAX_DELAY: Final = 30
@@ -50,6 +51,10 @@ def _storages(ctx: Context) -> Storages:
     return Storages(Host(settings=ctx.settings, node=ctx.node))
 
 
+def _is_in_repository(ctx: Context, volid: str) -> bool:
+    return traits_of(_storages(ctx).storage(volid.partition(":")[0]).kind).is_repository
+
+
 def _allocate(
     ctx: Context,
     node: str,
@@ -67,7 +72,10 @@ def _allocate(
 def _describe(ctx: Context, node: str, storage: str, volume: str) -> dict[str, object]:
     storages, volid = _storages(ctx), volume_id(storage, volume)
     found = storages.info(volid)
-    entry: dict[str, object] = {"path": storages.path(volid), "format": found.format}
+    entry: dict[str, object] = {
+        "path": volid if _is_in_repository(ctx, volid) else storages.path(volid),
+        "format": found.format,
+    }
     return {**entry, "size": found.size, "used": found.used, **storages.attributes(volid)}
 
 
@@ -89,23 +97,27 @@ def _check_protection_limit(ctx: Context, volid: str) -> None:
     from quorate.backup.target import check_protection_limit, open_storage
 
     storage, _, name = volid.partition(":backup/")
-    archive = parse_archive_name(name)
+    archive = parse_backup_name(name)
     if archive is not None and archive.vmid is not None:
         target = open_storage(Host(settings=ctx.settings, node=ctx.node), storage)
-        assert target.directory is not None
+        assert target.store is not None
         is_admin = ctx.user == ROOT or Caller.of(ctx).may(f"/storage/{storage}", "Datastore.Allocate")
-        check_protection_limit(target, target.directory.listing(vmid=archive.vmid), is_storage_admin=is_admin)
+        check_protection_limit(target, target.store.listing(vmid=archive.vmid), is_storage_admin=is_admin)
 
 
 def _retract_backup(ctx: Context, volid: str) -> None:
     """A deleted backup is no longer its guest's last good one."""
     from quorate.backup import status
     from quorate.backup.archives.directory import BackupDirectory
+    from quorate.backup.restic.store import RepositoryStore
 
     storages, cfs, storage = _storages(ctx), Cfs(ctx.settings), volid.partition(":")[0]
     if cfs.quorate():
-        path, node = Path(storages.path(volid)), None if storages.storage(storage).shared else ctx.node
-        status.retract(cfs, BackupDirectory(path.parent, storage), path.name, node)
+        node, name = None if storages.storage(storage).shared else ctx.node, volid.rpartition("/")[2]
+        if _is_in_repository(ctx, volid):
+            status.retract(cfs, RepositoryStore(storages.repository(storage)), name, node)
+        else:
+            status.retract(cfs, BackupDirectory(Path(storages.path(volid)).parent, storage), name, node)
 
 
 def _remove(
@@ -114,7 +126,8 @@ def _remove(
     storages, volid = _storages(ctx), volume_id(storage, volume)
     if storages.is_open(volid):
         raise ApiError(500, f"volume '{volid}' is in use: stop the guest first")
-    _check_unneeded(ctx, volid, force=force)
+    if not _is_in_repository(ctx, volid):
+        _check_unneeded(ctx, volid, force=force)
 
     def work(_upid: object) -> None:
         from quorate.guests.core.replicas.volume_changes import release_volume_name

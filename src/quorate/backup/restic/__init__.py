@@ -1,0 +1,1 @@
+"""Incremental backups in restic repositories."""

@@ -1,0 +1,45 @@
+"""Inspects a backup in a repository without restoring it. Raises BackupError, StorageError."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from typing import Final
+
+from quorate.backup.archives.contents import progress_reporter
+from quorate.backup.archives.reading import DamagedArchiveError
+from quorate.backup.restic.containers import StoredContainer
+from quorate.backup.restic.store import StoredBackup
+from quorate.backup.restic.vm_restore import StoredVm
+from quorate.backup.vm.config import CONFIG_FILE
+from quorate.storage.backends.restic.process import Call, ResticError
+
+_DAMAGE: Final = re.compile(
+    r"ciphertext verification failed|not found in (repository|index)|[Uu]nknown blob|wrong data"
+)
+
+
+def read_config(stored: StoredBackup) -> bytes:
+    return stored.file(CONFIG_FILE) if stored.is_vm else StoredContainer(stored).config
+
+
+def verify(stored: StoredBackup, say: Callable[[str], None], bwlimit: int) -> None:
+    """Read all its data, which restic authenticates, past the cache. Raises DamagedArchiveError."""
+    report, size = progress_reporter(say), 0
+
+    def count(data: bytes) -> None:
+        nonlocal size
+        report(size := size + len(data))
+
+    try:
+        if stored.is_vm:
+            saved = StoredVm(stored)
+            saved.write_disks(dict.fromkeys(saved.header.devices, lambda _: None), bwlimit, "--no-cache")
+        else:
+            arguments = ["dump", "--no-cache", f"--limit-download={bwlimit}", stored.backup.snapshot, "/"]
+            stored.repository.read(Call(f"read '{stored.name}'", arguments, consume=count))
+    except ResticError as err:
+        if _DAMAGE.search(err.messages):
+            raise DamagedArchiveError(f"'{stored}' is damaged: {err}") from err
+        raise
+    say("all data OK")

@@ -1,0 +1,169 @@
+"""Verifies a repository and frees the space of deleted backups. Both need it exclusively."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any, Final
+
+from quorate.backup.errors import BackupError
+from quorate.config.backup.repository import DEFAULT_VERIFY_DAYS, RepositoryState
+from quorate.storage.backends.restic.catalog import Catalog
+from quorate.storage.backends.restic.process import Call, ResticError, summarize
+from quorate.storage.backends.restic.repository import Repository
+from quorate.storage.backends.restic.setup import read_state, write_state
+from quorate.storage.names import StorageError
+from quorate.storage.storages import Storages
+from quorate.tasks import Upid, start_worker
+
+DAY: Final = 86400
+LOCK_TIMEOUT: Final = 6 * 3600.0
+"""Seconds to wait for running backups."""
+MAX_REPACK: Final = "10G"
+"""Bounds the time for which pruning keeps backups waiting; the next run continues."""
+MAX_ARGUMENTS: Final = 1000
+MAX_PACKS: Final = 20
+"""Damaged ones whose users are searched; each search walks all backups."""
+MAX_NAMED: Final = 2000
+"""With more damaged backups than fit the cluster's record, all count as doubtful."""
+_ALL: Final = "1/1"
+_PACK: Final = re.compile(r"(?:\bpack |Pack ID does not match, want |<data/)([0-9a-f]{8,64})")
+_DAMAGE: Final = re.compile(
+    r"repository contains errors|LoadIndex returned errors|repository index is damaged"
+)
+
+
+def start_maintenance(repository: Repository, user: str, *, verify_all: bool = False) -> Upid:
+    """Raises TaskError."""
+    work = _Maintenance(repository, verify_all).run
+    return start_worker("maintenance", repository.name, user, work, repository.host.settings)
+
+
+def due_subsets(state: RepositoryState, days: int, now: int) -> range:
+    """Return the subsets, of ``days``, to read now: one for each day since the last run, and at least one."""
+    done = state.subsets_read if state.subsets == days and state.subsets_read < days else 0
+    return range(done + 1, min(days, done + max(1, round((now - state.maintained) / DAY))) + 1)
+
+
+class _Maintenance:
+    def __init__(self, repository: Repository, verify_all: bool) -> None:
+        self._repository, self._host, self._verify_all = repository, repository.host, verify_all
+        self._now, self._say = int(self._host.clock.now()), self._host.out.line
+
+    def run(self, _upid: object) -> None:
+        repository = self._repository
+        repository.say, repository.lock_timeout = self._say, LOCK_TIMEOUT
+        self._update(attempted=self._now)
+        try:
+            catalog = repository.read_catalog()
+            for snapshot in catalog.unrecorded:
+                self._say(f"snapshot {snapshot[:8]} is incomplete or was changed: it stays, but is no backup")
+            if not repository.is_append_only:
+                self._forget(catalog.obsolete)  # first, since that is how damaged backups are removed
+                self._forget(catalog.deletions)
+            self._verify(catalog)
+            if repository.is_append_only:
+                self._say("the repository is append-only: freeing space is left to its server")
+            else:
+                self._prune()
+        except (BackupError, StorageError) as err:
+            self._update(error=str(err))
+            raise
+        self._update(maintained=self._now, error="")
+
+    def _update(self, **changes: Any) -> None:
+        cfs, name = self._host.cfs, self._repository.name
+        if (state := read_state(cfs, name)).address or name in Storages(self._host).definitions():
+            write_state(
+                cfs, name, replace(state, address=self._repository.connection.address.text, **changes)
+            )
+
+    def _run(self, what: str, *arguments: str) -> None:
+        def show(data: bytes) -> None:
+            for line in filter(str.strip, data.decode("utf-8", "replace").splitlines()):
+                self._say(f"  {line}")
+
+        self._say(what)
+        self._repository.run(Call(what, arguments, consume=show))
+
+    def _forget(self, snapshots: Sequence[str]) -> None:
+        for first in range(0, len(snapshots), MAX_ARGUMENTS):
+            batch = snapshots[first : first + MAX_ARGUMENTS]
+            self._run(f"forget {len(batch)} snapshot(s)", "forget", "--quiet", *batch)
+        # It only warns of a snapshot that it could not remove
+        if snapshots and (
+            left := {*snapshots}
+            & {*(catalog := self._repository.read_catalog()).obsolete, *catalog.deletions}
+        ):
+            raise BackupError(
+                f"the server has kept {len(left)} snapshot(s): if it forbids deleting, set 'append-only'"
+            )
+
+    def _prune(self) -> None:
+        try:
+            self._run("free unused space", "prune", f"--max-repack-size={MAX_REPACK}")
+        except ResticError as err:
+            if not err.is_full:
+                raise
+            self._run(
+                "free unused space without copying data",
+                "prune",
+                "--max-unused=unlimited",
+                "--max-repack-size=0",
+            )
+
+    def _verify(self, catalog: Catalog) -> None:
+        state = read_state(self._host.cfs, self._repository.name)
+        days = int(str(self._repository.storage.options.get("verify-days", DEFAULT_VERIFY_DAYS)))
+        if self._verify_all or state.damage:
+            self._check(subset := _ALL if self._verify_all else state.damaged_subset or _ALL, catalog)
+            self._update(damage="", damage_found=0, damaged=[], damaged_subset="")
+            if subset == _ALL:
+                self._update(verified=self._now, subsets_read=0)
+            return
+        started = state.round_started
+        for number in due_subsets(state, days, self._now):
+            started = self._now if number == 1 else started
+            self._check(f"{number}/{days}", catalog)
+            verified = started if number == days else state.verified
+            self._update(subsets=days, subsets_read=number, round_started=started, verified=verified)
+
+    def _check(self, subset: str, catalog: Catalog) -> None:
+        try:
+            self._run(
+                f"verify the structure, and part {subset} of the data",
+                "check",
+                f"--read-data-subset={subset}",
+            )
+        except ResticError as err:
+            if not _DAMAGE.search(err.messages):
+                raise
+            reason = summarize(err.messages)
+            self._update(damage=reason, damage_found=self._now, damaged=[], damaged_subset=subset)
+            packs = sorted({*_PACK.findall(err.messages)})
+            names = [] if "error for tree" in err.messages else self._users_of(packs, catalog)
+            self._update(damaged=names if len(names) <= MAX_NAMED else [])
+            for line in (
+                *(f"pack {pack}" for pack in packs),
+                *(f"{self._repository.name}:backup/{name}" for name in names),
+            ):
+                self._say(f"damaged: {line}")
+            affected = f"{len(names)} backup(s) are affected" if names else "any backup may be affected"
+            raise BackupError(f"the repository is damaged, and {affected}: {reason}") from err
+
+    def _users_of(self, packs: Sequence[str], catalog: Catalog) -> list[str]:
+        """Return the backups with files in these packs; none unless that is known for each pack."""
+        snapshots: set[str] = set()
+        for pack in packs if len(packs) <= MAX_PACKS else ():
+            try:
+                found = self._repository.run(
+                    Call("find the affected backups", ["find", "--no-lock", "--json", "--pack", pack])
+                )
+            except ResticError as err:
+                self._say(str(err))
+                return []
+            if not (users := re.findall(r'"snapshot":"([0-9a-f]{64})"', found.decode("utf-8", "replace"))):
+                return []  # it may hold directories, which this search does not report
+            snapshots.update(users)
+        return [each.name for each in catalog.backups.values() if each.snapshot in snapshots]

@@ -1,0 +1,110 @@
+"""One ``restic backup`` of a guest: its arguments, its progress, and the proof that it succeeded."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any, Final, Protocol, runtime_checkable
+
+from quorate.backup.restic.store import StoredBackup
+from quorate.backup.source import BackupError, Log, SourceOptions
+from quorate.guests.core.config.sizes import render_bytes
+from quorate.storage.backends.restic.catalog import DATA_TAG, Backup
+from quorate.storage.backends.restic.connection import Connection
+from quorate.storage.backends.restic.process import Call, Launch, Server
+from quorate.storage.backends.restic.repository import Repository
+
+REPORT_INTERVAL: Final = 10
+
+
+@dataclass(frozen=True, slots=True)
+class Summary:
+    snapshot: str
+    files: int
+    size: int
+
+
+@dataclass(frozen=True, slots=True)
+class Upload:
+    repository: Repository
+    draft: Backup
+    """Its name, time and origin."""
+    label: str
+    """Such as ``qemu-100``."""
+    options: SourceOptions
+    log: Log
+
+    def parent(self) -> StoredBackup | None:
+        """Return the newest backup of the same origin."""
+        origin = (self.draft.cluster, self.draft.guest)
+        own = [each for each in self.repository.backups() if (each.cluster, each.guest) == origin]
+        return StoredBackup(self.repository, own[-1]) if own else None
+
+    def run(
+        self,
+        directory: str,
+        arguments: Sequence[str],
+        parent: StoredBackup | None,
+        *,
+        server: Server | None = None,
+        jail: tuple[Connection, Launch] | None = None,
+    ) -> Summary:
+        """``arguments``: end with the paths below ``directory``. Raises BackupError, StorageError."""
+        draft, output = self.draft, _Output(self.log)
+        common = [
+            *("backup", "--json", f"--limit-upload={self.options.bwlimit}"),
+            f"--parent={parent.backup.snapshot}" if parent else "--force",
+            f"--host={self.label}-{draft.cluster[:8]}",  # by which a server's own retention groups them
+            *(f"--tag={tag}" for tag in (DATA_TAG, draft.name, self.label, f"cluster={draft.cluster}")),
+        ]
+        wrapper = (*self.options.ionice, "env", f"--chdir={directory}")
+        call = Call(
+            "save the backup", [*common, *arguments], consume=output.feed, server=server, wrapper=wrapper
+        )
+        self.repository.run(call, jail)
+        values = output.summary
+        if not re.fullmatch("[0-9a-f]{8,64}", values.get("snapshot_id", "")):
+            raise BackupError("restic has exited without reporting a snapshot")
+        summary = Summary(
+            values["snapshot_id"], values["total_files_processed"], values["total_bytes_processed"]
+        )
+        self.log.info(
+            f"{render_bytes(values['data_added'])} of {render_bytes(summary.size)} were new to the repository"
+        )
+        return summary
+
+
+@runtime_checkable
+class UploadSession(Protocol):
+    """What a `Session` has, in place of ``archive``, if its target is a repository."""
+
+    def upload(self) -> Upload: ...
+
+    def publish(self, summary: Summary) -> None:
+        """Declare the snapshot complete, and run the hook ``backup-end``."""
+
+
+class _Output:
+    def __init__(self, log: Log) -> None:
+        self._log, self._rest, self._reported = log, b"", 0
+        self.summary: dict[str, Any] = {}
+
+    def feed(self, data: bytes) -> None:
+        *lines, self._rest = (self._rest + data).split(b"\n")
+        for line in lines:
+            try:
+                message = json.loads(line[line.index(b"{") :])
+            except ValueError:
+                continue
+            if message.get("message_type") == "summary":
+                self.summary = message
+            elif (seconds := message.get("seconds_elapsed", 0)) >= self._reported + REPORT_INTERVAL:
+                self._reported, done, total = (
+                    seconds,
+                    message.get("bytes_done", 0),
+                    message.get("total_bytes", 0),
+                )
+                percent = done * 100 // max(total, done, 1)
+                self._log.info(f"{percent:3}% ({render_bytes(done)} of {render_bytes(total)}) in {seconds}s")

@@ -1,0 +1,85 @@
+"""The commands of ``pvesm`` for restic storages. Those that show secrets are not in the API."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+from quorate.api.operations.nodes.storage.repository import OPERATIONS
+from quorate.api.operations.storage_changes import STORAGE
+from quorate.base.errors import QuorateError, raising
+from quorate.base.settings import Settings
+from quorate.cli.framework.commandtree import Command, CommandFailed
+from quorate.cli.framework.operation_commands import Entry, by_name, operation_command
+from quorate.node.host import Host
+from quorate.schema import Integer, String
+from quorate.storage.storages import Storages
+from quorate.storage.traits import traits_of
+
+_GROUP: Final = 4
+_MAINTAIN: Final = Entry("POST /nodes/{node}/storage/{storage}/maintenance", ("storage",), silent=True)
+
+
+def repository_commands(settings: Settings) -> Iterator[Command]:
+    yield operation_command(
+        settings, "maintain", _MAINTAIN, by_name(OPERATIONS)[_MAINTAIN.operation], group=_GROUP
+    )
+    yield Command(
+        name="recovery-sheet",
+        group=_GROUP,
+        run=partial(_print_sheet, settings),
+        positionals=("storage",),
+        parameters={"storage": STORAGE},
+        description="Print the address and the password of a restic storage, to keep outside the cluster.",
+    )
+    yield Command(
+        name="get-cluster-config",
+        group=_GROUP,
+        run=partial(_fetch_config, settings),
+        positionals=("storage", "directory"),
+        parameters={
+            "storage": STORAGE,
+            "directory": String(description="A new directory.", min_length=1),
+            "count": Integer(
+                description="Versions of each node, from the newest.", minimum=1, default=1, optional=True
+            ),
+        },
+        description="Fetch the saved cluster configuration from a restic storage, for 'pmxcfs-backup'.",
+    )
+
+
+def with_recovery_sheet(settings: Settings, add: Command) -> Command:
+    def run(params: dict[str, Any]) -> int:
+        return add.run(params) or (_print_sheet(settings, params) if _needs_sheet(params) else 0)
+
+    return replace(add, run=run)
+
+
+def _needs_sheet(params: dict[str, Any]) -> bool:
+    return (
+        traits_of(params["type"]).is_repository
+        and not params.get("password-saved")
+        and not params.get("disable")
+    )
+
+
+def _print_sheet(settings: Settings, params: dict[str, Any]) -> int:
+    from quorate.storage.backends.restic.setup import recovery_sheet
+
+    with raising(CommandFailed, QuorateError):
+        repository = Storages(host := Host(settings=settings)).repository(params["storage"])
+        print(recovery_sheet(host.cfs, repository.name, repository.storage))
+    return 0
+
+
+def _fetch_config(settings: Settings, params: dict[str, Any]) -> int:
+    from quorate.backup.restic.cluster_config import fetch_configs
+
+    with raising(CommandFailed, QuorateError):
+        repository = Storages(Host(settings=settings)).repository(params["storage"])
+        for path in fetch_configs(repository, Path(params["directory"]), params.get("count", 1)):
+            print(path)
+    return 0

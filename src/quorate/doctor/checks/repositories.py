@@ -1,0 +1,110 @@
+"""Checks the restic storages: the cluster's records, and whether this node finds its guests' backups."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import Final
+
+from quorate.backup.status import read_status
+from quorate.config.backup.repository import DEFAULT_SCHEDULE, STATE_SUFFIX, RepositoryState
+from quorate.config.backup.status import DIRECTORY
+from quorate.config.storage import Storage
+from quorate.doctor.problems import CLUSTER, Kind, Trouble
+from quorate.node.host import Host
+from quorate.schema.calendar import CalendarError, parse_schedule
+from quorate.storage.backends.restic.repository import Repository
+from quorate.storage.backends.restic.setup import read_state
+from quorate.storage.names import StorageError
+from quorate.storage.storages import Storages
+from quorate.storage.traits import traits_of
+
+LIST_TIMEOUT: Final = 35.0
+"""Less than the health daemon allows a check, so that a repository that hangs is recorded as inactive."""
+
+
+def check_repository_records(host: Host) -> list[Trouble]:
+    """Raises CfsError, OSError, StorageError."""
+    storages, troubles = _repositories(host), []
+    for path in sorted((host.settings.mountpoint / DIRECTORY).glob(f"*{STATE_SUFFIX}")):
+        if (name := path.stem) not in storages:
+            address = shlex.quote(read_state(host.cfs, name).address)
+            commands = (
+                f"pvesm add restic {name} --repository {address}  # and its options",
+                f"rm {path}  # if intended",
+            )
+            troubles.append(Trouble(Kind.REPOSITORY_DROPPED, f"storage '{name}'", commands, CLUSTER))
+    for name, storage in storages.items():
+        if not storage.disabled:
+            troubles += repository_troubles(name, storage, read_state(host.cfs, name), host.clock.now())
+    return troubles
+
+
+def repository_troubles(name: str, storage: Storage, state: RepositoryState, now: float) -> Iterator[Trouble]:
+    def trouble(kind: Kind, text: str, *commands: str) -> Trouble:
+        return Trouble(kind, f"storage '{name}': {text}", commands, CLUSTER)
+
+    maintain = ("pvenode task list --typefilter maintenance", f"pvesm maintain {name}")
+    if not storage.options.get("password-saved"):
+        commands = (f"pvesm recovery-sheet {name}", f"pvesm set {name} --password-saved 1")
+        yield trouble(Kind.REPOSITORY_PASSWORD, "nobody has confirmed a copy", *commands)
+    if state.damage:
+        names = ", ".join(state.damaged[-3:]) + (
+            f" and {len(state.damaged) - 3} more" if state.damaged[3:] else ""
+        )
+        yield trouble(
+            Kind.REPOSITORY_DAMAGED, f"affects {names or 'unknown backups'}: {state.damage}", *maintain
+        )
+    elif problem := state.error or _lateness(storage, state, now):
+        yield trouble(Kind.REPOSITORY_UNMAINTAINED, problem, *maintain)
+
+
+def check_repositories(host: Host) -> list[Trouble]:
+    """List them all at once; a failure becomes the storage's status. Raises CfsError, StorageError."""
+    usable = [
+        Repository(host, name, each) for name, each in _repositories(host).items() if each.is_for(host.node)
+    ]
+    if not usable:
+        return []
+    local = [vmid for vmid, guest in host.cfs.guests().items() if guest.node == host.node]
+    last = {vmid: read_status(host.cfs, vmid).archive or "" for vmid in local}
+    with ThreadPoolExecutor(len(usable)) as pool:
+        listed = dict(zip((each.name for each in usable), pool.map(_names, usable), strict=True))
+    troubles = []
+    for vmid, volid in last.items():
+        storage, _, name = volid.partition(":backup/")
+        # Read again: a new backup may have pruned it meanwhile
+        if (
+            (names := listed.get(storage)) is not None
+            and name not in names
+            and read_status(host.cfs, vmid).archive == volid
+        ):
+            evidence, command = f"guest {vmid}: '{volid}' was not found", f"vzdump {vmid} --storage {storage}"
+            troubles.append(Trouble(Kind.BACKUP_UNAVAILABLE, evidence, (command,), f"guest/{vmid}"))
+    return troubles
+
+
+def _names(repository: Repository) -> set[str] | None:
+    try:
+        return {*repository.read_catalog(timeout=LIST_TIMEOUT).backups}
+    except StorageError:
+        return None
+
+
+def _repositories(host: Host) -> dict[str, Storage]:
+    return {
+        name: each
+        for name, each in Storages(host).definitions().items()
+        if traits_of(each.kind).is_repository
+    }
+
+
+def _lateness(storage: Storage, state: RepositoryState, now: float) -> str | None:
+    try:
+        schedule = parse_schedule(str(storage.options.get("maintenance", DEFAULT_SCHEDULE)))
+    except CalendarError as err:
+        return f"'maintenance' is invalid: {err}"
+    if (first := schedule.next_after(state.maintained)) is None:
+        return "its schedule has no further event"
+    return "two runs were missed" if (schedule.next_after(first) or first) < now else None

@@ -1,0 +1,150 @@
+"""The driver of a restic repository. It holds only backups, and these have no path."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from functools import cached_property
+
+from quorate.base.errors import raising
+from quorate.config.backup.repository import DEFAULT_SCHEDULE, state_path
+from quorate.schema.calendar import parse_schedule
+from quorate.storage.archive_names import parse_snapshot_name
+from quorate.storage.backends.restic import setup
+from quorate.storage.backends.restic.catalog import Backup
+from quorate.storage.backends.restic.connection import SECRETS, address_of, secret_path
+from quorate.storage.backends.restic.repository import Repository
+from quorate.storage.driver import Driver, Feature, Transfer, Volume, VolumeInfo
+from quorate.storage.location import Location
+from quorate.storage.names import StorageError, VolumeMissingError, VolumeName, parse_name
+
+
+class ResticDriver(Driver):
+    @cached_property
+    def repository(self) -> Repository:
+        return Repository(self.host, self.name, self.storage)
+
+    def check_options(self) -> None:
+        setup.check_applicable(address_of(self.storage), self.storage.options)
+        with raising(StorageError, ValueError):
+            parse_schedule(str(self.storage.options.get("maintenance", DEFAULT_SCHEDULE)))
+        if self._is_local() and len(self.storage.nodes or ()) > 1:
+            raise StorageError("a repository in a directory belongs to one node, unless it is 'shared'")
+
+    def on_add(self, secrets: Mapping[str, str]) -> Mapping[str, str]:
+        setup.connect(self.host, self.name, self.storage, secrets)
+        return {"content": "backup", **({"nodes": self.host.node} if self._is_local() else {"shared": "1"})}
+
+    def on_change(self, secrets: Mapping[str, str]) -> None:
+        setup.replace_secrets(self.host, self.name, self.storage, secrets)
+
+    def on_remove(self) -> None:
+        setup.disconnect(
+            self.host, self.name, is_password_saved=bool(self.storage.options.get("password-saved"))
+        )
+
+    def secret_files(self) -> tuple[str, ...]:
+        return (state_path(self.name), *(secret_path(self.name, key) for key in SECRETS))
+
+    def activate(self) -> None:
+        """Each start of restic opens the repository."""
+
+    def activate_unattended(self) -> None:
+        self.repository.read_catalog()
+
+    def list_volumes(self, vmid: int | None = None) -> list[Volume]:
+        return [
+            {
+                "volid": f"{self.name}:backup/{backup.name}",
+                "content": "backup",
+                "format": "restic",
+                "size": backup.size,
+                "ctime": backup.time,
+                "subtype": name.kind,
+                "vmid": name.vmid,
+                **_attributes(backup),
+            }
+            for backup in self.repository.backups()
+            if (name := parse_snapshot_name(backup.name))
+        ]
+
+    def parse_name(self, name: str) -> VolumeName:
+        if not name.startswith("backup/") or parse_snapshot_name(name.removeprefix("backup/")) is None:
+            raise StorageError(f"'{name}' is not a backup in a repository: see 'pvesm list {self.name}'")
+        return parse_name(name)
+
+    def info(self, volume: VolumeName) -> VolumeInfo:
+        size = self.repository.find(volume.file).size
+        return VolumeInfo(format="restic", size=size, used=size)
+
+    def attributes(self, volume: VolumeName) -> Volume:
+        return _attributes(self.repository.find(volume.file))
+
+    def annotate(self, volume: VolumeName, notes: str | None, protected: bool | None) -> None:
+        old = self.repository.find(volume.file)
+        new = replace(
+            old,
+            notes=old.notes if notes is None else notes,
+            protected=old.protected if protected is None else bool(protected),
+        )
+        if new != old:
+            self.repository.record([new])
+
+    def free(self, volume: VolumeName) -> bool:
+        try:
+            self.repository.delete([self.repository.find(volume.file)])
+        except VolumeMissingError:
+            return False
+        return True
+
+    def is_open(self, volume: VolumeName) -> bool:
+        return False
+
+    def flush(self, volume: VolumeName) -> None:
+        """restic has done that."""
+
+    def location(self, volume: VolumeName, snapshot: str | None = None) -> Location:
+        raise StorageError(
+            f"'{self.volid(volume)}' is in a restic repository and has no path: use its volume ID"
+        )
+
+    # No disks
+
+    def formats(self) -> tuple[str, ...]:
+        return ()
+
+    def features(self, volume: VolumeName, snapshot: str | None = None) -> frozenset[Feature]:
+        return frozenset()
+
+    def volume_name(self, vmid: int, stem: str, form: str) -> VolumeName:
+        raise self._no_disks()
+
+    def allocate(
+        self, vmid: int, size: int, form: str, volume: VolumeName | None = None, *, thin: bool = False
+    ) -> VolumeName:
+        raise self._no_disks()
+
+    def export_formats(self, volume: VolumeName, transfer: Transfer) -> tuple[str, ...]:
+        return ()
+
+    def import_formats(self, volume: VolumeName, transfer: Transfer) -> tuple[str, ...]:
+        return ()
+
+    def export_volume(self, volume: VolumeName, form: str, out: int, transfer: Transfer) -> None:
+        raise self._no_disks()
+
+    def import_volume(
+        self, volume: VolumeName, form: str, source: int, transfer: Transfer, *, allow_rename: bool = False
+    ) -> VolumeName:
+        raise self._no_disks()
+
+    def _no_disks(self) -> StorageError:
+        return StorageError(f"storage '{self.name}' holds only the backups that vzdump writes to it")
+
+    def _is_local(self) -> bool:
+        return not (address_of(self.storage).scheme or self.storage.shared)
+
+
+def _attributes(backup: Backup) -> Volume:
+    values: Volume = {"notes": backup.notes, "protected": int(backup.protected)}
+    return {key: value for key, value in values.items() if value}

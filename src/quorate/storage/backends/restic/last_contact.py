@@ -1,0 +1,27 @@
+"""The result of this node's last attempt to list a repository.
+
+It serves as the storage's status, since every start of restic spends half a second on deriving the key.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from quorate.base.records import Record
+from quorate.base.settings import Settings
+
+DIRECTORY: Final = "/run/quorate-storage/repositories"
+
+
+def record_contact(settings: Settings, storage: str, error: str) -> None:
+    """``error``: empty after a success. Raises OSError."""
+    _record(settings, storage).write({"error": error})
+
+
+def last_error(settings: Settings, storage: str) -> str:
+    error = _record(settings, storage).read_if_valid(lambda values: str(values["error"]))
+    return "this node has not opened the repository yet" if error is None else error
+
+
+def _record(settings: Settings, storage: str) -> Record:
+    return Record(settings.at(f"{DIRECTORY}/{storage}.json"), durable=False)
