@@ -118,6 +118,7 @@ const PRESENT: Readonly<Record<string, string>> = {
   move_volume: "Move disk of container",
   vzdump: "Backup",
   verifybackup: "Verify backup",
+  maintenance: "Repository maintenance",
   prunebackups: "Prune backups",
   haprotect: "Protect guest",
   hastart: "Request HA start of guest",

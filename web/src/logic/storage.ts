@@ -78,6 +78,22 @@ export const STORAGE_TYPES: Readonly<Record<string, StorageType>> = {
     usual: ["images"],
   },
   cephfs: { label: "CephFS", fields: [{ key: "fs-name", label: "File system" }, ...CEPH], contents: FILES, usual: ["iso", "backup"] },
+  restic: {
+    label: "restic repository",
+    fields: [
+      fixed("repository", "Repository", "/DIRECTORY, sftp:USER@HOST:PATH, rest:https://HOST/PATH or s3:https://HOST/BUCKET"),
+      { key: "password", label: "Repository password", kind: "password", hint: "Without it, nobody can read the backups. Empty: a new repository gets a random one, which “pvesm recovery-sheet” shows." },
+      { key: "password-saved", label: "The password is also kept outside this cluster", kind: "switch" },
+      { key: "username", label: "User or access key", hint: "For REST and S3." },
+      { key: "secret", label: "Server password or secret key", kind: "password" },
+      { key: "ca-cert", label: "CA certificate", kind: "lines", hint: "If the nodes do not trust the server." },
+      { key: "ssh-key", label: "Private SSH key", kind: "lines", hint: "For SFTP; without a passphrase." },
+      { key: "append-only", label: "The server forbids deleting", kind: "switch" },
+      { ...SHARED, hint: "For a directory that all nodes mount. A server is always shared." },
+    ],
+    contents: ["backup"],
+    usual: ["backup"],
+  },
   iscsi: { label: "iSCSI", fields: [fixed("portal", "Portal"), scanned("target", "Target", "iscsi", "portal")], contents: ["images"], usual: [] },
 };
 
@@ -112,5 +128,5 @@ export function sourceOf(values: StorageValues): string {
   const { server, share, portal, target, vgname, thinpool, pool, path } = values;
   if (server) return share ? `//${server}/${share}` : `${server}:${values["export"] ?? ""}`;
   if (portal) return `${portal} ${target ?? ""}`;
-  return vgname ? [vgname, thinpool].filter(Boolean).join("/") : (pool ?? path ?? "");
+  return vgname ? [vgname, thinpool].filter(Boolean).join("/") : (pool ?? path ?? values["repository"] ?? "");
 }
