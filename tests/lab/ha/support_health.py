@@ -1,6 +1,7 @@
 """Reads the health findings and protection answers of a lab's cluster."""
 
 import json
+from urllib.parse import urlencode
 
 from lab import wait_for
 
@@ -46,3 +47,21 @@ def wait_codes(node, *codes):
 
 def protection(node, vmid):
     return json.loads(sh(node, f"pvesh get /cluster/protection/{vmid} --output-format json"))
+
+
+def limited_api(node, user, **roles):
+    """Return a function that calls the API as a new user: it returns the data, or the status of an error."""
+    sh(node, f"pveum user add {user}")
+    for role, path in roles.items():
+        sh(node, f"pveum acl modify {path} --users {user} --roles {role} --propagate 0")
+    secret = json.loads(sh(node, f"pveum user token add {user} test --privsep 0 --output-format json"))[
+        "value"
+    ]
+
+    def api(method, path, **values):
+        argv = ["curl", "-ks", "-w", "%{http_code}", "-X", method, "-d", urlencode(values)]
+        argv += ["-H", f"Authorization: PVEAPIToken={user}!test={secret}", *["-G"] * (method != "POST")]
+        output = node.run([*argv, f"https://n1:8006/api2/json{path}"], timeout=120).stdout
+        return json.loads(output[:-3])["data"] if output.endswith("200") else int(output[-3:])
+
+    return api

@@ -1,8 +1,5 @@
 """``ha-manager protect`` on three nodes, and the findings when what it has set up breaks. In order."""
 
-import json
-from urllib.parse import urlencode
-
 import pytest
 
 from lab import wait_for
@@ -10,7 +7,7 @@ from lab.cluster import wait_writable
 from lab.guests.checking_vm import PYTHON
 from lab.guests.ha import FAILOVER_SECONDS, HaCluster
 from tests.lab.ha.support_ha import NODE_FAILURE
-from tests.lab.ha.support_health import findings, protection, sh, wait_findings
+from tests.lab.ha.support_health import findings, limited_api, protection, sh, wait_findings
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
 
@@ -154,24 +151,6 @@ def test_lasting_faults_become_findings_are_notified_once_and_clear(nodes):
         what="one notice of each start and end",
         seen=lambda: mails(n1),
     )
-
-
-def limited_api(node, user, **roles):
-    """Return a function that calls the API as a new user: it returns the data, or the status of an error."""
-    sh(node, f"pveum user add {user}")
-    for role, path in roles.items():
-        sh(node, f"pveum acl modify {path} --users {user} --roles {role} --propagate 0")
-    secret = json.loads(sh(node, f"pveum user token add {user} test --privsep 0 --output-format json"))[
-        "value"
-    ]
-
-    def api(method, path, **values):
-        argv = ["curl", "-ks", "-w", "%{http_code}", "-X", method, "-d", urlencode(values)]
-        argv += ["-H", f"Authorization: PVEAPIToken={user}!test={secret}", *["-G"] * (method != "POST")]
-        output = node.run([*argv, f"https://n1:8006/api2/json{path}"], timeout=120).stdout
-        return json.loads(output[:-3])["data"] if output.endswith("200") else int(output[-3:])
-
-    return api
 
 
 def test_limited_user_sees_only_their_guest(nodes):

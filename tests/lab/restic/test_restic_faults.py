@@ -1,0 +1,183 @@
+"""Faults of a repository give a clear error, and leave the guest and the earlier backups whole."""
+
+import re
+
+import pytest
+
+from lab import wait_for
+from lab.cluster import wait_mounted
+from tests.lab.containers.support_running_containers import Ct
+from tests.lab.ha.support_health import findings, protection, sh, wait_codes, wait_findings
+from tests.lab.restic.support_restic import (
+    FAILED_TASKS,
+    PASSWORD,
+    Vm,
+    add_repository,
+    backups,
+    finish,
+    restic,
+    restic_node,
+    start_in_background,
+)
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
+
+PASSWORD_FILE = "/etc/pve/priv/storage/repo.restic-password"
+UPLOADER = "$(pgrep -f '^restic backup --json')"
+
+
+@pytest.fixture(scope="module")
+def node(laboratories):
+    with restic_node(laboratories) as node:
+        yield node
+
+
+@pytest.fixture(autouse=True)
+def expected(allow_warnings):
+    allow_warnings(FAILED_TASKS)
+
+
+def test_wrong_password_is_refused_and_replaces_nothing(node):
+    add = "pvesm add restic other --repository /srv/repo"
+    assert "give its password" in sh(node, add, fails=True)
+    for command in (add, "pvesm set repo"):
+        assert "the password is wrong" in sh(node, f"{command} --password typo", fails=True)
+    assert "other" not in sh(node, "ls /etc/pve/priv/storage /etc/pve/backup-status")
+    assert node.read_file(PASSWORD_FILE).strip() == PASSWORD
+
+
+def test_unconfirmed_password_is_a_finding_and_outlives_its_storage(node):
+    password = re.search(r"password: +(\S+)", sh(node, "pvesm add restic new --repository /srv/new"))[1]
+    wait_codes(node, "REPOSITORY_PASSWORD")
+    sh(node, "sed -i '/^restic: new/,$d' /etc/pve/storage.cfg")
+    wait_codes(node, "REPOSITORY_DROPPED")
+    assert password in sh(node, "pvesm add restic new --repository /srv/new")
+    assert password in sh(node, "pvesm remove new; cat /etc/pve/priv/storage/new.*")
+
+
+def test_vanished_repository_is_a_finding_and_is_not_created_again(node):
+    vm = Vm(node)
+    vm.back_up()
+    sh(node, "mv /srv/repo /srv/away")
+    try:
+        wait_findings(node, "STORAGE_INACTIVE storage/n1/repo")
+        assert "missing or unreachable" in vm.sh("vzdump $id --storage repo", fails=True)
+    finally:
+        sh(node, "test ! -e /srv/repo; mv /srv/away /srv/repo")
+    vm.back_up("incremental")
+
+
+@pytest.mark.parametrize("victim", ["restic", "worker", "node"])
+def test_interrupted_backup_is_not_listed_and_loses_no_change(node, victim):
+    vm = Vm(node)
+    vm.write_noise(0, 1)
+    first = vm.back_up()
+    vm.sh("cp $model before")
+    vm.write_noise(8, 40)
+    sh(node, "sync")
+    start_in_background(node, f"vzdump {vm.vmid} --storage repo --bwlimit 100", r"\d% ")
+    if victim == "node":
+        node.power_cut()
+        node.power_on()
+        wait_mounted(node)
+        vm.sh("vzdump --stop; qm start $id")
+    else:
+        sh(node, f"kill -9 {UPLOADER}" if victim == "restic" else f"kill -9 $(ps -o ppid= {UPLOADER})")
+        assert ("killed by signal 9" if victim == "restic" else "EXIT") in finish(node)
+    vm.assert_undisturbed()
+    assert [*backups(node, vmid=vm.vmid)] == [first]
+    log = sh(node, "pvesm maintain repo --verify-all 1")
+    assert "which no longer runs" in log or victim == "worker"  # then restic can remove its own lock
+    assert vm.restores(first, "before")
+    vm.check_backup("full" if victim == "node" else "incremental, reading 40.0 MiB")
+
+
+def test_backup_waits_for_a_live_lock_but_a_restore_does_not(node):
+    vm = Vm(node)
+    vm.write_noise(0, 20)
+    volid = vm.back_up()
+    sh(
+        node,
+        f"systemd-run --unit checker -p KillSignal=INT -p 'SuccessExitStatus=1 130'"
+        f" {restic()} check --read-data --limit-download 30",
+    )
+    wait_for(lambda: sh(node, "ls /srv/repo/locks"), timeout=60, what="the lock")
+    assert "still locked by PID" in vm.sh("vzdump $id --storage repo --lockwait 0", fails=True)
+    assert vm.restores(volid)
+    start_in_background(node, f"vzdump {vm.vmid} --storage repo", "locked by PID .*: waiting")
+    sh(node, "systemctl is-active checker; systemctl stop checker")
+    assert "EXIT 0" in finish(node)
+
+
+def test_full_repository_fails_backups_and_still_restores(node):
+    sh(node, "mkdir /srv/small; mount -t tmpfs -o size=8M none /srv/small")
+    add_repository(node, "small", "/srv/small/repo")
+    vm, ct = Vm(node, storage="small"), Ct(node, 200).create("--start", "1")
+    vm.write_noise(0, 1)
+    volid = vm.back_up()
+    vm.sh("cp $model before")
+    vm.write_noise(8, 20)
+    ct.sh("head -c 20000000 /dev/urandom > /big")
+    for vmid in (vm.vmid, 200):
+        assert "the repository is full" in sh(node, f"vzdump {vmid} --storage small", fails=True)
+    vm.assert_undisturbed()
+    sh(node, "! cat /dev/zero > /srv/small/filler")
+    assert vm.restores(volid, "before")
+    sh(node, "mount -o remount,size=100M /srv/small; pvesm maintain small --verify-all 1; pvesm remove small")
+
+
+def test_damaged_pack_names_its_backups_and_is_repaired(node):
+    add_repository(node, "frail", "/srv/frail")
+    vm = Vm(node, storage="frail")
+    vm.write_noise(0, 1)
+    intact = vm.back_up()
+    vm.write_noise(8, 8)
+    affected = [vm.back_up()]
+    vm.request("write 40M 4k")
+    affected.append(vm.back_up())
+    pack = sh(node, "ls -S /srv/frail/data/*/*").split()[0]
+    sh(node, f"echo damage | dd of={pack} bs=1k seek=100 conv=notrunc")
+    log = sh(node, "pvesm maintain frail --verify-all 1", fails=True)
+    assert re.findall(r"damaged: (frail:\S+)", log) == affected, log
+    assert affected[0] in sh(node, "pvesh get /nodes/n1/storage/frail/maintenance --output-format json")
+    assert "has found it damaged" in protection(node, vm.vmid)["backup"]["text"]
+    wait_codes(node, "REPOSITORY_DAMAGED")
+    assert "is damaged" in sh(node, f"pvesm verify-backup {affected[0]}", fails=True)
+    sh(node, f"! qmrestore {affected[0]} 998 && test ! -e /etc/pve/qemu-server/998.conf")
+    assert "nothing is pruned" in sh(
+        node, f"pvesm verify-backup {intact}; pvesm prune-backups frail --keep-last 1"
+    )
+
+    sh(node, f"mv {pack} /root; {restic('/srv/frail')} rebuild-index")
+    vm.check_backup("incremental, reading 0")  # restic asks for the unchanged segments that it lacks
+    for volid in affected:
+        sh(node, f"pvesm verify-backup {volid} || pvesm free {volid}")
+    sh(node, "pvesm maintain frail")
+    assert affected[1] in backups(node, "frail")
+    wait_for(
+        lambda: "REPOSITORY_DAMAGED" not in str(findings(node)), timeout=120, period=2, what="it to clear"
+    )
+
+
+def test_retention_spares_protected_and_foreign_backups_and_the_schedule_frees_space(node):
+    add_repository(node, "kept", "/srv/kept", "--prune-backups keep-last=1")
+    vm = Vm(node, storage="kept")
+    foreign = vm.back_up()
+    vm.sh("rm /etc/pve/backup-status/{cluster.id,$id.*}")
+    protected = vm.back_up(options="--protected 1 --notes-template 'a, \"b\" ü {{vmid}}'")
+    vm.write_noise(0, 20)
+    vm.back_up()
+    vm.request("discard 0 20M")
+    last = vm.back_up()
+    assert "protected" in sh(node, f"pvesm free {protected}", fails=True)
+    sh(node, "pvesm set kept --maintenance minutely")
+    status = "pvenode task list --typefilter maintenance --output-format json"
+    wait_for(lambda: ":maintenance:kept:" in sh(node, status), timeout=240, period=2, what="the maintenance")
+    sh(node, "pvesm set kept --maintenance 2099-01-01")
+    assert int(sh(node, "du -sm /srv/kept").split()[0]) < 5
+    assert [*(listed := backups(node, "kept"))] == [foreign, protected, last]
+    assert listed[protected]["notes"] == f'a, "b" ü {vm.vmid}'
+    sh(node, f"pvesm free {last}")
+    assert protection(node, vm.vmid)["backup"]["volid"] == protected
+    sh(node, f"pvesh set /nodes/n1/storage/kept/content/{protected} --protected 0; pvesm free {protected}")
+    assert [*backups(node, "kept")] == [foreign]
