@@ -149,7 +149,7 @@ def test_damaged_pack_names_its_backups_and_is_repaired(node):
     )
 
     sh(node, f"mv {pack} /root; {restic('/srv/frail')} rebuild-index")
-    vm.check_backup("incremental, reading 0")  # restic asks for the unchanged segments that it lacks
+    vm.check_backup("full")
     for volid in affected:
         sh(node, f"pvesm verify-backup {volid} || pvesm free {volid}")
     sh(node, "pvesm maintain frail")

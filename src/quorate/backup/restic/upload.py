@@ -15,6 +15,7 @@ from quorate.storage.backends.restic.catalog import DATA_TAG, Backup
 from quorate.storage.backends.restic.connection import Connection
 from quorate.storage.backends.restic.process import Call, Launch, Server
 from quorate.storage.backends.restic.repository import Repository
+from quorate.storage.backends.restic.setup import read_state
 
 REPORT_INTERVAL: Final = 10
 
@@ -38,6 +39,10 @@ class Upload:
 
     def parent(self) -> StoredBackup | None:
         """Return the newest backup of the same origin."""
+        if read_state(self.repository.host.cfs, self.repository.name).damage:
+            # With a parent that lacks data, restic saves that data again, but then exits with status 3
+            self.log.warning("the repository is damaged: reading all data, to replace what was removed there")
+            return None
         origin = (self.draft.cluster, self.draft.guest)
         own = [each for each in self.repository.backups() if (each.cluster, each.guest) == origin]
         return StoredBackup(self.repository, own[-1]) if own else None
