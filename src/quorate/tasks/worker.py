@@ -280,11 +280,13 @@ def _run(
     global _warnings
     _warnings = 0
     store = TaskStore(settings)
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])  # `stop_task` sends it once the log is open
     _redirect(store.open_log(upid, os.O_WRONLY | os.O_APPEND), keep_stdin=foreground, keep=keep)
     _reset_signals()
     if foreground:
         signal.signal(signal.SIGHUP, signal.SIG_IGN)  # also for the programs that it runs
     try:
+        signal.pthread_sigmask(signal.SIG_SETMASK, ())
         func(upid)
         last = f"TASK WARNINGS: {_warnings}" if _warnings else "TASK OK"
     except BaseException as err:  # noqa: BLE001 - the boundary of the task: whatever ends it is its last line
@@ -358,7 +360,6 @@ def _reset_signals() -> None:
             raise TaskInterrupted("received interrupt")
 
     signal.set_wakeup_fd(-1)
-    signal.pthread_sigmask(signal.SIG_SETMASK, ())
     for number in (
         signal.SIGHUP,
         signal.SIGCHLD,

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from quorate.base.settings import Settings
+from quorate.base.waiting import wait_until
 from quorate.tasks import (
     TaskError,
     TaskStore,
@@ -22,6 +23,7 @@ from quorate.tasks import (
     run_foreground,
     start_worker,
     stop_task,
+    task_status,
     warn,
     worker,
 )
@@ -249,3 +251,16 @@ def test_a_background_task_has_the_descriptors_it_was_left_and_no_others(setting
         for fd in (kept, end, lost):
             os.close(fd)
     assert TaskStore(settings).log_path(upid).read_text() == "hello\nTASK OK\n"
+
+
+def test_stop_right_after_the_log_is_opened_is_recorded(settings, monkeypatch):
+    redirect = worker._redirect
+
+    def redirect_and_stop(*arguments, **options):
+        redirect(*arguments, **options)
+        signal.raise_signal(signal.SIGTERM)
+
+    monkeypatch.setattr(worker, "_redirect", redirect_and_stop)
+    upid = start_worker("t", "", "root@pam", lambda _: None, settings)
+    assert wait_until(lambda: not upid.is_running(), 60, 0.05)
+    assert task_status(TaskStore(settings).log_path(upid)) == "received interrupt"
