@@ -14,8 +14,9 @@ from quorate.cfs.client import Cfs
 from quorate.cfs.state import cluster_state_of
 from quorate.config.availability import ha
 from quorate.config.backup.jobs import Job
-from quorate.config.backup.status import BackupStatus
+from quorate.config.backup.status import BackupStatus, origin_path
 from quorate.config.guest import path_of
+from quorate.guests.core.lifecycle import WITHOUT_DATA
 from quorate.guests.core.replicas.records import Replica, read_replicas
 
 
@@ -51,7 +52,10 @@ def read_protection(settings: Settings, vmids: Container[int] | None = None) -> 
             ha_state=state.ha.get(ha.resource_id(guest.kind, vmid)),
             replica=next((each for each in replicas.get(vmid, ()) if each.node != guest.node), None),
             jobs=[
-                name for name, each in selections.items() if each.covers(vmid, guest.node, pools.get(vmid))
+                name
+                for name, each in selections.items()
+                if each.covers(vmid, guest.node, pools.get(vmid))
+                and state.properties.get(vmid, {}).get("lock") not in WITHOUT_DATA
             ],
             backup=read_status(cfs, vmid),
         )
@@ -74,6 +78,18 @@ def is_overdue(settings: Settings, guest: Protection, jobs: Sequence[Job], now: 
     return bool(jobs) and all(
         (state := read_state(settings, job.id)) and _has_missed_two(job, max(changed, state.updated), now)
         for job in jobs
+    )
+
+
+def is_test_overdue(settings: Settings, vmid: int, tests: Sequence[Job], last: int, now: float) -> bool:
+    """Return whether each of these `Job.restore_tests` was due twice since ``last`` and the first backup."""
+    try:
+        since = max(last, int((settings.mountpoint / origin_path(vmid)).stat().st_mtime))
+    except FileNotFoundError:
+        return False
+    return bool(tests) and all(
+        (state := read_state(settings, job.id)) and _has_missed_two(job, max(since, state.updated), now)
+        for job in tests
     )
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from typing import Final
@@ -20,6 +20,8 @@ from quorate.storage.names import StorageError
 
 REPLICATION_TIMEOUT: Final = 60.0
 """Seconds to wait for a replication run of the guest that is replaced."""
+Isolation = Callable[[Mapping[str, str]], Mapping[str, str]]
+"""For a restore test: returns the options to use instead of the stored ones. Firewall rules are left out."""
 _OUT_OF_SPACE: Final = (os.strerror(errno.ENOSPC).lower(), "insufficient free", "out of space")
 """In the messages of the kernel, LVM and ZFS."""
 

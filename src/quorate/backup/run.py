@@ -25,7 +25,9 @@ from quorate.base.waiting import wait_until
 from quorate.cfs.client import CfsError
 from quorate.config.backup.jobs import select
 from quorate.config.backup.options import selection_problems
-from quorate.guests.core.config.store import await_quorum
+from quorate.guests.core.config.store import ConfigStore, await_quorum
+from quorate.guests.core.errors import GuestError
+from quorate.guests.core.lifecycle import WITHOUT_DATA
 from quorate.guests.core.local import BACKUP_LOCK
 from quorate.node.host import Host
 from quorate.tasks import TaskInterrupted, Upid, UpidError, start_worker
@@ -66,7 +68,11 @@ def select_guests(host: Host, given: Mapping[str, Any]) -> tuple[list[int], list
         raise BackupError(f"{key}: {problem}")
     selection, guests = select(given), host.cfs.guests_fresh()
     if selection.everything:
-        local = (vmid for vmid, guest in guests.items() if guest.node == host.node)
+        local = (
+            vmid
+            for vmid, guest in guests.items()
+            if guest.node == host.node and _has_data(host, vmid, guest.kind)
+        )
         return sorted(vmid for vmid in local if str(vmid) not in selection.excluded), []
     vmids = set(selection.vmids)
     if selection.pool is not None:
@@ -77,6 +83,13 @@ def select_guests(host: Host, given: Mapping[str, Any]) -> tuple[list[int], list
         vmids = {int(vmid) for pool in nested for vmid in pool.vms} & guests.keys()
     external = {vmid for vmid in vmids if vmid in guests and guests[vmid].node != host.node}
     return sorted(vmids - external), sorted(external)
+
+
+def _has_data(host: Host, vmid: int, kind: str) -> bool:
+    try:
+        return ConfigStore(host, vmid, kind).read().current.values.get("lock") not in WITHOUT_DATA
+    except GuestError:  # its backup reports that
+        return True
 
 
 def start_backup(host: Host, user: str, request: Request) -> Upid:

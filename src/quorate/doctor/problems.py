@@ -580,6 +580,21 @@ class Kind(Enum):
         "a guest's last backup is not available",
         "It cannot be restored now. Older backups may still exist.",
     )
+    RESTORE_TEST_FAILED = (
+        _WARNING,
+        "a guest's backup has failed its restore test",
+        "It could not be restored, or the guest did not boot. Its other backups may have the same fault.",
+    )
+    RESTORE_TEST_OVERDUE = (
+        _WARNING,
+        "a guest's restore test is overdue",
+        "Nothing shows that its recent backups restore and boot.",
+    )
+    RESTORE_TEST_LEFTOVER = (
+        _WARNING,
+        "a restore test has left its temporary guest behind",
+        "That takes space, and no other backup is tested on this node until it is removed.",
+    )
     REPOSITORY_PASSWORD = (
         _WARNING,
         "a repository's password may exist only in this cluster",

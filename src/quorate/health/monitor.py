@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import time
 from collections.abc import Iterator, Mapping
 from typing import Final
@@ -145,4 +146,7 @@ class Monitor:
                 storage, is_volume, _ = str(backup.details.get("volid")).partition(":backup/")
                 again = f"vzdump {vmid} --storage {storage if is_volume else 'STORAGE'}"
                 commands = ("pvenode task list --typefilter vzdump", again)
+                if backup.code.startswith("RESTORE_TEST_"):
+                    again = f"pvesm test-restore {shlex.quote(str(backup.details.get('volid')))}"
+                    commands = ("pvenode task list --typefilter restoretest", again)
                 yield Trouble(Kind[backup.code], f"guest {vmid}: {backup.text}", commands, subject)

@@ -8,6 +8,7 @@ from datetime import datetime
 from typing import Any, Final, Literal
 
 from quorate.config.availability.durations import duration_text
+from quorate.config.backup.restore_test import RestoreResult
 from quorate.config.backup.status import BackupStatus
 from quorate.guests.core.replicas.plan import age_text
 
@@ -103,6 +104,9 @@ class BackupFacts:
     unsaved: Sequence[str] = ()
     """Those of ``excluded`` that the next backup will have."""
     has_data: bool = True
+    test: RestoreResult | None = None
+    asks_for_tests: bool = False
+    is_test_overdue: bool = False
 
 
 def backup_answer(facts: BackupFacts) -> Answer:
@@ -115,17 +119,22 @@ def backup_answer(facts: BackupFacts) -> Answer:
             "place": facts.place,
             "verified": status.verified,
         }
+        if facts.test is not None and facts.test.has_passed:
+            details["restore-tested"] = facts.test.time
         text = _describe_backup(facts, status.time)
     elif facts.jobs:
         text = f"no backup, although job '{facts.jobs[0]}' covers it"
     else:
         return not_asked("no backup job")
     if not facts.jobs:
-        return Answer("none", f"{text}; no job renews it", None, details)
+        text = "; ".join(filter(None, (text, _test_failure(facts), "no job renews it")))
+        return Answer("none", text, None, details)
     problems = {
         "BACKUP_FAILED": status.error and f"the newest attempt failed: {status.error}",
         "BACKUP_OVERDUE": facts.is_overdue and "two runs were missed",
         "BACKUP_JOB_INVALID": facts.job_problem,
+        "RESTORE_TEST_FAILED": _test_failure(facts),
+        "RESTORE_TEST_OVERDUE": facts.is_test_overdue and "two restore tests were missed",
     }
     codes = [code for code, problem in problems.items() if problem]
     text = "; ".join([text, *(str(problems[code]) for code in codes)])
@@ -142,11 +151,24 @@ def _describe_backup(facts: BackupFacts, time: int) -> str:
     place = {"same-node": "same node", "other-node": f"node {status.node}"}.get(facts.place, facts.place)
     parts = [f"a backup of {_minute(time)} on '{storage}' ({place})"]
     parts.append(f"verified at {_minute(status.verified)}" if status.verified else "not verified")
+    if facts.test is not None and facts.test.has_passed:
+        which = "" if facts.test.archive == archive else f"the backup of {_minute(facts.test.backup_time)} "
+        parts.append(f"{which}restore-tested at {_minute(facts.test.time)}")
+    elif facts.test is None and facts.asks_for_tests:
+        parts.append("not restore-tested yet")
     if facts.excluded:
         parts.append(f"without {', '.join(facts.excluded) if facts.has_data else 'any of its disks'}")
     if facts.unavailable:
         parts.append(f"but {facts.unavailable}")
     return ", ".join(parts)
+
+
+def _test_failure(facts: BackupFacts) -> str | None:
+    """Unless a job asks for tests, a failure counts only until the next backup."""
+    test = facts.test
+    if test is None or test.has_passed or not (facts.asks_for_tests or test.archive == facts.status.archive):
+        return None
+    return f"the restore test at {_minute(test.time)} failed: {test.error}"
 
 
 def _minute(time: int) -> str:

@@ -5,7 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from quorate.backup.jobs import next_run, read_jobs
-from quorate.backup.overview import Protection, is_overdue
+from quorate.backup.overview import Protection, is_overdue, is_test_overdue
+from quorate.backup.restore_test.records import read_result
 from quorate.backup.sources import choose_volumes
 from quorate.base.errors import QuorateError
 from quorate.config.backup.jobs import Job
@@ -46,8 +47,16 @@ class Backups:
         ]
         problems = [self._job_problem(job, guest.node) for job in jobs]
         place, unavailable = self._locate(guest) if guest.backup.archive else ("same-node", None)
+        test = read_result(snapshot.cfs, guest.vmid)
+        tests = [each for job in jobs if (each := job.restore_tests)]
         return backup_answer(
             BackupFacts(
+                test=test,
+                asks_for_tests=bool(tests),
+                is_test_overdue=bool(tests)
+                and is_test_overdue(
+                    snapshot.host.settings, guest.vmid, tests, test.time if test else 0, snapshot.now
+                ),
                 status=self._with_verification(guest.backup),
                 jobs=guest.jobs,
                 place=place,

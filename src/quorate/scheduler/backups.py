@@ -1,9 +1,10 @@
-"""Decides when this node starts each backup job, and starts it as a task."""
+"""Decides when this node starts each backup job and its restore tests, and starts them as tasks."""
 
 from __future__ import annotations
 
 import logging
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -18,6 +19,7 @@ from quorate.backup.job_state import (
     write_state,
 )
 from quorate.backup.jobs import next_run, read_jobs
+from quorate.base.errors import QuorateError
 from quorate.base.failures import Failures
 from quorate.base.settings import Settings
 from quorate.config.backup.jobs import Job
@@ -37,6 +39,8 @@ CLEANUP_INTERVAL: Final = 55.0
 """Seconds between attempts to unlock the guests of a backup that ended without quorum, or with its node."""
 _BOOT_POLL_INTERVAL: Final = 2.0
 
+Starter = Callable[[Host, Job], Upid | None]
+
 
 class BackupPlanner:
     """Implements `kinds.Planner`."""
@@ -50,18 +54,20 @@ class BackupPlanner:
 
     def poll(self, now: float, children: Spawner) -> float | None:
         jobs = read_jobs(self._host.cfs, with_cron=False)
-        remove_other_states(self._host.settings, set(jobs))
+        work: list[tuple[Job, Starter]] = [(job, _start_task) for job in jobs.values()]
+        work += [(tests, partial(_start_tests, job)) for job in jobs.values() if (tests := job.restore_tests)]
+        remove_other_states(self._host.settings, names := {job.id for job, _ in work})
         self._fired = {
-            name: at for name, at in self._fired.items() if name in jobs and at <= now + CLOCK_TOLERANCE
+            name: at for name, at in self._fired.items() if name in names and at <= now + CLOCK_TOLERANCE
         }
         self._started = min(self._started, now)
         if abs(now - self._cleaned) >= CLEANUP_INTERVAL:
             self._cleaned = now
             if any(self._host.settings.at(JOURNAL).glob("*.json")):
                 children.spawn("cleanup after backups", partial(_clean_up, self._host))
-        return min(filter(None, (self._poll_job(job, now, children) for job in jobs.values())), default=None)
+        return min(filter(None, (self._poll_job(*each, now, children) for each in work)), default=None)
 
-    def _poll_job(self, job: Job, now: float, children: Spawner) -> float | None:
+    def _poll_job(self, job: Job, start: Starter, now: float, children: Spawner) -> float | None:
         child = f"backup job '{job.id}'"
         if children.is_running(child):
             return None
@@ -77,7 +83,7 @@ class BackupPlanner:
         state = replace(state, state="starting", time=int(now), upid=None, msg=None)
         self._fired[job.id] = int(now)
         self._write(job, state)
-        children.spawn(child, partial(start_job, self._host, job, state))
+        children.spawn(child, partial(start_job, self._host, job, state, start))
         return None
 
     def _current_state(self, job: Job, now: int) -> JobState:
@@ -115,11 +121,11 @@ def load(settings: Settings, started: float) -> BackupPlanner:
     return BackupPlanner(Host(settings=settings), started)
 
 
-def start_job(host: Host, job: Job, state: JobState) -> None:
+def start_job(host: Host, job: Job, state: JobState, start: Starter | None = None) -> None:
     """Start the job's task and record it; runs in a child of the scheduler."""
     _wait_for_boot(host)
     try:
-        upid = _start_task(host, job)
+        upid = (start or _start_task)(host, job)
         state = (
             replace(state, state="started", upid=str(upid))
             if upid
@@ -158,6 +164,19 @@ def _start_task(host: Host, job: Job) -> Upid | None:
         raise BackupError(error)
 
     return start_worker("vzdump", "", ROOT, fail, host.settings)
+
+
+def _start_tests(job: Job, host: Host, _tests: Job) -> Upid | None:
+    from quorate.backup.restore_test.job import run_job
+    from quorate.backup.run import select_guests
+
+    try:
+        guests = [vmid for vmid in select_guests(host, job.options)[0] if vmid in host.cfs.guests()]
+    except QuorateError as err:
+        raise TaskError(str(err)) from err
+    if not guests:
+        return None
+    return start_worker("restoretest", "", ROOT, lambda _: run_job(host, job, guests), host.settings)
 
 
 def _clean_up(host: Host) -> None:

@@ -43,8 +43,16 @@ def _maintenance(settings: Settings, _started: float) -> Planner:
     return MaintenancePlanner(Host(settings=settings))
 
 
+def _restore_test_cleanup(settings: Settings, _started: float) -> Planner:
+    from quorate.node.host import Host
+    from quorate.scheduler.restore_tests import CleanupPlanner
+
+    return CleanupPlanner(Host(settings=settings))
+
+
 KINDS: Final[tuple[JobKind, ...]] = (
     JobKind("backup", ("jobs.cfg",), _load_backups),
     JobKind("replication", ("replication.cfg",), _replication),
     JobKind("maintenance", ("storage.cfg",), _maintenance, b"restic"),
+    JobKind("restore test", ("local/restore-test.json",), _restore_test_cleanup),
 )

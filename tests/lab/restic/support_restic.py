@@ -14,17 +14,23 @@ PASSWORD = "lab-password"
 FAILED_TASKS = "end task UPID:|could not notify via|space of storage"
 VMIDS = count(100)
 PACKAGES = ("restic", "rclone")
+FILE_PACKAGES = ("restic", "guestfish", "linux-image-cloud-amd64")
+"""libguestfs builds its appliance from the node's kernel."""
 
 
 @contextmanager
-def restic_node(laboratories):
-    """Yield a node with the storage "repo" in /srv/repo."""
-    with laboratories.lab(nodes=1, packages=PACKAGES) as lab:
-        wait_mounted(node := lab.node("n1"))
-        prepare_node(node)
-        sh(node, "pvesm set local --content images,rootdir,vztmpl,backup")
-        add_repository(node, "repo", "/srv/repo")
+def restic_node(laboratories, packages=PACKAGES, **options):
+    with laboratories.lab(nodes=1, packages=packages, **options) as lab:
+        prepare_restic_node(node := lab.node("n1"))
         yield node
+
+
+def prepare_restic_node(node):
+    """Add the storage "repo" in /srv/repo."""
+    wait_mounted(node)
+    prepare_node(node)
+    sh(node, "pvesm set local --content images,rootdir,vztmpl,backup")
+    add_repository(node, "repo", "/srv/repo")
 
 
 def add_repository(node, name, address, options="", *, fails=False):
@@ -39,7 +45,7 @@ def restic(directory="/srv/repo"):
 
 def backups(node, storage="repo", vmid=None):
     rows = json.loads(sh(node, f"pvesh get /nodes/localhost/storage/{storage}/content --output-format json"))
-    return {row["volid"]: row for row in rows if vmid in (None, row["vmid"])}
+    return {row["volid"]: row for row in rows if vmid in (None, row.get("vmid"))}
 
 
 def volid_in(log):
@@ -109,3 +115,11 @@ class Vm:
         leftovers = "qm config $id | grep lock; pgrep -a restic | grep json.--limit; grep vzdump /proc/mounts"
         wait_for(lambda: not self.sh(f"set +e; {leftovers}; :"), timeout=120, period=1, what="the cleanup")
         assert "view-" not in self.sh("echo info block -n | qm monitor $id")
+
+
+def bootable_vm(node, vmid, options=""):
+    """Create a stopped VM whose boot sector copies itself to the next sector, through the BIOS, and halts."""
+    sector = bytes.fromhex("31c0 8ec0 bb007c b80103 b90200 30f6 cd13 f4 ebfd").ljust(510, b"\0") + b"\x55\xaa"
+    sh(node, f"qm create {vmid} --kvm 0 --memory 64 --virtio0 local:0.0625 {options}")
+    disk = f"/var/lib/vz/images/{vmid}/vm-{vmid}-disk-0.raw"
+    sh(node, f"echo {sector.hex().upper()} | basenc -d --base16 | dd of={disk} conv=notrunc")

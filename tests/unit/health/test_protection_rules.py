@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from quorate.config.availability.durations import parse_duration
+from quorate.config.backup.restore_test import RestoreResult
 from quorate.config.backup.status import BackupStatus
 from quorate.doctor.problems import Kind
 from quorate.health.mutes import parse_end
@@ -23,6 +24,9 @@ GOOD = BackupStatus(time=1_800_000_000, archive="nas:backup/x", node="n1")
         ({"is_overdue": True}, Kind.BACKUP_OVERDUE),
         ({"job_problem": "its storage is inactive"}, Kind.BACKUP_JOB_INVALID),
         ({"unavailable": "n1 is offline"}, Kind.BACKUP_UNAVAILABLE),
+        ({"test": RestoreResult(archive=GOOD.archive, error="no boot")}, Kind.RESTORE_TEST_FAILED),
+        ({"test": RestoreResult(error="no boot"), "asks_for_tests": True}, Kind.RESTORE_TEST_FAILED),
+        ({"is_test_overdue": True}, Kind.RESTORE_TEST_OVERDUE),
         ({"excluded": ["scsi0"], "has_data": False}, Kind.BACKUP_NONE),
     ],
 )
@@ -32,6 +36,17 @@ def test_backup_fault_is_a_warning_only_if_a_job_asks_for_backups(changes, kind)
     answer = backup_answer(replace(facts, **changes))
     assert (answer.state, answer.code) == ("warning", kind.name)
     assert backup_answer(replace(facts, **changes, jobs=[])).state == "none"
+
+
+def test_restore_test_of_an_earlier_backup_is_named_as_such():
+    passed = RestoreResult(time=1_700_000_000, archive="nas:backup/old", evidence="it booted")
+    facts = BackupFacts(status=GOOD, jobs=["a"], test=passed)
+    assert ", the backup of 19" in backup_answer(facts).text
+    assert (
+        ", restore-tested at 2023"
+        in backup_answer(replace(facts, test=replace(passed, archive=GOOD.archive))).text
+    )
+    assert backup_answer(replace(facts, test=replace(passed, evidence="", error="no boot"))).state == "ok"
 
 
 @pytest.mark.parametrize(("loss", "limit", "state"), [(15, 15, "ok"), (16, 15, "warning"), (0, 0, "warning")])

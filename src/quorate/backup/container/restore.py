@@ -16,6 +16,7 @@ from quorate.backup.container.archive import read_head
 from quorate.backup.restic.store import StoredBackup
 from quorate.backup.restoring import (
     REPLICATION_TIMEOUT,
+    Isolation,
     advising_on_space,
     forget_replicas,
     replacing_firewall,
@@ -33,7 +34,12 @@ from quorate.guests.core.replicas.volume_changes import warn_if_not_replicable
 from quorate.guests.lxc import create
 from quorate.guests.lxc.clone import make_template
 from quorate.guests.lxc.config import options
-from quorate.guests.lxc.config.compared_config import compared_values, effective_values, set_compared
+from quorate.guests.lxc.config.compared_config import (
+    IMAGE_KEYS,
+    compared_values,
+    effective_values,
+    set_compared,
+)
 from quorate.guests.lxc.config.options import MOUNT_POINTS, NICS, ROOTFS, UNUSED, MountPoint, MountType, Nic
 from quorate.guests.lxc.disks import volumes
 from quorate.guests.lxc.jail.unpack import Destination, unpack_tar
@@ -57,6 +63,7 @@ class RestoreOptions:
     limit: Limit = field(default_factory=Limit)
     overrides: Mapping[str, str] = field(default_factory=dict)
     """Options that replace the stored ones. With ``rootfs``, only these mount points exist."""
+    isolate: Isolation | None = None
 
 
 class Authority(Protocol):
@@ -111,7 +118,7 @@ def restore_container(
         is_template = is_true(file.current.values.pop("template", None))
         storages = [point.new[0] or request.storage for point in points if point.new is not None]
         bwlimit = copy_speed(host, "restore", *storages, limit=request.limit) // 1024
-        rules = _allowed_rules(host, backup.firewall, authority)
+        rules = None if request.isolate else _allowed_rules(host, backup.firewall, authority)
         with (
             ExitStack() as until_written,
             create.building(host, vmid, file, storage=request.storage, overwrite=request.overwrite) as draft,
@@ -124,7 +131,7 @@ def restore_container(
             until_written.enter_context(replacing_firewall(host.cfs, vmid, rules))
     if not request.ignore_errors:
         _free_replaced(config, {old.values[key] for key in saved if key in old.values})
-    elif request.overwrite:
+    elif request.overwrite and not request.isolate:
         host.out.line("kept the old volumes as unused ones, since files may have been skipped")
     warn_if_not_replicable(host, vmid)
     if is_template:
@@ -138,6 +145,10 @@ def _plan(
     values = settings_only(options.section_values(stored))
     if len(values) + len(options.raw_entries(stored)) > MAX_OPTIONS:
         raise ValueError(f"it has more than {MAX_OPTIONS} options")
+    raw = options.raw_entries(stored)
+    if request.isolate is not None:
+        values = dict(request.isolate(values))
+        raw = [(key, text) for key, text in raw if key in IMAGE_KEYS and IMAGE_KEYS[key].fullmatch(text)]
     for key in [key for key in values if key in MOUNT_POINTS]:
         point = MountPoint.parse(key, values.pop(key))
         if ROOTFS in request.overrides:
@@ -162,7 +173,7 @@ def _plan(
     file = GuestFile("", vmid)
     for key, value in sorted(values.items()):
         options.set_value(file.current, key, value)
-    for key, value in options.raw_entries(stored):
+    for key, value in raw:
         options.add_raw_entry(file.current, key, value)
     return GuestFile(file.to_text(), vmid)  # exactly what a start would read
 

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple, Protocol
 
 from quorate.backup.archives.reading import ArchiveStream, open_archive
 from quorate.backup.restic.store import StoredBackup
-from quorate.backup.restoring import REPLICATION_TIMEOUT, advising_on_space, forget_replicas
+from quorate.backup.restoring import REPLICATION_TIMEOUT, Isolation, advising_on_space, forget_replicas
 from quorate.backup.source import BackupError
 from quorate.backup.vm.config import CONFIG_FILE, FIREWALL_FILE, DiskMap, disk_maps, restored_config
 from quorate.backup.vm.replacement import Replacement, replaceable_config
@@ -61,6 +61,7 @@ class RestoreOptions:
     limit: Limit = field(default_factory=Limit)
     overrides: Mapping[str, str] = field(default_factory=dict)
     """Options that replace the stored ones; no drives."""
+    isolate: Isolation | None = None
 
 
 class Authority(Protocol):
@@ -119,7 +120,7 @@ def restore_vm(
                 host, "restore", *(disk.storage for disk in disks.values()), limit=options.limit
             )
             _write_disks(host, saved, written, speed // 1024)
-            firewall = header.configs.get(FIREWALL_FILE)
+            firewall = None if options.isolate else header.configs.get(FIREWALL_FILE)
             if firewall is not None and not authority.may_set_firewall():
                 host.out.warning("the firewall rules are not restored: that needs VM.Config.Network")
                 firewall = None
@@ -152,6 +153,9 @@ def _plan(
         disks[key] = _NewDisk(target, form if is_possible else "raw", numbers.get(device))
         drive = Drive.parse(values[key]).with_options(f"{target}:{0 if device else 'cloudinit'}", format=None)
         values[key] = drive.with_options(None, **{IMPORT_FROM: None}).to_text()
+    if options.isolate is not None:
+        file = GuestFile("", vmid)
+        file.current.values.update(options.isolate(values))
     return file, disks
 
 

@@ -9,11 +9,12 @@ from typing import Any, Final
 from urllib.parse import quote, unquote
 
 from quorate.config.backup.options import KEEP_ALL, OPTIONS, as_text, resembles_retention
+from quorate.config.backup.restore_test import DEFAULT_TIMEOUT
 from quorate.config.editing_mistakes import detached_lines, detached_message, duplicate_sections, intended_key
 from quorate.config.lines import Line, is_comment, split_lines, split_mark
 from quorate.config.parse_warnings import complain
 from quorate.config.sections import SectionFile, SectionType, check_sections, section_grammar
-from quorate.schema import Boolean, Parameter, String
+from quorate.schema import Boolean, Integer, Parameter, String
 from quorate.schema.formats import PATTERNS
 
 FILE: Final = "jobs.cfg"
@@ -31,6 +32,25 @@ JOB_KEYS: Final[Mapping[str, Parameter]] = {
     "enabled": Boolean(description="Run it on its schedule.", optional=True, default=True),
     "repeat-missed": Boolean(
         description="Catch up on a run that was missed while the node was down.", optional=True, default=False
+    ),
+    "restore-test": String(
+        description="When to restore and boot each guest's newest backup, e.g. 'sun 06:00'. Not available in"
+        " Proxmox VE.",
+        optional=True,
+        format="pve-calendar-event",
+        max_length=128,
+    ),
+    "restore-test-storage": String(
+        description="Storage for the temporary guest. Default: that of the guest's first disk.",
+        optional=True,
+        format="pve-storage-id",
+    ),
+    "restore-test-timeout": Integer(
+        description="Seconds to wait for a VM to boot.",
+        optional=True,
+        default=DEFAULT_TIMEOUT,
+        minimum=1,
+        maximum=86400,
     ),
 }
 """The keys of a job that are not options of its runs."""
@@ -82,6 +102,14 @@ class Job:
     @property
     def selection(self) -> BackupJob:
         return select(self.values)
+
+    @property
+    def restore_tests(self) -> Job | None:
+        """Its restore tests, as a job with their schedule and a state of its own. No ID has a space."""
+        if "restore-test" not in self.values:
+            return None
+        values = {**self.values, "schedule": self.values["restore-test"], "repeat-missed": False}
+        return replace(self, id=f"{self.id} restore-test", values=values)
 
     @property
     def _unknown_keys(self) -> list[str]:
@@ -172,7 +200,7 @@ def with_job(text: str, name: str, values: Mapping[str, Any], delete: Collection
         if key == _REPEATED:
             entries.lines += [Line.parse(f"\t{key} {path}", 0, _GRAMMAR) for path in value]
         elif text := (quote(value, safe=_UNQUOTED) if key == "comment" else as_text(key, value)).strip():
-            entries[key] = re.sub(r"\s+", " ", text) if key == "schedule" else text
+            entries[key] = re.sub(r"\s+", " ", text) if key in ("schedule", "restore-test") else text
         elif key in entries:
             del entries[key]
     return file.to_text()

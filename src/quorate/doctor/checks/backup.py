@@ -13,6 +13,7 @@ from quorate.backup.jobs import hidden_job_problems, next_run, read_jobs
 from quorate.backup.log import TIME_FORMAT
 from quorate.backup.options import Options
 from quorate.backup.overview import Protection, is_overdue, read_protection
+from quorate.backup.restore_test import records
 from quorate.backup.source import BackupError
 from quorate.backup.target import check_storage, retention_warnings
 from quorate.base.lock import try_lock
@@ -44,7 +45,7 @@ def check_backups(host: Host) -> list[Trouble]:
         troubles += _job_troubles(host, jobs, guests)
         troubles += filter(None, (_result_trouble(host, guest, jobs) for guest in guests))
         troubles += filter(None, (_run_trouble(host, job, guests) for job in jobs.values()))
-    return [*troubles, *_stale_locks(host)]
+    return [*troubles, *_stale_locks(host), *_test_leftovers(host)]
 
 
 def job_problems(job: Job) -> list[str]:
@@ -134,15 +135,24 @@ def _stale_locks(host: Host) -> Iterator[Trouble]:
     state = cluster_state_of(host.settings).state()
     for vmid, guest in sorted(state.guests.items()):
         is_locked = guest.node == host.node and state.properties.get(vmid, {}).get("lock") == "backup"
-        if is_locked and not _is_backup_running(host):
+        if is_locked and not _is_held(host, BACKUP_LOCK):
             evidence = f"guest {vmid} has 'lock: backup', but no backup is running on node '{host.node}'"
             unlock = f"{TOOLS[guest.kind]} unlock {vmid}  # if it is still locked then"
             yield Trouble(Kind.BACKUP_INTERRUPTED, evidence, ("vzdump --stop", unlock), f"guest/{vmid}")
 
 
-def _is_backup_running(host: Host) -> bool:
+def _test_leftovers(host: Host) -> Iterator[Trouble]:
+    test = records.read_in_progress(host.cfs, host.node)
+    if test and not _is_held(host, records.LOCK) and records.read_in_progress(host.cfs, host.node) == test:
+        evidence = (
+            f"guest {test.temporary}, from '{test.archive}': pvescheduler tries to remove it every minute"
+        )
+        yield Trouble(Kind.RESTORE_TEST_LEFTOVER, evidence, ("journalctl -b -u pvescheduler",))
+
+
+def _is_held(host: Host, lock: str) -> bool:
     with suppress(FileNotFoundError):
-        fd = os.open(host.settings.at(BACKUP_LOCK), os.O_RDONLY | os.O_CLOEXEC)
+        fd = os.open(host.settings.at(lock), os.O_RDONLY | os.O_CLOEXEC)
         try:
             return not try_lock(fd)
         finally:

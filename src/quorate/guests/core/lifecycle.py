@@ -19,8 +19,12 @@ from quorate.storage.storages import Storages
 
 VMID_TIMEOUT: Final = 5.0
 """Seconds to wait for the lock of a new VMID; its holder is about to use that VMID."""
-INTERRUPTED: Final = ("create", "clone", "destroyed")
-"""Locks of guests that are incomplete, and can only be destroyed."""
+RESTORE_TEST: Final = "restore-test"
+"""The lock of a backup's temporary copy, for all of its life."""
+INTERRUPTED: Final = ("create", "clone", "destroyed", RESTORE_TEST)
+"""Locks of guests that are incomplete or temporary, and can only be destroyed."""
+WITHOUT_DATA: Final = (RESTORE_TEST, "destroyed")
+"""Locks of guests that have nothing worth a backup."""
 
 _UNUSED: Final = tuple(f"unused{number}" for number in range(256))
 _FORCE: Final = "pass '--force 1' to leave such volumes behind"

@@ -167,10 +167,9 @@ def building(
             for point in options.mount_points(section.values)
             if point.key in (ROOTFS, *new) or (fill_existing and point.volid is not None)
         ]
-        if replaced is None:
-            lifecycle.write_placeholder(
-                config, "create", (point.volume for point in points if point.key in new)
-            )
+        lock = "create" if replaced is None else replaced.current.values.get("lock", "")
+        if replaced is None or lock == lifecycle.RESTORE_TEST:
+            lifecycle.write_placeholder(config, lock, (point.volume for point in points if point.key in new))
         else:
             _keep_volumes(vmid, replaced, section)
         with mounted(host, vmid, _writable(section, points), keys=[point.key for point in points]) as root:

@@ -142,6 +142,10 @@ def _require_target(ctx: Context, values: Mapping[str, Any]) -> None:
     if "dumpdir" not in values:
         storage = values.get("storage") or Options.load(ctx.settings, {})["storage"] or "local"
         require(ctx, f"/storage/{storage}", "Datastore.Allocate")
+    if "restore-test-storage" in values:
+        require(ctx, f"/storage/{values['restore-test-storage']}", "Datastore.AllocateSpace")
+    if "restore-test" in values:
+        require(ctx, "/vms", "VM.Allocate")
     if "pool" in values:
         require(ctx, f"/pool/{values['pool']}", "VM.Backup")
 
@@ -249,7 +253,10 @@ _GUEST: Final = Object(
 )
 _AUDIT: Final = Check("/", ("Sys.Audit",))
 _MODIFY: Final = Check("/", ("Sys.Modify",))
-_MORE: Final = "Also needs Datastore.Allocate on its storage, and VM.Backup on its pool."
+_MORE: Final = (
+    "Also needs Datastore.Allocate on its storage, and VM.Backup on its pool; for restore tests, VM.Allocate"
+    " on /vms and Datastore.AllocateSpace on their storage."
+)
 
 OPERATIONS: Final = [
     Operation(

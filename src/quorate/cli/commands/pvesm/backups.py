@@ -1,4 +1,4 @@
-"""The commands of ``pvesm`` for backups: ``prune-backups``, ``extractconfig`` and ``verify-backup``."""
+"""The commands of ``pvesm`` that prune, inspect, verify and test backups."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from quorate.base.settings import Settings
 from quorate.cli.framework.commandtree import Command
 from quorate.cli.framework.operation_commands import by_name, call, task_of
 from quorate.cli.framework.taskoutput import follow
+from quorate.config.backup.jobs import JOB_KEYS
 from quorate.config.backup.options import RETENTION
 from quorate.schema import Boolean, Operation, Parameters, String
 from quorate.tasks import local_node
@@ -54,13 +55,25 @@ def backup_commands(settings: Settings) -> Iterator[Command]:
         parameters=_ARCHIVE,
         description="Check a backup against its checksum, and read it to the end.",
     )
+    yield Command(
+        name="test-restore",
+        group=_GROUP,
+        run=partial(_run_task, settings, "POST /nodes/{node}/vzdump/restore-test"),
+        positionals=("volume",),
+        parameters={
+            **_ARCHIVE,
+            "storage": JOB_KEYS["restore-test-storage"],
+            "timeout": JOB_KEYS["restore-test-timeout"],
+        },
+        description="Restore a backup as a temporary guest, boot it without network, and remove it.",
+    )
 
 
 def _operation(name: str) -> Operation:
-    from quorate.api.operations.nodes.guest import vzdump  # other commands do not need them
+    from quorate.api.operations.nodes.guest import restore_test, vzdump  # other commands do not need them
     from quorate.api.operations.nodes.storage import prune as storage_prune
 
-    return by_name([*storage_prune.OPERATIONS, *vzdump.OPERATIONS])[name]
+    return by_name([*storage_prune.OPERATIONS, *vzdump.OPERATIONS, *restore_test.OPERATIONS])[name]
 
 
 def _run_task(settings: Settings, name: str, values: Mapping[str, Any]) -> int:

@@ -45,6 +45,7 @@ _ADVICE: Final = {
     " lock",
     "suspended": "its memory is on a disk: start it first",
     "mounted": "'{tool} unmount' removes the lock",
+    "restore-test": "it is the temporary copy of a backup, and is removed when its test ends",
 }
 """By the value of ``lock``."""
 

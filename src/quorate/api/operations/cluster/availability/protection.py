@@ -175,6 +175,7 @@ _ROW: Final = Object(
                     optional=True,
                 ),
                 "verified": _seconds("When it was last verified.", "epoch"),
+                "restore-tested": _seconds("When it, or an earlier one, passed a restore test.", "epoch"),
             },
         ),
     }

@@ -3,19 +3,28 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.nodes.storage.access import authorize
-from quorate.backup.restic.store import StoredBackup
+from quorate.backup.archives.directory import BackupDirectory
+from quorate.backup.archives.origin import Store
+from quorate.backup.restic.store import RepositoryStore, StoredBackup
+from quorate.backup.status import read_status
 from quorate.node.host import Host
-from quorate.schema import ApiError, Context
+from quorate.schema import VERIFICATION_FAILED, All, ApiError, Context
 from quorate.schema.permissions import ROOT
 from quorate.storage.access import Access
-from quorate.storage.names import parse_name, parse_volume_id
+from quorate.storage.archive_names import parse_backup_name
+from quorate.storage.names import StorageError, parse_name, parse_volume_id
 from quorate.storage.storages import Storages
 from quorate.storage.traits import traits_of
+
+READ_BACKUP: Final = All(
+    note="Needs Datastore.AllocateSpace or Datastore.Allocate on the storage, and VM.Backup on the guest."
+)
 
 
 def resolve_archive(ctx: Context, archive: str, vmid: int | None = None) -> Path | StoredBackup | None:
@@ -43,6 +52,24 @@ def resolve_archive(ctx: Context, archive: str, vmid: int | None = None) -> Path
     return Path(storages.path(archive))
 
 
+def readable_backup(ctx: Context, volume: str) -> Path | StoredBackup:
+    """Reading a backup also needs VM.Backup on its guest, even for an administrator of the storage."""
+    name = parse_backup_name(volume.rpartition("/")[2])
+    if name is not None and name.vmid is not None:
+        require(ctx, f"/vms/{name.vmid}", "VM.Backup")
+    path = resolve_archive(ctx, volume)
+    if path is None:
+        raise ApiError(400, VERIFICATION_FAILED, {"volume": "expected a volume ID or a path"})
+    return path
+
+
+def store_of(host: Host, volume: str, backup: Path | StoredBackup) -> Store:
+    """Return the place that has a backup of `readable_backup`."""
+    if isinstance(backup, Path):
+        return BackupDirectory(backup.parent, _storage_of(host, volume, backup))
+    return RepositoryStore(backup.repository)
+
+
 def require(ctx: Context, path: str, *privileges: str) -> None:
     """Raise ApiError 403 unless the caller has one of the privileges."""
     if ctx.user != ROOT and not Caller.of(ctx).may(path, *privileges):
@@ -55,3 +82,14 @@ def require_options(ctx: Context, values: Mapping[str, Any]) -> None:
         require(ctx, "/", "Sys.Modify")
     if storage := values.get("fleecing", {}).get("storage"):
         authorize(ctx, storage, Access.ALLOCATE)
+
+
+def _storage_of(host: Host, volume: str, path: Path) -> str | None:
+    """Return the storage of a volume ID, or of a path that is its guest's last good backup."""
+    name = parse_backup_name(path.name)
+    if ":" not in volume.partition("/")[0] and name is not None and name.vmid is not None:
+        recorded = read_status(host.cfs, name.vmid).archive or ""
+        with suppress(StorageError, OSError):
+            if recorded.endswith(f":backup/{path.name}") and path.samefile(Storages(host).path(recorded)):
+                volume = recorded
+    return volume.partition(":")[0] if ":" in volume.partition("/")[0] else None

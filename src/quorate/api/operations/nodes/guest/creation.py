@@ -12,7 +12,9 @@ from quorate.access.store import change_users
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.nodes.guest.common import add_to_pool, require_pool, require_privilege
 from quorate.api.operations.nodes.storage.access import may_allocate_space
+from quorate.backup.restore_test.records import screenshot_path
 from quorate.cfs.client import Cfs
+from quorate.config.backup.restore_test import result_path
 from quorate.config.backup.status import origin_path, status_path
 from quorate.config.guest import is_true
 from quorate.guests.core.config.store import ConfigStore
@@ -127,10 +129,10 @@ def destroy_in_task(
 def forget_guest(ctx: Context, vmid: str) -> None:
     """Remove what the next guest with this VMID must not inherit: ACLs, pool membership, backup status."""
     cfs = Cfs(ctx.settings)
-    for path in filter(
-        cfs.exists, (status_path(int(vmid)), origin_path(int(vmid)), objective_path(int(vmid)))
-    ):
+    records = (status_path, origin_path, result_path, objective_path)
+    for path in filter(cfs.exists, (path_of(int(vmid)) for path_of in records)):
         cfs.remove(path)
+    screenshot_path(ctx.settings, int(vmid)).unlink(missing_ok=True)
     forget_subject(cfs, f"guest/{vmid}")
     config = directory_of(ctx.settings).users
     if f"/vms/{vmid}" in config.acl or any(vmid in pool.vms for pool in config.pools.values()):

@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 from quorate.api.dispatch.caller import Caller
-from quorate.api.operations.nodes.guest.backup_access import require, require_options, resolve_archive
+from quorate.api.operations.nodes.guest.backup_access import (
+    READ_BACKUP,
+    readable_backup,
+    require,
+    require_options,
+    store_of,
+)
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.backup.archives.origin import Store
 from quorate.backup.options import Options
-from quorate.backup.restic.store import RepositoryStore, StoredBackup
 from quorate.cfs.client import Cfs
 from quorate.config.backup.jobs import MAX_ID_LENGTH, select
 from quorate.config.backup.options import OPTIONS, as_text, selection_problems
@@ -34,7 +38,6 @@ from quorate.schema import (
 )
 from quorate.schema.permissions import ROOT
 from quorate.storage.archive_names import parse_backup_name
-from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 from quorate.tasks import start_worker
 
@@ -115,32 +118,20 @@ def _defaults(ctx: Context, node: str, storage: str | None = None) -> dict[str, 
     }
 
 
-def _archive(ctx: Context, volume: str) -> Path | StoredBackup:
-    """Reading an archive also needs VM.Backup on its guest, even for an administrator of the storage."""
-    name = parse_backup_name(volume.rpartition("/")[2])
-    if name is not None and name.vmid is not None:
-        require(ctx, f"/vms/{name.vmid}", "VM.Backup")
-    path = resolve_archive(ctx, volume)
-    if path is None:
-        raise ApiError(400, VERIFICATION_FAILED, {"volume": "expected a volume ID or a path"})
-    return path
-
-
 def _extract_config(ctx: Context, node: str, volume: str) -> str:
     from quorate.backup.archives.contents import read_config
     from quorate.backup.restic import contents
 
-    archive = _archive(ctx, volume)
+    archive = readable_backup(ctx, volume)
     return decode(read_config(archive) if isinstance(archive, Path) else contents.read_config(archive))
 
 
 def _verify(ctx: Context, node: str, volume: str, bwlimit: int = 0) -> str:
     from quorate.backup import status
     from quorate.backup.archives import contents
-    from quorate.backup.archives.directory import BackupDirectory
     from quorate.backup.restic.contents import verify as verify_stored
 
-    path, host = _archive(ctx, volume), Host(settings=ctx.settings, node=ctx.node)
+    path, host = readable_backup(ctx, volume), Host(settings=ctx.settings, node=ctx.node)
     name = parse_backup_name(path.name)
 
     def work(_upid: object) -> None:
@@ -156,30 +147,13 @@ def _verify(ctx: Context, node: str, volume: str, bwlimit: int = 0) -> str:
         record(partial(status.record_verified, time=host.clock.now()))
 
     def record(update: Callable[[Cfs, Store, str, str | None], None]) -> None:
-        store: Store = (
-            BackupDirectory(path.parent, _storage_of(host, volume, path))
-            if isinstance(path, Path)
-            else RepositoryStore(path.repository)
-        )
+        store = store_of(host, volume, path)
         is_shared = store.storage is not None and Storages(host).storage(store.storage).shared
         if host.cfs.quorate():
             update(host.cfs, store, path.name, None if is_shared else host.node)
 
     task_id = str(name.vmid) if name is not None and name.vmid is not None else ""
     return str(start_worker("verifybackup", task_id, ctx.user, work, ctx.settings))
-
-
-def _storage_of(host: Host, volume: str, path: Path) -> str | None:
-    """Return the storage of a volume ID, or of a path that is its guest's last good backup."""
-    from quorate.backup.status import read_status
-
-    name = parse_backup_name(path.name)
-    if ":" not in volume.partition("/")[0] and name is not None and name.vmid is not None:
-        recorded = read_status(host.cfs, name.vmid).archive or ""
-        with suppress(StorageError, OSError):
-            if recorded.endswith(f":backup/{path.name}") and path.samefile(Storages(host).path(recorded)):
-                volume = recorded
-    return volume.partition(":")[0] if ":" in volume.partition("/")[0] else None
 
 
 RUN_PARAMETERS: Final[Parameters] = {
@@ -197,9 +171,6 @@ _ARCHIVE: Final[Parameters] = {
     "node": NODE,
     "volume": String(description="Volume ID of the backup; for root@pam also a path.", max_length=4096),
 }
-_READ_ARCHIVE: Final = All(
-    note="Needs Datastore.AllocateSpace or Datastore.Allocate on the storage, and VM.Backup on the guest."
-)
 
 OPERATIONS: Final = [
     Operation(
@@ -241,7 +212,7 @@ OPERATIONS: Final = [
         handler=_extract_config,
         parameters=_ARCHIVE,
         returns=String(description="Text of the configuration."),
-        permission=_READ_ARCHIVE,
+        permission=READ_BACKUP,
         protected=True,
         proxyto_node=True,
     ),
@@ -253,7 +224,7 @@ OPERATIONS: Final = [
         handler=_verify,
         parameters={**_ARCHIVE, "bwlimit": OPTIONS["bwlimit"]},
         returns=String(description="Task ID."),
-        permission=_READ_ARCHIVE,
+        permission=READ_BACKUP,
         protected=True,
         proxyto_node=True,
     ),

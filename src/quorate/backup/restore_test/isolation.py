@@ -1,0 +1,71 @@
+"""The options of a guest's temporary copy. Pure; raises BackupError.
+
+Whoever can place a backup decides what its config says. So only the listed options survive, and none of
+them reaches the network, a device, a file of the node, or a privilege.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Final
+
+from quorate.backup.errors import BackupError
+from quorate.base.errors import raising
+from quorate.guests.core.config.comparison import settings_only
+from quorate.guests.core.lifecycle import RESTORE_TEST
+from quorate.guests.lxc.config import options as container_options
+from quorate.guests.lxc.config.catalog import checked_text
+from quorate.guests.lxc.config.options import MOUNT_POINTS, Features, MountPoint, MountType
+from quorate.guests.qemu.config.drives import DISKS, Drive
+from quorate.guests.qemu.config.validation import value_problems
+from quorate.guests.qemu.hardware.memory import memory_of
+from quorate.guests.qemu.options import OPTIONS
+from quorate.schema.parameters import verify
+
+_VM_KEYS: Final = re.compile(
+    r"acpi|agent|arch|bios|boot|bootdisk|cipassword|citype|ciuser|cores|cpu|cpulimit|kvm|layout|localtime"
+    r"|machine|meta|ostype|scsihw|smbios1|smp|sockets|sshkeys|vcpus|vmgenid"
+)
+_CONTAINER_KEYS: Final = re.compile(
+    r"arch|cmode|console|cores|cpulimit|entrypoint|env|ostype|swap|timezone|tty"
+)
+_SERIAL: Final = re.compile(r"serial[0-3]")
+
+
+def isolated_vm(stored: Mapping[str, str], *, name: str, max_memory: int) -> dict[str, str]:
+    """``stored``: with a request for a new volume in place of each restored one. ``max_memory``: MiB."""
+    with raising(BackupError, ValueError):
+        values = {
+            key: value
+            for key, value in stored.items()
+            if _VM_KEYS.fullmatch(key)
+            or (_SERIAL.fullmatch(key) and value == "socket")
+            or (key in DISKS and _is_restored(Drive.parse(value)))
+        }
+        values |= {"memory": str(min(memory_of(stored), max_memory)), "name": name}
+    settings = settings_only(values)
+    for key, problem in (verify(settings, OPTIONS)[1] or value_problems(settings, {})).items():
+        raise BackupError(f"the backup's configuration is invalid: '{key}': {problem}")
+    return {**values, "lock": RESTORE_TEST}
+
+
+def isolated_container(stored: Mapping[str, str], *, name: str, max_memory: int) -> dict[str, str]:
+    """The copy is always unprivileged, and has only the volumes that the backup contains."""
+    with raising(BackupError, ValueError):
+        values = {
+            key: checked_text(key, text) for key, text in stored.items() if _CONTAINER_KEYS.fullmatch(key)
+        }
+        for point in (MountPoint.parse(key, stored[key]) for key in MOUNT_POINTS if key in stored):
+            if point.type is MountType.VOLUME and point.backup:
+                kept = {key: value for key, value in point.options.items() if key in ("acl", "mp", "size")}
+                values[point.key] = MountPoint(point.key, point.volume, kept).to_text()
+        if Features.parse(stored.get("features")).nesting:  # systemd needs it
+            values["features"] = "nesting=1"
+        memory = int(stored.get("memory", container_options.DEFAULT_MEMORY)) or max_memory
+    fixed = {"hostname": name, "unprivileged": "1", "lock": RESTORE_TEST}
+    return {**values, **fixed, "memory": str(min(memory, max_memory))}
+
+
+def _is_restored(drive: Drive) -> bool:
+    return drive.volume is not None and (drive.new is not None or drive.is_new_cloud_init)

@@ -1,0 +1,84 @@
+"""Chooses the backups to test: a job's newest of each guest, and whether a requested one counts."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from quorate.backup.archives.directory import BackupDirectory
+from quorate.backup.archives.origin import Store, own_archives, read_origin
+from quorate.backup.errors import BackupError
+from quorate.backup.options import Options
+from quorate.backup.restic.store import RepositoryStore, StoredBackup
+from quorate.backup.restore_test import records
+from quorate.backup.restore_test.run import Request, run_test
+from quorate.backup.status import MAX_ERROR
+from quorate.backup.target import open_target
+from quorate.base.errors import QuorateError
+from quorate.config.backup.jobs import Job
+from quorate.config.backup.restore_test import DEFAULT_TIMEOUT, RestoreResult
+from quorate.node.host import Host
+from quorate.storage.archive_names import ArchiveName
+from quorate.tasks import TaskInterrupted
+
+
+def run_job(host: Host, job: Job, guests: Sequence[int]) -> None:
+    """Test these guests, beginning with the one that has waited longest. Raises QuorateError."""
+    last = {vmid: (records.read_result(host.cfs, vmid) or RestoreResult()).time for vmid in guests}
+    failed = []
+    for vmid in sorted(guests, key=last.__getitem__):
+        try:
+            if request := _newest(host, job, vmid):
+                run_test(host, request)
+            else:
+                host.out.warning(f"guest {vmid} is skipped: job '{job.id}' has no backup of it here yet")
+        except TaskInterrupted:
+            raise
+        except (QuorateError, OSError) as err:
+            host.out.error(f"ERROR: guest {vmid}: {err}")
+            failed.append(vmid)
+            if (records.read_result(host.cfs, vmid) or RestoreResult()).time == last[
+                vmid
+            ]:  # it did not begin
+                error = " ".join(str(err).split())[:MAX_ERROR]
+                result = RestoreResult(time=int(host.clock.now()), node=host.node, error=error)
+                records.write_result(host.cfs, vmid, result)
+    if failed:
+        raise BackupError(f"the restore test of guest {', '.join(map(str, failed))} failed")
+
+
+def counts_for_guest(host: Host, store: Store, name: ArchiveName) -> bool:
+    """Return whether a backup is the present guest's own, and not older than its last tested one."""
+    if name.vmid is None or name not in _own_backups(host, store, name.vmid):
+        return False
+    return name.time >= (records.read_result(host.cfs, name.vmid) or RestoreResult()).backup_time
+
+
+def _newest(host: Host, job: Job, vmid: int) -> Request | None:
+    """List the storage again for each guest: a backup may have pruned what was the newest."""
+    store = open_target(host, Options.load(host.settings, job.options)).store
+    if store is None or not (own := _own_backups(host, store, vmid)):
+        return None
+    name = max(own, key=lambda each: each.time)
+    return Request(
+        archive=_open(store, name),
+        name=name,
+        label=store.label(name.name),
+        is_recorded=True,
+        storage=job.values.get("restore-test-storage"),
+        timeout=job.values.get("restore-test-timeout", DEFAULT_TIMEOUT),
+    )
+
+
+def _own_backups(host: Host, store: Store, vmid: int) -> Sequence[ArchiveName]:
+    guest, origin = host.cfs.guests_fresh().get(vmid), read_origin(host.cfs, vmid)
+    if guest is None or origin is None:
+        return []
+    return own_archives(origin, store, store.listing(guest.kind, vmid)).archives
+
+
+def _open(store: Store, name: ArchiveName) -> Path | StoredBackup:
+    if isinstance(store, BackupDirectory):
+        return store.path / name.name
+    assert isinstance(store, RepositoryStore)
+    return StoredBackup(store.repository, store.repository.find(name.name))
