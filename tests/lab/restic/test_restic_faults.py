@@ -92,6 +92,28 @@ def test_interrupted_backup_is_not_listed_and_loses_no_change(node, victim):
     vm.check_backup("full" if victim == "node" else "incremental, reading 40.0 MiB")
 
 
+def test_hanging_server_fails_the_backup_and_never_stalls_the_guest(node):
+    server = "rclone serve restic /srv/rest --addr 127.0.0.1:8000"
+    sh(node, f"mkdir /srv/rest; systemd-run --unit rest -p SuccessExitStatus=KILL {server}")
+    wait_for(lambda: sh(node, "ss -Hltn sport 8000"), timeout=60, what="the server")
+    add_repository(node, "slow", "rest:http://127.0.0.1:8000/guests")
+    vm = Vm(node, storage="slow")
+    first = vm.back_up()
+    vm.write_noise(0, 60)
+    start_in_background(node, f"vzdump {vm.vmid} --storage slow --bwlimit 200", r"\d% ")
+    sh(node, "systemctl kill -s STOP rest")
+    vm.request("write -P 1 0 64M")
+    assert "EXIT" not in sh(node, "cat task.log")
+    wait_for(lambda: "EXIT" in sh(node, "cat task.log"), timeout=900, period=5, what="the backup to give up")
+    assert "check that the repository responds" in (log := finish(node)), log
+    vm.assert_undisturbed()
+    assert protection(node, vm.vmid)["backup"]["volid"] == first
+    sh(node, "systemctl kill -s CONT rest")
+    vm.check_backup("incremental, reading 64.0 MiB")
+    sh(node, "pvesm remove slow; systemctl kill -s KILL rest; pveupdate || :")
+    assert "slow" not in sh(node, "ls /var/cache/pve-manager/restic")
+
+
 def test_backup_waits_for_a_live_lock_but_a_restore_does_not(node):
     vm = Vm(node)
     vm.write_noise(0, 20)

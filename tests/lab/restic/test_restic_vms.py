@@ -54,6 +54,17 @@ def test_stopped_vm_is_incremental_until_another_program_writes(node):
 
 
 @long
+def test_backup_stays_incremental_without_the_cache(node):
+    vm = Vm(node)
+    vm.write_noise(0, 8)
+    vm.back_up("full")
+    trim = "from quorate.storage.backends.restic.cache import *; trim_cache(Settings(), 'repo', 0)"
+    sh(node, f'/opt/quorate/.venv/bin/python -c "{trim}"')
+    assert not sh(node, "find /var/cache/pve-manager/restic -type f -size +0")
+    vm.check_backup("incremental, reading 0")
+
+
+@long
 def test_sample_finds_a_write_that_bypassed_qemu(node):
     vm = Vm(node)
     vm.write_noise(0, 8)

@@ -10,12 +10,20 @@ from quorate.backup.restic.store import RepositoryStore
 from quorate.backup.restic.upload import Summary, Upload
 from quorate.backup.source import Source
 from quorate.storage.archive_names import SNAPSHOT_SUFFIX
+from quorate.storage.backends.restic.cache import trim_cache
 from quorate.storage.backends.restic.catalog import Backup
 from quorate.storage.backends.restic.repository import Repository
 
 
 class RepositoryBackup(guest_backup.GuestBackup):
     """Implements `upload.UploadSession`."""
+
+    def run(self) -> None:
+        super().run()
+        try:
+            trim_cache(self._host.settings, self._repository.name)
+        except OSError as err:
+            self.log.warning(f"unable to trim restic's cache: {err}")
 
     def upload(self) -> Upload:
         self.log.info(f"creating backup '{self._path}'")

@@ -28,6 +28,7 @@ def update(host: Host) -> int:
         ("remove files of killed programs", _remove_temporary),
         ("remove graphs of what is gone", _remove_graphs),
         ("remove the logs of containers that are gone", _remove_container_logs),
+        ("trim restic's caches", _trim_restic_caches),
         ("update the indexes of container templates", _update_templates),
     )
     status = 0
@@ -80,6 +81,16 @@ def _remove_container_logs(host: Host) -> None:
     if host.cfs.quorate():
         local = {vmid for vmid, guest in host.cfs.guests().items() if guest.node == host.node}
         output_log.discard_others(host.settings, local)
+
+
+def _trim_restic_caches(host: Host) -> None:
+    from quorate.storage.backends.restic.cache import remove_other_caches, trim_cache
+    from quorate.storage.storages import Storages
+
+    if host.cfs.quorate():
+        remove_other_caches(host.settings, names := Storages(host).definitions())
+        for name in names:
+            trim_cache(host.settings, name)
 
 
 def _update_templates(host: Host) -> None:

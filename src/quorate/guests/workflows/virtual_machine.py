@@ -24,6 +24,7 @@ from quorate.guests.qemu.disks.volumes import deactivate_volumes, free_volumes
 from quorate.guests.qemu.run import control
 from quorate.guests.qemu.run.runtime import RuntimeFiles, running_pid
 from quorate.guests.qemu.state import snapshots
+from quorate.guests.qemu.write_tracking.markers import saved_path
 from quorate.node.host import Host
 from quorate.tasks import Steps
 
@@ -79,6 +80,7 @@ class VirtualMachine:
 
     def remove_runtime_files(self) -> None:
         RuntimeFiles(self._host.settings, self.vmid).remove()
+        saved_path(self._host.settings, self.vmid).unlink(missing_ok=True)
 
     def check_stopped_for_destroy(self) -> None:
         from quorate.guests.qemu.creation import check_stopped

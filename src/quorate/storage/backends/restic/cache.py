@@ -1,0 +1,50 @@
+"""Bounds restic's caches. It fetches again what is missing there, so any file may go. Raises OSError."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Container, Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from quorate.base.settings import Settings
+from quorate.storage.backends.restic.connection import CACHE
+
+MAX_BYTES: Final = 2 << 30
+"""For each storage; an index takes about 50 bytes for each MiB of data."""
+MAX_SHARE: Final = 0.05
+"""Of the file system, which is often a small root."""
+
+
+def trim_cache(settings: Settings, storage: str, limit: int | None = None) -> None:
+    """Delete the least recently used files of a storage's cache until it fits the limit."""
+    if not (root := settings.at(CACHE) / storage).is_dir():
+        return
+    if limit is None:
+        limit = min(MAX_BYTES, int(shutil.disk_usage(root).total * MAX_SHARE))
+    files = sorted(((used, size, path) for _, path, used, size in _files(root)), reverse=True)
+    doomed = set()
+    for _, size, path in files:
+        if (limit := limit - size) < 0:
+            doomed.add(path)
+    for directory, path, _, _ in _files(root) if doomed else ():
+        if path in doomed:
+            with suppress(FileNotFoundError):
+                os.unlink(path.name, dir_fd=directory)
+
+
+def remove_other_caches(settings: Settings, storages: Container[str]) -> None:
+    for path in settings.at(CACHE).glob("*"):
+        if path.name not in storages:
+            shutil.rmtree(path)
+
+
+def _files(root: Path) -> Iterator[tuple[int, Path, float, int]]:
+    """Yield directory, path, last use and size. No link is followed: a jailed restic owns a part."""
+    for place, _, names, directory in os.fwalk(root):
+        for name in names:
+            with suppress(FileNotFoundError):
+                status = os.stat(name, dir_fd=directory, follow_symlinks=False)
+                yield directory, Path(place, name), max(status.st_atime, status.st_mtime), status.st_size
