@@ -7,6 +7,7 @@ import logging
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, cast
+from urllib.parse import quote
 
 from quorate.api.http.protocol import IMAGE_FORMAT, Answer, failure, plain, success
 from quorate.api.http.results import PIECES, Download, Encoded, Image, Page, Stream
@@ -60,7 +61,12 @@ def pack_result(result: object) -> dict[str, object]:
     if isinstance(result, Image):
         return {"data": plain(result), "image": base64.b64encode(result.content).decode("ascii")}
     if isinstance(result, Stream):
-        return {PIECES: result.pieces, "type": result.content_type, "length": result.length}
+        return {
+            PIECES: result.pieces,
+            "type": result.content_type,
+            "length": result.length,
+            "filename": result.filename,
+        }
     return {"data": plain(result)}
 
 
@@ -98,6 +104,8 @@ def answer_of(message: Mapping[str, object], form: str) -> Answer:
     if PIECES in message:
         length = message["length"]
         headers = {} if length is None else {"Content-Length": str(length)}
+        if filename := message.get("filename"):
+            headers["Content-Disposition"] = f"attachment; filename*=UTF-8''{quote(str(filename), safe='')}"
         stream = cast("Pieces", message[PIECES])
         return Answer(200, "OK", content_type=str(message["type"]), headers=headers, stream=stream)
     if form == IMAGE_FORMAT and "image" in message:

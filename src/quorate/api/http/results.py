@@ -50,6 +50,8 @@ class Stream:
     pieces: Iterable[bytes]
     content_type: str = "application/octet-stream"
     length: int | None = None
+    filename: str = ""
+    """Makes a browser save it."""
 
 
 class Encoded:

@@ -20,6 +20,7 @@ _MODULES: Final = {
     "cluster.backup_jobs": "cluster/backup cluster/jobs",
     "nodes.guest.vzdump": "nodes/*/vzdump",
     "nodes.guest.restore_test": "nodes/*/vzdump",
+    "nodes.storage.file_restore": "nodes/*/storage",
     "nodes.storage.prune": "nodes/*/storage",
     "nodes.storage.repository": "nodes/*/storage",
     "absent_features": "cluster/jobs cluster/metrics cluster/sdn nodes/*/sdn",

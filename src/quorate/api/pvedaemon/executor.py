@@ -258,6 +258,8 @@ def _run(control: socket.socket, fds: list[int], work: Work) -> NoReturn:
                     for piece in filter(None, pieces):
                         connection.sendall(_LENGTH.pack(len(piece)) + piece)
                     connection.sendall(_LENGTH.pack(0))
+    except QuorateError as err:  # only pieces raise it; the missing end tells the client
+        _log.warning("a download was aborted: %s", err)
     except BaseException:  # noqa: BLE001 - last resort of this process: the log is all that is left
         _log.exception("a call ended without a result")
     finally:

@@ -16,7 +16,7 @@ from typing import Any, Final, NoReturn, cast
 from quorate.api.dispatch import calls
 from quorate.api.dispatch.router import Place, Router
 from quorate.api.http.protocol import plain
-from quorate.api.http.results import Page
+from quorate.api.http.results import Page, Stream
 from quorate.api.operations.all import make_router
 from quorate.base.process.commands import CommandError
 from quorate.base.settings import Settings
@@ -213,6 +213,9 @@ class Shell:
         return given, values
 
     def _show(self, operation: Operation, result: object, output: Mapping[str, Any]) -> int:
+        if isinstance(result, Stream):
+            sys.stdout.buffer.writelines(result.pieces)
+            return 0
         data = plain(result.data if isinstance(result, Page) else result)
         form = cast(OutputFormat, output.get("output-format", "text"))
         status = 0

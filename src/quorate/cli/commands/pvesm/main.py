@@ -25,6 +25,7 @@ from quorate.base.errors import raising
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
 from quorate.cli.commands.pvesm.backups import backup_commands
+from quorate.cli.commands.pvesm.files import file_commands
 from quorate.cli.commands.pvesm.repositories import repository_commands, with_recovery_sheet
 from quorate.cli.commands.pvesm.scan import scan_commands
 from quorate.cli.framework.commandtree import Command, CommandFailed, CommandTree, in_caller
@@ -106,6 +107,7 @@ def build_tree(settings: Settings) -> CommandTree:
             *_own_commands(settings),
             *scan_commands(settings),
             *backup_commands(settings),
+            *file_commands(settings),
             *repository_commands(settings),
         ],
         older=(*COMMANDS, *(command.name for command in _own_commands(settings)), "help"),

@@ -1,0 +1,79 @@
+"""Browses a container's backup. Its files are those of the snapshot, so nothing is mounted or unpacked."""
+
+from __future__ import annotations
+
+import json
+import posixpath
+from contextlib import suppress
+from datetime import datetime
+from functools import partial
+from typing import Any, Final
+
+from quorate.backup.errors import BackupError
+from quorate.backup.files import browser
+from quorate.backup.files.browser import Entry, Parts
+from quorate.backup.restic.jail import ROOTFS
+from quorate.backup.restic.store import StoredBackup
+from quorate.storage.backends.restic.process import QUERY_TIMEOUT, Call
+from quorate.storage.transfer.streams import write_all
+
+_TYPES: Final = {"file": browser.FILE, "dir": browser.DIRECTORY, "symlink": browser.LINK}
+
+
+class ContainerBrowser:
+    """Implements `browser.Browser`."""
+
+    def __init__(self, stored: StoredBackup) -> None:
+        self._stored = stored
+
+    def entries(self, path: Parts) -> list[Entry]:
+        itself, children = self._list(path, with_children=True)
+        if itself.is_leaf:
+            raise BackupError(f"'{browser.shown(path)}' is not a directory")
+        return children
+
+    def entry(self, path: Parts) -> Entry:
+        return self._list(path, with_children=False)[0]
+
+    def write(self, path: Parts, entry: Entry, fd: int) -> None:
+        arguments = ["dump", "--no-lock", "--archive=tar", self._stored.backup.snapshot, _in_snapshot(path)]
+        self._stored.repository.run(
+            Call(f"read '{browser.shown(path)}'", arguments, consume=partial(write_all, fd))
+        )
+
+    def tar_prefix(self, path: Parts) -> Parts:
+        return (ROOTFS[1:], *path)
+
+    def _list(self, path: Parts, *, with_children: bool) -> tuple[Entry, list[Entry]]:
+        wanted, itself, children, rest = _in_snapshot(path), list[Entry](), list[Entry](), b""
+
+        def parse(data: bytes) -> None:
+            nonlocal rest
+            *lines, rest = (rest + data).split(b"\n")
+            for node in map(json.loads, lines):
+                if node.get("path") == wanted:
+                    itself.append(_entry(node))
+                elif with_children and posixpath.dirname(node.get("path", "")) == wanted:
+                    children.append(_entry(node))
+            if len(children) > browser.MAX_ENTRIES:
+                raise browser.too_many_error(path)
+
+        if "\ufffd" in wanted.encode(errors="surrogateescape").decode(errors="replace"):
+            raise BackupError("restic cannot select a name that is not UTF-8: download its directory")
+        arguments = ["ls", "--no-lock", "--json", self._stored.backup.snapshot, wanted]
+        call = Call(f"list '{browser.shown(path)}'", arguments, consume=parse, timeout=QUERY_TIMEOUT)
+        self._stored.repository.run(call)
+        if not itself:
+            raise browser.missing_error(path)
+        return itself[0], children
+
+
+def _in_snapshot(path: Parts) -> str:
+    return "/".join((ROOTFS, *path))
+
+
+def _entry(node: dict[str, Any]) -> Entry:
+    kind, mtime = _TYPES.get(node["type"], browser.OTHER), None
+    with suppress(ValueError, KeyError, OverflowError):
+        mtime = int(datetime.fromisoformat(node["mtime"]).timestamp())
+    return Entry(node["name"], kind, node.get("size", 0) if kind == browser.FILE else None, mtime)

@@ -1,0 +1,123 @@
+"""Serves the files of one VM's backup to `vm.VmBrowser`, one request at a time, until it is idle.
+
+It runs in a transient unit with mounts of its own, so its exit removes everything. SIGALRM is its watchdog.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import socket
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from quorate.backup.errors import BackupError
+from quorate.backup.files.browser import Parts
+from quorate.backup.files.disk_images import FAILURE_FILE, attach_images
+from quorate.backup.files.guestfs import Appliance
+from quorate.backup.files.vm import IDLE_SECONDS, REPLY_SECONDS, STALL_SECONDS, runtime_directory
+from quorate.backup.files.vm_file_systems import FileSystems
+from quorate.backup.restic.segments import parse_manifest
+from quorate.backup.restic.store import StoredBackup
+from quorate.backup.vm.config import CONFIG_FILE
+from quorate.base.errors import QuorateError
+from quorate.base.settings import Settings
+from quorate.config.guest import GuestFile, is_true
+from quorate.config.lines import decode
+from quorate.guests.qemu.config.drives import DRIVES
+from quorate.node.host import Host
+from quorate.storage.storages import Storages
+from quorate.storage.transfer.streams import write_all
+
+CACHE: Final = "/var/cache/pve-manager/guestfs"
+"""libguestfs builds its appliance there, from the node's packages."""
+FAILED_SECONDS: Final = 15
+"""For how long a helper that could not start reports why."""
+_CHUNK: Final = 1 << 20
+_MAX_REQUEST: Final = 1 << 16
+
+
+def main(identity: str, storage: str, name: str) -> None:
+    directory = Path(runtime_directory(identity))
+    with socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(str(draft := directory / "draft"))
+        listener.listen()
+        draft.rename(directory / "socket")
+        signal.alarm(STALL_SECONDS)
+        source: FileSystems | str
+        try:
+            source = _open(directory, storage, name)
+        except (QuorateError, OSError) as err:
+            source = str(err)
+        while True:
+            signal.alarm(0)
+            listener.settimeout(FAILED_SECONDS if isinstance(source, str) else IDLE_SECONDS)
+            try:
+                connection, _ = listener.accept()
+            except TimeoutError:
+                return
+            signal.alarm(STALL_SECONDS)
+            # A client may have given up
+            with connection, suppress(OSError, ValueError):
+                connection.settimeout(REPLY_SECONDS)
+                reply = _serve(source, connection)
+                if has_failed := (directory / FAILURE_FILE).exists():
+                    reply = {
+                        "error": "a part of the backup is unreadable: try again, then 'pvesm verify-backup'"
+                    }
+                connection.sendall(json.dumps(reply).encode())
+                if has_failed or isinstance(source, str):  # the next request starts afresh
+                    return
+
+
+def _open(directory: Path, storage: str, name: str) -> FileSystems:
+    repository = Storages(Host(settings=Settings())).repository(storage)
+    stored = StoredBackup(repository, repository.find(name))
+    tables = {key: table for key, table in parse_manifest(stored.meta).tables.items() if key in DRIVES}
+    if not tables:
+        raise BackupError("the backup contains no disks")
+    config = GuestFile(decode(stored.file(CONFIG_FILE))).current.values
+    images = attach_images(stored, tables, directory)
+    Path(CACHE).mkdir(parents=True, exist_ok=True)
+    return FileSystems(Appliance(images, Path(CACHE), use_kvm=is_true(config.get("kvm", "1"))), list(tables))
+
+
+def _serve(source: FileSystems | str, connection: socket.socket) -> dict[str, object]:
+    line, fds, _, _ = socket.recv_fds(connection, _MAX_REQUEST, 1)
+    try:
+        action, parts = json.loads(line)
+        if isinstance(source, str):
+            return {"error": source}
+        if fds:
+            _download(source, tuple(parts), fds[0])
+            return {"result": None}
+        return {"result": (source.entries if action == "entries" else source.entry)(tuple(parts))}
+    except BackupError as err:
+        return {"error": str(err)}
+    finally:
+        for fd in fds:
+            os.close(fd)
+
+
+def _download(source: FileSystems, path: Parts, target: int) -> None:
+    """Pass the data through a pipe of our own, to see its progress."""
+    reader, writer = os.pipe()
+    with ThreadPoolExecutor(1) as pool:
+        done = pool.submit(source.write, path, writer)
+        done.add_done_callback(lambda _: os.close(writer))
+        try:
+            while data := os.read(reader, _CHUNK):
+                signal.alarm(STALL_SECONDS)
+                write_all(target, data)
+        finally:
+            os.close(reader)
+        done.result()
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
+    os._exit(0)  # systemd kills the rest
