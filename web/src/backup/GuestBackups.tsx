@@ -20,6 +20,7 @@ import { CheckField, ChoiceField, TextField } from "../shared/fields";
 import { FormDialog } from "../shared/FormDialog";
 import { Columns } from "../shared/forms/layout";
 import { StorageField } from "../shared/forms/pickers";
+import { LastRestoreTest } from "./RestoreTest";
 import { storageOf, useArchiveActions } from "./useArchiveActions";
 import { useGuestArchives } from "./useGuestArchives";
 
@@ -59,6 +60,7 @@ export default function GuestBackups({ guest }: { guest: Resource }): ReactEleme
         ]}
         actions={(row) => actions(row.node, row)}
       />
+      <LastRestoreTest node={guest.node ?? ""} vmid={String(guest.vmid)} />
       {isAsked && <BackupDialog guest={guest} onClose={() => setAsked(false)} />}
     </>
   );

@@ -24,6 +24,10 @@ const EXAMPLES = [
   { value: "*/4:00", label: "Every four hours" },
   { value: "monthly", label: "On the first of each month" },
 ];
+const TEST_EXAMPLES = [
+  { value: "sun 06:00", label: "Every Sunday" },
+  { value: "sat *-1..7 12:00", label: "On the first Saturday of each month" },
+];
 const SELECTIONS = [["all", "All, also future ones"], ["listed", "The selected ones"], ["pool", "Those of a pool"]] as const;
 /** More check boxes are of no use: the filter finds the others. */
 const MAX_OFFERED = 100;
@@ -34,7 +38,9 @@ export function JobDialog({ stored, live, onClose }: { stored: Job | undefined; 
   const [typed, setForm] = useState(() => jobForm(stored));
   const [filter, setFilter] = useState("");
   const update = (changes: Partial<JobForm>): void => setForm((old) => ({ ...old, ...changes }));
-  const storages = (usePolled("/storage", {}).data ?? [])
+  const defined = usePolled("/storage", {}).data ?? [];
+  const forDisks = defined.filter(({ content }) => listOf(content).some((kind) => kind === "images" || kind === "rootdir")).map(({ storage }) => storage);
+  const storages = defined
     .filter(({ storage, content }) => listOf(content).includes("backup") && rights.on(`/storage/${storage}`, "Datastore.Allocate"))
     .map(({ storage }) => storage);
   const form = stored ? typed : { ...typed, storage: typed.storage || (storages[0] ?? "") };
@@ -49,7 +55,7 @@ export function JobDialog({ stored, live, onClose }: { stored: Job | undefined; 
       failureTitle="The job could not be saved"
       size="medium"
       canSubmit={form.schedule.trim() !== "" && hasSelection && Object.keys(retentionFaults(form.retention)).length === 0}
-      fields={["schedule", "storage", "comment", "notes-template", "bwlimit"]}
+      fields={["schedule", "storage", "comment", "notes-template", "bwlimit", "restore-test", "restore-test-storage"]}
       onSubmit={async () => {
         const parameters = jobParameters(form, stored);
         if (!stored) await change("POST", "/cluster/backup", parameters as ParametersOf<"POST", "/cluster/backup">);
@@ -91,6 +97,26 @@ export function JobDialog({ stored, live, onClose }: { stored: Job | undefined; 
             </div>
           )}
           <RetentionFields value={form.retention} onChange={(retention) => update({ retention })} hint="Without a number, the storage's rules apply; without those, all are kept." />
+          <Columns>
+            <TextField
+              label="Restore tests"
+              value={form.restoreTest}
+              onChange={(restoreTest) => update({ restoreTest })}
+              suggestions={TEST_EXAMPLES}
+              placeholder="Never"
+              hint="When to restore and boot each guest's newest backup."
+              fault={faults["restore-test"]}
+            />
+            {form.restoreTest.trim() !== "" && (
+              <ChoiceField
+                label="Restore onto"
+                value={form.restoreTestStorage}
+                onChange={(restoreTestStorage) => update({ restoreTestStorage })}
+                choices={[["", "The guest's own"], ...forDisks.map((name) => [name, name] as const)]}
+                fault={faults["restore-test-storage"]}
+              />
+            )}
+          </Columns>
           <TextField label="Comment" value={form.comment} onChange={(comment) => update({ comment })} fault={faults["comment"]} />
           {current()?.username === "root@pam" && (
             <CheckField

@@ -18,11 +18,13 @@ import type { RowAction } from "../shared/RowMenu";
 import { useFocusBack } from "../shared/useFocusBack";
 import { useSubmit } from "../shared/useSubmit";
 import "./backup.css";
+import { FilesDialog } from "./FilesDialog";
 import { RestoreDialog, type ArchiveProps } from "./RestoreDialog";
+import { RestoreTestDialog } from "./RestoreTest";
 
 /** How long the dialog waits for a removal, so that it can show a failure itself. */
 const REMOVE_SECONDS = 5;
-const DIALOGS = { Restore: RestoreDialog, "Show configuration": ConfigDialog, "Edit notes and protection": NotesDialog, Remove: RemoveDialog };
+const DIALOGS = { Restore: RestoreDialog, "Browse files": FilesDialog, "Test restore": RestoreTestDialog, "Show configuration": ConfigDialog, "Edit notes and protection": NotesDialog, Remove: RemoveDialog };
 
 export function useArchiveActions(onChange: () => void): { actions: (node: string, archive: Volume) => RowAction[]; dialog: ReactElement } {
   const rights = useRights();
@@ -40,6 +42,8 @@ export function useArchiveActions(onChange: () => void): { actions: (node: strin
     const startVerify = async (): Promise<void> => tasks.open(await change("POST", "/nodes/{node}/vzdump/verify", { node, volume: archive.volid }));
     return [
       ...(isGuest && (mayBackUp || mayCreate) ? [ask("Restore")] : []),
+      ...(archive.format === "restic" && mayBackUp ? [ask("Browse files")] : []),
+      ...(isGuest && mayBackUp && rights.on(`/vms/${archive.vmid ?? ""}`, "VM.Allocate") ? [ask("Test restore")] : []),
       ...(isGuest && mayBackUp ? [ask("Show configuration")] : []),
       { title: "Verify", onClick: () => void verify.run(startVerify) },
       ask("Edit notes and protection"),

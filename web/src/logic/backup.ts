@@ -42,6 +42,9 @@ export interface JobForm {
   isEnabled: boolean;
   repeatsMissed: boolean;
   hasClusterConfig: boolean;
+  /** A schedule; empty: never. */
+  restoreTest: string;
+  restoreTestStorage: string;
 }
 
 const NEW_JOB: Job = { id: "", schedule: "02:00", all: 1, compress: "zstd", "notes-template": "{{guestname}}", "cluster-config": 0 };
@@ -101,6 +104,8 @@ export function jobForm(job: Job = NEW_JOB): JobForm {
     isEnabled: text(job["enabled"]) !== "0",
     repeatsMissed: text(job["repeat-missed"]) === "1",
     hasClusterConfig: text(job["cluster-config"]) === "1",
+    restoreTest: text(job["restore-test"]),
+    restoreTestStorage: text(job["restore-test-storage"]),
   };
 }
 
@@ -123,6 +128,8 @@ function optionsOf(form: JobForm): Record<string, string> {
     enabled: form.isEnabled ? "1" : "0",
     "repeat-missed": form.repeatsMissed ? "1" : "",
     "cluster-config": form.hasClusterConfig ? "1" : "",
+    "restore-test": form.restoreTest.trim(),
+    "restore-test-storage": form.restoreTest.trim() && form.restoreTestStorage,
   };
 }
 
@@ -140,7 +147,7 @@ const SCHEDULING = new Set(["id", "type", "schedule", "starttime", "dow", "enabl
 export function runParameters(job: Job): Record<string, unknown> {
   const flat = (value: unknown): unknown =>
     typeof value === "object" && value !== null && !Array.isArray(value) ? Object.entries(value).map(([key, part]) => `${key}=${text(part)}`).join(",") : value;
-  return Object.fromEntries(Object.entries(job).flatMap(([key, value]) => (SCHEDULING.has(key) ? [] : [[key, flat(value)]])));
+  return Object.fromEntries(Object.entries(job).flatMap(([key, value]) => (SCHEDULING.has(key) || key.startsWith("restore-test") ? [] : [[key, flat(value)]])));
 }
 
 /** The nodes on which a run of the job has something to do. */

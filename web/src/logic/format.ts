@@ -118,6 +118,7 @@ const PRESENT: Readonly<Record<string, string>> = {
   move_volume: "Move disk of container",
   vzdump: "Backup",
   verifybackup: "Verify backup",
+  restoretest: "Restore test",
   maintenance: "Repository maintenance",
   prunebackups: "Prune backups",
   haprotect: "Protect guest",

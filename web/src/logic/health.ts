@@ -16,6 +16,7 @@ type Pages = readonly (readonly [codes: RegExp, tab: string, label: string])[];
 
 const GUEST_PAGES: Pages = [
   [/^BACKUP_(FAILED|OVERDUE|NONE|UNAVAILABLE|INTERRUPTED)$/, "backups", "backups"],
+  [/^RESTORE_TEST_/, "backups", "backups"],
   [/^REPLICA/, "replication", "replication"],
   [/^FIREWALL_/, "firewall", "firewall"],
   [/^(VM_|PASSTHROUGH_)/, "hardware", "hardware"],
@@ -40,7 +41,7 @@ const DATACENTER_PAGES: Pages = [
   [/QUORUM|MAJORITY|QDEVICE|_LINK$|SPLIT|^UNFINISHED_|^NODE_OFFLINE$/, "cluster", "cluster"],
   [/^HA_/, "ha", "HA"],
   [/^MAPPING_/, "mappings", "mappings"],
-  [/^(STORAGE_|STUCK_MOUNT)/, "storage", "storages"],
+  [/^(STORAGE_|STUCK_MOUNT|REPOSITORY_)/, "storage", "storages"],
 ];
 
 export function guestsBySubject(resources: readonly Resource[]): Guests {

@@ -7,6 +7,7 @@ import { usePolled } from "../api/hooks";
 import type { Live } from "../api/live";
 import type { ResultOf } from "../api/operations";
 import { useRights } from "../api/rights";
+import { Maintenance } from "../backup/Maintenance";
 import { Warnings } from "../ha/HaState";
 import { FindingsOf } from "../health/Findings";
 import { bytes, percent } from "../logic/format";
@@ -60,6 +61,7 @@ export function StorageSummary({ node, status, live, onChange }: { node: string;
           ))}
         </DescriptionList>
       </Section>
+      {status.type === "restic" && <Maintenance node={node} storage={storage} />}
       <div className="q-buttons">
         <ChoiceField label="Graph over the last" value={frame} onChange={setFrame} choices={FRAMES} />
       </div>

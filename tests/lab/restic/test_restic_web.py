@@ -1,0 +1,80 @@
+"""A repository in the browser: adding it, getting a file back, a restore test, and the maintenance."""
+
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import expect
+
+from lab.cluster import wait_api
+from tests.lab.containers.support_running_containers import Ct
+from tests.lab.ha.support_health import sh
+from tests.lab.restic.support_restic import PACKAGES, bootable_vm, prepare_restic_node
+from tests.real.web.web_forms import fill, open_dialog, submit, table_row
+from tests.support.web import guest_tasks as shared
+from tests.support.web.guest_tasks import TASK_MS, look_at
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
+
+browser, log_in = shared.browser, shared.log_in  # fixtures
+
+
+@pytest.fixture(scope="module")
+def lab(laboratories):
+    with laboratories.lab(nodes=1, packages=PACKAGES) as lab:
+        prepare_restic_node(node := lab.node("n1"))
+        wait_api(node)
+        yield lab
+
+
+def test_file_is_downloaded_from_a_new_repository(lab, log_in):
+    (node,), person = lab.nodes, log_in("root", "datacenter/storage")
+    page = person.page
+    dialog = open_dialog(page, "Add storage")
+    fill(dialog, {"Type": ["restic"], "Name": "new", "Repository": "/srv/new"})
+    dialog.get_by_label("Repository password").fill("typed here")
+    look_at(person, "restic-storage")
+    submit(dialog, "Add")
+    Ct(node, 200).create("--start", "1").sh(
+        "mkdir /data; echo saved > '/data/<b>a&b.txt'; ln -s /etc /data/link"
+    )
+    sh(node, "vzdump 200 --storage new")
+
+    person.go("guest/lxc/200/backups")
+    person.choose(table_row(page, "Backups", "new"), "Browse files")
+    dialog.get_by_role("button", name="data/").click()
+    expect(table_row(page, "Files", "<b>a&b.txt")).to_contain_text("6 B")
+    look_at(person, "restic-files")
+    with page.expect_download() as download:
+        dialog.get_by_role("link", name="Download: <b>a&b.txt").click()
+    assert Path(download.value.path()).read_text() == "saved\n"
+    page.keyboard.press("Escape")
+
+    person.go("storage/n1/new/summary")
+    page.get_by_role("button", name="Verify all data").click()
+    expect(dialog).to_contain_text("TASK OK", timeout=TASK_MS)
+    page.keyboard.press("Escape")
+    expect(page.get_by_role("region", name="Maintenance")).to_contain_text("found intact")
+    look_at(person, "restic-maintenance")
+
+
+def test_restore_test_shows_its_result_and_joins_a_job(lab, log_in):
+    (node,) = lab.nodes
+    bootable_vm(node, 100)
+    sh(node, "vzdump 100 --storage repo")
+    person = log_in("root", "guest/qemu/100/backups")
+    page, dialog = person.page, person.page.get_by_role("dialog")
+    person.choose(table_row(page, "Backups", "repo"), "Test restore")
+    dialog.get_by_role("button", name="Test", exact=True).click()
+    expect(dialog).to_contain_text("TASK OK", timeout=TASK_MS)
+    page.keyboard.press("Escape")
+    result = page.get_by_role("region", name="Last restore test")
+    expect(result).to_contain_text("Passed at")
+    expect(result.get_by_alt_text("The screen")).to_have_js_property("naturalWidth", 720)
+    look_at(person, "restic-restore-test")
+
+    person.go("datacenter/backup")
+    fill(open_dialog(page, "Add job"), {"Schedule": "2099-01-01", "Restore tests": "2099-01-02"})
+    fill(dialog, {"Restore onto": ["local"]})
+    look_at(person, "restic-job")
+    submit(dialog, "Add")
+    assert "\trestore-test 2099-01-02\n\trestore-test-storage local\n" in node.read_file("/etc/pve/jobs.cfg")

@@ -1,0 +1,61 @@
+/* Starting a restore test, and the result of a guest's last one. */
+
+import { useState, type ReactElement } from "react";
+
+import { change } from "../api/client";
+import { usePolled } from "../api/hooks";
+import { useTasks } from "../app/tasksContext";
+import { Signed } from "../health/Sign";
+import { time } from "../logic/format";
+import { volumeName } from "../logic/storageFiles";
+import { Failure } from "../shared/Failure";
+import { FormDialog } from "../shared/FormDialog";
+import { StorageField } from "../shared/forms/pickers";
+import { Section } from "../shared/Section";
+import type { ArchiveProps } from "./RestoreDialog";
+
+export function RestoreTestDialog({ node, archive, onClose }: ArchiveProps): ReactElement {
+  const tasks = useTasks();
+  const [storage, setStorage] = useState("");
+  return (
+    <FormDialog
+      title="Test restore"
+      description={volumeName(archive.volid)}
+      submitLabel="Test"
+      canSubmit={storage !== ""}
+      fields={["storage"]}
+      onSubmit={async () => {
+        tasks.open(await change("POST", "/nodes/{node}/vzdump/restore-test", { node, volume: archive.volid, storage }));
+        return undefined;
+      }}
+      onClose={onClose}
+    >
+      {(faults) => (
+        <StorageField
+          node={node}
+          content={archive.subtype === "lxc" ? "rootdir" : "images"}
+          label="Storage"
+          hint={`A temporary copy is restored there, started on ${node} without network, and removed. The guest itself is not touched.`}
+          value={storage}
+          onChange={setStorage}
+          fault={faults["storage"]}
+        />
+      )}
+    </FormDialog>
+  );
+}
+
+export function LastRestoreTest({ node, vmid }: { node: string; vmid: string }): ReactElement | null {
+  const { data, failure } = usePolled("/nodes/{node}/vzdump/restore-test/{vmid}", { node, vmid }, 30, ["tasks"]);
+  if (!data?.time) return <Failure failure={failure} title="The last restore test could not be read" />;
+  const picture = `/api2/png/nodes/${encodeURIComponent(data.node ?? "")}/vzdump/restore-test/${vmid}/screenshot`;
+  return (
+    <Section title="Last restore test">
+      <Signed state={data.passed ? "ok" : "error"}>
+        {data.passed ? `Passed at ${time(data.time)}, after ${data.seconds ?? 0} s` : `Failed at ${time(data.time)}`}: {data.text}
+        <div className="q-subtle q-message">{data.volid}</div>
+      </Signed>
+      {Boolean(data.screenshot) && <img key={data.time} className="q-backup-screen" src={`${picture}?_dc=${data.time}`} alt="The screen at the end of the test" />}
+    </Section>
+  );
+}
