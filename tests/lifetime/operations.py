@@ -14,6 +14,11 @@ ROM = "/usr/share/qemu/halt.rom"
 TEMPLATE = "local:vztmpl/busybox.tar.zst"
 SCHEDULES = {"manual": "yearly", "often": "*:*:0/30", "seldom": "*/3"}
 MAX_GUESTS = 5
+LAST_BACKUP = {
+    "shared": "$(ls /mnt/shared/dump/vzdump-*-$id-*.zst | tail -1)",
+    "repo": "$(pvesm list repo --vmid $id | awk 'END {print $1}')",
+}
+"""By the storage for backups."""
 _VM = f"--kvm 0 --memory 32 --vga none --scsihw virtio-scsi-pci --startup down=1 --args '-bios {ROM}'"
 
 
@@ -171,19 +176,32 @@ def _destroyed(world, seen, sure):
         world.purged.add(seen.vmid)
 
 
-def _backed_up(world, seen, sure, _mode):
-    earlier = [] if sure else world.backups.get(seen.vmid, [])
-    world.backups[seen.vmid] = world.guests[seen.vmid].states + earlier
+def _backups(_world, seen):
+    modes = ["snapshot", "suspend", *["stop"] * (not seen.requested and not (seen.is_vm and seen.process))]
+    return [(mode, target) for mode in modes for target in LAST_BACKUP]
 
 
-def _restore(seen, storage):
-    archive = "$(ls /mnt/shared/dump/vzdump-*-$id-*.zst | tail -1)"
+def _back_up(_seen, mode, target="shared"):
+    return f"vzdump $id --storage {target} --mode {mode} --compress zstd --prune-backups keep-last=1"
+
+
+def _backed_up(world, seen, sure, _mode, target="shared"):
+    earlier = [] if sure else world.backups.get((seen.vmid, target), [])
+    world.backups[seen.vmid, target] = world.guests[seen.vmid].states + earlier
+
+
+def _saved_on(world, seen):
+    return [target for target in LAST_BACKUP if (seen.vmid, target) in world.backups]
+
+
+def _restore(seen, storage, target="shared"):
+    archive = LAST_BACKUP[target]
     command = f"qmrestore {archive} $id" if seen.is_vm else f"pct restore $id {archive}"
     return f"{command} --force 1 --storage {storage}"
 
 
-def _restored(world, seen, sure, _storage):
-    world.guests[seen.vmid].replace(world.backups[seen.vmid], sure=sure)
+def _restored(world, seen, sure, _storage, target="shared"):
+    world.guests[seen.vmid].replace(world.backups[seen.vmid, target], sure=sure)
 
 
 def _others(world, seen):
@@ -299,23 +317,20 @@ OPERATIONS = {
         _destroyed,
         is_task=True,
     ),
-    "backup": Operation(
+    "backup": Operation(5, _backups, _back_up, _backed_up, is_task=True),
+    "test-restore": Operation(
         3,
-        lambda world, seen: [
-            ("snapshot",),
-            ("suspend",),
-            *[("stop",)] * (not seen.requested and not (seen.is_vm and seen.process)),
-        ],
-        _script("vzdump $id --storage shared --mode {} --compress zstd --prune-backups keep-last=1"),
-        _backed_up,
+        lambda world, seen: [(target,) for target in _saved_on(world, seen)],
+        lambda seen, target: f"pvesm test-restore {LAST_BACKUP[target]} --timeout 2",  # the VMs never boot
         is_task=True,
     ),
     "restore": Operation(
         12,
         lambda world, seen: [
-            (each,)
+            (each, target)
             for each in storages_for(world, seen.vmid)
-            if seen.vmid in world.backups and not seen.process and _suits_job(seen, each)
+            for target in _saved_on(world, seen)
+            if not seen.process and _suits_job(seen, each)
         ],
         _restore,
         _restored,

@@ -13,6 +13,7 @@ from lab.nodes.bmc import add_fence_devices
 from lab.storage.shared import share
 from tests.lab.ceph.support_ceph import wait_clean
 from tests.lab.containers.support_running_containers import upload_template
+from tests.lab.restic.support_restic import PACKAGES
 from tests.lab.storage.support_lvm import speed_up
 from tests.lifetime import node_agent
 from tests.lifetime.operations import ROM, TEMPLATE
@@ -43,6 +44,11 @@ _DEFINITIONS = {
     "zfs": "zfspool zfs --pool tank --sparse 1 --content images,rootdir",
     "shared": "dir shared --path /mnt/shared --shared 1 --content images,rootdir,backup",
 }
+_ADD_REPOSITORY = (
+    "! pvesm help add | grep -q restic || pvesm add restic repo --repository /mnt/shared/repo --shared 1"
+    " --password lifetime --password-saved 1 --maintenance 2099-01-01"
+)
+"""The clone of ``--source`` may be older than that storage type."""
 _ATTICS = {
     "btrfs": "btrfs attic --path /mnt/btrfs/attic --is_mountpoint /mnt/btrfs --content images,rootdir",
     "zfs": "zfspool attic --pool tank/attic --content images,rootdir",
@@ -98,7 +104,9 @@ def prepared_lab(kernel, *, ceph=False, **options):
             stack.enter_context(tempfile.TemporaryDirectory(prefix="quorate-life-", dir="/var/tmp"))
         )
         mounts = stack.enter_context(ExitStack())
-        lab = stack.enter_context(Lab(nodes=3, kernel=kernel, zfs=kernel == "qemu", ceph=ceph, **options))
+        lab = stack.enter_context(
+            Lab(nodes=3, kernel=kernel, zfs=kernel == "qemu", ceph=ceph, packages=PACKAGES, **options)
+        )
         for node in lab.nodes if kernel == "uml" else ():
             speed_up(node)
             sh(node, "mkdir -p /etc/systemd/system/corosync.service.d")
@@ -127,6 +135,7 @@ def prepared_lab(kernel, *, ceph=False, **options):
         names = dict.fromkeys([*storages, "shared"])  # that one also holds the backups
         definitions = [table[name] for table in tables for name in names if name in table]
         sh(lab.nodes[0], "; ".join(f"pvesm add {definition}" for definition in definitions))
+        sh(lab.nodes[0], _ADD_REPOSITORY)
         add_fence_devices(lab.record, lab.nodes[0])
         yield lab
 

@@ -17,7 +17,7 @@ class World:
     view: View = None
     guests: dict = field(default_factory=dict)
     backups: dict = field(default_factory=dict)
-    """The possible states of each ID's last backup."""
+    """The possible states of the last backup, by ID and storage."""
     doomed: set = field(default_factory=set)
     """Guests whose creation or destruction is incomplete."""
     abandoned: set = field(default_factory=set)

@@ -3,6 +3,7 @@
 import pytest
 
 from tests.lifetime.admin import BLOCK_STORAGES
+from tests.lifetime.operations import storages_for
 from tests.lifetime.run import ARTIFACTS, random_steps, run, summarize
 from tests.lifetime.steps import parse_steps
 from tests.support.seeds import seed_of_run
@@ -26,12 +27,38 @@ write 100 scsi0
 replicate 100
 backup 100 snapshot
 """
+STEPS_WITH_REPOSITORY = """
+create {id} n1 {storage}
+start {id}
+write {id} {key}
+backup {id} snapshot repo
+write {id} {key}
+backup {id} snapshot repo
+write {id} {key}
+stop {id}
+restore {id} {storage} repo
+start {id}
+"""
 
 
-def violations(kernel, seed, *, steps=STEPS, ceph=False):
+def steps_with_repository(player):
+    """Few random runs would restore an incremental backup of a guest on their block storage."""
+    storage = next((each for each in BLOCK_STORAGES if each in player.world.storages), "btrfs")
+    for vmid, key in (("100", "scsi0"), ("200", "rootfs")):
+        if storage in storages_for(player.world, vmid):
+            yield from parse_steps(STEPS_WITH_REPOSITORY.format(id=vmid, key=key, storage=storage))
+    assert not player.failed
+
+
+def violations(kernel, seed, *, steps=STEPS, ceph=False, first=steps_with_repository):
     directory = ARTIFACTS / f"test-{'ceph' if ceph else kernel}-{seed}"
     print(f"./dev lifetime --kernel {kernel} --seed {seed}" + " --ceph" * ceph)
-    player = run(lambda player: random_steps(player, seed, count=steps), directory, kernel, ceph=ceph)
+
+    def all_steps(player):
+        yield from first(player)
+        yield from random_steps(player, seed, count=steps)
+
+    player = run(all_steps, directory, kernel, ceph=ceph)
     summarize(player, directory)
     assert player.succeeded["write"]
     assert player.succeeded["(disks read)"]
@@ -43,7 +70,8 @@ def violations(kernel, seed, *, steps=STEPS, ceph=False):
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("number", [1, 2, 3])
 def test_random_admin_breaks_no_rule(number):
-    assert violations("shared", seed_of_run(0) + number) == []
+    first = steps_with_repository if number == 1 else lambda _: ()
+    assert violations("shared", seed_of_run(0) + number, first=first) == []
 
 
 @pytest.mark.long
