@@ -5,24 +5,13 @@ CPU time is that of the node's whole cgroup, so it includes QEMU, the compressor
 
 from __future__ import annotations
 
-import contextlib
-import tempfile
-from concurrent.futures import ThreadPoolExecutor, wait
-from pathlib import Path
-from typing import NamedTuple
-
 from bench import lines
+from bench.costs import costed_node
 from bench.measure import Figures, Report
-from lab import Lab
-from lab.cluster import wait_mounted
 
-SAMPLE_SECONDS = 0.1
-SECONDS = 1800.0
 COPIES = 3
 """Of the node's /usr in the guest's file system: about 2 GiB of real data."""
 _CREATE = """
-mkdir -p /etc/pve/nodes/n1/qemu-server
-pvesm add dir bench --path /srv/bench --content images
 qm create 100 --kvm 0 --memory 32 --freeze 1 --scsihw virtio-scsi-pci {disks}
 qm create 101 --kvm 0 --memory 32 --freeze 1 --virtio0 bench:1024,format=raw
 qm create 102 --kvm 0 --memory 32 --virtio0 bench:0.004,format=raw
@@ -37,31 +26,10 @@ _RESTORE = "qmrestore /srv/a.zst 200 --storage bench"
 _CLEAN = "qm destroy 200; rm -f /srv/a.* /srv/b.*"
 
 
-class _Cost(NamedTuple):
-    cpu_seconds: float
-    megabytes: float
-    """The highest resident size that any Python process reached."""
-
-
 def backup(figures: Figures, rounds: int, report: Report) -> None:
     """Measure on one node, whose host needs 10 GiB of free disk space."""
-    with tempfile.TemporaryDirectory(dir="/var/tmp") as data, Lab(nodes=1, daemons=False) as lab:
-        (node,) = lab.nodes
-        node.mount(Path(data), "/srv")  # a real file system instead of the node's overlay
-        node.systemctl("unmask", "pve-cluster")
-        node.systemctl("start", "pve-cluster")
-        wait_mounted(node)
-        cgroup = lab.record.cgroup / node.name
-
-        def cost(script: str) -> _Cost:
-            before, peak = _cpu_seconds(cgroup), 0.0
-            with ThreadPoolExecutor(1) as pool:
-                done = pool.submit(node.run, ["sh", "-ec", script], timeout=SECONDS)
-                while not wait([done], SAMPLE_SECONDS).done:
-                    peak = max(peak, _peak_megabytes(cgroup))
-            done.result()
-            return _Cost(_cpu_seconds(cgroup) - before, peak)
-
+    with costed_node() as node:
+        cost = node.cost
         cost(_CREATE.format(disks=" ".join(f"--scsi{n} bench:2,format=raw" for n in range(COPIES))))
         for line, script in ((lines.EMPTY_BACKUP, _BACK_UP.format(102)), (lines.EMPTY_RESTORE, _RESTORE)):
             seconds = cost(script).cpu_seconds
@@ -88,19 +56,3 @@ def backup(figures: Figures, rounds: int, report: Report) -> None:
         figures.add_value(lines.SPARSE_BACKUP, saved.cpu_seconds)
         figures.add_value(lines.SPARSE_RESTORE, restored.cpu_seconds)
         figures.add_value(lines.SPARSE_MEMORY, max(saved.megabytes, restored.megabytes))
-
-
-def _cpu_seconds(cgroup: Path) -> float:
-    fields = dict(line.split() for line in (cgroup / "cpu.stat").read_text().splitlines())
-    return int(fields["usage_usec"]) / 1e6
-
-
-def _peak_megabytes(cgroup: Path) -> float:
-    peak = 0
-    for processes in cgroup.rglob("cgroup.procs"):
-        with contextlib.suppress(OSError):  # the process or its cgroup is gone
-            for pid in processes.read_text().split() if "pve-cluster" not in str(processes) else ():
-                if "python" in Path(f"/proc/{pid}/exe").readlink().name:
-                    status = Path(f"/proc/{pid}/status").read_text()
-                    peak = max(peak, int((status.partition("VmHWM:")[2].split() or ["0"])[0]))
-    return peak * 1024 / 1e6

@@ -125,6 +125,27 @@ BACKUPS = (
     *(ZSTD, BACKUP, UNZSTD, RESTORE, BACKUP_MEMORY, EMPTY_BACKUP, EMPTY_RESTORE),
     *(SPARSE_BACKUP, SPARSE_RESTORE, SPARSE_MEMORY),
 )
+RESTIC_ALONE = Line("restic backup, CPU", "s", None)
+RESTIC_FIRST = Line("first vzdump, CPU", "s", Goal(1.3, Basis.LINE, line=RESTIC_ALONE.name))
+RESTIC_FIRST_READ = Line("first vzdump, read", "MiB", None)
+RESTIC_FIRST_STORED = Line("first vzdump, stored", "MiB", None)
+RESTIC_CHANGED = Line("1 % changed, CPU", "s", Goal(0.1, Basis.LINE, line=RESTIC_FIRST.name))
+RESTIC_CHANGED_READ = Line("1 % changed, read", "MiB", Goal(0.1, Basis.LINE, line=RESTIC_FIRST_READ.name))
+RESTIC_CHANGED_STORED = Line(
+    "1 % changed, stored", "MiB", Goal(0.1, Basis.LINE, line=RESTIC_FIRST_STORED.name)
+)
+RESTIC_RESTORE_ALONE = Line("restic restore, CPU", "s", None)
+RESTIC_RESTORE = Line("its qmrestore, CPU", "s", Goal(1.3, Basis.LINE, line=RESTIC_RESTORE_ALONE.name))
+RESTIC_UNCHANGED = Line("unchanged, per GiB", "ms", Goal(50), scale=1e3)
+RESTIC_FIXED = Line("unchanged 32 MiB, CPU", "s", None)
+RESTIC_HOLES = Line("the same in 1 TiB", "s", None)
+RESTIC_WORKER = Line("vzdump worker, RSS", "MB", Goal(200))
+RESTIC_MEMORY = Line("restic, RSS", "MB", None)
+RESTIC = (
+    *(RESTIC_ALONE, RESTIC_FIRST, RESTIC_FIRST_READ, RESTIC_FIRST_STORED),
+    *(RESTIC_CHANGED, RESTIC_CHANGED_READ, RESTIC_CHANGED_STORED, RESTIC_RESTORE_ALONE, RESTIC_RESTORE),
+    *(RESTIC_UNCHANGED, RESTIC_FIXED, RESTIC_HOLES, RESTIC_WORKER, RESTIC_MEMORY),
+)
 LXC_START = Line("lxc-start alone", "ms", None, scale=1e3)
 PCT_START = Line("pct start adds", "ms", Goal(2, Basis.LINE, line=LXC_START.name), scale=1e3)
 PCT_START_CPU = Line("pct start adds, CPU", "ms", None, scale=1e3)
@@ -310,6 +331,7 @@ ONCE = (
     *COMMANDS,
     *(HEALTH_IDLE, HEALTH_BUSY, HEALTH_VERDICT),
     *BACKUPS,
+    *RESTIC,
     *PCT,
     *FIREWALL,
     *(line for group in UPLOADS.values() for line in group),

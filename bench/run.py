@@ -29,6 +29,7 @@ from bench.pct import pct
 from bench.priorities import place, prefer
 from bench.qm import qm
 from bench.replication import replication
+from bench.restic import restic
 from bench.storage import storage
 from bench.table import as_json, render, render_alone, render_markdown, render_spent
 from bench.token import token
@@ -66,6 +67,7 @@ def run(arguments: argparse.Namespace) -> int:
         "firewall",
         "upload",
         "backup",
+        "restic",
         "replication",
     }:
         with measured_cluster(arguments.nodes) if own else nullcontext(Lab.open(arguments.lab)) as lab:
@@ -86,6 +88,8 @@ def run(arguments: argparse.Namespace) -> int:
         _try("qm", lambda: qm(next(iter(figures.values())), arguments.rounds, _say))
     if "backup" in parts:
         _try("backup", lambda: backup(next(iter(figures.values())), arguments.rounds, _say))
+    if "restic" in parts:
+        _try("restic", lambda: restic(next(iter(figures.values())), arguments.rounds, _say))
     if "pct" in parts:
         _try("pct", lambda: pct(next(iter(figures.values())), arguments.rounds, _say, only=arguments.only))
     if "firewall" in parts:
