@@ -119,7 +119,7 @@ def test_files_of_a_vm(node):
         timeout=30,
         what="its exit",
     )
-    sh(node, "p=$(ls -S /srv/repo/data/*/* | head -1); cp $p pack; echo $p > damaged")
+    sh(node, "p=$(ls -S $(find /srv/repo/data -type f -newer tree) | head -1); cp $p pack; echo $p > damaged")
     sh(node, "for at in 1 3 5 7; do echo damage | dd of=$(cat damaged) bs=1M seek=$at conv=notrunc; done")
     assert "unreadable" in sh(node, f"pvesm get-file {volid} /scsi0-part2/data/big wrong", fails=True)
     sh(node, "test ! -e wrong; cp pack $(cat damaged)")

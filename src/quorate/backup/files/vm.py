@@ -97,7 +97,7 @@ class VmBrowser:
         ]
         properties = (
             *(f"RuntimeDirectory={UNIT}/{self._identity}", "RuntimeDirectoryMode=0700", "UMask=0077"),
-            *("PrivateMounts=yes", "PrivateTmp=yes", "KillSignal=SIGKILL", "OOMScoreAdjust=500"),
+            *("PrivateMounts=yes", "PrivateTmp=yes", "TimeoutStopSec=5", "OOMScoreAdjust=500"),
         )
         options = (f"--unit={self._unit}", "--description=Single-file restore from a VM's backup")
         with (
