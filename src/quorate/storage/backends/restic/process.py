@@ -100,7 +100,7 @@ def execute(connection: Connection, call: Call, hostname: str, launch: Launch | 
     argv = [
         *(
             "setpriv",
-            "--pdeathsig=INT",
+            "--pdeathsig=KILL",  # after SIGINT it would wait for its uploads, and nothing would bound that
             "unshare",
             "--uts",
             "sh",
