@@ -19,6 +19,8 @@ from quorate.ha import editing as ha_editing
 from quorate.ha.store import HaStore
 from quorate.node.host import Host
 from quorate.protection.trial_runs import measure_job
+from quorate.storage.storages import Storages
+from quorate.storage.traits import traits_of
 
 COMMENT: Final = "created by ha-manager protect"
 """Marks the jobs, resources and rules that ``unprotect`` removes."""
@@ -66,7 +68,8 @@ def add_to_backup_job(host: Host, vmid: int, storage: str) -> None:
             if is_usable and job.values["storage"] == storage:
                 set_backup_guests(host, job, {*job.selection.vmids, vmid})
                 return
-        values = {"vmid": [str(vmid)], "storage": storage, "compress": "zstd", "schedule": BACKUP_SCHEDULE}
+        values = {"vmid": [str(vmid)], "storage": storage, "schedule": BACKUP_SCHEDULE}
+        values |= {} if _is_repository(host, storage) else {"compress": "zstd"}
         backup_jobs.create_job(host.cfs, None, {**values, "repeat-missed": True, "comment": COMMENT})
 
 
@@ -80,11 +83,18 @@ def set_backup_guests(host: Host, job: Job, vmids: set[int]) -> None:
 
 def back_up(host: Host, vmid: int, storage: str) -> None:
     """Make a backup on the guest's node, and prune nothing."""
-    arguments = [str(vmid), "--storage", storage, "--compress", "zstd", "--prune-backups", "keep-all=1"]
+    arguments = [str(vmid), "--storage", storage, "--prune-backups", "keep-all=1"]
+    arguments += [] if _is_repository(host, storage) else ["--compress", "zstd"]
     if (node := _guest(host, vmid).node) == host.node:
         _stream([*own_command("commands.vzdump"), *arguments])
     else:
         _stream(_over_ssh(host, node, ["vzdump", *arguments]))
+
+
+def _is_repository(host: Host, storage: str) -> bool:
+    """A repository compresses by itself."""
+    definition = Storages(host).definitions().get(storage)
+    return definition is not None and traits_of(definition.kind).is_repository
 
 
 def _guest(host: Host, vmid: int) -> Guest:

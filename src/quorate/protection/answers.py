@@ -95,6 +95,8 @@ class BackupFacts:
     status: BackupStatus
     jobs: Sequence[str] = ()
     place: Place = "same-node"
+    server: str | None = None
+    """The node that serves its repository."""
     unavailable: str | None = None
     """Why the last archive cannot be read."""
     job_problem: str | None = None
@@ -148,7 +150,9 @@ def backup_answer(facts: BackupFacts) -> Answer:
 def _describe_backup(facts: BackupFacts, time: int) -> str:
     status, archive = facts.status, facts.status.archive or ""
     storage = archive.rpartition("/")[0] if archive.startswith("/") else archive.partition(":")[0]
-    place = {"same-node": "same node", "other-node": f"node {status.node}"}.get(facts.place, facts.place)
+    place = {"same-node": "same node", "other-node": f"node {facts.server or status.node}"}.get(
+        facts.place, facts.place
+    )
     parts = [f"a backup of {_minute(time)} on '{storage}' ({place})"]
     parts.append(f"verified at {_minute(status.verified)}" if status.verified else "not verified")
     if facts.test is not None and facts.test.has_passed:

@@ -10,7 +10,7 @@ from quorate.backup.restore_test.records import read_result
 from quorate.backup.sources import choose_volumes
 from quorate.base.errors import QuorateError
 from quorate.config.backup.jobs import Job
-from quorate.config.backup.repository import remote_address
+from quorate.config.backup.repository import remote_address, serving_node
 from quorate.config.backup.status import BackupStatus
 from quorate.guests.core.replicas.entries import entries
 from quorate.protection.answers import Answer, BackupFacts, Place, backup_answer
@@ -46,7 +46,8 @@ class Backups:
             each.key for each in choices if not (each.included if saved is None else each.key in saved)
         ]
         problems = [self._job_problem(job, guest.node) for job in jobs]
-        place, unavailable = self._locate(guest) if guest.backup.archive else ("same-node", None)
+        server = self._server(guest)
+        place, unavailable = self._locate(guest, server) if guest.backup.archive else ("same-node", None)
         test = read_result(snapshot.cfs, guest.vmid)
         tests = [each for job in jobs if (each := job.restore_tests)]
         return backup_answer(
@@ -60,6 +61,7 @@ class Backups:
                 status=self._with_verification(guest.backup),
                 jobs=guest.jobs,
                 place=place,
+                server=server,
                 unavailable=unavailable,
                 job_problem=f"job '{jobs[0].id}' cannot run: {problems[0]}"
                 if jobs and all(problems)
@@ -90,7 +92,15 @@ class Backups:
             return None  # a hook may be what mounts the storage
         return self._snapshot.storage_problem(node, storage)
 
-    def _locate(self, guest: Protection) -> tuple[Place, str | None]:
+    def _server(self, guest: Protection) -> str | None:
+        """Return the node that serves the last backup's repository: that is not off-site."""
+        state, name = self._snapshot.state, (guest.backup.archive or "").partition(":")[0]
+        if name not in self._repositories or not (address := remote_address(state.storages[name].options)):
+            return None
+        nodes = {guest.node: None} | {node: member.ip for node, member in state.members.nodes.items()}
+        return serving_node(address, nodes, guest.backup.node or guest.node)
+
+    def _locate(self, guest: Protection, server: str | None) -> tuple[Place, str | None]:
         """Return where the last archive is, and why it cannot be read now."""
         snapshot, status = self._snapshot, guest.backup
         name, holder = (status.archive or "").partition(":")[0], status.node or guest.node
@@ -100,6 +110,10 @@ class Backups:
             place, nodes = "shared", [node for node, online in snapshot.online.items() if online]
         if state := self._repositories.get(name):
             place = "off-site" if remote_address(snapshot.state.storages[name].options) else place
+            if server is not None:
+                place = "same-node" if server == guest.node else "other-node"
+                if not snapshot.online.get(server):
+                    return place, f"{server} is offline"
             if doubt := state.doubt((status.archive or "").rpartition("/")[2], status.time or 0):
                 return place, doubt
         if not nodes:

@@ -87,7 +87,7 @@ def test_interrupted_backup_is_not_listed_and_loses_no_change(node, victim):
     vm.assert_undisturbed()
     assert [*backups(node, vmid=vm.vmid)] == [first]
     log = sh(node, "pvesm maintain repo --verify-all 1")
-    assert "which no longer runs" in log or victim == "worker"  # then restic can remove its own lock
+    assert "which no longer runs" in log
     assert vm.restores(first, "before")
     vm.check_backup("full" if victim == "node" else "incremental, reading 40.0 MiB")
 
@@ -107,7 +107,7 @@ def test_hanging_server_fails_the_backup_and_never_stalls_the_guest(node):
     wait_for(lambda: "EXIT" in sh(node, "cat task.log"), timeout=900, period=5, what="the backup to give up")
     assert "check that the repository responds" in (log := finish(node)), log
     vm.assert_undisturbed()
-    assert protection(node, vm.vmid)["backup"]["volid"] == first
+    assert protection(node, vm.vmid)["backup"].items() >= {"volid": first, "place": "same-node"}.items()
     sh(node, "systemctl kill -s CONT rest")
     vm.check_backup("incremental, reading 64.0 MiB")
     sh(node, "pvesm remove slow; systemctl kill -s KILL rest; pveupdate || :")

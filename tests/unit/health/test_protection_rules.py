@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from quorate.config.availability.durations import parse_duration
+from quorate.config.backup.repository import parse_address, serving_node
 from quorate.config.backup.restore_test import RestoreResult
 from quorate.config.backup.status import BackupStatus
 from quorate.doctor.problems import Kind
@@ -36,6 +37,15 @@ def test_backup_fault_is_a_warning_only_if_a_job_asks_for_backups(changes, kind)
     answer = backup_answer(replace(facts, **changes))
     assert (answer.state, answer.code) == ("warning", kind.name)
     assert backup_answer(replace(facts, **changes, jobs=[])).state == "none"
+
+
+@pytest.mark.parametrize(
+    ("host", "node"),
+    [("10.0.0.2", "n2"), ("N2.example.org", "n2"), ("127.0.0.1", "n1"), ("10.0.0.20", None), ("n20", None)],
+)
+def test_repository_on_a_cluster_node_is_recognized(host, node):
+    address = parse_address(f"sftp:vault@{host}:guests")
+    assert serving_node(address, {"n1": None, "n2": "10.0.0.2"}, "n1") == node
 
 
 def test_restore_test_of_an_earlier_backup_is_named_as_such():

@@ -40,6 +40,16 @@ class Address(NamedTuple):
     user: str = ""
 
 
+def serving_node(address: Address, nodes: Mapping[str, str | None], local: str) -> str | None:
+    """Return the cluster node that is the repository's server, if any. ``nodes``: IP addresses by name."""
+    host = address.host.lower()
+    if host in ("localhost", "::1") or re.fullmatch(r"127(\.\d+){3}", host):
+        return local
+    return next(
+        (name for name, ip in nodes.items() if host == ip or host.split(".")[0] == name.lower()), None
+    )
+
+
 def parse_address(text: str) -> Address:
     """Raises ValueError. restic's other backends are refused: some of them run arbitrary programs."""
     if text.startswith("/") and text.strip("/") and ":" not in text:

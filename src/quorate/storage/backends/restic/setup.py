@@ -155,10 +155,10 @@ def _write_secrets(cfs: Cfs, name: str, values: Mapping[str, str]) -> None:
 
 def _scan_host_keys(host: Host, address: Address) -> str:
     with raising(StorageError, CommandError):
-        keys = host.run(
-            ["ssh-keyscan", "-T", "20", "-p", str(address.port), address.host], check=False
-        ).stdout
-    if not keys.strip():
+        scan = host.run(["ssh-keyscan", "-T", "20", "-p", str(address.port), address.host], check=False)
+    if "getaddrinfo" in scan.stderr:
+        raise StorageError(f"'{address.host}' does not resolve: add it to DNS or to /etc/hosts on each node")
+    if not (keys := scan.stdout).strip():
         raise StorageError(f"no SSH server responds at {address.host}, port {address.port}")
     host.out.line(f"trusting the present host keys of {address.host}")
     return keys
