@@ -75,7 +75,8 @@ class _Round:
 
     def _counters(self) -> list[int]:
         """Return the bytes that the VM's QEMU has read from its disk, and the size of the repository."""
-        script = "awk '/^read_bytes/ {print $2}' /proc/$(< /run/qemu-server/100.pid)/io; du -sb /srv/repo | cut -f1"
+        script = "awk '/^read_bytes/ {print $2}' /proc/$(< /run/qemu-server/100.pid)/io"
+        script += "; du -sb /srv/repo | cut -f1"
         return [int(word) for word in self._node.cost(script).output.split()]
 
     def _change(self, random: Random) -> None:
