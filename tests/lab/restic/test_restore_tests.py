@@ -147,14 +147,11 @@ def test_copy_never_fills_its_storage_and_needs_privileges(node):
     assert "not recorded" in sh(node, f"pvesm test-restore {sparse} --storage small")
     assert not result(node, 500)["passed"]
 
-    api, path = (
-        limited_api(node, "eve@pve", PVEVMUser="/vms/500", PVEDatastoreUser="/storage/local"),
-        "/nodes/n1",
-    )
-    assert api("POST", f"{path}/vzdump/restore-test", volume=sparse) == 403
+    api = limited_api(node, "eve@pve", PVEVMUser="/vms/500", PVEDatastoreUser="/storage/local")
+    assert api("POST", "/nodes/n1/vzdump/restore-test", volume=sparse) == 403
     sh(node, "pveum acl modify /vms/500 --users eve@pve --roles PVEVMAdmin")
-    assert api("POST", f"{path}/vzdump/restore-test", volume=sparse, storage="small") == 403
-    assert api("GET", f"{path}/vzdump/restore-test/300/screenshot") == 403
+    assert api("POST", "/nodes/n1/vzdump/restore-test", volume=sparse, storage="small") == 403
+    assert api("GET", "/nodes/n1/vzdump/restore-test/300/screenshot") == 403
     assert "small" not in str(findings(node))
     sh(node, "pvesm remove small")
 

@@ -361,6 +361,14 @@ WITHOUT_SUCCESS: Final = {
         ),
         "needs a guest or its backups; the tests in unit/backup have them",
     ),
+    **dict.fromkeys(
+        (
+            "POST /nodes/{node}/vzdump/restore-test",
+            *(f"GET /nodes/{{node}}/vzdump/restore-test/{{vmid}}{end}" for end in ("", "/screenshot")),
+            *(f"GET /nodes/{{node}}/storage/{{storage}}/file-restore/{end}" for end in ("list", "download")),
+        ),
+        "needs a guest's backup; the tests in lab/restic have them",
+    ),
     "GET /nodes/{node}/qemu/{vmid}/snapshot/{snapname}/config": _NO_ENTRY,
     "GET /nodes/{node}/lxc/{vmid}/snapshot/{snapname}/config": _NO_ENTRY,
     **{

@@ -163,6 +163,7 @@ SAMPLES: Final[dict[str, str]] = {
     "userid": "other@pve",
     "username": "other@pve",
     "vmid": "100",
+    "filepath": "/",
     "volume": "100/vm-100-disk-0.raw",
     "vncticket": "PVEVNC:00000000::AAAA",
 }
@@ -294,6 +295,12 @@ EXPECTED: Final[dict[str, Expected]] = {
     "GET /nodes/{node}/vzdump/defaults": LOGGED_IN,
     "GET /nodes/{node}/vzdump/extractconfig": LOGGED_IN,
     "POST /nodes/{node}/vzdump/verify": LOGGED_IN,
+    # The handlers, as for reading a backup (the tests in lab/restic)
+    "POST /nodes/{node}/vzdump/restore-test": LOGGED_IN,
+    "GET /nodes/{node}/storage/{storage}/file-restore/list": LOGGED_IN,
+    "GET /nodes/{node}/storage/{storage}/file-restore/download": LOGGED_IN,
+    "GET /nodes/{node}/vzdump/restore-test/{vmid}": needs("/vms/100", "VM.Audit", "VM.Backup"),
+    "GET /nodes/{node}/vzdump/restore-test/{vmid}/screenshot": needs("/vms/100", "VM.Backup"),
     "GET /cluster/health": LOGGED_IN,  # the handler: each finding's subject
     "GET /cluster/health/mutes": AUDIT,
     "POST /cluster/health/mutes": needs("/", "Sys.Modify"),

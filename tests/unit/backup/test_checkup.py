@@ -10,6 +10,7 @@ from quorate.api.operations.nodes.metrics import guest_protection
 from quorate.backup import journal, status
 from quorate.backup.archives.directory import BackupDirectory
 from quorate.backup.job_state import JobState, write_state
+from quorate.backup.restore_test import records
 from quorate.base.errors import QuorateError
 from quorate.base.lock import file_lock
 from quorate.base.process.commands import Result
@@ -84,6 +85,15 @@ def test_doctor_reports_a_backup_lock_only_without_a_running_backup(world, monke
     with file_lock(world.at("/var/run/vzdump.lock"), 0):
         assert findings(host) == []
     assert [kind for kind, _ in findings(host)] == ["BACKUP_INTERRUPTED"]
+
+
+def test_doctor_reports_a_temporary_guest_only_without_a_running_restore_test(world):
+    host = host_of(world)
+    assert world.api("GET", "/nodes/n1/vzdump/restore-test/100") == {}
+    records.write_in_progress(host.cfs, "n1", records.InProgress(999990000, 100, "nas:backup/x", 1))
+    with file_lock(world.at(records.LOCK), 0):
+        assert findings(host) == []
+    assert [kind for kind, _ in findings(host)] == ["RESTORE_TEST_LEFTOVER"]
 
 
 def test_overview_and_metrics_have_ha_state_replica_and_backup(world, monkeypatch):

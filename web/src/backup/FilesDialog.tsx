@@ -47,7 +47,7 @@ export function FilesDialog({ node, archive, onClose }: ArchiveProps): ReactElem
     return entry.type === "f" ? link(entry, "Download") : <span className="q-subtle">{entry.type === "l" ? "link" : "special file"}</span>;
   };
   const wanted = filter.trim().toLowerCase();
-  const rows = data?.filter(({ text }) => text.toLowerCase().includes(wanted)).sort((one, other) => Number(one.leaf) - Number(other.leaf));
+  const rows = data?.filter(({ text }) => text.toLowerCase().includes(wanted)).sort((one, other) => one.leaf - other.leaf);
   return (
     <Modal isOpen variant="large" onClose={onClose} aria-labelledby={id}>
       <ModalHeader title="Files in the backup" description={volumeName(archive.volid)} labelId={id} />

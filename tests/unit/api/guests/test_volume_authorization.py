@@ -97,6 +97,9 @@ CONTAINER_PARAMETERS = {
 
 PRUNE = "/nodes/{node}/storage/{storage}/prunebackups"
 
+FILE_RESTORE = [f"/nodes/{{node}}/storage/{{storage}}/file-restore/{end}" for end in ("list", "download")]
+"""They authorize the backup, and their path is within it: test_restic_files.py."""
+
 CONTAINER_OPTIONS = catalog.OPTIONS
 """test_container_config.py probes each of them."""
 
@@ -203,7 +206,7 @@ def test_every_operation_parameter_is_classified():
         for name, declared in operation.parameters.items():
             is_option = "scsi0" in operation.parameters and declared is options.OPTIONS.get(name)
             is_option |= "rootfs" in operation.parameters and name in CONTAINER_OPTIONS
-            if operation.permission is ROOT_ONLY:
+            if operation.permission is ROOT_ONLY or operation.path in FILE_RESTORE:
                 continue
             if is_option or declared.root_only or not is_free_text(declared) or name in PLAIN_PARAMETERS:
                 continue
