@@ -111,6 +111,9 @@ COMMANDS = (EMPTY_PYTHON, *SHORT_COMMANDS, LIST_100, LIST_1000, DAEMONS_BEFORE, 
 HEALTH_IDLE = Line("health, idle node", "%", Goal(1))
 HEALTH_BUSY = Line("health, 3,333 VMs", "%", None)
 HEALTH_VERDICT = Line("verdict, 10,000 VMs", "ms", Goal(100), scale=1e3)
+UPDATE_BY_HAND = Line("update by hand", "s", None)
+UPDATE_NODE = Line("rolling update, node", "s", Goal(1.2, Basis.LINE, line=UPDATE_BY_HAND.name))
+UPDATE_PLAN = Line("plan 5,000 VMs, CPU", "s", Goal(2))
 ZSTD = Line("zstd alone, CPU", "s", None)
 BACKUP = Line("vzdump, zstd, CPU", "s", Goal(1.5, Basis.LINE, line=ZSTD.name))
 UNZSTD = Line("zstd -d alone, CPU", "s", None)
@@ -330,6 +333,7 @@ ONCE = (
     *QM,
     *COMMANDS,
     *(HEALTH_IDLE, HEALTH_BUSY, HEALTH_VERDICT),
+    *(UPDATE_BY_HAND, UPDATE_NODE, UPDATE_PLAN),
     *BACKUPS,
     *RESTIC,
     *PCT,

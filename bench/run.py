@@ -33,6 +33,7 @@ from bench.restic import restic
 from bench.storage import storage
 from bench.table import as_json, render, render_alone, render_markdown, render_spent
 from bench.token import token
+from bench.upgrade import upgrade
 from bench.upload import upload
 from bench.web import web
 from lab import Lab, LabError, Node
@@ -62,6 +63,7 @@ def run(arguments: argparse.Namespace) -> int:
         "storage",
         "commands",
         "health",
+        "upgrade",
         "qm",
         "pct",
         "firewall",
@@ -80,6 +82,8 @@ def run(arguments: argparse.Namespace) -> int:
     if "storage" in parts:
         first = next(iter(figures.values()))
         _try("storage", lambda: storage(first, arguments.rounds, _say, only=arguments.only))
+    if "upgrade" in parts:
+        _try("upgrade", lambda: upgrade(next(iter(figures.values())), arguments.rounds, _say))
     if "health" in parts:
         _try("health", lambda: health(next(iter(figures.values())), arguments.rounds, _say))
     if "commands" in parts:

@@ -81,6 +81,8 @@ def healing(world):
         yield Step("unmark", (world.marked,))
     if world.maintenance and world.maintenance != world.down:
         yield Step("maintenance", (world.maintenance, "disable"))
+    if world.drained and world.drained != world.down:
+        yield Step("undrain", (world.drained,))
 
 
 def _bystander_steps(world):
@@ -173,6 +175,8 @@ def _fault(rng, world):
     steps += [Step("restart", (node, rng.choice(SERVICES)))] * 2
     if not world.maintenance:
         steps.append(Step("maintenance", (node, "enable")))
+    if not (world.maintenance or world.drained or world.full):
+        steps += [Step("drain", (node,)), Step("update", (node,))]
     if spare := _fillable(world):
         local = [storage for storage in world.storages if storage not in SHARED]
         steps += [Step("fill", (rng.choice(spare), rng.choice(local)))] * 2

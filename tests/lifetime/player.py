@@ -23,7 +23,7 @@ from tests.lifetime.view import Seen, View, sid_of
 from tests.lifetime.world import World
 
 FAULTS = ("power-cut", "isolate", "shutdown", "return", "restart", "maintenance", "fill", "free")
-FAULTS += ("copy", "mark", "unmark")
+FAULTS += ("copy", "mark", "unmark", "drain", "undrain", "update")
 KEEPS_VOLUMES = ("write", "start", "stop", "snapshot", "backup", "replicate", "copy", "mark", "manage")
 """Steps after which every replica is still the same volume."""
 LATE_SECONDS = 45
@@ -288,6 +288,30 @@ class Player:
             self.world.view.online[0],
             f"ha-manager crm-command node-maintenance {action} {node} --wait --wait-timeout 20",
         )
+
+    def _drain(self, node):
+        """A refused drain leaves no record."""
+        self.run(node, f"pvecm node drain {node} --with-local-disks")
+        self.world.drained = "" if self.run(node, "test -e /etc/pve/local/drain.json").returncode else node
+
+    def _undrain(self, node):
+        self.run(node, f"pvecm node undrain {node} || pvecm node undrain {node} --keep-guests")
+        self.world.drained = ""
+
+    def _update(self, name):
+        """Reboot a node by a rolling update, which may refuse or pause, but never stop a guest."""
+        node = self.lab.node(name)
+        other = next(each for each in self.world.view.online if each != name)
+        node.write_file("/etc/apt/apt.conf.d/99lifetime", 'Dir::Etc { sourcelist "-"; sourceparts "-"; };\n')
+        options = f"--nodes {name} --reboot always --with-local-disks --timeout {2 * node.slowness}"
+        if not self.run(other, f"pvecm upgrade start {options} --wait").returncode:
+            self.succeeded["(updates completed)"] += 1
+        elif "is paused" in self.run(other, "pvecm upgrade status").stdout:
+            self.run(other, "pvecm upgrade abort")
+        for member in self.lab.nodes:
+            wait_writable(member)
+        if not self.run(other, f"test -e /etc/pve/nodes/{name}/drain.json").returncode:
+            self.report("", ViolationError(4, f"the update has left {name} drained"))
 
     def _fill(self, node, storage):
         self.world.full = node, storage

@@ -93,6 +93,8 @@ def _ending(step):
             return Step("unmark", (node,))
         case "maintenance", (node, "enable"):
             return Step("maintenance", (node, "disable"))
-        case "restart", _:
+        case "drain", _:
+            return Step("undrain", step.args)
+        case "restart" | "update", _:
             return step
     return None

@@ -34,6 +34,8 @@ def lasting_faults(world):
         yield f"node/{world.down}", ("NODE_OFFLINE",)
     if world.maintenance not in ("", world.down) and any(seen.requested for seen in guests):
         yield f"node/{world.maintenance}", ("HA_MAINTENANCE",)
+    if world.drained not in ("", world.down):
+        yield f"node/{world.drained}", ("NODE_DRAINED",)
     if world.full and world.full[0] != world.down:
         yield "storage/{}/{}".format(*world.full), ("STORAGE_FULL", "THIN_POOL_FULL")
     for seen in guests:

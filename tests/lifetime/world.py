@@ -36,6 +36,7 @@ class World:
     full: tuple = ()
     """The node and the storage that has no space left."""
     maintenance: str = ""
+    drained: str = ""
     marked: str = ""
     """The node on which another tool has snapshots."""
     is_late: bool = False

@@ -50,6 +50,8 @@ console statd
 protection
 doctor
 health
+drain
+upgrade
 takeover
 api
 api.http
@@ -109,6 +111,8 @@ PURE = [
     "quorate.doctor.member_rules",
     "quorate.doctor.rules",
     "quorate.health.changes",
+    "quorate.drain.planner",
+    "quorate.upgrade.engine",
     "quorate.protection.answers",
     "quorate.config.availability.fence",
     *(f"quorate.firewall.compiler.{name}" for name in ("guest_compiler", "host_compiler", "simulator")),

@@ -27,6 +27,7 @@ def plan(host: Host, name: str) -> PlannedChange:
     """Plan the rename. Raises ClusterError or CfsError if it is refused."""
     conffile.require_cluster(host)
     require_quorum(host)
+    conffile.require_no_update(host)
     if (reason := refusal(conffile.read(host), name)) is not None:
         raise ClusterError(reason)
     return PlannedChange([f"Enter '{name}' in corosync.conf"], lambda steps: carry_out(host, name, steps))

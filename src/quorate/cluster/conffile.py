@@ -8,6 +8,7 @@ from typing import Final
 from quorate.base.errors import ClusterError, raising
 from quorate.cfs.client import CfsError
 from quorate.cfs.ha_timers import pause_fast_failover
+from quorate.cfs.maintenance import active_run
 from quorate.cluster.links.link_move import noting, under_way
 from quorate.corosync.conf import ConfError, CorosyncConf, parse, to_text
 from quorate.corosync.conf_edit import raise_version
@@ -35,6 +36,7 @@ def read(host: Host) -> CorosyncConf:
 
 def activate(host: Host, conf: CorosyncConf) -> CorosyncConf:
     """Increment the version, install the config and return it. The caller holds the lock."""
+    require_no_update(host)
     if (move := under_way(conf)) is not None:
         conf = noting(conf, move)  # the votes in it depend on the nodes
     with raising(ClusterError, ConfError):
@@ -76,6 +78,15 @@ def wait_for_reload(host: Host, version: int) -> None:
             return
         host.clock.sleep(_POLL_SECONDS)
     host.out.warning(f"corosync does not use version {version} of its configuration yet, see 'pvecm status'")
+
+
+def require_no_update(host: Host) -> None:
+    """Raise during a rolling update, whose checks rely on the present members and votes."""
+    if active_run(host.cfs) is not None:
+        raise ClusterError(
+            "the cluster cannot be changed during a rolling update: wait for its end"
+            " ('pvecm upgrade status'), or run 'pvecm upgrade abort'"
+        )
 
 
 def require_cluster(host: Host) -> None:

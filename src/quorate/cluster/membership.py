@@ -130,6 +130,7 @@ def remove(host: Host, name_or_address: str, *, take_back: bool = False) -> None
 
 def _remove_member(host: Host, name_or_address: str) -> None:
     """Remove a node without resetting one, or leaving managed guests behind."""
+    conffile.require_no_update(host)
     name = find_node(conffile.read(host), name_or_address) if host.cfs.quorate() else None
     if name is None or name == host.node:
         _remove(host, name_or_address, take_back=False)  # reports why it is refused

@@ -114,6 +114,7 @@ def plan(host: Host, old: str, new: str) -> PlannedChange:
     if (other := other_node(host, old, new)) is not None:
         raise ClusterError(f"'{other}' is another node: rename it there")
     require_quorum(host)
+    conffile.require_no_update(host)
     conf = conffile.read(host)
     listed = listed_name(conf, old, new)
     if listed == old and (left := unfinished(conf)):

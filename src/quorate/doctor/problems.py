@@ -620,6 +620,31 @@ class Kind(Enum):
         "a backup job did not finish",
         "It has not saved all that it covers.",
     )
+    UPGRADE_PAUSED = (
+        _WARNING,
+        "a rolling update is not making progress",
+        "No further node is updated. One node may stay drained, with its guests elsewhere or shut down.",
+    )
+    NODE_DRAINED = (
+        _WARNING,
+        "a node is drained",
+        "It starts and receives no guests, also after a reboot, and its own stay where they were moved.",
+    )
+    SECURITY_UPDATES = (
+        _WARNING,
+        "security updates are pending",
+        "The installed versions of these packages have known vulnerabilities.",
+    )
+    REBOOT_NEEDED = (
+        _WARNING,
+        "a node needs a reboot",
+        "An installed update takes effect only then.",
+    )
+    OLD_QEMU = (
+        _WARNING,
+        "a VM still runs an old QEMU",
+        "It lacks the update's fixes until it migrates, or is stopped and started.",
+    )
     NOTIFY_FAILED = (
         _WARNING,
         "a notification was not delivered",

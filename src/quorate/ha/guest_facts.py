@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 import re
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache
 from typing import Final
 
@@ -114,6 +114,11 @@ class GuestFacts:
         self._refresh_cluster(changes)
         return self._read_blockers(*self._guests[sid], True, dict.fromkeys(self._nodes, volumes))
 
+    def blocker_reader(self) -> Callable[[Guest, GuestFile, str], str | None]:
+        """Return a function that checks a config for a migration to one node, and does no I/O."""
+        self._refresh_cluster(self._cfs.changes())
+        return lambda guest, file, node: self._config_blockers(guest, file, [node], False, {}).get(node)
+
     def lacks_snapshots(self, sid: str, node: str) -> bool:
         """Return whether a recovery from the replica on ``node`` would lose snapshots of the guest."""
         from quorate.guests.core.replicas.failover import lacks_snapshots
@@ -184,7 +189,16 @@ class GuestFacts:
         content = self._cfs.read_fresh(path_of(guest.node, guest.kind, vmid))
         if content is None:
             return dict.fromkeys(others, f"its config is no longer on node '{guest.node}'")
-        file = GuestFile(decode(content), vmid)
+        return self._config_blockers(guest, GuestFile(decode(content), vmid), others, recovery, copied)
+
+    def _config_blockers(
+        self,
+        guest: Guest,
+        file: GuestFile,
+        others: Sequence[str],
+        recovery: bool,
+        copied: Mapping[str, Sequence[str] | None],
+    ) -> Mapping[str, str]:
         replicas = {
             node: [entry.volume for entry in local_entries(file.current.values, self._storages)]
             if volumes is None

@@ -41,8 +41,8 @@ FOR_BACKUPS: Final = ("libnbd0", "zstd")
 FOR_CONTAINERS: Final = ("lxc", "lxcfs", "uidmap", "apparmor")
 RELOADED: Final = ("pvedaemon.service", "pveproxy.service")
 """They replace their workers without refusing anybody."""
-STARTED_ONLY: Final = ("pve-guests-stop.service", "pve-guests-cleanup.service")
-"""Stopping or restarting these would shut down the guests."""
+STARTED_ONLY: Final = ("pve-guests-stop.service", "pve-guests-cleanup.service", "pve-upgrade.service")
+"""Stopping or restarting these would shut down the guests, or interrupt a rolling update."""
 HA_UNITS: Final = ("pve-ha-lrm.service", "pve-ha-crm.service")
 """Stopped first and restarted last, in this order: the LRM exits once the master has frozen its resources."""
 HA_SECONDS: Final = 180.0

@@ -74,8 +74,7 @@ class Snapshot:
 
     def storages_of(self, vmid: int) -> list[str]:
         """Return the storages that the guest's start needs."""
-        volumes = (entry.volume for entry in entries(self.config(vmid)) if entry.is_attached)
-        return sorted({volume.partition(":")[0] for volume in volumes if not volume.startswith("/")})
+        return _storages_in(self.config(vmid))
 
     def used_share(self, node: str, name: str) -> float:
         """Return how full a storage is; 0 if that is unknown, or cannot affect its volumes."""
@@ -84,14 +83,22 @@ class Snapshot:
 
     def start_blockers(self, vmid: int, node: str) -> Iterator[str]:
         """Yield what HA's placement ignores, but would fail the guest's start on ``node``."""
-        config = self.config(vmid)
-        yield from filter(None, (self.storage_problem(node, name) for name in self.storages_of(vmid)))
+        return self.config_blockers(self.config(vmid), node)
+
+    def config_blockers(self, config: Mapping[str, str], node: str) -> Iterator[str]:
+        """Yield the `start_blockers` of a guest with these options."""
+        yield from filter(None, (self.storage_problem(node, name) for name in _storages_in(config)))
         bridges = {
             properties(text, "model").get("bridge") for key, text in config.items() if _NIC.fullmatch(key)
         }
         for bridge in sorted(filter(None, bridges)):
             if node in self.facts and bridge not in self.facts[node].bridges:
                 yield f"bridge '{bridge}' does not exist on {node}"
+
+
+def _storages_in(config: Mapping[str, str]) -> list[str]:
+    volumes = (entry.volume for entry in entries(config) if entry.is_attached)
+    return sorted({volume.partition(":")[0] for volume in volumes if not volume.startswith("/")})
 
 
 @lru_cache(maxsize=4096)

@@ -27,6 +27,18 @@ write 100 scsi0
 replicate 100
 backup 100 snapshot
 """
+STEPS_WITH_PLANNED_WORK = """
+create 100 n1 btrfs
+create 200 n1 dir
+start 100
+start 200
+protect 100 n3 manual
+replicate 100
+manage 100
+write 100 scsi0
+write 200 rootfs
+update n1
+"""
 STEPS_WITH_REPOSITORY = """
 create {id} n1 {storage}
 start {id}
@@ -50,6 +62,13 @@ def steps_with_repository(player):
     assert not player.failed
 
 
+def steps_with_planned_work(player):
+    """Few random runs would drain a node whose guests are all able to move."""
+    yield from parse_steps(STEPS_WITH_PLANNED_WORK)
+    assert not player.failed
+    assert player.succeeded["(updates completed)"]
+
+
 def violations(kernel, seed, *, steps=STEPS, ceph=False, first=steps_with_repository):
     directory = ARTIFACTS / f"test-{'ceph' if ceph else kernel}-{seed}"
     print(f"./dev lifetime --kernel {kernel} --seed {seed}" + " --ceph" * ceph)
@@ -70,7 +89,7 @@ def violations(kernel, seed, *, steps=STEPS, ceph=False, first=steps_with_reposi
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("number", [1, 2, 3])
 def test_random_admin_breaks_no_rule(number):
-    first = steps_with_repository if number == 1 else lambda _: ()
+    first = {1: steps_with_repository, 2: steps_with_planned_work}.get(number, lambda _: ())
     assert violations("shared", seed_of_run(0) + number, first=first) == []
 
 

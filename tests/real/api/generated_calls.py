@@ -331,6 +331,13 @@ WITHOUT_SUCCESS: Final = {
     "POST /nodes/{node}/qemu/{vmid}/move_disk": "needs a disk; test_vm_disks.py has one",
     "POST /nodes/{node}/certificates/custom": "needs a key of its own; test_own_certificates.py does it",
     "POST /nodes/{node}/apt/update": "would change this machine; test_apt.py has a repository",
+    **dict.fromkeys(
+        (
+            *(f"POST /cluster/upgrade{end}" for end in ("", "/plan", "/pause", "/resume", "/skip", "/abort")),
+            *("POST /nodes/{node}/drain", "DELETE /nodes/{node}/drain", "POST /nodes/{node}/apt/upgrade"),
+        ),
+        "would change this machine; the tests in lab/upgrade have nodes",
+    ),
     "POST /nodes/{node}/status": _MACHINE,
     "POST /nodes/{node}/startall": _MACHINE,
     "POST /nodes/{node}/stopall": _MACHINE,

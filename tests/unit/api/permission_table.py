@@ -50,6 +50,7 @@ AUDIT = needs("/", "Sys.Audit")
 CEPH_READ = needs("/", "Sys.Audit", "Datastore.Audit")
 CEPH_MODIFY = needs("/", "Sys.Modify")
 FENCING = needs("/", "Sys.Console & Sys.PowerMgmt")
+PLANNED_WORK = needs("/", "Sys.Modify & Sys.PowerMgmt")
 READ_USER = needs("/access/groups", "User.Modify", "Sys.Audit", own=True)
 READ_TOKENS = needs("/access/groups", "User.Modify", own=True)
 OWN_OR_USER_MODIFY = needs("/access/groups", "User.Modify", own=True, not_on_root=True)
@@ -234,6 +235,8 @@ SAMPLES_OF: Final[dict[str, dict[str, str]]] = {
 _BACKUP_ROOT_ONLY: Final = {"dumpdir": "/none", "tmpdir": "/none", "script": "/none", "cluster-config": "1"}
 FOR_ROOT: Final[dict[str, dict[str, str]]] = {
     "POST /nodes/{node}/stopall": {"ignore-ha": "1"},
+    "POST /cluster/upgrade": {"package": "/root/a.deb"},
+    "POST /cluster/upgrade/plan": {"package": "/root/a.deb"},
     "POST /nodes/{node}/vzdump": {**_BACKUP_ROOT_ONLY, "job-id": "nightly"},
     "POST /cluster/backup": _BACKUP_ROOT_ONLY,
     "PUT /cluster/backup/{id}": _BACKUP_ROOT_ONLY,
@@ -697,6 +700,17 @@ EXPECTED: Final[dict[str, Expected]] = {
     "GET /nodes/{node}/apt": LOGGED_IN,
     "GET /nodes/{node}/apt/update": NODE_MODIFY,
     "POST /nodes/{node}/apt/update": NODE_MODIFY,
+    "POST /nodes/{node}/apt/upgrade": needs("/nodes/n1", "Sys.Modify & Sys.PowerMgmt"),
+    "GET /nodes/{node}/drain": NODE_AUDIT,
+    "POST /nodes/{node}/drain": PLANNED_WORK,
+    "DELETE /nodes/{node}/drain": PLANNED_WORK,
+    "GET /cluster/upgrade": AUDIT,
+    "POST /cluster/upgrade/plan": needs("/", "Sys.Modify"),
+    "POST /cluster/upgrade": PLANNED_WORK,
+    "POST /cluster/upgrade/pause": PLANNED_WORK,
+    "POST /cluster/upgrade/resume": PLANNED_WORK,
+    "POST /cluster/upgrade/skip": PLANNED_WORK,
+    "POST /cluster/upgrade/abort": PLANNED_WORK,
     "GET /nodes/{node}/apt/changelog": NODE_MODIFY,
     "GET /nodes/{node}/apt/versions": NODE_AUDIT,
     "GET /nodes/{node}/apt/repositories": NODE_AUDIT,

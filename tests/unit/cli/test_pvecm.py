@@ -59,7 +59,7 @@ def test_each_command_has_its_function(settings: Settings) -> None:
     functions = [
         command.run.args[0]
         for command in build_tree(settings).commands.values()
-        if isinstance(command.run, partial)
+        if isinstance(command.run, partial) and isinstance(command.run.args[0], str)
     ]
     assert len(functions) > 15
     assert all(callable(load(function)) for function in functions)
@@ -303,7 +303,7 @@ def test_help_where_people_ask_for_it(
 def test_the_help_fits_on_a_screen(settings: Settings, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["help"], settings) == 0
     lines = capsys.readouterr().out.splitlines()
-    assert len(lines) <= 27
+    assert len(lines) <= 28
     assert max(map(len, lines)) <= 80
     assert main(["help", "--verbose"], settings) == 0
     lines = capsys.readouterr().out.expandtabs().splitlines()

@@ -519,6 +519,8 @@ def test_the_table_has_every_trouble() -> None:
         and k not in (Kind.NODE_SILENT, Kind.CHECK_FAILED)  # tests/unit/health
         and k is not Kind.STORAGE_FULL  # tests/lifetime/verdicts.py
         and not k.name.startswith("RESTORE_TEST_")  # tests/unit/health, tests/unit/backup
+        and k not in (Kind.SECURITY_UPDATES, Kind.REBOOT_NEEDED, Kind.OLD_QEMU)  # tests/unit/upgrade
+        and k not in (Kind.UPGRADE_PAUSED, Kind.NODE_DRAINED)  # tests/lab/upgrade
         and "LAYOUT" not in k.name
         and k is not Kind.VM_LEFTOVER_FILTERS  # tests/real/backup/test_disk_view.py
         and k is not Kind.VOLUME_UNUSED  # tests/unit/replication/test_unused_volumes.py

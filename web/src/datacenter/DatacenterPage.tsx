@@ -17,6 +17,7 @@ const Backup = lazy(() => import("../backup/Backup"));
 const Firewall = lazy(() => import("../firewall/Firewall"));
 const Storages = lazy(() => import("../storage/Storages"));
 const Replication = lazy(() => import("../replication/Replication"));
+const RollingUpdate = lazy(() => import("../updates/RollingUpdate"));
 const Mappings = lazy(() => import("../mappings/Mappings"));
 const Notifications = lazy(() => import("../notifications/Notifications"));
 const Pools = lazy(() => import("../pools/Pools"));
@@ -50,6 +51,7 @@ export function DatacenterPage({ tab, live }: { tab: string; live: Live }): Reac
           may("vms", "VM.Audit") && { key: "replication", label: "Replication", show: () => <Replication live={live} /> },
           audit && { key: "backup", label: "Backup", show: () => <Backup live={live} /> },
           audit && { key: "firewall", label: "Firewall", show: () => <Firewall place={{ level: "cluster" }} /> },
+          audit && { key: "updates", label: "Updates", show: () => <RollingUpdate live={live} /> },
           { group: "Access", key: "users", label: "Users", show: () => <Users /> },
           { group: "Access", key: "tokens", label: "API Tokens", show: () => <Tokens /> },
           { group: "Access", key: "groups", label: "Groups", show: () => <Groups /> },

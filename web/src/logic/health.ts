@@ -33,6 +33,7 @@ const NODE_PAGES: Pages = [
   [/^MIXED_VERSIONS$/, "updates", "updates"],
 ];
 const DATACENTER_PAGES: Pages = [
+  [/^(UPGRADE_PAUSED|SECURITY_UPDATES|REBOOT_NEEDED)$/, "updates", "updates"],
   [/^NOTIFY_/, "notifications", "notifications"],
   [/^BACKUP_/, "backup", "backup jobs"],
   [/^REPLICA/, "replication", "replication"],

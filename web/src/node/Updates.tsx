@@ -6,9 +6,11 @@ import { useState, type ReactElement } from "react";
 import { change } from "../api/client";
 import { usePolled } from "../api/hooks";
 import type { ResultOf } from "../api/operations";
+import { useRights } from "../api/rights";
 import { useTasks } from "../app/tasksContext";
 import { DataTable } from "../shared/DataTable";
 import { Failure } from "../shared/Failure";
+import { FormDialog } from "../shared/FormDialog";
 import { Section } from "../shared/Section";
 import { useFocusBack } from "../shared/useFocusBack";
 import { useSubmit } from "../shared/useSubmit";
@@ -21,18 +23,25 @@ export default function Updates({ node }: { node: string }): ReactElement {
   const updates = usePolled("/nodes/{node}/apt/update", { node }, 300);
   const refresh = useSubmit();
   const [shown, setShown] = useState<Update>();
+  const [isInstalling, setInstalling] = useState(false);
+  const mayInstall = useRights().on(`/nodes/${node}`, "Sys.PowerMgmt");
   const count = updates.data?.length ?? 0;
   const refreshLists = async (): Promise<void> => tasks.notify(await change("POST", "/nodes/{node}/apt/update", { node }), { onSuccess: updates.reload });
   return (
     <Section
       title="Available updates"
-      buttons={<Button variant="secondary" isDisabled={refresh.busy} onClick={() => void refresh.run(refreshLists)}>Refresh package lists</Button>}
+      buttons={
+        <>
+          <Button variant="secondary" isDisabled={refresh.busy} onClick={() => void refresh.run(refreshLists)}>Refresh package lists</Button>
+          {mayInstall && count > 0 && <Button variant="secondary" onClick={() => setInstalling(true)}>Install updates</Button>}
+        </>
+      }
     >
       <Failure failure={refresh.failure} title="The package lists could not be refreshed" />
       <Failure failure={updates.failure} title="The updates could not be read" />
       {count > 0 && (
         <p>
-          To install {count === 1 ? "this update" : `these ${count} updates`}, run <code>apt-get dist-upgrade</code> in a shell on {node}. Upgrade one node at a time.
+          {count === 1 ? "One update is" : `${count} updates are`} available. Datacenter → Updates installs updates on all nodes, and also moves guests and reboots.
         </p>
       )}
       <DataTable
@@ -51,6 +60,22 @@ export default function Updates({ node }: { node: string }): ReactElement {
         ]}
         actions={(update) => [{ title: "Changelog", onClick: () => setShown(update) }]}
       />
+      {isInstalling && (
+        <FormDialog
+          title={`Install the updates on ${node}?`}
+          description="Its guests keep running there, and it is not rebooted. Changed configuration files are kept."
+          submitLabel="Install"
+          onSubmit={async () => {
+            const upid = await change("POST", "/nodes/{node}/apt/upgrade", { node });
+            tasks.notify(upid, { onSuccess: updates.reload });
+            tasks.open(upid);
+            return undefined;
+          }}
+          onClose={() => setInstalling(false)}
+        >
+          {() => null}
+        </FormDialog>
+      )}
       {shown && <Changelog node={node} update={shown} onClose={() => setShown(undefined)} />}
     </Section>
   );

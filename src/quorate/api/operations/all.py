@@ -60,6 +60,8 @@ _MODULES: Final = {
     "cluster.availability.ha_preview": "cluster/ha",
     "cluster.availability.health": "cluster/health",
     "cluster.availability.protection": "cluster/ha cluster/protection",
+    "cluster.availability.upgrade": "cluster/upgrade",
+    "nodes.drain": "nodes/*/drain",
     "cluster.join_tokens": "cluster/config",
     "nodes.nodes": "nodes nodes/*/version",
     "nodes.apt": "nodes/*/apt",

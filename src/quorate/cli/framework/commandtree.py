@@ -133,7 +133,8 @@ class CommandTree:
                 if not self.commands[word].internal:
                     lines.append(f"       {self._usage(self.commands[word])}")
             else:
-                below = "|".join(sorted(self._words_behind([word])))
+                public = [name for name, command in self.commands.items() if not command.internal]
+                below = "|".join(sorted(_words_behind([word], public)))
                 lines.append(f"       {self.program} {word} {below}")
         hint = f"'{self.program} help COMMAND' shows the options of a command, '--verbose' those of all."
         return "\n".join([*lines, "", hint, ""])

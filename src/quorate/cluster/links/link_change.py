@@ -60,6 +60,7 @@ def make_plan(host: Host, planner: Planner) -> LinkPlan:
 
 def planned(host: Host, planner: Planner, name: node_address.AddressChange | None = None) -> PlannedChange:
     """Plan a link change; raises ClusterError if refused. ``name``: a host name to repoint as well."""
+    conffile.require_no_update(host)
     plan = make_plan(host, planner)
     dropped = _addresses(conffile.read(host)) - _addresses(plan.steps[-1].conf) if plan.steps else set()
     return PlannedChange(

@@ -152,6 +152,7 @@ def without_device(conf: CorosyncConf) -> CorosyncConf:
 
 
 def require_all_online(host: Host) -> Members:
+    conffile.require_no_update(host)
     members = host.cfs.members()
     for node, member in sorted(members.nodes.items()):
         if not member.online:

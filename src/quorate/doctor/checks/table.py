@@ -21,6 +21,12 @@ from quorate.doctor.checks.passthrough import check_passthrough
 from quorate.doctor.checks.replication import check_lost_writes, check_replication
 from quorate.doctor.checks.repositories import LIST_TIMEOUT, check_repositories, check_repository_records
 from quorate.doctor.checks.templates import check_template_indexes
+from quorate.doctor.checks.updates import (
+    APT_SECONDS,
+    check_planned_work,
+    check_restarts,
+    check_security_updates,
+)
 from quorate.doctor.checks.vm_layouts import review_layouts
 from quorate.doctor.checks.vms import review_requirements
 from quorate.doctor.problems import Trouble
@@ -64,6 +70,9 @@ CHECKS: Final = (
     Check("replication", check_replication, interval=QUICK),
     Check("unused volumes", check_orphans, interval=RARE),
     Check("lost writes", check_lost_writes),
+    Check("planned work", check_planned_work, interval=QUICK),
+    Check("pending restarts", check_restarts, interval=QUICK),
+    Check("security updates", check_security_updates, timeout=APT_SECONDS + 5, interval=RARE),
     Check("Ceph", diagnose, timeout=CEPH_SECONDS, interval=REGULAR),
     Check("LVM", check_lvm, needs_mount=False),
 )

@@ -12,6 +12,9 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from quorate.base.errors import raising
+from quorate.cfs.client import CfsError
+from quorate.cfs.maintenance import drained_text, read_drain
 from quorate.config.guest import GuestFile, is_true, path_of
 from quorate.config.lines import decode
 from quorate.guests.core.config.store import check_lock
@@ -43,6 +46,8 @@ def start_task(
     if from_ha:
         return _run(host, guest, guest.task_types["start"], user, partial(_start_for_ha, host, guest))
     if (managed := find_managed(host, guest.kind, vmid)) is None:
+        if not options.skiplock:
+            _check_not_drained(host, vmid)
         return _run(host, guest, guest.task_types["start"], user, partial(guest.start, options))
     managed.check_ready()
     file = _read_config(host, guest)
@@ -150,6 +155,7 @@ def start_in_task(host: Host, vmid: int) -> None:
     """Start the guest from within another task, or request that from HA. Raises GuestError."""
     guest = load_guest(host, vmid)
     if (managed := find_managed(host, guest.kind, vmid)) is None:
+        _check_not_drained(host, vmid)
         guest.start(StartOptions())
     else:
         managed.check_ready()
@@ -163,6 +169,14 @@ def abort_shutdowns(host: Host, vmid: int, user: str | None) -> None:
         if upid.type == kind and user in (None, upid.user):
             with suppress(TaskError):  # it has just ended
                 abort_task(upid, host.settings)
+
+
+def _check_not_drained(host: Host, vmid: int) -> None:
+    """HA needs no such check: it starts a guest of a node in maintenance elsewhere."""
+    with raising(GuestError, CfsError):
+        drain = read_drain(host.cfs, host.node)
+    if drain is not None and not drain.allows_start(vmid):
+        raise GuestError(f"cannot start guest {vmid}, because {drained_text(host.node)}")
 
 
 def _start_for_ha(host: Host, guest: Guest) -> None:

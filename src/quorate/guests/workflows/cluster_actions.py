@@ -94,6 +94,18 @@ def run_action(
         raise GuestError(f"{action} failed for {', '.join(guest.label for guest in failed)}")
 
 
+def act_on_guest(
+    host: Host, user: str, action: Action, guest: LocalGuest, options: Mapping[str, object]
+) -> str | None:
+    """Handle one guest on whichever node has it, and wait for its task. Return the error, if any."""
+    try:
+        job = _begin(host, user, action, lambda _: options, guest)
+    except GuestError as err:
+        return str(err)
+    job.process.wait()  # the guest's own task has the time limits
+    return None if (status := job.status()) == "OK" else status
+
+
 def _without(
     host: Host, guests: list[LocalGuest], is_skipped: Callable[[LocalGuest], bool], reason: str
 ) -> list[LocalGuest]:

@@ -11,6 +11,7 @@ from typing import Final, TypeVar
 from quorate.base.errors import raising
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError, is_disconnect
+from quorate.cfs.maintenance import drained_text, read_drain
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.guest import MigrationOptions
 from quorate.guests.core.local import local_guests, managed_guests, remove_backup_locks
@@ -67,10 +68,14 @@ def start_guests(
             remove_backup_locks(host.settings, cfs, host.node, warn)
             settle_interrupted(host, warn)
             guests, managed = local_guests(cfs, host.node, warn), managed_guests(cfs)
+            drain = read_drain(cfs, host.node)
         except (CfsError, StorageError):
             if cfs.quorate():
                 raise
             return None
+        if chosen is None and not force and drain is not None and drain.is_closed:
+            _log(drained_text(host.node))
+            guests = [guest for guest in guests if drain.allows_start(guest.vmid)]
         if chosen is None:
             _log_left_to_ha([guest for guest in guests if guest.vmid in managed])
         return to_start(guests, managed, force=force, only=chosen)

@@ -10,6 +10,7 @@ from typing import Any, Final
 from quorate.cfs.client import CfsError
 from quorate.cfs.ha_timers import read_timers
 from quorate.cfs.lease import Lease, break_lock, lock_age, lock_identity
+from quorate.cfs.maintenance import active_run
 from quorate.config.availability.ha_timers import TIMERS_DIRECTORY, dump_timers, timers_file
 from quorate.ha.daemons.fast_view import FastViewReader
 from quorate.ha.engine import effects
@@ -71,8 +72,18 @@ class Executor:
     def _read_view(self, _: effects.ReadView) -> ClusterView:
         self.view = None
         view = self._reader.read()
+        if view.config.settings.auto_rebalance and self._is_updating():
+            settings = replace(view.config.settings, auto_rebalance=False)
+            view = replace(view, config=replace(view.config, settings=settings))
         self.view = replace(view, fast=self._fast_reader.read(view.members))
         return self.view
+
+    def _is_updating(self) -> bool:
+        """Balancing would fight a rolling update's moves. A damaged record must not stop HA."""
+        try:
+            return active_run(self._cfs) is not None
+        except CfsError:
+            return False
 
     def _acquire_lock(self, effect: effects.AcquireLock) -> bool:
         lease = self._lease(effect.name)

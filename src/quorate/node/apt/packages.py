@@ -92,6 +92,16 @@ def changelog(run: Runner, name: str, version: str | None = None) -> str:
     return text
 
 
+def required_space(run: Runner, upgrades: Sequence[Upgrade]) -> int:
+    """Return the bytes of their archives and files. dpkg keeps the old files until the new are complete."""
+    names = [f"{upgrade.package}={upgrade.new}" for upgrade in upgrades]
+    stanzas = {stanza.get("Package"): stanza for stanza in _show(run, names)}.values() if names else ()
+    sizes = (
+        (stanza.get(key), unit) for stanza in stanzas for key, unit in (("Size", 1), ("Installed-Size", 1024))
+    )
+    return sum(int(text) * unit for text, unit in sizes if text.isdecimal())
+
+
 def _describe(run: Runner, upgrades: Sequence[Upgrade]) -> list[Package]:
     if not upgrades:
         return []

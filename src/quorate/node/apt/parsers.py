@@ -8,6 +8,11 @@ from typing import Final, NamedTuple
 
 _FIELD: Final = re.compile(r"([!-9;-~]+)\s*:(.*)")
 _INSTALL: Final = re.compile(r"^Inst (\S+) (?:\[(\S+)\] )?\((\S+) ", re.MULTILINE)
+_REMOVE: Final = re.compile(r"^(?:Remv|Purg) ([^\s:]+)", re.MULTILINE)
+_CONFIGURE: Final = re.compile(r"^Conf (\S+) ", re.MULTILINE)
+_SECURITY: Final = re.compile(r"^Inst (\S+) [^(\n]*\([^)\n]*(?i:-security)", re.MULTILINE)
+_KEPT_FILE: Final = re.compile(r"^Configuration file '(.+?)'\r?$", re.MULTILINE)
+_ERROR: Final = re.compile(r"^(?:E: |dpkg(?:-deb)?: (?:error|unrecoverable)).*(?:\n .*)?", re.MULTILINE)
 _INDEX: Final = re.compile(r"^ *-?\d+ (.+)\n +release (?:.*,)?o=([^,\n]*)", re.MULTILINE)
 
 
@@ -57,6 +62,31 @@ def parse_simulation(text: str) -> list[Upgrade]:
     """Return what ``apt-get --simulate`` would install, sorted by name."""
     upgrades = {name: Upgrade(name, old or None, new) for name, old, new in _INSTALL.findall(text)}
     return [upgrades[name] for name in sorted(upgrades)]
+
+
+def parse_removals(text: str) -> list[str]:
+    """Return the packages that ``apt-get --simulate`` would remove."""
+    return sorted(set(_REMOVE.findall(text)))
+
+
+def parse_unconfigured(text: str) -> list[str]:
+    """Return the packages that it would only configure: an earlier installation has left them unfinished."""
+    return sorted(set(_CONFIGURE.findall(text)) - {upgrade.package for upgrade in parse_simulation(text)})
+
+
+def parse_security_updates(text: str) -> list[str]:
+    """Return the packages that it would take from a suite for security updates."""
+    return sorted(set(_SECURITY.findall(text)))
+
+
+def parse_kept_files(log: str) -> list[str]:
+    """Return the changed configuration files for which dpkg had a new version."""
+    return sorted(set(_KEPT_FILE.findall(log)))
+
+
+def parse_errors(log: str) -> list[str]:
+    """Return the error messages of APT and dpkg, each on one line."""
+    return list(dict.fromkeys(" ".join(message.split()) for message in _ERROR.findall(log)))
 
 
 def parse_origins(indexes: str, packages: str) -> dict[tuple[str, str], str]:

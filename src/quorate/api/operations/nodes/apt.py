@@ -7,15 +7,18 @@ import hashlib
 import os
 import time
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Final
 
 from quorate.api.operations.nodes.nodes import NODE
 from quorate.api.operations.root import version_info
 from quorate.base.durable import write_file
 from quorate.base.process.commands import run_command
+from quorate.config.maintenance.upgrade import DEFAULT_MINUTES
 from quorate.node.apt import packages
 from quorate.node.apt.packages import CLUSTER_PACKAGES, Package
 from quorate.node.apt.sources import Repository, SourceFile, read_sources
+from quorate.node.host import Host
 from quorate.notify import Event, Severity, send_detached
 from quorate.schema import (
     Array,
@@ -59,13 +62,20 @@ def _refresh(ctx: Context, node: str, notify: bool = False, quiet: bool = False)
     return str(start_worker("aptupdate", "", ctx.user, work, ctx.settings))
 
 
+def _install(ctx: Context, node: str) -> str:
+    from quorate.upgrade.commands import install_here
+
+    host, limit = Host(settings=ctx.settings, node=ctx.node), 60.0 * DEFAULT_MINUTES
+    return str(start_worker("aptupgrade", "", ctx.user, lambda _: install_here(host, limit), ctx.settings))
+
+
 def _notify(ctx: Context, updates: list[Package]) -> None:
     """Send the list of all updates, if one of them has not been in a notification yet."""
     keys = {_key(package) for package in updates}
     if keys <= _read_notified(ctx):
         return
     lines = (f"    {update.name}: {update.installed or '(new)'} -> {update.version}\n" for update in updates)
-    text = f"Updates for node '{ctx.node}':\n\n{''.join(lines)}\nInstall them with 'apt-get dist-upgrade'.\n"
+    text = f"Updates for node '{ctx.node}':\n\n{''.join(lines)}\nSee 'pvecm upgrade plan'.\n"
     fields = {"type": "package-updates", "hostname": ctx.node}
     title = f"New software packages available ({ctx.node})"
     send_detached(ctx.settings, Event(title, text, Severity.INFO, fields, time=time.time()))
@@ -252,6 +262,18 @@ OPERATIONS: Final = [
         String(description="Identifier of the task."),
         notify=Boolean(description="Send a notification about new updates.", default=False, optional=True),
         quiet=Boolean(description="Only log errors.", default=False, optional=True),
+    ),
+    replace(
+        _operation(
+            "POST",
+            "upgrade",
+            "Install the updates ('apt-get dist-upgrade'), without moving guests or rebooting."
+            " Not available in Proxmox VE.",
+            _install,
+            "Sys.Modify",
+            String(description="Identifier of the task."),
+        ),
+        permission=Check("/nodes/{node}", ("Sys.Modify", "Sys.PowerMgmt"), every=True),
     ),
     _operation(
         "GET",

@@ -18,7 +18,12 @@ from quorate.api.operations.cluster.expected_votes import EXPECT
 from quorate.api.operations.cluster.links import LINKS
 from quorate.api.operations.nodes.doctor import DOCTOR
 from quorate.base.settings import Settings
-from quorate.cli.commands.pvecm import check as pvecm_check, doctor as pvecm_doctor, network as pvecm_network
+from quorate.cli.commands.pvecm import (
+    check as pvecm_check,
+    doctor as pvecm_doctor,
+    network as pvecm_network,
+    upgrade as pvecm_upgrade,
+)
 from quorate.cli.framework.commandtree import Command, CommandFailed, CommandTree, complete_from_environment
 from quorate.cli.framework.known_names import KnownNames
 from quorate.cli.framework.operation_commands import Entry, operation_command
@@ -62,6 +67,7 @@ def build_tree(settings: Settings) -> CommandTree:
     """Return all commands, bound to ``settings``."""
     commands = [
         *pvecm_network.commands(settings),
+        *pvecm_upgrade.commands(settings),
         operation_command(settings, "token list", Entry("", ()), join_tokens.LIST, group=1),
         operation_command(settings, "token revoke", Entry("", ("token",)), join_tokens.REVOKE, group=1),
         operation_command(settings, "mute", Entry("", ("code", "subject")), MUTE, group=2),

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
+from quorate.cfs.maintenance import drained_text, read_drain
 from quorate.config.guest import GuestFile
 from quorate.config.mappings import Mappings
 from quorate.config.storage import Storage
@@ -102,14 +103,17 @@ class Situation:
 
 
 def check_target(host: Host, target: str) -> None:
-    """Raise MigrationError unless the target is a reachable cluster member."""
+    """Raise MigrationError unless the target is a reachable cluster member that takes guests."""
     with failing():
         host.cfs.require_quorate()
         member = host.cfs.members().nodes.get(target)
+        drain = read_drain(host.cfs, target) if member is not None else None
     if member is None:
         raise MigrationError(f"no such cluster node '{target}'")
     if not member.online:
         raise MigrationError(f"target node '{target}' is offline")
+    if drain is not None and drain.is_closed:
+        raise MigrationError(f"target {drained_text(target)}")
 
 
 def _names(names: Iterable[str]) -> str:

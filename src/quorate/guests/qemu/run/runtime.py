@@ -114,6 +114,16 @@ def running_machines(settings: Settings) -> Iterator[tuple[int, int]]:
                 yield int(path.stem), pid
 
 
+def outdated_machines(settings: Settings) -> list[int]:
+    """Return the running VMs whose QEMU binary has been replaced since their start."""
+    outdated = []
+    for vmid, pid in running_machines(settings):
+        with contextlib.suppress(OSError):
+            if settings.at(f"/proc/{pid}/exe").readlink().name.endswith(" (deleted)"):
+                outdated.append(vmid)
+    return outdated
+
+
 def send_signal(settings: Settings, vmid: int, number: signal.Signals) -> None:
     """Send a signal to the VM's process; nothing happens if it has exited."""
     pid = running_pid(settings, vmid)

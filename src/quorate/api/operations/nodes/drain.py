@@ -1,0 +1,156 @@
+"""``/nodes/{node}/drain``: emptying a node, and bringing its guests back. A quorate extension."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+from quorate.api.operations.cluster.config import host_of
+from quorate.api.operations.nodes.nodes import NODE
+from quorate.base.errors import ClusterError
+from quorate.cfs.maintenance import active_run, read_drain
+from quorate.config.maintenance.drain import Phase
+from quorate.schema import Array, Boolean, Check, Context, Integer, Object, Operation, Parameters, String
+from quorate.tasks import start_worker
+
+if TYPE_CHECKING:
+    from quorate.node.host import Host
+
+
+def _status(ctx: Context, node: str) -> dict[str, Any]:
+    if (drain := read_drain(host_of(ctx).cfs, node)) is None:
+        return {"phase": "none", "guests": [], "stopped": []}
+    return {key: getattr(drain, key) for key in ("phase", "guests", "stopped", "user", "since")}
+
+
+def _drain(
+    ctx: Context,
+    node: str,
+    unmovable: str = "refuse",
+    with_local_disks: bool = False,
+    with_stopped: bool = False,
+    dry_run: bool = False,
+) -> str:
+    from quorate.drain.workflow import DrainOptions, drain, plan_drain
+
+    host = host_of(ctx)
+    options = DrainOptions(
+        user=ctx.user,
+        with_local_disks=with_local_disks,
+        with_stopped=with_stopped,
+        may_shut_down=lambda _: unmovable == "shutdown",
+    )
+
+    def preview(_upid: object) -> None:
+        plan = plan_drain(host, options)
+        for line in plan.lines(options) or ["no guest has to move"]:
+            host.out.line(line)
+        if plan.blockers:
+            raise ClusterError(f"cannot drain {node}: {'; '.join(plan.blockers)}")
+
+    if dry_run:
+        return str(start_worker("drainplan", "", ctx.user, preview, ctx.settings))
+    _require_not_its_turn(host)
+    return str(start_worker("drain", "", ctx.user, lambda _: drain(host, options), ctx.settings))
+
+
+def _undrain(ctx: Context, node: str, keep_guests: bool = False) -> str:
+    from quorate.drain.workflow import undrain
+
+    host = host_of(ctx)
+    _require_not_its_turn(host)
+
+    def work(_upid: object) -> None:
+        if read_drain(host.cfs, node) is None:
+            host.out.line(f"{node} is not drained")
+            return
+        if left := undrain(host, move_home=not keep_guests):
+            host.out.line(left)
+        host.out.line(f"{node} takes guests again")
+
+    return str(start_worker("undrain", "", ctx.user, work, ctx.settings))
+
+
+def _require_not_its_turn(host: Host) -> None:
+    run = active_run(host.cfs)
+    if run is not None and run.state == "running" and run.current and run.current.node == host.node:
+        raise ClusterError(f"{host.node} is being updated: run 'pvecm upgrade pause' first")
+
+
+PLANNED_WORK: Final = Check("/", ("Sys.Modify", "Sys.PowerMgmt"), every=True)
+"""It moves and stops any guest, and loads other nodes."""
+MOVE_OPTIONS: Final[Parameters] = {
+    "unmovable": String(
+        description="What to do about guests that cannot move. Those that are shut down start again later.",
+        enum=("refuse", "shutdown"),
+        default="refuse",
+        optional=True,
+    ),
+    "with-local-disks": Boolean(
+        description="Also copy the local disks of running VMs that have no replica. HA always does.",
+        default=False,
+        optional=True,
+    ),
+}
+_PATH: Final = "/nodes/{node}/drain"
+_TASK: Final = String(description="Identifier of the task.")
+
+DRAIN: Final = Operation(
+    method="POST",
+    path=_PATH,
+    name="drain",
+    description=(
+        "Move all running guests to other nodes, and take no others until the drain is ended."
+        " Not available in Proxmox VE."
+    ),
+    handler=_drain,
+    parameters={
+        "node": NODE,
+        **MOVE_OPTIONS,
+        "with-stopped": Boolean(description="Also move the stopped guests.", default=False, optional=True),
+        "dry-run": Boolean(description="Only show where each guest would go.", default=False, optional=True),
+    },
+    returns=_TASK,
+    permission=PLANNED_WORK,
+    protected=True,
+    proxyto_node=True,
+)
+UNDRAIN: Final = Operation(
+    method="DELETE",
+    path=_PATH,
+    name="undrain",
+    description="End a node's drain, and bring its guests back. Not available in Proxmox VE.",
+    handler=_undrain,
+    parameters={
+        "node": NODE,
+        "keep-guests": Boolean(description="Leave the guests where they are.", default=False, optional=True),
+    },
+    returns=_TASK,
+    permission=PLANNED_WORK,
+    protected=True,
+    proxyto_node=True,
+)
+
+OPERATIONS: Final = [
+    DRAIN,
+    UNDRAIN,
+    Operation(
+        method="GET",
+        path=_PATH,
+        name="drain_status",
+        description="Show whether a node is drained. Not available in Proxmox VE.",
+        handler=_status,
+        parameters={"node": NODE},
+        returns=Object(
+            properties={
+                "phase": String(description="How far the drain has come.", enum=("none", *map(str, Phase))),
+                "guests": Array(description="The guests that return to it.", items=Integer()),
+                "stopped": Array(description="The guests that were shut down.", items=Integer()),
+                "user": String(description="Who drained it.", optional=True),
+                "since": Integer(description="When.", unit="epoch", optional=True),
+            }
+        ),
+        permission=Check("/nodes/{node}", ("Sys.Audit",)),
+        proxyto_node=True,
+        answers_offline=True,
+    ),
+]

@@ -1,0 +1,1 @@
+"""The records of planned work on nodes: drains and rolling updates."""

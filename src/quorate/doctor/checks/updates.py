@@ -1,0 +1,61 @@
+"""Checks for pending updates and reboots, and for planned work that was left unfinished."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from quorate.cfs.maintenance import active_run, read_drain, read_silence
+from quorate.config.maintenance.upgrade import State
+from quorate.doctor.problems import CLUSTER, Kind, Trouble
+from quorate.guests.qemu.run.runtime import outdated_machines
+from quorate.ha.preview import list_names
+from quorate.node.apt.parsers import parse_security_updates
+from quorate.node.boot import reboot_reason
+from quorate.node.host import Host
+
+APT_SECONDS: Final = 35.0
+START_SECONDS: Final = 120
+"""A run begins in the paused state, until all agents have started."""
+
+
+def check_security_updates(host: Host) -> list[Trouble]:
+    """Report what the package lists had at their last refresh. Raises CommandError."""
+    if not any(host.settings.at("/var/lib/apt/lists").glob("*security*_Packages*")):
+        return []  # APT needs a second or two
+    argv = ["apt-get", "--simulate", "--fix-broken", "dist-upgrade"]
+    names = parse_security_updates(host.run(argv, timeout=APT_SECONDS).stdout)
+    evidence = f"{host.node}: {list_names(names)}"
+    return [Trouble(Kind.SECURITY_UPDATES, evidence, ("pvecm upgrade plan",))] if names else []
+
+
+def check_restarts(host: Host) -> list[Trouble]:
+    """Report installed updates that are not in effect. Raises OSError."""
+    troubles = []
+    if (reason := reboot_reason(host.settings)) is not None:
+        command = f"pvecm upgrade plan --nodes {host.node}"
+        troubles.append(Trouble(Kind.REBOOT_NEEDED, f"{host.node}: {reason}", (command,)))
+    if vmids := outdated_machines(host.settings):
+        commands = (f"pvecm node drain {host.node}", f"pvecm node undrain {host.node}")
+        troubles.append(Trouble(Kind.OLD_QEMU, f"{host.node}: VM {list_names(map(str, vmids))}", commands))
+    return troubles
+
+
+def check_planned_work(host: Host) -> list[Trouble]:
+    """Raises CfsError."""
+    run, drain, troubles = active_run(host.cfs), read_drain(host.cfs, host.node), []
+    if drain is not None and (run is None or drain.run != run.id):
+        evidence = f"{host.node} is {drain.phase}, by {drain.user}"
+        evidence += f"; shut down: {list_names(map(str, drain.stopped))}" if drain.stopped else ""
+        command = f"pvecm node undrain {host.node}  # once the work is done"
+        troubles.append(Trouble(Kind.NODE_DRAINED, evidence, (command,)))
+    if run is None or run.current is None:
+        return troubles
+    if run.state == State.PAUSED and (run.resumes or host.clock.now() - run.id > START_SECONDS):
+        troubles.append(
+            Trouble(Kind.UPGRADE_PAUSED, run.cause, ("pvecm upgrade status", run.advice), CLUSTER)
+        )
+    elif run.state == State.RUNNING and read_silence(host.cfs, run) > 60 * run.options.minutes:
+        evidence = f"{run.current.node} is overdue in the step '{run.current.step}'"
+        commands = ("pvecm upgrade status", "pvecm upgrade resume")
+        troubles.append(Trouble(Kind.UPGRADE_PAUSED, evidence, commands, CLUSTER))
+    return troubles

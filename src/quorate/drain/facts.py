@@ -1,0 +1,154 @@
+"""Reads the planner's inputs from the local pmxcfs, so that one node can plan for all."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from dataclasses import replace
+from functools import lru_cache
+
+from quorate.cfs.maintenance import read_drains
+from quorate.config.availability.ha import resource_id
+from quorate.config.guest import GuestFile, path_of
+from quorate.config.lines import decode
+from quorate.drain.planner import Move, Resident, Targets, plan_moves
+from quorate.guests.core.local import managed_guests
+from quorate.guests.core.replicas.entries import local_entries
+from quorate.guests.core.replicas.records import read_replicas
+from quorate.guests.lxc.run.runtime import running_containers
+from quorate.guests.migration import disks
+from quorate.guests.qemu.run.runtime import running_machines
+from quorate.ha.engine.placement.rules import apply_groups, compile_rules
+from quorate.ha.engine.view import GuestLoad
+from quorate.node.host import Host
+from quorate.protection.snapshot import Snapshot
+
+
+def running_guests(host: Host) -> set[int]:
+    """Return the guests that have a process on this node, wherever their configs are."""
+    return {vmid for vmid, _ in running_machines(host.settings)} | running_containers(host.settings)
+
+
+class ClusterFacts:
+    """The cluster at one moment. Raises CfsError and ClusterError."""
+
+    def __init__(self, host: Host) -> None:
+        self._cfs, self._snapshot = host.cfs, Snapshot(host)
+        self._preview, self._guests = self._snapshot.preview, self._snapshot.state.guests
+        self.view = self._preview.view
+        self.drains = read_drains(self._cfs, self.view.members)
+        self._managed, self._replicas = managed_guests(self._cfs), read_replicas(self._cfs)
+        self._constraints = compile_rules(apply_groups(self.view.config).rules, self.view.members)
+        self._config_blocker = self._preview.guests.blocker_reader()
+        self._config = lru_cache(maxsize=16)(self._read_config)
+        self._locations = {
+            sid: self.view.owners[sid]
+            for sid, resource in self.view.config.resources.items()
+            if resource.state == "started" and sid in self.view.owners
+        }
+
+    def guests_of(self, node: str) -> list[int]:
+        return [vmid for vmid, guest in self._guests.items() if guest.node == node]
+
+    def plan(
+        self,
+        node: str,
+        running: Collection[int],
+        *,
+        with_local_disks: bool,
+        with_stopped: bool = False,
+        preferred: Collection[str] = (),
+        further_blocker: Callable[[Resident, str], str | None] = lambda *_: None,
+    ) -> list[Move]:
+        """Plan the moves of a node's guests. Templates stay."""
+        residents = [
+            self._resident(vmid, is_running=vmid in running)
+            for vmid in self.guests_of(node)
+            if vmid in running or (with_stopped and not self._snapshot.state.is_template(vmid))
+        ]
+
+        def blocker(guest: Resident, target: str) -> str | None:
+            return self._blocker(guest, target, with_local_disks) or further_blocker(guest, target)
+
+        return plan_moves(residents, self._targets(node, preferred), blocker)
+
+    def ha_blocker(self, moves: Collection[Move]) -> str | None:
+        """Return why HA would neither move nor stop these guests."""
+        managed = [move.guest.sid for move in moves if move.guest.is_managed]
+        if not managed:
+            return None
+        if (manager := self.view.manager) is None:
+            return "HA's status cannot be read: see 'ha-manager status'"
+        if manager.disarm is not None:
+            return "HA is disarmed, so its guests cannot move: run 'ha-manager crm-command arm-ha'"
+        failed = {sid for sid, service in manager.service_status.items() if service.state == "error"}
+        if stuck := [sid for sid in managed if sid in failed or sid in self.view.config.set_aside]:
+            return f"HA does not act on {', '.join(stuck)}: see 'ha-manager status'"
+        return None
+
+    def _resident(self, vmid: int, *, is_running: bool) -> Resident:
+        kind = self._guests[vmid].kind
+        load = self._preview.load.guests.get(resource_id(kind, vmid), GuestLoad())
+        resident = Resident(
+            vmid=vmid,
+            kind=kind,
+            is_running=is_running,
+            is_managed=vmid in self._managed,
+            memory=load.max_memory,
+            replicas=[replica.node for replica in self._replicas.get(vmid, ())],
+        )
+        # A container's limit is usually far above its use
+        return replace(resident, memory=load.memory) if load.running and not resident.is_live else resident
+
+    def _targets(self, node: str, preferred: Collection[str]) -> Targets:
+        loads, others = self._preview.load.nodes, sorted(self.view.members.keys() - {node})
+        closed = {other: cause for other in others if (cause := self._why_closed(other)) is not None}
+        free = {name: loads[name].max_memory - loads[name].memory for name in others if name not in closed}
+        return Targets(
+            free_memory=free,
+            closed=closed,
+            preferred=frozenset(preferred),
+            constraints=self._constraints,
+            locations=self._locations,
+        )
+
+    def _why_closed(self, node: str) -> str | None:
+        if not self.view.members[node]:
+            return "offline"
+        if node in self.drains and self.drains[node].is_closed:
+            return "drained"
+        if self.view.manager is not None and self.view.manager.wants_maintenance(node):
+            return "in HA maintenance"
+        return None if node in self._preview.load.nodes else "memory unknown, because pvestatd is silent"
+
+    def _blocker(self, guest: Resident, node: str, with_local_disks: bool) -> str | None:
+        if (file := self._config(guest.vmid)) is None:
+            return "it has just moved"
+        agent = self.view.agents.get(node)
+        if guest.is_managed and agent is not None and agent.unavailable is not None:
+            return agent.unavailable
+        cause = self._config_blocker(self._guests[guest.vmid], file, node)
+        if cause is None and guest.is_running:
+            cause = next(self._snapshot.config_blockers(file.current.values, node), None)
+        if cause is None and guest.is_live:
+            cause = self._live_blocker(guest, file, node, with_local_disks)
+        return cause
+
+    def _live_blocker(
+        self, guest: Resident, file: GuestFile, node: str, with_local_disks: bool
+    ) -> str | None:
+        storages = self._snapshot.state.storages
+        if not local_entries(file.current.values, storages):
+            return None
+        copies = [each.volumes for each in self._replicas.get(guest.vmid, ()) if each.node == node]
+        if copies and any(True for _ in file) and self._preview.guests.lacks_snapshots(guest.sid, node):
+            copies = []
+        left = [disk for disk in disks.disks_of(file, storages) if not any(disk.file in c for c in copies)]
+        plan = disks.plan(left, guest.vmid, running=True, with_local_disks=True)
+        if plan.mirrored and not (with_local_disks or guest.is_managed):  # HA always copies them
+            return "its local disks have no replica there, and --with-local-disks is not given"
+        return next(iter(plan.refused), None)
+
+    def _read_config(self, vmid: int) -> GuestFile | None:
+        guest = self._guests[vmid]
+        content = self._cfs.read_fresh(path_of(guest.node, guest.kind, vmid))
+        return None if content is None else GuestFile(decode(content), vmid)

@@ -1,0 +1,136 @@
+"""Carries out a drain's moves, shutdowns and starts: through HA for managed guests, else directly."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from typing import Final
+
+from quorate.base.errors import ClusterError
+from quorate.config.availability.ha import COMMANDS_FILE, RESOURCES_FILE, resource_id
+from quorate.config.availability.ha_commands import command_lines
+from quorate.config.availability.ha_state import MOVING, ManagerStatus
+from quorate.guests.core.local import managed_guests
+from quorate.guests.core.startup import LocalGuest, stop_limit
+from quorate.guests.workflows.cluster_actions import Action, act_on_guest, run_action
+from quorate.ha.requests import maintenance_line, move_line
+from quorate.ha.store import HaStore
+from quorate.node.host import Host
+from quorate.schema.permissions import ROOT
+
+SHUTDOWN_SECONDS: Final = 180
+"""For a guest without a timeout of its own, as at the node's shutdown."""
+HA_SECONDS: Final = 180.0
+"""For HA to react. A new master may have to wait 120 s for its lock."""
+POLL_SECONDS: Final = 0.2
+
+
+class Mover:
+    """Call it inside a task. ``is_cancelled``: no further migration begins. Raises QuorateError."""
+
+    def __init__(self, host: Host, is_cancelled: Callable[[], bool]) -> None:
+        self._host, self._store, self._is_cancelled = host, HaStore(host), is_cancelled
+
+    def uses_ha(self) -> bool:
+        """Return whether a master would carry out a request for maintenance."""
+        return bool(self._store.content(RESOURCES_FILE).strip()) and self._store.manager().disarm is None
+
+    def in_maintenance(self) -> bool:
+        return self._store.manager().wants_maintenance(self._host.node)
+
+    def end_maintenance(self) -> None:
+        """Return once HA accepts this node as a target, and the guests that it sends back have arrived."""
+        node = self._host.node
+        self._store.queue_command(maintenance_line(node, enable=False))
+        if self.uses_ha():
+            self._await_ha(
+                "end the maintenance",
+                lambda status: (
+                    status.node_status.get(node) == "online"
+                    and not status.wants_maintenance(node)
+                    and self._is_settled(status, ())
+                ),
+            )
+
+    def migrate(self, targets: Mapping[int, str], *, begin_maintenance: bool = False) -> dict[int, str]:
+        """Migrate the guests, and return the error of each that is not on its target afterwards."""
+        host, guests = self._host, self._host.cfs.guests_fresh()
+        managed = managed_guests(host.cfs) & targets.keys() & guests.keys()
+        sids = {vmid: resource_id(guests[vmid].kind, vmid) for vmid in sorted(managed)}
+        lines = [move_line("migrate", sid, targets[vmid]) for vmid, sid in sids.items()]
+        # Under one lock, and the moves first: in maintenance, HA would choose the targets itself
+        with self._store.locked():
+            for line in [*lines, *[maintenance_line(host.node, enable=True)] * begin_maintenance]:
+                self._store.queue_command(line)
+        direct = [
+            LocalGuest(vmid=vmid, kind=guests[vmid].kind)
+            for vmid in sorted((targets.keys() & guests) - managed)
+        ]
+        with ThreadPoolExecutor(self._store.config().settings.max_workers) as pool:
+            results = pool.map(lambda guest: self._migrate(guest, targets[guest.vmid]), direct)
+            errors = {guest.vmid: error for guest, error in zip(direct, results, strict=True)}
+        if lines or begin_maintenance:
+            self._await_ha("move its guests", lambda status: self._is_settled(status, sids.values()))
+        if begin_maintenance:
+            self._await_ha("begin the maintenance", lambda s: s.node_status.get(host.node) == "maintenance")
+        errors |= {vmid: self._ha_error(sid, targets[vmid]) for vmid, sid in sids.items()}
+        owners = host.cfs.guests_fresh()
+        return {
+            vmid: errors.get(vmid) or f"it is on {owners[vmid].node}"
+            for vmid, target in targets.items()
+            if vmid in owners and owners[vmid].node != target
+        }
+
+    def shut_down(self, vmids: Collection[int]) -> None:
+        """Shut guests of this node down in their order. One that ignores the request keeps running."""
+        self._power(Action.SHUTDOWN, vmids, lambda guest: {"timeout": stop_limit(guest, SHUTDOWN_SECONDS)})
+
+    def start(self, vmids: Collection[int]) -> None:
+        self._power(Action.START, vmids, lambda _: {})
+
+    def _power(
+        self, action: Action, vmids: Collection[int], options: Callable[[LocalGuest], Mapping[str, object]]
+    ) -> None:
+        if vmids:
+            workers = self._store.config().settings.max_workers
+            run_action(self._host, ROOT, action, options, only=vmids, workers=workers)
+
+    def _migrate(self, guest: LocalGuest, target: str) -> str | None:
+        if self._is_cancelled():
+            return "cancelled"
+        by_type = {"qemu": {"online": True, "with-local-disks": True}, "lxc": {"restart": True}}
+        return act_on_guest(
+            self._host, ROOT, Action.MIGRATE, guest, {"target": target, **by_type[guest.kind]}
+        )
+
+    def _is_settled(self, status: ManagerStatus, sids: Collection[str]) -> bool:
+        return not any(
+            each.state in MOVING or each.cmd is not None
+            for sid, each in status.service_status.items()
+            if sid in sids or self._host.node in (each.node, each.target)
+        )
+
+    def _ha_error(self, sid: str, target: str) -> str:
+        status, line = self._store.manager(), move_line("migrate", sid, target)
+        service, refusals = (
+            status.service_status.get(sid),
+            [c.reason for c in status.commands if c.line == line],
+        )
+        return (service and service.reason) or (refusals and refusals[-1]) or "see 'ha-manager status'"
+
+    def _await_ha(self, what: str, is_done: Callable[[ManagerStatus], bool]) -> None:
+        """A migration has its own time limits, so the wait continues while a live master has one running."""
+        clock, seen = self._host.clock, None
+        deadline = clock.monotonic() + HA_SECONDS
+        while True:
+            # In this order: the master records a command's effect before it shortens the queue
+            is_queued = bool(command_lines(self._store.text(COMMANDS_FILE)))
+            status = self._store.manager()
+            if not is_queued and is_done(status):
+                return
+            is_moving = any(each.state in MOVING for each in status.service_status.values())
+            if is_moving and status.timestamp != seen:
+                seen, deadline = status.timestamp, clock.monotonic() + HA_SECONDS
+            if clock.monotonic() >= deadline:
+                raise ClusterError(f"HA did not {what} within {HA_SECONDS:g} s: see 'ha-manager status'")
+            clock.sleep(POLL_SECONDS)

@@ -1,0 +1,230 @@
+"""Drains and undrains this node. Both record what they do first, and continue where they were interrupted."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from typing import Final
+
+from quorate.base.errors import ClusterError
+from quorate.base.lock import LockTimeoutError, file_lock
+from quorate.base.waiting import wait_until
+from quorate.cfs.maintenance import read_drain, write_drain
+from quorate.config.maintenance.drain import Drain, Phase
+from quorate.drain.facts import ClusterFacts, running_guests
+from quorate.drain.mover import HA_SECONDS, POLL_SECONDS, SHUTDOWN_SECONDS, Mover
+from quorate.drain.planner import Move, Resident
+from quorate.guests.core.local import managed_guests
+from quorate.guests.workflows.registry import load_guest
+from quorate.ha.requests import maintenance_line
+from quorate.ha.store import HaStore
+from quorate.node.host import Host
+
+LOCK: Final = "/run/lock/pve-drain.lck"
+ATTEMPTS: Final = 2
+EXIT_SECONDS: Final = 10.0
+"""For the process of a guest that has just left."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DrainOptions:
+    user: str
+    with_local_disks: bool = False
+    with_stopped: bool = False
+    may_shut_down: Callable[[int], bool] = lambda _: False
+    """Decides for a guest that cannot move."""
+    preferred: Collection[str] = ()
+    run: int = 0
+    is_cancelled: Callable[[], bool] = lambda: False
+
+
+@dataclass(frozen=True, slots=True)
+class DrainPlan:
+    moves: Sequence[Move]
+    blockers: Sequence[str]
+    visitors: Collection[int] = ()
+    """Guests that belong to another drained node."""
+
+    @classmethod
+    def of(cls, facts: ClusterFacts, node: str, moves: Sequence[Move], options: DrainOptions) -> DrainPlan:
+        blockers = [
+            f"{move.describe()}; stop it, or pass --unmovable shutdown"
+            for move in moves
+            if move.target is None and move.guest.is_running and not options.may_shut_down(move.guest.vmid)
+        ]
+        visitors = {vmid for other, drain in facts.drains.items() if other != node for vmid in drain.guests}
+        return cls(moves, [*blockers, *filter(None, [facts.ha_blocker(moves)])], visitors)
+
+    def lines(self, options: DrainOptions) -> list[str]:
+        return [
+            move.describe(is_shut_down=move.guest.is_running and options.may_shut_down(move.guest.vmid))
+            for move in self.moves
+        ]
+
+
+def plan_drain(host: Host, options: DrainOptions, failed: Mapping[int, str] | None = None) -> DrainPlan:
+    """Plan with the checks that only this node can make. ``failed``: a target to avoid, by guest."""
+    facts, avoided = ClusterFacts(host), failed or {}
+
+    def blocker(guest: Resident, target: str) -> str | None:
+        if avoided.get(guest.vmid) == target:
+            return "the migration there has failed"
+        return (
+            "; ".join(load_guest(host, guest.vmid).migration_blockers(target, with_local_disks=True)) or None
+        )
+
+    moves = facts.plan(
+        host.node,
+        running_guests(host),
+        with_local_disks=options.with_local_disks,
+        with_stopped=options.with_stopped,
+        preferred=options.preferred,
+        further_blocker=blocker,
+    )
+    # Without another target, the same one gets the second attempt
+    moves = [
+        Move(move.guest, avoided[move.guest.vmid]) if not move.target and move.guest.vmid in avoided else move
+        for move in moves
+    ]
+    return DrainPlan.of(facts, host.node, moves, options)
+
+
+def drain(host: Host, options: DrainOptions) -> None:
+    """Leave no guest running on this node. Call it inside a task. Raises QuorateError."""
+    with _exclusive(host):
+        mover, failed, errors = Mover(host, options.is_cancelled), dict[int, str](), dict[int, str]()
+        for _ in range(ATTEMPTS):
+            plan = plan_drain(host, options, failed)
+            if plan.blockers:
+                raise ClusterError(f"cannot drain {host.node}: {'; '.join(plan.blockers)}")
+            record = _begin(host, mover, plan, options)
+            for line in plan.lines(options):
+                host.out.line(line)
+            targets = {move.guest.vmid: move.target for move in plan.moves if move.target is not None}
+            errors = mover.migrate(targets, begin_maintenance=mover.uses_ha() and not mover.in_maintenance())
+            local = _local_guests(host)
+            errors = {vmid: error for vmid, error in errors.items() if vmid in local}
+            if not errors or options.is_cancelled():
+                break
+            failed = {vmid: targets[vmid] for vmid in errors}
+            host.out.line(_failures(errors))
+        if errors:
+            raise ClusterError(f"cannot drain {host.node}: {_failures(errors)}")
+        # Last, so that they are down for as short as possible
+        unmovable = {move.guest.vmid for move in plan.moves if move.target is None}
+        _shut_down(host, mover, record, {*filter(options.may_shut_down, unmovable & local)})
+        if not wait_until(lambda: not running_guests(host), EXIT_SECONDS, POLL_SECONDS, host.clock):
+            raise ClusterError(f"cannot drain {host.node}: guest {_names(running_guests(host))} still runs")
+        record.phase = Phase.DRAINED
+        record.guests = sorted(set(record.guests) - local)
+        write_drain(host.cfs, host.node, record)
+        host.out.line(f"{host.node} is drained: no guest runs there")
+
+
+def undrain(host: Host, *, move_home: bool = True, is_cancelled: Callable[[], bool] = lambda: False) -> str:
+    """End the drain, and start the guests that it has shut down. Call it inside a task.
+
+    Returns a sentence about the guests that stay elsewhere, if any. Raises QuorateError.
+    """
+    with _exclusive(host):
+        if (record := read_drain(host.cfs, host.node)) is None:
+            return ""
+        mover = Mover(host, is_cancelled)
+        record.phase = Phase.RETURNING
+        write_drain(host.cfs, host.node, record)
+        if record.sets_maintenance:
+            mover.end_maintenance()
+            record.sets_maintenance = False
+            write_drain(host.cfs, host.node, record)
+        _start(host, mover, record)
+        errors: dict[int, str] = {}
+        for _ in range(ATTEMPTS * move_home):
+            away = _away(host, host.node, record)
+            if mover.in_maintenance():  # the administrator's
+                away = {vmid: away[vmid] for vmid in away.keys() - managed_guests(host.cfs)}
+            for vmid, node in away.items():
+                host.out.line(f"guest {vmid}: returns from {node}")
+            if not away or not (errors := mover.migrate(dict.fromkeys(away, host.node))):
+                errors = {}
+                break
+        if errors:
+            raise ClusterError(f"cannot bring all guests back to {host.node}: {_failures(errors)}")
+        write_drain(host.cfs, host.node, None)
+        return _describe_away(_away(host, host.node, record))
+
+
+def abandon(host: Host, node: str) -> str:
+    """End the drain of any node without waiting or touching guests; describe what that leaves behind."""
+    if (record := read_drain(host.cfs, node)) is None:
+        return ""
+    if record.sets_maintenance:
+        HaStore(host).queue_command(maintenance_line(node, enable=False))
+    write_drain(host.cfs, node, None)
+    stopped = f"shut down and not started again: {_names(record.stopped)}" if record.stopped else ""
+    return "; ".join(filter(None, (_describe_away(_away(host, node, record)), stopped)))
+
+
+def _begin(host: Host, mover: Mover, plan: DrainPlan, options: DrainOptions) -> Drain:
+    record = read_drain(host.cfs, host.node)
+    record = record or Drain(user=options.user, since=int(host.clock.now()), run=options.run)
+    record.phase = Phase.DRAINING
+    record.sets_maintenance |= mover.uses_ha() and not mover.in_maintenance()
+    record.guests = sorted({*record.guests, *(move.guest.vmid for move in plan.moves)} - {*plan.visitors})
+    write_drain(host.cfs, host.node, record)
+    return record
+
+
+def _shut_down(host: Host, mover: Mover, record: Drain, vmids: set[int]) -> None:
+    if vmids := vmids & running_guests(host):
+        record.stopped = sorted({*record.stopped, *vmids})
+        write_drain(host.cfs, host.node, record)
+        mover.shut_down(vmids)
+        limit = HA_SECONDS + SHUTDOWN_SECONDS  # HA only accepts the request
+        wait_until(lambda: not vmids & running_guests(host), limit, POLL_SECONDS, host.clock)
+
+
+def _start(host: Host, mover: Mover, record: Drain) -> None:
+    if not record.stopped:
+        return
+    mover.start(set(record.stopped) & host.cfs.guests_fresh().keys())
+
+    def pending() -> set[int]:
+        return set(record.stopped) & _local_guests(host) - running_guests(host)
+
+    if not wait_until(lambda: not pending(), HA_SECONDS, POLL_SECONDS, host.clock):
+        raise ClusterError(f"guest {_names(pending())} has not started again: see its tasks")
+    record.stopped = []
+    write_drain(host.cfs, host.node, record)
+
+
+def _local_guests(host: Host) -> set[int]:
+    return {vmid for vmid, guest in host.cfs.guests_fresh().items() if guest.node == host.node}
+
+
+def _away(host: Host, node: str, record: Drain) -> dict[int, str]:
+    owners = host.cfs.guests_fresh()
+    return {vmid: owners[vmid].node for vmid in record.guests if vmid in owners and owners[vmid].node != node}
+
+
+def _describe_away(away: Mapping[int, str]) -> str:
+    return "not at home: " + ", ".join(f"{vmid} (on {node})" for vmid, node in away.items()) if away else ""
+
+
+def _failures(errors: Mapping[int, str]) -> str:
+    return "; ".join(f"guest {vmid} did not move: {error}" for vmid, error in sorted(errors.items()))
+
+
+def _names(vmids: Collection[int]) -> str:
+    return ", ".join(map(str, sorted(vmids)))
+
+
+@contextmanager
+def _exclusive(host: Host) -> Iterator[None]:
+    with ExitStack() as stack:
+        try:
+            stack.enter_context(file_lock(host.settings.at(LOCK), 1, mode=0o600))
+        except LockTimeoutError as err:
+            raise ClusterError(f"{host.node} is already being drained or undrained: see its tasks") from err
+        host.cfs.require_quorate()
+        yield

@@ -1,0 +1,70 @@
+"""What ``apt-get dist-upgrade`` would change, and what that means for the node. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from quorate.node.apt.parsers import Upgrade, parse_removals, parse_simulation, parse_unconfigured
+
+_ESSENTIAL: Final = re.compile(r"quorate|corosync(-qdevice)?|qemu-system-x86|qemu-utils|lxc|ceph-(mon|osd)")
+_NEEDS_REBOOT: Final = re.compile(r"linux-image-.*|(intel|amd64)-microcode|dbus(-daemon|-broker)?")
+_NEEDS_EMPTY_NODE: Final = re.compile(r"corosync|qemu-system-(x86|common)")
+
+
+@dataclass(frozen=True, slots=True)
+class Changes:
+    upgrades: Sequence[Upgrade] = ()
+    removals: Sequence[str] = ()
+    unconfigured: Sequence[str] = ()
+
+    @classmethod
+    def parse(cls, simulation: str) -> Changes:
+        return cls(parse_simulation(simulation), parse_removals(simulation), parse_unconfigured(simulation))
+
+    @property
+    def names(self) -> list[str]:
+        """The packages whose scripts would run."""
+        return [name.partition(":")[0] for name in (*(u.package for u in self.upgrades), *self.unconfigured)]
+
+    @property
+    def is_empty(self) -> bool:
+        return not (self.names or self.removals)
+
+    @property
+    def reboot_reason(self) -> str | None:
+        """Why a reboot is expected. Any package may still ask for one when it is installed."""
+        return _updated(self.names, _NEEDS_REBOOT)
+
+    @property
+    def drain_reason(self) -> str | None:
+        """Why no guest may run meanwhile, even without a reboot."""
+        return _updated(self.names, _NEEDS_EMPTY_NODE)
+
+    @property
+    def restarts_corosync(self) -> bool:
+        return "corosync" in self.names
+
+    def refusals(self) -> list[str]:
+        """Return why these changes are no routine update."""
+        refusals = []
+        if removed := [name for name in self.removals if _ESSENTIAL.fullmatch(name)]:
+            refusals.append(f"APT would remove {', '.join(removed)}: see 'apt-get --simulate dist-upgrade'")
+        for name, old, new in self.upgrades:
+            if name == "base-files" and old is not None and _release(old) != _release(new):
+                refusals.append(
+                    f"APT would upgrade Debian {_release(old)} to {_release(new)}: do that by hand, as the"
+                    " installation guide describes, or correct /etc/apt"
+                )
+        return refusals
+
+
+def _updated(names: Sequence[str], pattern: re.Pattern[str]) -> str | None:
+    name = next(filter(pattern.fullmatch, names), None)
+    return name and f"{name} is updated"
+
+
+def _release(version: str) -> str:
+    return re.split(r"\D", version)[0]

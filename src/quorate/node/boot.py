@@ -1,0 +1,68 @@
+"""Which boot this is, how far it has come, and whether installed software waits for the next one."""
+
+from __future__ import annotations
+
+import os
+import re
+from pathlib import Path
+from typing import Final
+
+from quorate.base.settings import Settings
+from quorate.node.host import Host
+
+REBOOT_REQUIRED: Final = "/run/reboot-required"
+_FLAVOUR: Final = re.compile(r"(-[a-z][a-z0-9]*)+$")
+
+
+def boot_id(settings: Settings) -> str:
+    return settings.at("/proc/sys/kernel/random/boot_id").read_text().strip()
+
+
+def system_state(host: Host) -> str:
+    """Return systemd's state, such as ``starting``, ``running`` or ``stopping``. Raises CommandError."""
+    return host.run(["systemctl", "is-system-running"], check=False).stdout.strip()
+
+
+def reboot_reason(settings: Settings, running: str | None = None) -> str | None:
+    """Return why the node needs a reboot. Debian's kernel packages do not create `REBOOT_REQUIRED`."""
+    if (kernel := newer_kernel(settings, running)) is not None:
+        return f"kernel {kernel} is installed, but {running or os.uname().release} runs"
+    lists = settings.at("/var/lib/dpkg/info")
+    changed = [
+        *((f"kernel {_release(path)}", path) for path in _kernels(settings)[-1:]),
+        *((name, lists / f"{name}.list") for name in ("intel-microcode", "amd64-microcode")),
+    ]
+    for name, path in changed:
+        if path.exists() and path.stat().st_ctime > _boot_time(settings):
+            return f"{name} was installed after the boot"
+    if not settings.at(REBOOT_REQUIRED).exists():
+        return None
+    requesters = settings.at(f"{REBOOT_REQUIRED}.pkgs")
+    names = sorted(set(requesters.read_text(errors="replace").split())) if requesters.exists() else []
+    return f"{', '.join(names) or 'a package'} asks for it"
+
+
+def newer_kernel(settings: Settings, running: str | None = None) -> str | None:
+    """Return the newest kernel in /boot, if it is newer than the running one."""
+    newest = [_release(path) for path in _kernels(settings)[-1:]]
+    return newest[0] if newest and _version(newest[0]) > _version(running or os.uname().release) else None
+
+
+def _kernels(settings: Settings) -> list[Path]:
+    images = [path for path in settings.at("/boot").glob("vmlinuz-[0-9]*") if ".dpkg-" not in path.name]
+    return sorted(images, key=lambda path: _version(_release(path)))
+
+
+def _release(image: Path) -> str:
+    return image.name.removeprefix("vmlinuz-")
+
+
+def _version(release: str) -> list[int]:
+    return [int(number) for number in re.findall(r"\d+", _FLAVOUR.sub("", release))]
+
+
+def _boot_time(settings: Settings) -> float:
+    """Return when systemd started."""
+    kernel = re.findall(r"^btime (\d+)", settings.at("/proc/stat").read_text(), re.MULTILINE)[0]
+    ticks = settings.at("/proc/1/stat").read_text().rpartition(")")[2].split()[19]
+    return int(kernel) + 1 + int(ticks) / os.sysconf("SC_CLK_TCK")  # btime is rounded down

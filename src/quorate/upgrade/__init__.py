@@ -1,0 +1,1 @@
+"""The rolling update: ``pvecm upgrade``. `engine` and `control` make all decisions, without I/O."""

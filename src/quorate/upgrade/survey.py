@@ -1,0 +1,77 @@
+"""What a plan needs to know from each node itself: its updates, and which guests really run."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import redirect_stdout
+from dataclasses import dataclass, field
+from io import StringIO
+from typing import Any, Final
+
+from quorate.base.errors import ClusterError
+from quorate.base.process.commands import CommandError
+from quorate.config.maintenance.fields import dump_object, from_values, parse_object
+from quorate.drain.facts import running_guests
+from quorate.node.apt.changes import Changes
+from quorate.node.apt.installer import Installer
+from quorate.node.apt.packages import REFRESH_TIMEOUT
+from quorate.node.apt.parsers import Upgrade
+from quorate.node.boot import reboot_reason
+from quorate.node.host import Host
+from quorate.upgrade import package_files
+from quorate.upgrade.units import START_SECONDS, UNIT, run_script
+
+SILENCE_SECONDS: Final = 300.0
+"""APT gives up on a silent mirror before that."""
+_UNSUPPORTED: Final = 3
+
+
+@dataclass(slots=True, kw_only=True)
+class Survey:
+    upgrades: list[list[Any]] = field(default_factory=list)
+    removals: list[str] = field(default_factory=list)
+    unconfigured: list[str] = field(default_factory=list)
+    pending_reboot: str = ""
+    running: list[int] = field(default_factory=list)
+    blockers: list[str] = field(default_factory=list)
+    extra: dict[str, Any] = field(default_factory=dict)
+
+    @property
+    def changes(self) -> Changes:
+        return Changes([Upgrade(*entry[:3]) for entry in self.upgrades], self.removals, self.unconfigured)
+
+
+def survey_node(host: Host, packages: Sequence[str]) -> bytes:
+    """Refresh the package lists, and return this node's survey. Raises QuorateError and OSError."""
+    package_files.remove_others(host.settings, packages)
+    installer = Installer(host, package_files.verified(host.settings, packages))
+    with redirect_stdout(StringIO()):
+        installer.refresh(SILENCE_SECONDS)
+    changes = installer.changes()
+    survey = Survey(
+        upgrades=[list(each) for each in changes.upgrades],
+        removals=list(changes.removals),
+        unconfigured=list(changes.unconfigured),
+        pending_reboot=reboot_reason(host.settings) or "",
+        running=sorted(running_guests(host)),
+        blockers=[] if changes.is_empty else installer.blockers(changes),
+    )
+    return dump_object(survey)
+
+
+def is_supported(host: Host, node: str) -> bool:
+    """Return False for a node of Proxmox VE or of an older version. Raises CommandError, ClusterError."""
+    script = f"systemctl cat {UNIT} >/dev/null 2>&1 || exit {_UNSUPPORTED}"
+    result = run_script(host, node, script, START_SECONDS, check=False)
+    if result.status not in (0, _UNSUPPORTED):
+        raise CommandError(["ssh", node], f"exit code {result.status}", result.stderr)
+    return result.status == 0
+
+
+def fetch_survey(host: Host, node: str, packages: Sequence[str]) -> Survey:
+    """Raises CommandError and ClusterError."""
+    output = run_script(host, node, f"pvecm upgrade survey {' '.join(packages)}", REFRESH_TIMEOUT).stdout
+    try:
+        return from_values(Survey, parse_object(output.encode()))
+    except ValueError as err:
+        raise ClusterError(f"unable to read its survey: {err}") from err

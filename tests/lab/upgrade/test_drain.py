@@ -1,0 +1,102 @@
+"""``pvecm node drain`` and ``undrain``, with managed, replicated and unmovable guests. In order."""
+
+import pytest
+
+from lab import wait_for
+from lab.cluster import wait_writable
+from lab.guests.ha import HaCluster
+from tests.lab.ha.support_health import limited_api, sh, wait_findings
+from tests.lab.upgrade.support_upgrade import PROVOKED, assert_no_flags, owners
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
+
+VM = "--kvm 0 --memory 32 --vga none --freeze 1 --startup down=1"
+HOME = dict.fromkeys((100, 101, 102, 103), "n1")
+
+
+@pytest.fixture(scope="module")
+def lab(laboratories, tmp_path_factory):
+    """VM 100 is managed and writes, 101 is not managed, 102 has its replica on n3, and 103 is stopped."""
+    with laboratories.cluster(nodes=3, token=None) as lab:
+        cluster, n1 = HaCluster(lab, tmp_path_factory.mktemp("drain")), lab.nodes[0]
+        lab.writer = cluster.add_vm(100, n1)
+        sh(n1, f"qm create 101 {VM} --scsi0 shared:0.01; qm start 101")
+        sh(n1, f"qm create 102 {VM} --scsi0 local:0.01; qm start 102; ha-manager protect 102 --nodes n3")
+        sh(n1, "ha-manager rules remove $(sed -n 's/^node-affinity: //p' /etc/pve/ha/rules.cfg) || true")
+        sh(n1, f"qm create 103 {VM} --onboot 1")
+        yield lab
+
+
+@pytest.fixture(autouse=True)
+def expected(allow_warnings):
+    allow_warnings(f"{PROVOKED}|:(qmigrate|qmshutdown):|move to node")
+
+
+def test_drain_from_another_node_moves_all_running_guests_and_survives_a_reboot(lab):
+    n1, n2, _ = lab.nodes
+    plan = sh(n2, "pvecm node drain n1 --dry-run")
+    assert "vm:102: migrates live to n3, which has its replica" in plan
+    assert owners(n2) == HOME
+    print(sh(n2, "pvecm node drain n1"))
+    away = owners(n2)
+    assert [vmid for vmid in away if away[vmid] == "n1"] == [103]
+    assert away[102] == "n3"
+    assert "is drained" in sh(n1, "qm start 103", fails=True)
+    assert "is drained" in sh(lab.node(away[101]), "qm migrate 101 n1 --online", fails=True)
+    wait_findings(n2, "NODE_DRAINED node/n1")
+    n1.power_cut()
+    n1.power_on()
+    for member in lab.nodes:
+        wait_writable(member)
+    sh(n1, "systemctl is-system-running --wait || true")
+    print(sh(n2, "pvecm node undrain n1"))
+    assert owners(n2) == HOME
+    assert "stopped" in sh(n1, "qm status 103")
+    assert_no_flags(n2)
+    lab.writer.wait_for_writes([n1])
+    lab.writer.check()
+
+
+def test_unmovable_guest_blocks_the_drain_or_is_shut_down_and_started_again(lab):
+    n1 = lab.nodes[0]
+    sh(n1, f"qm create 104 {VM} --scsi0 local:0.01; qm start 104")
+    refusal = sh(n1, "pvecm node drain n1", fails=True)
+    assert "vm:104: cannot move (n2, n3: its local disks have no replica there" in refusal
+    assert "vm:104: migrates live" in sh(n1, "pvecm node drain n1 --dry-run --with-local-disks")
+    assert owners(n1) == HOME | {104: "n1"}
+    assert_no_flags(n1)
+    assert "104" in sh(n1, "pvecm node drain n1 --unmovable shutdown", fails=True)  # it ignores the request
+    assert "running" in sh(n1, "qm status 104")
+    sh(n1, "qm stop 104; pvecm node drain n1; pvecm node undrain n1")
+    assert "running" in sh(n1, "qm status 104")
+    assert owners(n1) == HOME | {104: "n1"}
+    sh(n1, "qm stop 104; qm destroy 104")
+
+
+def test_failed_migration_is_retried_on_another_node_and_stopped_guests_can_move(lab):
+    n1 = lab.nodes[0]
+    target = lab.node(sh(n1, "pvecm node drain n1 --dry-run").partition("vm:101: migrates live to ")[2][:2])
+    sh(target, "mkdir /run/qemu-server/101.pid")  # QEMU cannot start there
+    output = sh(n1, "pvecm node drain n1 --with-stopped")
+    sh(target, "rmdir /run/qemu-server/101.pid")
+    assert "n1" not in owners(n1).values(), output
+    assert owners(n1)[101] != target.name
+    sh(n1, "pvecm node undrain n1")
+    assert owners(n1) == HOME
+    assert "stopped" in sh(n1, "qm status 103")
+
+
+def test_maintenance_from_before_stays_and_limited_users_are_refused(lab):
+    n1, n2, _ = lab.nodes
+    api = limited_api(n1, "ops@pve", PVESysAdmin="/", PVEVMAdmin="/vms")
+    assert api("POST", "/nodes/n2/drain") == api("POST", "/cluster/upgrade") == 403
+    assert api("DELETE", "/nodes/n2/drain") == api("POST", "/nodes/n2/apt/upgrade") == 403
+    assert api("GET", "/cluster/upgrade") == {"history": []}
+    assert api("GET", "/nodes/n2/drain")["phase"] == "none"
+    sh(n1, "ha-manager crm-command node-maintenance enable n2 --wait")
+    sh(
+        n1,
+        "pvecm node drain n2; pvecm node undrain n2",
+    )
+    wait_for(lambda: "maintenance" in sh(n2, "ha-manager status"), timeout=10, what="maintenance")
+    assert "to n2" not in sh(n1, "pvecm node drain n1 --dry-run")

@@ -1,0 +1,144 @@
+/* Datacenter → Updates: the plan of a rolling update, its progress, and earlier runs. */
+
+import { Button, ExpandableSection } from "@patternfly/react-core";
+import { useState, type ReactElement } from "react";
+
+import { change } from "../api/client";
+import { usePolled } from "../api/hooks";
+import type { Live } from "../api/live";
+import type { ResultOf } from "../api/operations";
+import { useRights } from "../api/rights";
+import { useTasks } from "../app/tasksContext";
+import { Signed } from "../health/Sign";
+import { time } from "../logic/format";
+import { useMayPlanWork } from "../node/Drain";
+import { Failure } from "../shared/Failure";
+import { FormDialog } from "../shared/FormDialog";
+import { Section } from "../shared/Section";
+import { useSubmit } from "../shared/useSubmit";
+import { PlanDialog } from "./PlanDialog";
+import { RunView } from "./RunView";
+
+type Plan = NonNullable<ResultOf<"GET", "/cluster/upgrade">["plan"]>;
+
+interface Question {
+  title: string;
+  text: string;
+  label: string;
+  send: () => Promise<unknown>;
+}
+
+export default function RollingUpdate({ live }: { live: Live }): ReactElement {
+  const tasks = useTasks();
+  const submit = useSubmit();
+  const mayPlan = useRights().on("/", "Sys.Modify");
+  const mayChange = useMayPlanWork();
+  const { data, failure, reload } = usePolled("/cluster/upgrade", {}, 3, ["tasks"], 3);
+  const [isPlanning, setPlanning] = useState(false);
+  const [question, setQuestion] = useState<Question>();
+  const { run, plan } = data ?? {};
+  const isActive = run?.node !== undefined;
+  const command = (label: string, name: "pause" | "resume"): ReactElement => (
+    <Button variant="secondary" isDisabled={submit.busy} onClick={() => void submit.run(() => change("POST", `/cluster/upgrade/${name}`, {}).then(reload))}>
+      {label}
+    </Button>
+  );
+  const abort = (): void =>
+    setQuestion({
+      title: "Abort the update?",
+      text: "A running installation is completed first. Packages are not rolled back, and guests stay where they are.",
+      label: "Abort",
+      send: () => change("POST", "/cluster/upgrade/abort", {}),
+    });
+  const skip = (node: string): void =>
+    setQuestion({
+      title: `Skip ${node}?`,
+      text: "The update continues without this node's remaining steps. Its guests return first.",
+      label: "Skip",
+      send: () => change("POST", "/cluster/upgrade/skip", { node }),
+    });
+  const start = ({ options }: Plan): void =>
+    setQuestion({
+      title: "Start the update?",
+      text: "It is planned again with the same options, and continues when you close this page.",
+      label: "Start",
+      send: async () => tasks.notify(await change("POST", "/cluster/upgrade", { ...options, "with-local-disks": Boolean(options["with-local-disks"]) })),
+    });
+  const canStart = plan?.blockers.length === 0 && plan.nodes.some((node) => node.affected);
+  return (
+    <>
+      <Failure failure={failure} title="The state of the update could not be read" />
+      {data && !isActive && (
+        <Section
+          title="Plan"
+          buttons={
+            <>
+              {mayPlan && <Button variant={canStart ? "secondary" : "primary"} onClick={() => setPlanning(true)}>Plan update</Button>}
+              {mayChange && canStart && <Button onClick={() => start(plan)}>Start update</Button>}
+            </>
+          }
+        >
+          {plan ? <PlanView plan={plan} /> : <p>A rolling update takes one node after the other: it moves the guests away, installs the updates, reboots if needed, and moves the guests back.</p>}
+        </Section>
+      )}
+      {run && (
+        <Section
+          title={isActive ? "Progress" : "Last update"}
+          buttons={
+            mayChange && isActive && run.state !== "aborting" && (
+              <>
+                {run.state === "running" ? command("Pause", "pause") : command("Resume", "resume")}
+                <Button variant="secondary" isDanger onClick={abort}>Abort</Button>
+              </>
+            )
+          }
+        >
+          <Failure failure={submit.failure} title="The command failed" />
+          <RunView run={run} onSkip={mayChange ? skip : undefined} />
+        </Section>
+      )}
+      {data !== undefined && data.history.length > 0 && (
+        <Section title="Earlier updates">
+          {data.history.map((each) => (
+            <ExpandableSection key={each.id} toggleText={`${time(each.id)}: ${each.state}`}>
+              <RunView run={each} />
+            </ExpandableSection>
+          ))}
+        </Section>
+      )}
+      {isPlanning && <PlanDialog members={live.members.map((member) => member.name).sort()} last={plan?.options} onClose={() => setPlanning(false)} />}
+      {question && (
+        <FormDialog
+          title={question.title}
+          description={question.text}
+          submitLabel={question.label}
+          onSubmit={async () => {
+            await question.send();
+            reload();
+            return undefined;
+          }}
+          onClose={() => setQuestion(undefined)}
+        >
+          {() => null}
+        </FormDialog>
+      )}
+    </>
+  );
+}
+
+function PlanView({ plan }: { plan: Plan }): ReactElement {
+  const lines = (texts: readonly string[]): ReactElement[] => texts.map((text) => <div key={text} className="q-message">{text}</div>);
+  return (
+    <>
+      <p className="q-subtle">As of {time(plan.time)}{plan.options.package && `, with ${plan.options.package}`}</p>
+      {plan.blockers.map((text) => <Signed key={text} state="error">{text}</Signed>)}
+      {plan.nodes.map((node) => (
+        <div key={node.node}>
+          <strong>{node.node}</strong>: {node.summary}
+          {lines(node.guests)}
+          {node.packages.length > 0 && <ExpandableSection toggleText={`Packages of ${node.node}`}>{lines(node.packages)}</ExpandableSection>}
+        </div>
+      ))}
+    </>
+  );
+}
