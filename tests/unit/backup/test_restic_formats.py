@@ -1,11 +1,13 @@
 """The pure parts of backups in restic repositories."""
 
 from dataclasses import replace
+from itertools import pairwise
 from random import Random
 
 import pytest
 
 from quorate.backup.errors import BackupError
+from quorate.backup.restic.assembly import Assembler
 from quorate.backup.restic.maintenance import DAY, due_subsets
 from quorate.backup.restic.segments import SEGMENT, Table, parse_manifest
 from quorate.backup.restic.zeros import data_pieces
@@ -92,6 +94,28 @@ def test_pieces_have_all_data_and_touch_no_empty_block(seed):
         written[at : at + len(piece)] = piece
         blocks.update(range(at // 4096, (at + len(piece) - 1) // 4096 + 1))
     assert (written, blocks) == (file, {at // 4096 for at in positions})
+
+
+@pytest.mark.parametrize("max_buffers", [0, 2, 99])
+def test_parts_in_any_order_become_the_disk_also_with_reused_buffers(max_buffers):
+    random, size = Random(max_buffers), 6 * SEGMENT + 12345
+    disk = b"".join(random.choice([random.randbytes, bytes])(SEGMENT // 3) for _ in range(22))[:size]
+    parts, written, counts = [], bytearray(size), [0] * 7
+
+    def write(pieces):
+        for at, piece in pieces:
+            written[at : at + len(piece)] = piece
+
+    for index in range(7):
+        length = min(SEGMENT, size - index * SEGMENT)
+        cuts = [0, *sorted(random.sample(range(1, length), 3)), length]
+        parts += [(index + 3 * random.random(), index, *span, length) for span in pairwise(cuts)]
+    assembler = Assembler({"scsi0": write}, max_buffers)
+    for _, index, start, end, length in sorted(parts + parts[::2]):  # with retries
+        data = disk[index * SEGMENT + start : index * SEGMENT + end]
+        assembler.add("scsi0", index, start, data, may_buffer=not counts[index] and length == SEGMENT)
+        counts[index] += len(data)
+    assert (written == disk, assembler.unfinished()) == (True, [])
 
 
 def test_saved_bitmap_only_gains_the_smallest_gaps():

@@ -12,10 +12,10 @@ from collections.abc import Iterator, Mapping
 
 from quorate.backup.archives.reading import DamagedArchiveError
 from quorate.backup.errors import BackupError
+from quorate.backup.restic.assembly import Assembler
 from quorate.backup.restic.segment_tree import DISKS_DIRECTORY, SegmentTree, mounted
 from quorate.backup.restic.segments import SEGMENT, Manifest, parse_manifest
 from quorate.backup.restic.store import StoredBackup
-from quorate.backup.restic.zeros import data_pieces
 from quorate.backup.vm.config import CONFIG_FILE, FIREWALL_FILE, device_name
 from quorate.backup.vm.volume_writer import Write
 from quorate.backup.vma.layout import Device, Header
@@ -70,11 +70,12 @@ class _TargetTree(SegmentTree):
 
     def __init__(self, manifest: Manifest, writers: Mapping[str, Write]) -> None:
         super().__init__(manifest)
-        self._writers, self.received = writers, 0
+        self._assembler, self.received = Assembler(writers), 0
         self._written = {key: array("q", [-1]) * len(table.times) for key, table in manifest.tables.items()}
         """Bytes by segment; -1 until it is created."""
 
     def incomplete(self) -> Iterator[tuple[str, int]]:
+        yield from self._assembler.unfinished()
         for key, table in self.manifest.tables.items():
             yield from ((key, at) for at in table.present() if self._written[key][at] < table.length(at))
 
@@ -104,8 +105,8 @@ class _TargetTree(SegmentTree):
         if segment is None or body.offset + length > self.manifest.tables[segment[0]].length(segment[1]):
             return errno.EFBIG
         key, index = segment
-        if pieces := list(data_pieces(index * SEGMENT + body.offset, body.data)):
-            self._writers[key](pieces)
+        may_buffer = not self._written[key][index] and self.manifest.tables[key].length(index) == SEGMENT
+        self._assembler.add(key, index, body.offset, body.data, may_buffer=may_buffer)
         self._written[key][index] += length
         self.received += length
         return replies.write_out(length)
