@@ -33,6 +33,8 @@ _SCHEMES: Final = {
     "region": ("s3",),
 }
 """The options that only some repositories use."""
+_NO_REPOSITORY: Final = ("Is there a repository", "The specified bucket does not exist")
+"""restic 0.17 and later keep retrying a missing bucket, although ``init`` creates it."""
 
 
 def read_state(cfs: Cfs, storage: str) -> RepositoryState:
@@ -77,7 +79,7 @@ def connect(host: Host, name: str, storage: Storage, given: Mapping[str, str]) -
     except ResticError as err:
         if "wrong password" in err.messages and "password" not in known:
             raise StorageError("the repository already exists: give its password ('--password -')") from err
-        if "Is there a repository" not in err.messages:
+        if not any(sign in err.messages for sign in _NO_REPOSITORY):
             raise
         # It refuses to touch a repository that exists
         repository.run(Call("create the repository", ["init"], timeout=QUERY_TIMEOUT))
