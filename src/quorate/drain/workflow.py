@@ -168,6 +168,8 @@ def abandon(host: Host, node: str) -> str:
 def _begin(host: Host, mover: Mover, plan: DrainPlan, options: DrainOptions) -> Drain:
     record = read_drain(host.cfs, host.node)
     record = record or Drain(user=options.user, since=int(host.clock.now()), run=options.run)
+    if record.phase == Phase.RETURNING:  # whoever drains it again ends that drain
+        record.user, record.run = options.user, options.run
     record.phase = Phase.DRAINING
     record.sets_maintenance |= mover.uses_ha() and not mover.in_maintenance()
     record.guests = sorted({*record.guests, *(move.guest.vmid for move in plan.moves)} - {*plan.visitors})

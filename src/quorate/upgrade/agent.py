@@ -72,7 +72,7 @@ def work(host: Host) -> None:
 
         try:
             failed = run_foreground(TASK, "", run.user, in_task, host.settings)
-            if failed and not node.is_shutting_down():
+            if failed and not node.is_shutting_down() and node.read().state == State.RUNNING:
                 raise TaskError("its task has failed: see 'journalctl -u pve-upgrade'")
         except TaskError as err:
             Turn(node, run).fail(err)

@@ -360,7 +360,7 @@ class Turn:
 
     def _pause(self, error: Exception) -> None:
         node, step, was_aborting = self._node, self._progress.step, self._run.request == Request.ABORT
-        node.log(f"ERROR: {error}")
+        node.log(f"failed: {error}")
 
         def pause(run: Run) -> None:
             _require_same_turn(run, self._first)

@@ -9,6 +9,7 @@ from functools import cached_property
 from typing import Final, TypeVar
 
 from quorate.base.errors import ClusterError
+from quorate.base.waiting import wait_until
 from quorate.cfs.client import CfsError
 from quorate.cfs.log import record
 from quorate.cfs.maintenance import change_run, read_drain, read_run
@@ -28,6 +29,7 @@ from quorate.upgrade.report import describe_run, run_lines
 
 T = TypeVar("T")
 
+SHUTDOWN_SECONDS: Final = 120.0
 RECORD_SECONDS: Final = 60.0 * DEFAULT_MINUTES
 """For quorum, a restart of pmxcfs, or the lock of a node that died with it."""
 
@@ -151,6 +153,8 @@ class LocalNode:
 
     def reboot(self) -> None:
         self._host.run(["systemctl", "reboot", "--no-block"])
+        if not wait_until(self.is_shutting_down, SHUTDOWN_SECONDS, 0.1):  # logind may delay it
+            raise ClusterError("the reboot has not begun: see 'systemd-inhibit --list'")
 
     def errors(self) -> dict[str, str]:
         return self._gate.problems()

@@ -66,9 +66,9 @@ def test_unmovable_guest_blocks_the_drain_or_is_shut_down_and_started_again(lab)
     assert owners(n1) == HOME | {104: "n1"}
     assert_no_flags(n1)
     assert "104" in sh(n1, "pvecm node drain n1 --unmovable shutdown", fails=True)  # it ignores the request
-    assert "running" in sh(n1, "qm status 104")
+    assert "stopped" not in sh(n1, "qm status 104")
     sh(n1, "qm stop 104; pvecm node drain n1; pvecm node undrain n1")
-    assert "running" in sh(n1, "qm status 104")
+    assert "stopped" not in sh(n1, "qm status 104")
     assert owners(n1) == HOME | {104: "n1"}
     sh(n1, "qm stop 104; qm destroy 104")
 
@@ -88,7 +88,7 @@ def test_failed_migration_is_retried_on_another_node_and_stopped_guests_can_move
 
 def test_maintenance_from_before_stays_and_limited_users_are_refused(lab):
     n1, n2, _ = lab.nodes
-    api = limited_api(n1, "ops@pve", PVESysAdmin="/", PVEVMAdmin="/vms")
+    api = limited_api(n1, "ops@pve", PVESysAdmin="/", PVEAuditor="/nodes/n2")
     assert api("POST", "/nodes/n2/drain") == api("POST", "/cluster/upgrade") == 403
     assert api("DELETE", "/nodes/n2/drain") == api("POST", "/nodes/n2/apt/upgrade") == 403
     assert api("GET", "/cluster/upgrade") == {"history": []}

@@ -91,7 +91,7 @@ def test_failing_script_full_disk_dead_mirror_and_held_lock_pause_with_their_cau
     sh(n2, f'umount /mnt/updates; systemd-run --unit holder /opt/quorate/.venv/bin/python -c "{LOCK}"')
     sh(n2, "apt-get update; pvecm upgrade resume")
     run = wait_run(lab.nodes, "paused", n3="pending")
-    assert "Could not get lock" in run["cause"]
+    assert "Unable to acquire the dpkg frontend lock" in run["cause"]
     assert versions([n2, n3]) == ["1", "1"]
     output = sh(n2, "systemctl stop holder; pvecm upgrade resume --wait")
     assert versions(lab.nodes) == [version] * 3
@@ -103,7 +103,7 @@ def test_limited_user_pauses_skips_and_aborts_and_dpkg_is_not_interrupted(lab):
     n1, n2, _ = lab.nodes
     sh(n1, "pveum role add Patcher --privs Sys.Audit,Sys.Modify,Sys.PowerMgmt")
     api = limited_api(n1, "patcher@pve", Patcher="/")
-    assert api("POST", "/cluster/upgrade/plan", package="/root/a.deb") == 403
+    assert api("POST", "/cluster/upgrade/plan", package="/root/a.deb") == 400
     before, version = versions([n2]), lab.updates.release(HOLD)
     start_held(lab)
     assert api("POST", "/cluster/upgrade/pause") is None

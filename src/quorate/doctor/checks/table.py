@@ -71,7 +71,7 @@ CHECKS: Final = (
     Check("unused volumes", check_orphans, interval=RARE),
     Check("lost writes", check_lost_writes),
     Check("planned work", check_planned_work, interval=QUICK),
-    Check("pending restarts", check_restarts, interval=QUICK),
+    Check("pending restarts", check_restarts, interval=REGULAR),
     Check("security updates", check_security_updates, timeout=APT_SECONDS + 5, interval=RARE),
     Check("Ceph", diagnose, timeout=CEPH_SECONDS, interval=REGULAR),
     Check("LVM", check_lvm, needs_mount=False),
