@@ -28,7 +28,8 @@ MAX_PACKS: Final = 20
 MAX_NAMED: Final = 2000
 """With more damaged backups than fit the cluster's record, all count as doubtful."""
 _ALL: Final = "1/1"
-_PACK: Final = re.compile(r"(?:\bpack |Pack ID does not match, want |<data/)([0-9a-f]{8,64})")
+_PACK: Final = re.compile(r"(?:\bpack |Pack ID does not match, want |(?<!blob )<data/)([0-9a-f]{8,64})")
+"""restic writes ``<data/ID>`` for both a pack file and a blob."""
 _DAMAGE: Final = re.compile(
     r"repository contains errors|LoadIndex returned errors|repository index is damaged"
 )
