@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
+from posixpath import dirname
 from typing import Final, TypeVar
 
 from quorate.base.errors import QuorateError
@@ -23,9 +24,9 @@ START_SECONDS: Final = 60.0
 def start_agents(host: Host, nodes: Collection[str], *, replace: bool = False) -> dict[str, str]:
     """Return the error of each node where that failed. ``replace``: the agent of an earlier run."""
     first = f"systemctl {'stop' if replace else 'cat'} {UNIT} >/dev/null"  # fails on an older version
-    script = (
-        f"{first} && touch {MARKER} && sync {MARKER} {MARKER.rpartition('/')[0]} && systemctl start {UNIT}"
-    )
+    directory = dirname(MARKER)
+    mark = f"mkdir -p {directory} && touch {MARKER} && sync {MARKER} {directory} {dirname(directory)}"
+    script = f"{first} && {mark} && systemctl start {UNIT}"
     return on_nodes(nodes, lambda node: run_script(host, node, script, START_SECONDS))[1]
 
 
