@@ -36,7 +36,7 @@ def stop_objections(host: Host, node: str) -> list[str]:
     objections = []
     if cost := cost_of_absence(host, f"stopping {node}", [node]):
         is_pair = len(host.cfs.members().nodes) == 2
-        remedy = "; two nodes need a third vote: see 'pvecm qdevice setup' and 'pvecm status'" * is_pair
+        remedy = "; two nodes need a third vote ('pvecm qdevice setup'), or --reboot never" * is_pair
         objections.append(cost + remedy)
     try:
         return [*objections, *(ceph_objections(Ceph(host, READ_TIMEOUT), [node]) or ())]

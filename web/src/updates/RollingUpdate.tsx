@@ -94,14 +94,14 @@ export default function RollingUpdate({ live }: { live: Live }): ReactElement {
           }
         >
           <Failure failure={submit.failure} title="The command failed" />
-          <RunView run={run} onSkip={mayChange ? skip : undefined} />
+          <RunView run={run} label="Nodes of the update" onSkip={mayChange ? skip : undefined} />
         </Section>
       )}
       {data !== undefined && data.history.length > 0 && (
         <Section title="Earlier updates">
           {data.history.map((each) => (
             <ExpandableSection key={each.id} toggleText={`${time(each.id)}: ${each.state}`}>
-              <RunView run={each} />
+              <RunView run={each} label={`Nodes at ${time(each.id)}`} />
             </ExpandableSection>
           ))}
         </Section>

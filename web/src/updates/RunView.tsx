@@ -25,7 +25,7 @@ const STEPS: Record<string, string> = {
   skipped: "Skipped",
 };
 
-export function RunView({ run, onSkip }: { run: Run; onSkip?: ((node: string) => void) | undefined }): ReactElement {
+export function RunView({ run, label, onSkip }: { run: Run; label: string; onSkip?: ((node: string) => void) | undefined }): ReactElement {
   const tasks = useTasks();
   const isFinished = (row: Row): boolean => row.step === "done" || row.step === "skipped";
   const maySkip = (row: Row): boolean => run.node !== undefined && !isFinished(row) && (row.node !== run.node || run.state === "paused");
@@ -41,7 +41,7 @@ export function RunView({ run, onSkip }: { run: Run; onSkip?: ((node: string) =>
         </Signed>
       </div>
       <DataTable
-        label={`Nodes of the update at ${time(run.id)}`}
+        label={label}
         rows={run.nodes}
         rowKey={(row) => row.node}
         empty="No node was affected."
