@@ -39,6 +39,18 @@ write 100 scsi0
 write 200 rootfs
 update n1
 """
+STEPS_VIA_THIRD_NODE = """
+create 100 n2 btrfs
+start 100
+protect 100 n1 manual
+replicate 100
+manage 100
+migrate 100 n3
+write 100 scsi0
+power-cut n3
+return n3
+replicate 100
+"""
 STEPS_WITH_REPOSITORY = """
 create {id} n1 {storage}
 start {id}
@@ -104,6 +116,17 @@ def test_random_admin_breaks_no_rule_on_block_storage(kernel):
 @pytest.mark.timeout(2 * 3600)
 def test_random_admin_breaks_no_rule_on_ceph():
     assert violations("shared", seed_of_run(1), steps=2 * STEPS, ceph=True) == []
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+def test_replication_resumes_after_a_failover_from_a_node_that_never_had_a_replica():
+    def steps(player):
+        yield from parse_steps(STEPS_VIA_THIRD_NODE)
+        assert not player.failed
+        assert "btrfs:100/vm-100-lost-" in player.run("n3", "pvesr lost").stdout
+
+    assert run(steps, ARTIFACTS / "test-third-node").findings == []
 
 
 @pytest.mark.long

@@ -98,11 +98,19 @@ class Receiver:
         self._ledger = ledger or _MemoryLedger()
 
     def prepare(
-        self, job: str, wanted: Sequence[str], existing: Collection[str], *, last_sync: int, now: int
+        self,
+        job: str,
+        wanted: Sequence[str],
+        existing: Collection[str],
+        *,
+        last_sync: int,
+        now: int,
+        left: Collection[str] = (),
     ) -> dict[str, Snapshots]:
         """Clean up after earlier runs, and return the snapshots of the ``wanted`` volumes that exist.
 
         Without any ``wanted`` volume, the job is being removed and its replica is deleted.
+        ``left``: the volumes that a failover has left on this node.
         """
         before = self._markers.read() or Marker(job=job, volumes=())
         snapshots = {volume: self._volumes.snapshots(volume) for volume in sorted(existing)}
@@ -114,10 +122,15 @@ class Receiver:
             for name in replicas
             if self._is_stale(job, name, snapshots[name], wanted, before, is_copied=keeps_copies)
         ]
-        found = [volume for volume in wanted if volume in snapshots and volume not in stale]
         for volume in stale:
             if keeps_copies and volume not in before.incomplete:
                 self._keep_unreplicated(job, volume, snapshots[volume], now)
+        # The guest had migrated here without a replica, and was recovered before its first run from here
+        for volume in (name for name in wanted if name in left and name not in stale):
+            if self._keep is not None and volume in snapshots and not snapshots[volume]:
+                self._log(f"'{volume}' was never replicated: keeping it in '{self._keep(volume, now)}'")
+                stale.append(volume)
+        found = [volume for volume in wanted if volume in snapshots and volume not in stale]
         incomplete = tuple(sorted({*stale, *wanted} - {*found}))
         marker = Marker(job=job, volumes=tuple(wanted), incomplete=incomplete, is_torn=before.is_torn)
         self._markers.write(marker)

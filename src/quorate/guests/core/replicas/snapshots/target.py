@@ -20,6 +20,7 @@ from quorate.cfs.client import CfsError
 from quorate.config.guest import GuestFile
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.replicas.errors import ReplicationError
+from quorate.guests.core.replicas.left_disks import read_left_disks
 from quorate.guests.core.replicas.lost_writes import keep_lost_writes
 from quorate.guests.core.replicas.snapshots.ledger import LedgerFile
 from quorate.guests.core.replicas.snapshots.local_volumes import LocalVolumes
@@ -46,7 +47,9 @@ def prepare(
         existing = LocalVolumes(host, vmid).existing(volumes, scan)
         with raising(ReplicationError, CfsError, StorageError):
             check_replicas_unattached(host, volumes)
-        return receiver.prepare(job, volumes, existing, last_sync=last_sync, now=int(host.clock.now()))
+            left = read_left_disks(host.cfs, vmid, host.node)
+        now = int(host.clock.now())
+        return receiver.prepare(job, volumes, existing, last_sync=last_sync, now=now, left=left)
 
 
 @contextmanager
