@@ -110,11 +110,13 @@ def test_two_nodes_with_a_qdevice_update_libc_and_its_daemon(laboratories, allow
         n1, n2 = pair
         install_by_readme(pair)
         for node in lab.nodes:
-            if node is not n3:
-                apt(node, "install needrestart")
+            if node.name != n3.name:
+                apt(node, "install needrestart")  # the mirror does not have it
             use_mirror(node)
             sh(node, "apt-get update")
-            apt(node, f"install {'corosync-qnetd openssh-server' if node is n3 else 'corosync-qdevice'}")
+        apt(n3, "install corosync-qnetd openssh-server")
+        for node in pair:
+            apt(node, "install corosync-qdevice")
         form(*pair)
         let_in(n1, n3)
         sh(n1, f"pvecm qdevice setup {n3.address()}")
