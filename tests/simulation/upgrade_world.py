@@ -299,6 +299,9 @@ class SimulatedNode:
     def verify_install(self, run, attempt):
         if not self.jobs[attempt]:
             raise ClusterError("a script failed")
+
+    @call
+    def kept_files(self, attempt):
         return []
 
     @call

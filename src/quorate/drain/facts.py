@@ -71,6 +71,16 @@ class ClusterFacts:
 
         return plan_moves(residents, self._targets(node, preferred), blocker)
 
+    def exposed(self, node: str, moves: Collection[Move]) -> list[str]:
+        """Warn of each managed guest whose only replica is on the node once it is drained."""
+        targets, lines = {move.guest.vmid: move.target for move in moves}, []
+        for vmid in sorted(self._replicas.keys() & self._guests.keys()):
+            guest, holders = self._guests[vmid], {each.node for each in self._replicas[vmid]}
+            if vmid in self._managed and holders == {targets.get(vmid) if guest.node == node else node}:
+                sid = resource_id(guest.kind, vmid)
+                lines.append(f"{sid}: NO FAILOVER while {node}, which has its only replica, is away")
+        return lines
+
     def ha_blocker(self, moves: Collection[Move]) -> str | None:
         """Return why HA would neither move nor stop these guests."""
         managed = [move.guest.sid for move in moves if move.guest.is_managed]

@@ -45,22 +45,27 @@ class DrainPlan:
     blockers: Sequence[str]
     visitors: Collection[int] = ()
     """Guests that belong to another drained node."""
+    warnings: Sequence[str] = ()
 
     @classmethod
     def of(cls, facts: ClusterFacts, node: str, moves: Sequence[Move], options: DrainOptions) -> DrainPlan:
+        remedy = "abort the update and start it with" if options.run else "pass"
         blockers = [
-            f"{move.describe()}; stop it, or pass --unmovable shutdown"
+            f"{move.describe()}; stop it, or {remedy} --unmovable shutdown"
             for move in moves
             if move.target is None and move.guest.is_running and not options.may_shut_down(move.guest.vmid)
         ]
         visitors = {vmid for other, drain in facts.drains.items() if other != node for vmid in drain.guests}
-        return cls(moves, [*blockers, *filter(None, [facts.ha_blocker(moves)])], visitors)
+        return cls(
+            moves, [*blockers, *filter(None, [facts.ha_blocker(moves)])], visitors, facts.exposed(node, moves)
+        )
 
     def lines(self, options: DrainOptions) -> list[str]:
-        return [
+        moves = [
             move.describe(is_shut_down=move.guest.is_running and options.may_shut_down(move.guest.vmid))
             for move in self.moves
         ]
+        return [*moves, *self.warnings]
 
 
 def plan_drain(host: Host, options: DrainOptions, failed: Mapping[int, str] | None = None) -> DrainPlan:
@@ -90,9 +95,14 @@ def plan_drain(host: Host, options: DrainOptions, failed: Mapping[int, str] | No
     return DrainPlan.of(facts, host.node, moves, options)
 
 
-def drain(host: Host, options: DrainOptions) -> None:
-    """Leave no guest running on this node. Call it inside a task. Raises QuorateError."""
+def drain(host: Host, options: DrainOptions) -> str:
+    """Leave no guest running on this node. Call it inside a task. Raises QuorateError.
+
+    Returns a sentence about the guests that have stopped since an interrupted attempt, if any.
+    """
     with _exclusive(host):
+        earlier = read_drain(host.cfs, host.node) or Drain()
+        halted = {*earlier.guests} & _local_guests(host) - running_guests(host) - {*earlier.stopped}
         mover, failed, errors = Mover(host, options.is_cancelled), dict[int, str](), dict[int, str]()
         for _ in range(ATTEMPTS):
             plan = plan_drain(host, options, failed)
@@ -120,6 +130,20 @@ def drain(host: Host, options: DrainOptions) -> None:
         record.guests = sorted(set(record.guests) - local)
         write_drain(host.cfs, host.node, record)
         host.out.line(f"{host.node} is drained: no guest runs there")
+        halted &= local
+        return f"guest {_names(halted)} stopped during the drain, and is not started again" if halted else ""
+
+
+def reopen(host: Host) -> None:
+    """Let this node take guests again, but keep the record of those that belong here."""
+    with _exclusive(host):
+        record = read_drain(host.cfs, host.node)
+        if record is not None and record.is_closed:
+            if record.sets_maintenance:
+                HaStore(host).queue_command(maintenance_line(host.node, enable=False))
+            record.phase = Phase.RETURNING
+            write_drain(host.cfs, host.node, record)
+            host.out.line(f"{host.node} takes guests again, so that HA can recover those of a failed node")
 
 
 def undrain(host: Host, *, move_home: bool = True, is_cancelled: Callable[[], bool] = lambda: False) -> str:

@@ -48,6 +48,8 @@ def serve(host: Host) -> None:
                 _run_worker(node, run, watch)
                 # The worker may have replaced quorate
                 os.execv(sys.executable, _own_command("agent"))
+            elif run.state == State.PAUSED and not node.is_shutting_down():
+                node.reopen_for_recovery(run)
         except (QuorateError, OSError) as err:
             watch.reset(str(err))
         host.clock.sleep(POLL_SECONDS)

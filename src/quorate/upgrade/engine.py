@@ -163,12 +163,12 @@ class Turn:
             self._commit(lambda progress: setattr(progress, "attempt", attempt))
             node.start_install(self._run, attempt)
         elif not node.is_installing():
+            if kept := node.kept_files(attempt):  # also of a failed attempt: the next one is not told again
+                self._note(f"kept the changed configuration files {', '.join(kept)}")
             try:
-                kept = node.verify_install(self._run, attempt)
+                node.verify_install(self._run, attempt)
             finally:
                 self._record(lambda progress: setattr(progress, "attempt", ""))
-            if kept:
-                self._note(f"kept the changed configuration files {', '.join(kept)}")
             return Step.REBOOT
         node.await_install(self._run, attempt)
         return None  # this process may have the code of the replaced quorate
@@ -253,7 +253,7 @@ class Turn:
             lambda: [*self._membership_blockers(False), *self._node.drain_blockers(self._run)], GRACE_SECONDS
         )
         self._commit(lambda progress: setattr(progress, "activity", "moving the guests away"))
-        self._node.drain(self._run)
+        self._note(self._node.drain(self._run))
 
     def _finish_install(self) -> bool:
         """Wait for an installation that is still running, and return whether there was one."""

@@ -77,13 +77,16 @@ class Node(Cluster, Protocol):
     def await_install(self, run: Run, attempt: str) -> None:
         """Wait for its end. It continues if this fails."""
 
-    def verify_install(self, run: Run, attempt: str) -> list[str]:
-        """Raise unless it has succeeded; return the configuration files that it kept."""
+    def verify_install(self, run: Run, attempt: str) -> None:
+        """Raise unless it has succeeded."""
+
+    def kept_files(self, attempt: str) -> list[str]:
+        """Return the changed configuration files that it has kept."""
 
     def drain_blockers(self, run: Run) -> list[str]: ...
 
-    def drain(self, run: Run) -> None:
-        """Empty the node. Stops early if the run gets a request."""
+    def drain(self, run: Run) -> str:
+        """Empty the node; describe the guests that have stopped meanwhile. Stops early on a request."""
 
     def undrain(self, run: Run, *, move_home: bool) -> str:
         """End the drain if it is this run's; describe the guests that stay elsewhere."""

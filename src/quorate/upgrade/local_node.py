@@ -16,11 +16,13 @@ from quorate.cfs.maintenance import change_run, read_drain, read_run
 from quorate.config.maintenance.upgrade import DEFAULT_MINUTES, Run, State, Step
 from quorate.drain import workflow
 from quorate.drain.facts import running_guests
+from quorate.guests.core.local import managed_guests
 from quorate.guests.qemu.run.runtime import outdated_machines
 from quorate.node import boot
 from quorate.node.apt.changes import Changes
 from quorate.node.apt.installer import Installer
 from quorate.node.apt.job import AptJob, is_apt_running
+from quorate.node.apt.parsers import parse_kept_files
 from quorate.node.host import Host
 from quorate.notify import Event, Severity, send_detached
 from quorate.upgrade import package_files, readiness
@@ -119,14 +121,26 @@ class LocalNode:
     def await_install(self, run: Run, attempt: str) -> None:
         AptJob(self._host, attempt).follow(60.0 * run.options.minutes)
 
-    def verify_install(self, run: Run, attempt: str) -> list[str]:
-        return self._installer(run).verify(AptJob(self._host, attempt))
+    def verify_install(self, run: Run, attempt: str) -> None:
+        self._installer(run).verify(AptJob(self._host, attempt))
+
+    def kept_files(self, attempt: str) -> list[str]:
+        return parse_kept_files(AptJob(self._host, attempt).log())
 
     def drain_blockers(self, run: Run) -> list[str]:
         return list(workflow.plan_drain(self._host, self._drain_options(run)).blockers)
 
-    def drain(self, run: Run) -> None:
-        workflow.drain(self._host, self._drain_options(run))
+    def drain(self, run: Run) -> str:
+        return workflow.drain(self._host, self._drain_options(run))
+
+    def reopen_for_recovery(self, run: Run) -> None:
+        """In a pause: take guests again once a node with HA guests has failed. It may have their replicas."""
+        offline = set(self.offline_members())
+        if not offline or not self._owns_drain(run, self.name) or self.is_installing():
+            return
+        guests, managed = self._host.cfs.guests_fresh(), managed_guests(self._host.cfs)
+        if any(guest.node in offline and vmid in managed for vmid, guest in guests.items()):
+            workflow.reopen(self._host)
 
     def undrain(self, run: Run, *, move_home: bool) -> str:
         if not self._owns_drain(run, self.name):

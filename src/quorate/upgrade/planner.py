@@ -37,6 +37,7 @@ class NodePlan:
     """Why it is emptied. Otherwise ``moves`` applies only if a package asks for a reboot."""
     moves: Sequence[Move] = ()
     blockers: Sequence[str] = ()
+    warnings: Sequence[str] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,10 +93,9 @@ class Plan:
     def _guests(self, each: NodePlan) -> list[str]:
         """The interrupted guests come first."""
         condition, stopped = "" if each.drain else "if a package asks for a reboot, ", self.shutdowns(each)
-        return [
-            condition + move.describe(is_shut_down=move.guest.vmid in stopped)
-            for move in sorted(each.moves, key=lambda move: not move.is_interrupting)
-        ]
+        ordered = sorted(each.moves, key=lambda move: not move.is_interrupting)
+        moves = (move.describe(is_shut_down=move.guest.vmid in stopped) for move in ordered)
+        return [condition + text for text in (*moves, *each.warnings)]
 
 
 def make_plan(host: Host, nodes: Sequence[str], options: Options, files: Sequence[Path]) -> Plan:
@@ -154,7 +154,15 @@ def plan_nodes(
             )
             blockers += DrainPlan.of(facts, node, moves, shutdown).blockers if drain else ()
         plans.append(
-            NodePlan(node=node, changes=changes, reboot=reboot, drain=drain, moves=moves, blockers=blockers)
+            NodePlan(
+                node=node,
+                changes=changes,
+                reboot=reboot,
+                drain=drain,
+                moves=moves,
+                blockers=blockers,
+                warnings=facts.exposed(node, moves) if drain or options.reboot != "never" else (),
+            )
         )
     return plans
 

@@ -93,7 +93,7 @@ def test_failing_script_full_disk_dead_mirror_and_held_lock_pause_with_their_cau
     run = wait_run(lab.nodes, "paused", n3="pending")
     assert "Unable to acquire the dpkg frontend lock" in run["cause"]
     assert versions([n2, n3]) == ["1", "1"]
-    output = sh(n2, "systemctl stop holder; pvecm upgrade resume --wait")
+    output = sh(n2, "systemctl stop holder; pvecm upgrade resume --wait; pvecm upgrade status")
     assert versions(lab.nodes) == [version] * 3
     assert f"n1: kept the changed configuration files /etc/{PACKAGE}.conf" in output
     assert sh(n1, f"cat /etc/{PACKAGE}.conf") == "mine\n"

@@ -50,7 +50,12 @@ def _drain(
     if dry_run:
         return str(start_worker("drainplan", "", ctx.user, preview, ctx.settings))
     _require_not_its_turn(host)
-    return str(start_worker("drain", "", ctx.user, lambda _: drain(host, options), ctx.settings))
+
+    def work(_upid: object) -> None:
+        if halted := drain(host, options):
+            host.out.warning(halted)
+
+    return str(start_worker("drain", "", ctx.user, work, ctx.settings))
 
 
 def _undrain(ctx: Context, node: str, keep_guests: bool = False) -> str:
