@@ -23,18 +23,20 @@ class CheckError(QuorateError):
     """The host cannot be checked; the message says why and what to do."""
 
 
-def check_host(settings: Settings, node: str, qemu: QemuVersion | None = None) -> bool:
+def check_host(
+    settings: Settings, node: str, qemu: QemuVersion | None = None, *, only_guests: bool = False
+) -> bool:
     """Print the findings; return whether none is a blocker. Raises CheckError, OSError.
 
-    ``qemu``: the version that the host would run; None for that of its Debian release.
+    ``qemu``: the version that the host would run; None for that of its Debian release. ``only_guests``: for
+    a node whose guests are to move here.
     """
     directory = settings.mountpoint / "nodes" / node
     if not directory.is_dir():
-        raise CheckError(
-            f"'{directory}' does not exist: run this on a Proxmox VE host, while pve-cluster is running"
-        )
+        advice = "name a member of this cluster" if only_guests else "run this on a Proxmox VE host"
+        raise CheckError(f"'{directory}' does not exist: {advice}, while pve-cluster is running")
     subject = Subject(settings, node, qemu or _debian_qemu(settings))
-    findings = [*check_guests(subject), *check_services(subject)]
+    findings = [*check_guests(subject), *(() if only_guests else check_services(subject))]
     vms, containers = (len(local_guests(subject, kind)) for kind in ("qemu", "lxc"))
     version = ".".join(map(str, subject.qemu[:2]))
     print(f"Checked node '{node}' for QEMU {version} (VMs: {vms}, containers: {containers}).")

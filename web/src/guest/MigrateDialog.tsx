@@ -5,9 +5,10 @@ import { useState, type ReactElement } from "react";
 
 import { change } from "../api/client";
 import { usePolled } from "../api/hooks";
+import { useRights } from "../api/rights";
 import { useTasks } from "../app/tasksContext";
 import { lackOf } from "../logic/guest";
-import { ChoiceField } from "../shared/fields";
+import { CheckField, ChoiceField } from "../shared/fields";
 import { Failure } from "../shared/Failure";
 import { FormDialog } from "../shared/FormDialog";
 
@@ -25,6 +26,8 @@ export function MigrateDialog({ node, vmid, label, onClose }: { node: string; vm
   const disks = (found.data?.local_disks ?? []).filter((disk) => disk.cdrom !== 1);
   const partners = found.data?.["dependent-ha-resources"] ?? [];
   const isRunning = found.data?.running === 1;
+  const [isRestart, setRestart] = useState(false);
+  const mayRestart = useRights().on(`/vms/${vmid}`, "VM.PowerMgmt");
   const [wanted, setStorage] = useState("");
   const there = usePolled(disks.length > 0 && target !== "" ? "/nodes/{node}/storage" : null, { node: target, enabled: true, content: "images" });
   const offered = (there.data ?? []).map((row) => row.storage);
@@ -33,12 +36,12 @@ export function MigrateDialog({ node, vmid, label, onClose }: { node: string; vm
   return (
     <FormDialog
       title={`Migrate ${label}`}
-      description={found.data && (isRunning ? "It goes on running while it moves." : "It is stopped, and stays so.")}
+      description={found.data && (isRunning ? (isRestart ? "It is shut down, moved and started." : "It goes on running while it moves.") : "It is stopped, and stays so.")}
       submitLabel="Migrate"
       canSubmit={target !== "" && hindrances.length === 0}
       onSubmit={async () => {
         const local = disks.length > 0 ? { "with-local-disks": true, ...(storage === "" ? {} : { targetstorage: storage }) } : {};
-        tasks.open(await change("POST", "/nodes/{node}/qemu/{vmid}/migrate", { node, vmid, target, online: isRunning, ...local }));
+        tasks.open(await change("POST", "/nodes/{node}/qemu/{vmid}/migrate", { node, vmid, target, ...(isRestart ? { restart: true } : { online: isRunning }), ...local }));
         return undefined;
       }}
       onClose={onClose}
@@ -70,6 +73,7 @@ export function MigrateDialog({ node, vmid, label, onClose }: { node: string; vm
               fault={errors["targetstorage"]}
             />
           )}
+          {isRunning && mayRestart && <CheckField label="Restart it" hint="For a node that runs Proxmox VE, or has another CPU." value={isRestart} onChange={setRestart} />}
           {partners.length > 0 && <Alert variant="info" isInline component="p" title={`An HA rule moves these with it: ${partners.join(", ")}`} />}
           {hindrances.map((text) => (
             <Alert key={text} variant="danger" isInline component="p" title={text} />

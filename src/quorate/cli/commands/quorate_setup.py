@@ -14,6 +14,8 @@ from quorate.base.errors import ClusterError
 from quorate.base.process.commands import CommandError
 from quorate.base.settings import Settings
 from quorate.cli.framework.program import run_command_line
+from quorate.guests.core.errors import GuestError
+from quorate.guests.qemu.host.installed import qemu_version
 from quorate.hostsetup.installation import Installation
 from quorate.hostsetup.lvm_filter import install_filter
 from quorate.hostsetup.preparation import prepare, release, web_interface_notice
@@ -50,9 +52,14 @@ def main(arguments: Sequence[str]) -> int:
     command.add_argument(
         "--qemu", type=_version, metavar="X.Y", help="check for this QEMU version (default: Debian's)"
     )
+    command.add_argument(
+        "--node",
+        metavar="NAME",
+        help="on a quorate member: check whether this node's guests would start here",
+    )
     options = parser.parse_args(arguments)
     if options.command == "check":
-        return _check(Host(settings=Settings()), options.qemu)
+        return _check(Host(settings=Settings()), options.qemu, options.node)
     if os.geteuid() != 0:
         print("please run as root", file=sys.stderr)
         return 1
@@ -78,13 +85,15 @@ def main(arguments: Sequence[str]) -> int:
     return 0
 
 
-def _check(host: Host, qemu: tuple[int, ...] | None) -> int:
+def _check(host: Host, qemu: tuple[int, ...] | None, other: str | None = None) -> int:
     """Return 0 if all would work, 1 if not, and 2 if the check failed."""
     try:
+        if other is not None:
+            return 0 if check_host(host.settings, other, qemu or qemu_version(host), only_guests=True) else 1
         return 0 if check_host(host.settings, host.node, qemu) else 1
     except PermissionError as err:
         print(f"quorate-setup: unable to read '{err.filename}': run this as root", file=sys.stderr)
-    except (CheckError, OSError) as err:
+    except (CheckError, GuestError, OSError) as err:
         print(f"quorate-setup: {err}", file=sys.stderr)
     return 2
 

@@ -36,8 +36,10 @@ class MigrationOptions:
     target: str
     online: bool = False
     """A running VM is migrated live, and a running container by a restart."""
+    restart: bool = False
+    """A running VM is shut down, moved and started instead."""
     timeout: int | None = None
-    """Seconds for a container's shutdown."""
+    """Seconds for the shutdown of a restart."""
     type: str | None = None
     network: str | None = None
     with_local_disks: bool = False

@@ -57,7 +57,7 @@ def target_address(host: Host, node: str, network: str | None) -> str:
     except ClusterError as err:
         raise MigrationError(str(err).removeprefix("could not get migration ip: ")) from err
     words = ["pvecm", "mtunnel", "-migration_network", network, "-get_migration_ip"]
-    found = parse_ip(_run(host, node, address, words))
+    found = parse_ip(run_on(host, node, address, words))
     if found is None:
         raise MigrationError(f"failed to get ip for node '{node}' in network '{network}'")
     return found
@@ -66,14 +66,15 @@ def target_address(host: Host, node: str, network: str | None) -> str:
 def check_connection(host: Host, node: str, address: str) -> None:
     """Check that root can log in to the target without a password. Raises MigrationError."""
     try:
-        _run(host, node, address, ["/bin/true"])
+        run_on(host, node, address, ["/bin/true"])
     except MigrationError as err:
         raise MigrationError(
             f"Can't connect to destination address ({address}) using public key authentication: {err}"
         ) from err
 
 
-def _run(host: Host, node: str, address: str, words: list[str]) -> str:
+def run_on(host: Host, node: str, address: str, words: list[str]) -> str:
+    """Return the output of a short command on a node. Raises MigrationError."""
     try:
         return Remote(host, node, address, ALIVE).run(*words, timeout=CONNECT_SECONDS).stdout
     except CommandError as err:

@@ -85,13 +85,15 @@ class Outgoing(Record):
     """Volumes that are freed here once the guest is gone."""
     may_have_moved: bool = False
     original_text: str | None = None
-    """Of a container: its config before it got the names of the target's volumes."""
+    """Of a container, or in a cold migration: the config before it got the names of the target's volumes."""
     shutdown_timeout: int | None = None
-    """Of a container, from the moment that it may be shutting down until it is started here again."""
+    """Of a restart, from the moment that the guest may be shutting down until it is started again."""
     replicated: list[str] = field(default_factory=list)
     """Volumes that stay here as the replica."""
     replica_job: str = ""
     replica_method: str = ""
+    receipt: str = ""
+    """Of a cold migration: what makes the names of its receipts on the target unique."""
 
 
 @dataclass(kw_only=True)

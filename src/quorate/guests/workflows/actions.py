@@ -127,6 +127,8 @@ def migrate_task(
         )
     elif (managed := find_managed(host, guest.kind, vmid)) is not None:
         managed.check_ready()
+        if options.restart:
+            raise GuestError(f"HA manages {managed.label}: use 'ha-manager relocate {managed.sid} {target}'")
         if options.mapping:
             raise GuestError(
                 f"HA cannot move {managed.label} to another storage: move its disks first, or take it out of"

@@ -154,7 +154,10 @@ def _own_commands(settings: Settings) -> Iterator[Command]:
     )
     own = {"filename": target, "snapshot": snapshot, "base": _BASE, "snapshot-list": names}
     yield in_caller(command(2, "export", _export, text, {**_STREAM, **own}, streams))
-    source = String(description="File to read, '-' for standard input, or unix://PATH.", min_length=1)
+    source = String(
+        description="File to read, '-' for standard input, unix://PATH, or tcp://ADDRESS or CIDR.",
+        min_length=1,
+    )
     rename = Boolean(description="Take another name if there is such a volume already.", optional=True)
     text = "Make a volume from a stream of 'pvesm export'."
     taken: Parameters = {
@@ -309,7 +312,7 @@ def _import(settings: Settings, params: dict[str, Any]) -> int:
     storages = _storages(settings)
     # Older nodes allow it for every volume, but only its name makes a volume a cloud-init drive.
     allow_rename = bool(params.get("allow-rename")) and not Drive(params["volume"]).is_cloud_init
-    with _replica_guard(settings, params), _source(params["filename"]) as source:
+    with _replica_guard(settings, params), _source(settings, params["filename"]) as source:
         if "base" not in params:
             announce_import(Host(settings=settings), params["volume"], allow_rename=allow_rename)
         volid = storages.receive(
@@ -349,7 +352,7 @@ def _replica_guard(settings: Settings, params: dict[str, Any]) -> Iterator[None]
 
 
 @contextmanager
-def _source(name: str) -> Iterator[int]:
+def _source(settings: Settings, name: str) -> Iterator[int]:
     """Open the import source and yield its file descriptor."""
     if name == "-":
         yield 0
@@ -367,8 +370,15 @@ def _source(name: str) -> Iterator[int]:
         with client:
             client.settimeout(None)
             yield client.fileno()
+    elif name.startswith("tcp://"):
+        from quorate.cli.commands.pvesm.tcp_source import accept_stream
+
+        with accept_stream(settings, name.removeprefix("tcp://"), CLIENT_SECONDS) as client:
+            yield client.fileno()
     elif re.match(r"[a-z]+://", name):
-        raise StorageError(f"unable to import from '{name}': volumes come from files, pipes and SSH alone")
+        raise StorageError(
+            f"unable to import from '{name}': volumes come from files, pipes and sockets alone"
+        )
     else:
         with _opening(Path(name)):
             file = Path(name).open("rb")  # noqa: SIM115 - closed below

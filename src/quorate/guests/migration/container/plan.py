@@ -125,8 +125,9 @@ def rename_volumes(file: GuestFile, renamed: Mapping[str, str], sizes: Mapping[s
             if point.volume not in renamed:
                 continue
             new = point.with_options(renamed[point.volume])
-            if name == "" and point.key not in UNUSED and sizes[point.volume] != point.size:
-                new = new.with_options(size=volume_size_text(sizes[point.volume]))
+            size = sizes.get(point.volume)
+            if name == "" and point.key not in UNUSED and size is not None and size != point.size:
+                new = new.with_options(size=volume_size_text(size))
             if new != point:
                 section.values[point.key] = new.to_text()
 

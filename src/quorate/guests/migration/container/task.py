@@ -26,7 +26,7 @@ from quorate.guests.migration.protocol import MigrationError, migrate
 from quorate.guests.migration.records import Outgoing
 from quorate.guests.migration.routes import stored_snapshots, warn_of_lost_snapshots
 from quorate.guests.migration.sockets import failing
-from quorate.guests.migration.vm.task import Begin, logged, supervised
+from quorate.guests.migration.vm.task import Begin, logged, runs_cold, supervised
 from quorate.guests.replication.run import run_locked
 from quorate.node.host import Host
 from quorate.storage.names import StorageError
@@ -39,6 +39,8 @@ SHUTDOWN_TIMEOUT: Final = 180
 def run(host: Host, guest: Guest, options: MigrationOptions, begin: Begin) -> None:
     """Migrate a container. ``options.online`` allows restarting a running one."""
     with logged(host) as say, supervised(host, guest.vmid, say) as (host, supervise):
+        if runs_cold(ConfigStore(host, guest.vmid, "lxc"), host, options, say, begin, supervise):
+            return
         with failing():
             journey, work = _prepare(host, guest, options, say)
         with supervise(journey), closing(ContainerTarget(journey, work)) as target:

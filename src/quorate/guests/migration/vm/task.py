@@ -18,10 +18,12 @@ from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.base.process.watcher import watched
 from quorate.cfs.client import CfsError
 from quorate.guests.core.config.reader import LABELS
+from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.guest import Guest, MigrationOptions
 from quorate.guests.core.replicas.state import await_runs
 from quorate.guests.migration import disks
 from quorate.guests.migration.addresses import Usual, check_connection, target_address
+from quorate.guests.migration.cold.peer import runs_proxmox
 from quorate.guests.migration.leftovers import discard_outdated
 from quorate.guests.migration.outgoing import OutgoingMigration, Say
 from quorate.guests.migration.preflight import plan_volumes
@@ -43,6 +45,7 @@ from quorate.guests.qemu.hotplug.live import prepare_migration
 from quorate.guests.qemu.qmp.monitor import Monitor
 from quorate.guests.qemu.run.run_state import require_sendable
 from quorate.guests.qemu.run.running import running_machine, running_mtus
+from quorate.guests.qemu.run.runtime import running_pid
 from quorate.node.host import Host
 
 LOCK: Final = "/var/lock/pve-manager/pve-migrate-{}"
@@ -66,6 +69,8 @@ def run(host: Host, vmid: int, wishes: Wishes, begin: Begin, guest: Guest | None
     """
     with logged(host) as say:
         with supervised(host, vmid, say) as (host, supervise):
+            if runs_cold(ConfigStore(host, vmid, "qemu"), host, wishes, say, begin, supervise):
+                return
             journey = _prepare(host, vmid, wishes, say, guest)
             with failing():
                 trim = journey.way.plan.mirrored and trims_copied_disks(
@@ -76,6 +81,19 @@ def run(host: Host, vmid: int, wishes: Wishes, begin: Begin, guest: Guest | None
         if trim:
             record = journey.record
             trim_there(host, vmid, record.target, record.address, paused=record.was_paused, log=say)
+
+
+def runs_cold(
+    config: ConfigStore, host: Host, options: MigrationOptions, say: Say, begin: Begin, supervise: Supervise
+) -> bool:
+    """Perform a VM's restart migration, or any to Proxmox VE. Return False for all others."""
+    to_proxmox = runs_proxmox(host, options.target)
+    if to_proxmox or (options.restart and running_pid(host.settings, config.vmid) is not None):
+        from quorate.guests.migration.cold import task  # it imports both types of guests
+
+        task.run(config, host, options, say, begin, supervise, to_proxmox=to_proxmox)
+        return True
+    return False
 
 
 @contextmanager
@@ -123,7 +141,11 @@ def settle_record(
     label = LABELS[record.kind]
     say(f"settling an interrupted migration of {label} {vmid} to node '{record.target}'")
     journey = Journey(host, record, Way(), say, patience)
-    if record.kind == "qemu":
+    if record.receipt:
+        from quorate.guests.migration.cold.task import recover
+
+        place = recover(journey)
+    elif record.kind == "qemu":
         with closing(There(journey)) as there:
             place = settle(Here(journey), there)
     else:

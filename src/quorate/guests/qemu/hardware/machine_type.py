@@ -149,7 +149,8 @@ def check_installed(machine: MachineType, installed: QemuVersion, node: str) -> 
     newest = replace(machine, pinned=(installed[0], installed[1])).name
     raise ValueError(
         f"machine type '{machine.name}' is newer than QEMU {'.'.join(map(str, installed))} on node '{node}':"
-        f" upgrade QEMU, or set 'machine' to '{newest}' (Windows may then detect its NICs as new devices)"
+        f" upgrade QEMU, or set 'machine' to '{newest}' (Windows may then detect its NICs as new devices)."
+        " Proxmox VE pins Windows VMs to the version that created them; Debian's backports have a newer QEMU"
     )
 
 

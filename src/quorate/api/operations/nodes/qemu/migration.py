@@ -130,21 +130,31 @@ def _migrate(
     targetstorage: str | None = None,
     bwlimit: int | None = None,
     with_conntrack_state: bool = True,
+    restart: bool = False,
+    timeout: int | None = None,
 ) -> str:
     host = host_of(ctx)
     if target == ctx.node:
         raise _wrong({"target": "target is local node."})
+    if restart and online:
+        raise _wrong({"restart": "cannot be combined with 'online'."})
+    if timeout is not None and not restart:
+        raise _wrong({"timeout": "has no effect without 'restart'."})
+    if restart and not Caller.of(ctx).may(f"/vms/{vmid}", "VM.PowerMgmt"):
+        raise ApiError(403, f"Permission check failed (/vms/{vmid}, VM.PowerMgmt)")
     mapping = storage_map(ctx, "targetstorage", targetstorage)
     with refusing():
         check_target(host, target)
         situation = Situation.of(host, int(vmid))
-        if situation.running and not online:
+        if situation.running and not (online or restart):
             raise MigrationError("can't migrate running VM without --online")
     if online and not situation.running:
         host.out.error("VM isn't running. Doing offline migration instead.")
     caller = Caller.of(ctx)
     options = MigrationOptions(
         target=target,
+        restart=restart,
+        timeout=timeout,
         type=migration_type,
         network=migration_network,
         with_local_disks=with_local_disks,
@@ -266,6 +276,19 @@ OPERATIONS: Final = [
         {
             "target": String(description="Target node.", format="pve-node"),
             "online": Boolean(description="Migrate it while it runs.", default=False, optional=True),
+            "restart": Boolean(
+                description="Shut it down, migrate it and start it, as a Proxmox VE target needs. Also"
+                " requires VM.PowerMgmt.",
+                default=False,
+                optional=True,
+            ),
+            "timeout": Integer(
+                description="With 'restart': seconds for the shutdown. After that, the migration fails.",
+                minimum=1,
+                maximum=86400,
+                default=180,
+                optional=True,
+            ),
             "force": Boolean(
                 description="Migrate a stopped VM that uses devices of the node.",
                 root_only=True,

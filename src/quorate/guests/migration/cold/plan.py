@@ -1,0 +1,132 @@
+"""Checks a cold migration before anything is changed, and chooses each volume's stream."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from typing import Final
+
+from quorate.config.guest import GuestFile
+from quorate.guests.core.bandwidth import Limit, copy_speed
+from quorate.guests.core.guest import MigrationOptions
+from quorate.guests.core.replicas.jobs import jobs_of
+from quorate.guests.migration import disks
+from quorate.guests.migration.cold.peer import misread
+from quorate.guests.migration.container.plan import plan_migration
+from quorate.guests.migration.protocol import MigrationError
+from quorate.guests.migration.routes import Route, find_route, stored_snapshots, warn_of_lost_snapshots
+from quorate.guests.migration.vm.preconditions import Situation
+from quorate.guests.qemu.config.drives import Drive
+from quorate.node.host import Host
+from quorate.storage.driver import Transfer
+from quorate.storage.names import StorageError, parse_any_name, parse_volume_id
+from quorate.storage.storages import Storages
+
+_TAR: Final = "tar+size"
+
+
+@dataclass(frozen=True, slots=True)
+class _Local:
+    volid: str
+    has_snapshots: bool
+    keeps_name: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Copy:
+    volid: str
+    route: Route
+    """With a single stream format."""
+    keeps_name: bool
+    speed: int
+    """Bytes per second; 0 for no limit."""
+
+
+def plan_copies(
+    host: Host, file: GuestFile, kind: str, options: MigrationOptions, *, to_proxmox: bool
+) -> list[Copy]:
+    """Return the volumes to send. Raises MigrationError with all blockers; GuestError, CfsError."""
+    assert file.vmid is not None
+    refused = [
+        f"it has the replication job {job.id}: run 'pvesr delete {job.id}', and wait until it is gone"
+        for job in jobs_of(host.cfs, file.vmid)
+    ]
+    refused += misread(file, kind) if to_proxmox else ()
+    volumes = (
+        _of_vm(host, file.vmid, options, refused) if kind == "qemu" else _of_ct(host, file, options, refused)
+    )
+    copies = []
+    for volume in list(volumes):
+        try:
+            copies.append(_copy(host, volume, options, to_proxmox=to_proxmox))
+        except (MigrationError, StorageError) as err:
+            refused.append(f"can't migrate volume '{volume.volid}': {err}")
+    if refused:
+        raise MigrationError("\n".join([*refused, "can't migrate the guest - check log"]))
+    return copies
+
+
+def _of_vm(host: Host, vmid: int, options: MigrationOptions, refused: list[str]) -> Iterator[_Local]:
+    situation = replace(Situation.of(host, vmid), running=False)
+    if not options.force:
+        refused += [f"it uses a device of this node: {key}" for key in situation.resources]
+        refused += situation.mapping_blockers(options.target)
+    plan = situation.plan(with_local_disks=True)
+    refused += plan.refused
+    refused += disks.missing(situation.disks, situation.storages, host.node, options.target, options.mapping)
+    for disk in plan.copied:
+        yield _Local(disk.file, disk.has_snapshots, disk.saved_memory or Drive(disk.file).is_cloud_init)
+
+
+def _of_ct(host: Host, file: GuestFile, options: MigrationOptions, refused: list[str]) -> Iterator[_Local]:
+    plan = plan_migration(host, file, options.target, running=False, mapping=options.mapping)
+    refused += plan.blockers
+    return (_Local(move.volume.volid, move.volume.has_snapshots) for move in plan.moves)
+
+
+def _copy(host: Host, volume: _Local, options: MigrationOptions, *, to_proxmox: bool) -> Copy:
+    storages, volid, node = Storages(host), volume.volid, options.target
+    storage = disks.target_of(volid.partition(":")[0], options.mapping)
+    storages.info(volid)
+    storages.check_unused(volid)
+    snapshots = stored_snapshots(storages, volid)
+    if snapshots and (obstacle := storages.snapshot_stream_obstacle(volid)):
+        raise MigrationError(f"{obstacle} - delete its snapshots")
+    if (
+        parse_any_name(parse_volume_id(volid).name).format == "subvol"
+        and "subvol" not in storages.driver(storage, node).formats()
+    ):
+        route = _archive_route(storages, volid, storage, node)
+    else:
+        route = find_route(
+            storages,
+            volid,
+            storage,
+            node,
+            needs_snapshots=volume.has_snapshots,
+            has_snapshots=bool(snapshots),
+        )
+    streams = [form for form in route.streams if not (to_proxmox and form.endswith("+sparse"))]
+    if to_proxmox and storages.storage(storage, node).kind == "zfspool" and "zfs" not in streams:
+        raise MigrationError(
+            f"Proxmox VE imports only volumes from ZFS to '{storage}': choose another storage"
+        )
+    if not route.with_snapshots:
+        warn_of_lost_snapshots(host, volid, snapshots)
+    limit = Limit(options.bwlimit, options.free)
+    return Copy(
+        volid=volid,
+        route=replace(route, streams=(streams[0],)),
+        keeps_name=volume.keeps_name,
+        speed=copy_speed(host, "migration", volid, storage, limit=limit, node=node),
+    )
+
+
+def _archive_route(storages: Storages, volid: str, storage: str, node: str) -> Route:
+    """For a container's directory. `plan_migration` has refused snapshots."""
+    new = storages.counterpart(volid, storage, "subvol", node)
+    if _TAR not in storages.export_formats(volid, Transfer()) or _TAR not in storages.import_formats(
+        new, Transfer(), node
+    ):
+        raise MigrationError(f"storage '{storage}' cannot import it: move it to an image first")
+    return Route(volume=new, streams=(_TAR,), with_snapshots=False)

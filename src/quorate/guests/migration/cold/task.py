@@ -1,0 +1,79 @@
+"""One cold migration, from its checks to its end. Raises MigrationError."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable
+from contextlib import AbstractContextManager
+from typing import Final
+
+from quorate.guests.core.config.store import ConfigStore
+from quorate.guests.core.guest import MigrationOptions
+from quorate.guests.migration.addresses import Usual, target_address
+from quorate.guests.migration.cold.plan import plan_copies
+from quorate.guests.migration.cold.source import ColdSource, is_running
+from quorate.guests.migration.cold.target import ColdTarget
+from quorate.guests.migration.outgoing import OutgoingMigration, Say
+from quorate.guests.migration.protocol import MigrationError, Phase, Place, migrate, settle
+from quorate.guests.migration.records import Outgoing
+from quorate.guests.migration.sockets import failing
+from quorate.node.host import Host
+
+SHUTDOWN_TIMEOUT: Final = 180
+
+
+def run(
+    config: ConfigStore,
+    host: Host,
+    options: MigrationOptions,
+    say: Say,
+    begin: Callable[[Phase], None],
+    supervise: Callable[[OutgoingMigration], AbstractContextManager[None]],
+    *,
+    to_proxmox: bool,
+) -> None:
+    """Move a stopped guest, or a running one by a restart. The caller holds the migration lock."""
+    vmid, kind, node, usual = config.vmid, config.kind, options.target, Usual.of(host)
+    running = is_running(host, vmid, kind)
+    if running and kind == "qemu" and not options.restart:
+        raise MigrationError(
+            f"node '{node}' runs Proxmox VE, whose QEMU cannot take over a running VM: use"
+            f" 'qm migrate {vmid} {node} --restart'"
+        )
+    if running and kind == "lxc" and not options.online:
+        raise MigrationError("running container can only be migrated in restart mode")
+    with failing():
+        host.cfs.require_quorate()
+        file = config.read()
+        config.check_lock(file)
+        copies = plan_copies(host, file, kind, options, to_proxmox=to_proxmox)
+    address = target_address(host, node, options.network or usual.network)
+    say(f"starting migration of {config.label} {vmid} to node '{node}' ({address})")
+    if to_proxmox:
+        say(f"node '{node}' runs Proxmox VE")
+    if copies and (options.type or usual.type) != "secure":
+        say(f"the volumes go through SSH, although the migration's type is '{options.type or usual.type}'")
+    record = Outgoing(
+        vmid=vmid,
+        kind=kind,
+        target=node,
+        address=address,
+        running=running,
+        local=[copy.volid for copy in copies],
+        original_text=file.to_text(),
+        receipt=secrets.token_hex(8),
+    )
+    journey = OutgoingMigration(host, record, say)
+    target, timeout = ColdTarget(journey), SHUTDOWN_TIMEOUT if options.timeout is None else options.timeout
+    with supervise(journey):
+        migrate(ColdSource(journey, target, copies, timeout), target, running=running, begin=begin)
+    if target.start_failure is not None:
+        raise MigrationError(
+            f"it has moved to node '{node}', but does not start there: {target.start_failure}"
+        )
+
+
+def recover(journey: OutgoingMigration) -> Place:
+    """Finish or roll back an interrupted cold migration."""
+    target = ColdTarget(journey)
+    return settle(ColdSource(journey, target), target)

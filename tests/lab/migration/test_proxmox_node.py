@@ -1,0 +1,197 @@
+"""Guests move to and from n2, whose commands are stand-ins for Proxmox VE's. Also runs the guide."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from lab import wait_for
+from tests.lab.containers.support_running_containers import Ct, prepare_node
+from tests.lab.guide import PAGES, perform, read_guide
+from tests.lab.ha.support_ha import NODE_FAILURE
+from tests.lab.ha.support_health import sh
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
+
+STAND_IN = Path(__file__).with_name("proxmox_stand_in.sh")
+DISGUISE = """
+systemctl stop pvestatd
+for name in qm pct pvesm; do
+    printf '#!/usr/bin/perl\\nexec "sh", "/root/stand-in.sh", "%s", @ARGV;\\n' $name > /usr/local/sbin/$name
+    chmod +x /usr/local/sbin/$name
+done
+"""
+VERSION = """from quorate.node.host import Host
+Host().cfs.status_set("kv/version-info", b'{"version": "9.2.6", "release": "9.2", "repoid": "0123"}')"""
+HOLD_SYNC = """printf '#!/bin/sh\\nwhile test -e /run/hold-sync; do touch /run/held; sleep 0.1; done\\n' \
+    > /usr/local/sbin/sync; chmod +x /usr/local/sbin/sync"""
+VM = "--kvm 0 --memory 32 --vga none --scsi0 local:0.01 --scsi1 local:0.01,format=qcow2"
+IMAGES = "cd /var/lib/vz/images; find . -mindepth 2 -maxdepth 2 | sort"
+SUMS = "cd /var/lib/vz/images/100; md5sum vm-100-disk-0.raw vm-100-disk-1.qcow2"
+PROVOKED = f"{NODE_FAILURE}|:(qmigrate|vzmigrate|qmstart|vzstart):"
+
+
+@pytest.fixture(scope="module")
+def lab(laboratories):
+    with laboratories.cluster(nodes=2, token=None) as lab:
+        n1, n2 = lab.nodes
+        for node in lab.nodes:
+            prepare_node(node)
+        sh(n1, "pvesm set local --content images,rootdir,vztmpl")
+        n2.write_file("/root/stand-in.sh", STAND_IN.read_text())
+        sh(n2, DISGUISE + HOLD_SYNC)
+        n2.python(VERSION)
+        yield lab
+
+
+@pytest.fixture(autouse=True)
+def _no_guests(lab, allow_warnings):
+    allow_warnings(PROVOKED)
+    yield
+    for node in lab.nodes:
+        assert sh(node, "find /var/lib -maxdepth 3 -name '*.outgoing' -o -name 'quorate-import*'") == ""
+        sh(node, "rm -f /run/hold-* /run/held; /usr/bin/qm stop 100 --skiplock 1 || true")
+        Ct(node, 200).node.run(["/usr/bin/pct", "stop", "200", "--skiplock", "1"], check=False)
+        sh(node, "rm -rf /etc/pve/local/lxc/* /etc/pve/local/qemu-server/* /var/lib/vz/images/*")
+
+
+def create_vm(node, more=""):
+    sh(node, f"qm create 100 {VM} {more}")
+    for disk in ("0.raw", "1.qcow2"):
+        sh(node, f"qemu-io -f {disk[2:]} -c 'write -P 7 1M 3M' /var/lib/vz/images/100/vm-100-disk-{disk}")
+
+
+def create_ct(node):
+    ct = Ct(node, 200).create("--mp0", "local:0,mp=/data", "--start", "1")
+    ct.sh("echo root > /file; echo data > /data/file")
+    return ct
+
+
+def test_guide(lab):
+    n1, n2 = lab.nodes
+    create_vm(n1)
+    sums = sh(n1, SUMS)
+    create_ct(n1)
+    sh(
+        n1,
+        "echo machine: pc-q35-11.0 > /etc/pve/nodes/n2/qemu-server/300.conf",
+    )
+    list(perform(lab, read_guide(PAGES / "from-proxmox-ve.md")))
+    assert sh(n2, SUMS) == sums
+    assert Ct(n2, 200).sh("cat /file /data/file") == "root\ndata"
+    assert "lock:" not in sh(n2, "cat /etc/pve/local/*/[12]00.conf")
+    assert sh(n1, IMAGES) == ""
+
+
+def test_snapshots_move_and_volumes_of_the_same_name_stay(lab):
+    n1, n2 = lab.nodes
+    sh(n1, "qm create 100 --scsi0 local:0.01,format=qcow2 --ide2 local:cloudinit; qm snapshot 100 old")
+    sh(n2, "mkdir -p /var/lib/vz/images/100; echo theirs > /var/lib/vz/images/100/vm-100-disk-0.qcow2")
+    assert "go through SSH" in sh(n1, "qm migrate 100 n2 --migration_type tls")
+    assert (
+        sh(n2, "grep -c 'scsi0: local:100/vm-100-disk-10.qcow2' /etc/pve/local/qemu-server/100.conf") == "2\n"
+    )
+    assert " old " in sh(n2, "qemu-img snapshot -l /var/lib/vz/images/100/vm-100-disk-10.qcow2")
+    assert sh(n2, "cat /var/lib/vz/images/100/vm-100-disk-0.qcow2") == "theirs\n"
+
+
+def test_refusals_come_before_anything_is_stopped(lab):
+    n1, n2 = lab.nodes
+    create_vm(n1, "--layout legacy")
+    sh(n1, "qm start 100; pvesr create-local-job 100-0 n2 --disable 1")
+    sh(n2, ": > /run/stand-in.log")
+    assert "use 'qm migrate 100 n2 --restart'" in sh(
+        n1, "qm migrate 100 n2 --online --with-local-disks", fails=True
+    )
+    said = sh(n1, "qm migrate 100 n2 --restart", fails=True)
+    assert ("--delete layout,meta" in said, "pvesr delete 100-0" in said, "shutdown" in said) == (
+        True,
+        True,
+        False,
+    )
+    sh(n1, "pvesr delete 100-0 --force 1; qm stop 100; qm set 100 --delete layout,meta; qm start 100")
+    # It has no operating system that could shut down, and is not killed
+    assert "may still do so" in sh(n1, "qm migrate 100 n2 --restart --timeout 1", fails=True)
+    assert (
+        sh(n1, "qm status 100; grep -c lock: /etc/pve/local/qemu-server/100.conf || true")
+        == "status: running\n0\n"
+    )
+    assert n2.read_file("/run/stand-in.log") == ""
+
+
+def test_restart_moves_a_running_vm(lab):
+    n1, n2 = lab.nodes
+    create_vm(n1)
+    sums = sh(n1, f"{SUMS}; qm start 100")
+    upid = start_task(n1, "qemu/100", "--restart 1")
+    wait_for(lambda: "shutdown VM 100" in sh(n1, f"pvenode task log {upid}"), timeout=60, what="the shutdown")
+    sh(n1, "kill $(cat /run/qemu-server/100.pid)")  # as the guest's power-off would
+    wait_settled(n1, 100)
+    assert sh(n2, f"{SUMS}; /usr/bin/qm status 100") == f"{sums}status: running\n"
+
+
+def start_task(node, guest, options=""):
+    sh(node, f"systemd-run -p KillMode=process pvesh create /nodes/n1/{guest}/migrate --target n2 {options}")
+    listing = "pvenode task list --source active --output-format json"
+    return wait_for(
+        lambda: next(
+            (task["upid"] for task in json.loads(sh(node, listing)) if "migrate" in task["type"]), ""
+        ),
+        timeout=60,
+        what="the task",
+    )
+
+
+def wait_settled(node, vmid):
+    busy = f"test ! -e /var/lib/pve-manager/migrations/{vmid}.outgoing || echo busy"
+    wait_for(lambda: not sh(node, busy), timeout=400, period=1, what="the end of the migration")
+
+
+@pytest.mark.parametrize("step", ["import", "imported", "sync", "unlock", "start"])
+@pytest.mark.parametrize("fault", ["kill", "cut"])
+def test_interrupted_restart_leaves_one_running_container_and_no_copy(lab, step, fault):
+    n1, n2 = lab.nodes
+    ct = Ct(n1, 200).create("--mp0", "local:0.02,mp=/data", "--start", "1")
+    ct.sh("echo root > /file; echo data > /data/file")
+    volumes = sh(n1, IMAGES)
+    sh(n2, f"touch /run/hold-{step}")
+    upid = start_task(n1, "lxc/200", "--restart 1")
+    wait_for(lambda: sh(n2, "ls /run/held 2>/dev/null || true"), timeout=120, what=f"the step {step}")
+    if fault == "kill":
+        sh(n1, f"kill -9 {int(upid.split(':')[2], 16)}")
+    else:
+        sh(n1, "ss -K dport 22")
+        sh(n2, "ss -K sport 22; ! ss -Htn state established sport 22 | grep .")
+    sh(n2, f"rm /run/hold-{step}")
+    wait_settled(n1, 200)
+    owner, other = (n2, n1) if step in ("unlock", "start") else (n1, n2)
+    assert Ct(owner, 200).sh("cat /file /data/file") == "root\ndata"
+    assert "lock:" not in Ct(owner, 200).config()
+    assert (sh(owner, IMAGES), sh(other, IMAGES), Ct(other, 200).init()) == (volumes, "", "")
+
+
+def test_stream_that_ends_early_is_not_taken_for_a_copy(lab):
+    n1, n2 = lab.nodes
+    create_vm(n1)
+    sums = sh(n1, SUMS)
+    sh(n2, "touch /run/hold-import")
+    start_task(n1, "qemu/100")
+    wait_for(lambda: sh(n2, "ls /run/held 2>/dev/null || true"), timeout=120, what="the import")
+    sh(n1, "pkill -9 -f 'export local:100/vm-100-disk-[1]'")
+    sh(n2, "rm /run/hold-import")
+    wait_settled(n1, 100)
+    assert (sh(n1, SUMS), sh(n2, IMAGES)) == (sums, "")
+    assert "lock:" not in sh(n1, "qm config 100")
+
+
+@pytest.mark.parametrize("place", ["10.77.0.1", "10.77.0.0/24"])
+def test_insecure_import_arrives(lab, place):
+    """As Proxmox VE's source does it."""
+    n1, n2 = lab.nodes
+    volume = "local:100/vm-100-disk-0.raw raw+size"
+    script = f"""/usr/bin/pvesm alloc local 100 vm-100-disk-0.raw 4M
+        head -c 4M /dev/urandom > /var/lib/vz/images/100/vm-100-disk-0.raw
+        ssh -o StrictHostKeyChecking=no {n1.address()} pvesm import {volume} tcp://{place} | {{
+            read address; read port; /usr/bin/pvesm export {volume} - > /dev/tcp/$address/$port; cat; }}"""
+    assert "successfully imported 'local:100/vm-100-disk-0.raw'" in sh(n2, script)
+    assert sh(n1, "md5sum /var/lib/vz/images/100/*") == sh(n2, "md5sum /var/lib/vz/images/100/*")
