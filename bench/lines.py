@@ -114,6 +114,8 @@ HEALTH_VERDICT = Line("verdict, 10,000 VMs", "ms", Goal(100), scale=1e3)
 UPDATE_BY_HAND = Line("update by hand", "s", None)
 UPDATE_NODE = Line("rolling update, node", "s", Goal(1.2, Basis.LINE, line=UPDATE_BY_HAND.name))
 UPDATE_PLAN = Line("plan 5,000 VMs, CPU", "s", Goal(2))
+SYNC_SMALL = Line("sync 1,000 users, CPU", "s", None)
+SYNC_LARGE = Line("sync 10,000 users, CPU", "s", Goal(12, Basis.LINE, line=SYNC_SMALL.name))
 ZSTD = Line("zstd alone, CPU", "s", None)
 BACKUP = Line("vzdump, zstd, CPU", "s", Goal(1.5, Basis.LINE, line=ZSTD.name))
 UNZSTD = Line("zstd -d alone, CPU", "s", None)
@@ -334,6 +336,7 @@ ONCE = (
     *COMMANDS,
     *(HEALTH_IDLE, HEALTH_BUSY, HEALTH_VERDICT),
     *(UPDATE_BY_HAND, UPDATE_NODE, UPDATE_PLAN),
+    *(SYNC_SMALL, SYNC_LARGE),
     *BACKUPS,
     *RESTIC,
     *PCT,

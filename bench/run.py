@@ -28,6 +28,7 @@ from bench.migration import migration
 from bench.pct import pct
 from bench.priorities import place, prefer
 from bench.qm import qm
+from bench.realms import realms
 from bench.replication import replication
 from bench.restic import restic
 from bench.storage import storage
@@ -64,6 +65,7 @@ def run(arguments: argparse.Namespace) -> int:
         "commands",
         "health",
         "upgrade",
+        "realms",
         "qm",
         "pct",
         "firewall",
@@ -84,6 +86,8 @@ def run(arguments: argparse.Namespace) -> int:
         _try("storage", lambda: storage(first, arguments.rounds, _say, only=arguments.only))
     if "upgrade" in parts:
         _try("upgrade", lambda: upgrade(next(iter(figures.values())), arguments.rounds, _say))
+    if "realms" in parts:
+        _try("realms", lambda: realms(next(iter(figures.values())), arguments.rounds, _say))
     if "health" in parts:
         _try("health", lambda: health(next(iter(figures.values())), arguments.rounds, _say))
     if "commands" in parts:

@@ -115,6 +115,10 @@ TESTS = (
     "nfs-common",
     "rpcbind",
     "cifs-utils",
+    # directories
+    "slapd",
+    "samba-ad-dc",
+    "samba-ad-provision",
     # for the fence agent that drives the simulated BMC
     "ipmitool",
     # journald, and journalctl for nodes that are off

@@ -44,11 +44,15 @@ def require_user(config: UserConfig, userid: str) -> User:
     return user
 
 
+def check_new_userid(userid: str) -> None:
+    if (wrong := _UNSAFE_IN_USERID.search(userid)) is not None:
+        raise ChangeError(f"user names cannot have the character {wrong[0]!r} (in this place)")
+
+
 def add_user(config: UserConfig, userid: str, values: Mapping[str, object], groups: Iterable[str]) -> None:
     if userid in config.users:
         raise ChangeError(f"user '{userid}' already exists")
-    if (wrong := _UNSAFE_IN_USERID.search(userid)) is not None:
-        raise ChangeError(f"user names cannot have the character {wrong[0]!r} (in this place)")
+    check_new_userid(userid)
     wanted = list(groups)
     _require_groups(config, wanted)
     for token in [token for token in config.tokens if split_token(token)[0] == userid]:

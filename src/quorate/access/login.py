@@ -12,6 +12,7 @@ from quorate.access.crypt import CryptError, check_password
 from quorate.access.directory import AuthenticationError, Directory
 from quorate.access.domains import Realm
 from quorate.access.factors import FactorError
+from quorate.access.ldap.options import TYPES as LDAP_TYPES, LdapError, LdapRealm
 from quorate.access.second_factor import SecondFactorError
 from quorate.access.secrets import parse_shadow
 from quorate.access.tickets import LOGIN_PREFIX, TicketError
@@ -55,6 +56,11 @@ def authenticate(
             pam_check(name, password, client_ip)
     elif realm.type == "pve":
         _check_shadow(settings, name, password)
+    elif realm.type in LDAP_TYPES:
+        from quorate.access.ldap import directory as ldap  # slow to import
+
+        with raising(AuthenticationError, LdapError):
+            ldap.check_password(settings, LdapRealm(userid.rpartition("@")[2], realm), name, password)
     else:
         raise AuthenticationError(f"logging in to realms of type '{realm.type}' is not supported")
     return userid

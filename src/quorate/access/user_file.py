@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from itertools import accumulate
+from operator import itemgetter
 from typing import Final
 
 from quorate.access.users import (
@@ -82,17 +85,22 @@ class _Lines:
     def change_entries(
         self, before: Mapping[Entry, Sequence[str]], after: Mapping[Entry, Sequence[str]]
     ) -> None:
-        for entry in before.keys() - after.keys():
-            self._drop(entry)
-        present = {line.entry for line in self._lines}
+        """Takes one pass, however much changes: a directory's sync adds or removes thousands of users."""
+        last = {line.entry: line for line in self._lines}
+        replaced, added = before.keys() - after.keys(), []
         for entry, fields in after.items():
-            if entry not in present:
+            if entry not in last:
                 if before.get(entry) != fields or self._is_needed(entry, after):
-                    self._insert(_Line(to_line(*entry, *fields) + self._end, entry))
+                    added.append(_Line(to_line(*entry, *fields) + self._end, entry))
             elif before[entry] != fields:
-                last = [line for line in self._lines if line.entry == entry][-1]
-                last.text = self._put(last.text, before[entry], fields)
-                self._drop(entry, but=last)
+                last[entry].text = self._put(last[entry].text, before[entry], fields)
+                replaced.add(entry)
+        self._lines = [
+            line
+            for line in self._lines
+            if line.entry not in replaced or (line.entry in after and line is last[line.entry])
+        ]
+        self._insert(added)
 
     @staticmethod
     def _is_needed(entry: Entry, after: Mapping[Entry, Sequence[str]]) -> bool:
@@ -120,8 +128,7 @@ class _Lines:
                 self._lines.remove(line)
             elif same != members:
                 line.text = self._put(line.text, _listed(members), _listed(same), at=_MEMBERS)
-        for text in acl_lines(path, missing):
-            self._insert(_Line(text + self._end, ("acl", path)))
+        self._insert([_Line(text + self._end, ("acl", path)) for text in acl_lines(path, missing)])
 
     def _put(self, text: str, before: Sequence[str], after: Sequence[str], at: int = 2) -> str:
         """Replace the changed fields, starting at index ``at``; keep the others verbatim."""
@@ -134,23 +141,30 @@ class _Lines:
                 fields[place] = new
         return ":".join(fields) + end
 
-    def _drop(self, entry: Entry, but: _Line | None = None) -> None:
-        self._lines = [line for line in self._lines if line.entry != entry or line is but]
-
-    def _insert(self, new: _Line) -> None:
-        """Insert a line in order of type and name, as far as the file is sorted."""
-        assert new.entry is not None
-        order = _order(new.entry)
-        known = [(_order(line.entry), place) for place, line in enumerate(self._lines) if line.entry]
-        same = [place + 1 for other, place in known if other == order]
-        before = [place + 1 for other, place in known if other <= order]
-        behind = [place for other, place in known if other > order]
-        place = max(same or before or [min(behind, default=len(self._lines))])
-        # A definition must precede the sections that can refer to it.
-        place = min([place, *(at for other, at in known if other[0] > order[0])])
-        if place and not self._lines[place - 1].text.endswith(ENDS):
-            self._lines[place - 1].text += self._end
-        self._lines.insert(place, new)
+    def _insert(self, new: Sequence[_Line]) -> None:
+        """Insert lines in order of type and name, as far as the file is sorted."""
+        if not new:
+            return
+        known = sorted((_order(line.entry), place) for place, line in enumerate(self._lines) if line.entry)
+        orders, places = [order for order, _ in known], [place for _, place in known]
+        latest = [*accumulate(places, max)]
+        earliest = [*accumulate(reversed(places), min, initial=len(self._lines))][::-1]
+        by_place: dict[int, list[_Line]] = {}
+        for order, line in sorted(
+            ((_order(line.entry), line) for line in new if line.entry), key=itemgetter(0)
+        ):
+            count = bisect_right(orders, order)
+            if not count:
+                place = earliest[0]
+            else:
+                place = 1 + (places[count - 1] if orders[count - 1] == order else latest[count - 1])
+            # A definition must precede the sections that can refer to it.
+            place = min(place, earliest[bisect_right(orders, order[0], key=itemgetter(0))])
+            by_place.setdefault(place, []).append(line)
+        if len(self._lines) in by_place and self._lines and not self._lines[-1].text.endswith(ENDS):
+            self._lines[-1].text += self._end
+        merged = (line for place, old in enumerate(self._lines) for line in (*by_place.get(place, ()), old))
+        self._lines = [*merged, *by_place.get(len(self._lines), ())]
 
 
 def _order(entry: Entry) -> tuple[int, str, str]:

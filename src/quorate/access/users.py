@@ -175,12 +175,16 @@ SECTIONS: Final = {"user": 0, "token": 0, "group": 1, "pool": 2, "role": 3, "acl
 def entries_of(config: UserConfig) -> dict[Entry, tuple[str, ...]]:
     """Return all non-ACL entries in file order, each with the serialized fields after its name."""
     entries: dict[Entry, tuple[str, ...]] = {}
+    tokens: dict[str, dict[Entry, tuple[str, ...]]] = {}
+    for name, token in sorted(config.tokens.items()):
+        fields = (str(token.expire), str(int(token.privsep)), escape(token.comment))
+        tokens.setdefault(split_token(name)[0], {})["token", name] = fields
     for userid, user in sorted(config.users.items()):
         names = escape(user.firstname), escape(user.lastname)
         texts = (*names, _keep(user.email), escape(user.comment), _keep(user.keys))
         entries["user", userid] = (str(int(user.enable)), str(user.expire), *texts)
-        entries |= _tokens_of(config, {userid})
-    entries |= _tokens_of(config, {split_token(name)[0] for name in config.tokens} - config.users.keys())
+        entries |= tokens.pop(userid, {})
+    entries.update(sorted(entry for orphans in tokens.values() for entry in orphans.items()))
     for name, group in sorted(config.groups.items()):
         entries["group", name] = (",".join(sorted(group.users)), escape(group.comment))
     for name, pool in sorted(config.pools.items()):
@@ -190,14 +194,6 @@ def entries_of(config: UserConfig) -> dict[Entry, tuple[str, ...]]:
         if name not in BUILTIN_ROLES:
             entries["role", name] = (",".join(sorted(privileges)),)
     return entries
-
-
-def _tokens_of(config: UserConfig, owners: set[str]) -> dict[Entry, tuple[str, ...]]:
-    return {
-        ("token", name): (str(token.expire), str(int(token.privsep)), escape(token.comment))
-        for name, token in sorted(config.tokens.items())
-        if split_token(name)[0] in owners
-    }
 
 
 Rule = tuple[str, str]
@@ -360,6 +356,11 @@ def _is_token(name: str) -> bool:
     return True
 
 
+def _is_known(config: UserConfig, subject: str) -> bool:
+    is_group = subject.startswith("@") and subject[1:] in config.groups
+    return is_group or subject in config.users or subject in config.tokens
+
+
 def _without_effect(config: UserConfig, kind: str, fields: list[str]) -> Iterator[str]:
     """Yield a line's dangling references and invalid values."""
     if kind in _SWITCHES:
@@ -380,8 +381,7 @@ def _without_effect(config: UserConfig, kind: str, fields: list[str]) -> Iterato
     elif kind == "acl":
         if not is_acl_path(normalize_path(fields[1]) or ""):
             yield f"rule for unknown path '{fields[1]}'"
-        known = {*config.users, *config.tokens, *(f"@{name}" for name in config.groups)}
-        missing = (name for name in split_list(fields[2]) if name not in known)
+        missing = (name for name in split_list(fields[2]) if not _is_known(config, name))
         yield from (f"rule for unknown user, group or token '{name}'" for name in missing)
         yield from (f"unknown role '{name}'" for name in role_names(fields[3]) if name not in config.roles)
 

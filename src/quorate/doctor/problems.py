@@ -645,6 +645,16 @@ class Kind(Enum):
         "a VM still runs an old QEMU",
         "It lacks the update's fixes until it migrates, or is stopped and started.",
     )
+    REALM_INSECURE = (
+        _WARNING,
+        "a realm's passwords can be intercepted",
+        "Whoever can read or redirect its traffic learns the passwords, and can log in as any of its users.",
+    )
+    REALM_SYNC_FAILED = (
+        _WARNING,
+        "the sync of a realm has failed",
+        "Users who have left the directory or a group keep their permissions and API tokens.",
+    )
     NOTIFY_FAILED = (
         _WARNING,
         "a notification was not delivered",

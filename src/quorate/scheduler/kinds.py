@@ -50,9 +50,17 @@ def _restore_test_cleanup(settings: Settings, _started: float) -> Planner:
     return CleanupPlanner(Host(settings=settings))
 
 
+def _realm_sync(settings: Settings, _started: float) -> Planner:
+    from quorate.node.host import Host
+    from quorate.scheduler.realm_sync import RealmSyncPlanner
+
+    return RealmSyncPlanner(Host(settings=settings))
+
+
 KINDS: Final[tuple[JobKind, ...]] = (
     JobKind("backup", ("jobs.cfg",), _load_backups),
     JobKind("replication", ("replication.cfg",), _replication),
     JobKind("maintenance", ("storage.cfg",), _maintenance, b"restic"),
+    JobKind("realm sync", ("jobs.cfg",), _realm_sync, b"realm-sync"),
     JobKind("restore test", ("local/restore-test.json",), _restore_test_cleanup),
 )

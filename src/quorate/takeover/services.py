@@ -8,6 +8,7 @@ from typing import Final
 
 from quorate.access.domains import BUILTIN, parse_domains
 from quorate.access.factors import SUPPORTED, FactorError, Factors
+from quorate.access.ldap.options import TYPES as LDAP_TYPES
 from quorate.backup.options import merge
 from quorate.config import node as node_config, storage
 from quorate.config.backup import cron as backup_cron, jobs as backup_jobs
@@ -82,7 +83,7 @@ def _backups(subject: Subject) -> Iterator[Finding]:
         for problem in job.problems:
             yield blocker(label, problem)
     for section in SectionFile(text):
-        if section.type != "vzdump" and _is_enabled(section):
+        if section.type not in ("vzdump", "realm-sync") and _is_enabled(section):
             yield blocker(f"{section.type} job {section.name}", "it would not run on this node")
 
 
@@ -99,7 +100,7 @@ def _network(subject: Subject) -> Iterator[Finding]:
 
 def _logins(subject: Subject) -> Iterator[Finding]:
     for name, realm in parse_domains(subject.read("domains.cfg")).items():
-        if realm.type not in BUILTIN:
+        if realm.type not in (*BUILTIN, *LDAP_TYPES):
             yield blocker(f"realm {name}", f"users of type '{realm.type}' could not log in on this node")
         elif realm.second_factor == "yubico":
             yield blocker(f"realm {name}", "it requires Yubico OTP, which is not supported")

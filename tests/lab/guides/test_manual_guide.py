@@ -31,7 +31,9 @@ LONG = {"cold-start.md", "doctor.md", "lost-quorum.md"}
 """CI covers their subjects in test_cold_start.py, test_doctor.py and test_missed_changes.py."""
 RUN_ELSEWHERE = {
     "ceph.md",
+    "directories.md",
     "firewall.md",
+    "from-proxmox-ve.md",
     "lvm.md",
     "replication.md",
     "replication-any-storage.md",

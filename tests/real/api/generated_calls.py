@@ -103,7 +103,8 @@ QUERIES: Final = {
 _DAVE: Final = {"userid": "dave@pve"}
 _TOKEN: Final = {**_DAVE, "tokenid": "t1"}
 _JOIN_TOKEN: Final = {"token": "0123abcd"}
-_LDAP: Final = {"server1": "10.0.0.8", "base_dn": "dc=lab", "user_attr": "uid"}
+_SYNC: Final = {"id": "nightly"}
+_LDAP: Final = {"server1": "127.0.0.1", "base_dn": "dc=lab", "user_attr": "uid"}
 
 _CONTENT: Final = "/nodes/{node}/storage/{storage}/content"
 _MADE: Final = {"storage": "made"}
@@ -203,6 +204,15 @@ def right_calls(password: str, console_ticket: str, running: str) -> list[Call]:
         ("DELETE /access/groups/{groupid}", {"groupid": "made"}, {}),
         ("POST /access/domains", {}, {"realm": "made", "type": "ldap", **_LDAP}),
         ("PUT /access/domains/{realm}", {"realm": "made"}, {"comment": "a directory"}),
+        (
+            "POST /cluster/jobs/realm-sync/{id}",
+            _SYNC,
+            {"realm": "made", "schedule": "daily", "scope": "both"},
+        ),
+        ("PUT /cluster/jobs/realm-sync/{id}", _SYNC, {"enabled": "0"}),
+        ("GET /cluster/jobs/realm-sync/{id}", _SYNC, {}),
+        ("DELETE /cluster/jobs/realm-sync/{id}", _SYNC, {}),
+        ("POST /access/domains/{realm}/sync", {"realm": "made"}, {"scope": "users", "dry-run": "1"}),
         ("DELETE /access/domains/{realm}", {"realm": "made"}, {}),
         ("POST /pools", {}, {"poolid": "made"}),
         ("PUT /pools", {}, {"poolid": "made", "comment": "new"}),

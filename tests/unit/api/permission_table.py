@@ -172,6 +172,7 @@ SAMPLES: Final[dict[str, str]] = {
 
 SAMPLES_OF: Final[dict[str, dict[str, str]]] = {
     "POST /access/domains": {"type": "ldap"},
+    "POST /cluster/jobs/realm-sync/{id}": {"schedule": "daily"},
     **{f"POST /cluster/mapping/{kind}": {"map": "node=n1"} for kind in _MAPPINGS},
     **{
         f"POST {path}": {"type": "in", "action": "DROP"}
@@ -757,6 +758,13 @@ EXPECTED: Final[dict[str, Expected]] = {
     "GET /nodes/{node}/sdn": LOGGED_IN,
     "GET /nodes/{node}/sdn/zones": LOGGED_IN,
     "GET /cluster/jobs/realm-sync": AUDIT,
+    "GET /cluster/jobs/realm-sync/{id}": AUDIT,
+    "POST /cluster/jobs/realm-sync/{id}": needs("/access/groups", "User.Modify"),
+    "PUT /cluster/jobs/realm-sync/{id}": needs("/access/groups", "User.Modify"),
+    "DELETE /cluster/jobs/realm-sync/{id}": needs("/", "Sys.Modify"),
+    "POST /access/domains/{realm}/sync": needs(
+        "", "/access/realm/corp:Realm.AllocateUser & /access/groups:User.Modify"
+    ),
     "GET /cluster/metrics/export": AUDIT,
     "GET /cluster/metrics/server": AUDIT,
     "GET /nodes/{node}/netstat": needs("/nodes/n1", "Sys.Audit"),

@@ -114,7 +114,7 @@ _because(
     "PUT /cluster/notifications/endpoints/smtp/{name}: port: maximum",
 )
 _because(
-    "as released: LDAP realms are only stored, and this option as text",
+    "as released: it is stored as text, and checked by the sync",
     "POST /access/domains: sync-defaults-options: sub-keys",
     "PUT /access/domains/{realm}: sync-defaults-options: sub-keys",
 )

@@ -521,6 +521,7 @@ def test_the_table_has_every_trouble() -> None:
         and not k.name.startswith("RESTORE_TEST_")  # tests/unit/health, tests/unit/backup
         and k not in (Kind.SECURITY_UPDATES, Kind.REBOOT_NEEDED, Kind.OLD_QEMU)  # tests/unit/upgrade
         and k not in (Kind.UPGRADE_PAUSED, Kind.NODE_DRAINED)  # tests/lab/upgrade
+        and not k.name.startswith("REALM_")  # tests/lab/api/test_directory_guide.py
         and "LAYOUT" not in k.name
         and k is not Kind.VM_LEFTOVER_FILTERS  # tests/real/backup/test_disk_view.py
         and k is not Kind.VOLUME_UNUSED  # tests/unit/replication/test_unused_volumes.py

@@ -130,7 +130,7 @@ def test_host_that_would_work_has_no_findings(check, files):
         ({"storage.cfg": f"{STORAGES}pbs: far\n\tserver a\n\tdatastore b\n"}, "storage far\n    type 'pbs'"),
         ({"storage.cfg": f"{STORAGES}lvmthin: half\n\tvgname a\n"}, "storage half"),
         ({"jobs.cfg": "vzdump: nightly\n\tschedule 24:00\n\tall 1\n"}, "invalid calendar event"),
-        ({"jobs.cfg": "realm-sync: sync\n\trealm corp\n"}, "realm-sync job sync"),
+        ({"jobs.cfg": "later: sync\n\trealm corp\n"}, "later job sync"),
         (
             {
                 "vzdump.cron": "\n0 2 * * 6 root vzdump 100 --storage far\n",
@@ -148,7 +148,7 @@ def test_host_that_would_work_has_no_findings(check, files):
             "'net0' is on the Open vSwitch bridge 'vmbr0'",
         ),
         ({"sdn/vnets.cfg": "vnet: dmz\n\tzone z\n"}, "SDN VNet dmz"),
-        ({"domains.cfg": "ldap: corp\n\tserver1 a\n"}, "realm corp"),
+        ({"domains.cfg": "openid: corp\n\tclient-id a\n"}, "realm corp"),
         (factors("webauthn"), "user root@pam\n    webauthn"),
         ({"priv/tfa.cfg": "{"}, "not JSON"),
         ({"status.cfg": "influxdb: flux\n\tserver a\n"}, "metric server flux"),

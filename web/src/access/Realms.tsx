@@ -1,5 +1,6 @@
-/* The realms. None can be added here, because only the two built-in ones accept logins. */
+/* The realms, and the jobs that sync them. */
 
+import { Button } from "@patternfly/react-core";
 import { useState, type ReactElement } from "react";
 
 import { change } from "../api/client";
@@ -14,6 +15,9 @@ import { Failure } from "../shared/Failure";
 import { CheckField, TextField } from "../shared/fields";
 import { FormDialog } from "../shared/FormDialog";
 import type { RowAction } from "../shared/RowMenu";
+import { Section } from "../shared/Section";
+import { DIRECTORIES, DirectoryDialog } from "./DirectoryDialog";
+import { SyncDialog, SyncJobs, useMaySync } from "./RealmSync";
 
 const BUILT_IN = new Map([["pam", "Accounts of the host"], ["pve", "Accounts of the cluster"]]);
 const TOTP = "type=oath";
@@ -21,32 +25,40 @@ const TOTP = "type=oath";
 export default function Realms(): ReactElement {
   const realms = usePolled("/access/domains", {}, 15, ["access"]);
   const mayChange = useRights().on("/access/realm", "Realm.Allocate");
-  const [dialog, setDialog] = useState<{ kind: "edit" | "remove"; row: Realm }>();
+  const maySync = useMaySync();
+  const [dialog, setDialog] = useState<{ kind: "edit" | "remove" | "sync"; row: Realm } | { kind: "directory"; row?: Realm }>();
   const close = (): void => {
     setDialog(undefined);
     realms.reload();
   };
   const actions = (row: Realm): RowAction[] => [
-    { title: "Edit", onClick: () => setDialog({ kind: "edit", row }) },
-    ...(BUILT_IN.has(row.realm) ? [] : [{ title: "Remove", onClick: () => setDialog({ kind: "remove", row }) }]),
+    ...(mayChange ? [{ title: "Edit", onClick: () => setDialog({ kind: "edit", row }) }] : []),
+    ...(DIRECTORIES.has(row.type) && mayChange ? [{ title: "Directory", onClick: () => setDialog({ kind: "directory", row }) }] : []),
+    ...(DIRECTORIES.has(row.type) && maySync(row.realm) ? [{ title: "Sync", onClick: () => setDialog({ kind: "sync", row }) }] : []),
+    ...(BUILT_IN.has(row.realm) || !mayChange ? [] : [{ title: "Remove", onClick: () => setDialog({ kind: "remove", row }) }]),
   ];
   return (
     <>
-      <Failure failure={realms.failure} title="The realms could not be read" />
-      <DataTable
-        label="Realms"
-        rows={realms.data}
-        hasFailed={realms.failure !== undefined}
-        rowKey={(row) => row.realm}
-        empty="There are no realms."
-        columns={[
-          { label: "Realm", show: (row) => `${row.realm}${row.default ? " (default)" : ""}`, by: (row) => row.realm },
-          { label: "Type", show: (row) => BUILT_IN.get(row.type) ?? `${row.type}: logins are not supported`, onPhone: "bare" },
-          { label: "Second factor", show: (row) => (row.tfa ? "required" : "optional") },
-          { label: "Comment", show: (row) => row.comment || "–", isLong: true },
-        ]}
-        actions={mayChange ? actions : undefined}
-      />
+      <Section title="Realms" buttons={mayChange && <Button onClick={() => setDialog({ kind: "directory" })}>Add realm</Button>}>
+        <Failure failure={realms.failure} title="The realms could not be read" />
+        <DataTable
+          label="Realms"
+          rows={realms.data}
+          hasFailed={realms.failure !== undefined}
+          rowKey={(row) => row.realm}
+          empty="There are no realms."
+          columns={[
+            { label: "Realm", show: (row) => `${row.realm}${row.default ? " (default)" : ""}`, by: (row) => row.realm },
+            { label: "Type", show: (row) => BUILT_IN.get(row.type) ?? DIRECTORIES.get(row.type) ?? `${row.type}: logins are not supported`, onPhone: "bare" },
+            { label: "Second factor", show: (row) => (row.tfa ? "required" : "optional") },
+            { label: "Comment", show: (row) => row.comment || "–", isLong: true },
+          ]}
+          actions={actions}
+        />
+      </Section>
+      <SyncJobs realms={(realms.data ?? []).filter((row) => DIRECTORIES.has(row.type)).map((row) => row.realm)} />
+      {dialog?.kind === "directory" && <DirectoryDialog realm={dialog.row?.realm} onClose={close} />}
+      {dialog?.kind === "sync" && <SyncDialog realm={dialog.row.realm} onClose={close} />}
       {dialog?.kind === "edit" && <RealmDialog stored={dialog.row} onClose={close} />}
       {dialog?.kind === "remove" && (
         <DeleteDialog what={`the realm ${dialog.row.realm}`} detail="Its users are kept, but cannot log in." onDelete={() => change("DELETE", "/access/domains/{realm}", { realm: dialog.row.realm })} onClose={close} />

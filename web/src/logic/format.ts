@@ -116,6 +116,8 @@ const PRESENT: Readonly<Record<string, string>> = {
   vztemplate: "Make template of container",
   vzmigrate: "Migrate container",
   move_volume: "Move disk of container",
+  "auth-realm-sync": "Realm sync",
+  "auth-realm-sync-test": "Realm sync preview",
   vzdump: "Backup",
   verifybackup: "Verify backup",
   restoretest: "Restore test",

@@ -52,7 +52,6 @@ _ZONE_TYPE: Final = String(
 )
 
 OPERATIONS: Final = [
-    _empty_list("/cluster/jobs/realm-sync", "realm synchronization", _AUDIT),
     _empty_list("/cluster/metrics/server", "external metric servers", _AUDIT),
     _empty_list("/cluster/sdn/vnets", "SDN", ALL, pending=_IGNORED, running=_IGNORED),
     _empty_list("/cluster/sdn/zones", "SDN", ALL, pending=_IGNORED, running=_IGNORED, type=_ZONE_TYPE),

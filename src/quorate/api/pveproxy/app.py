@@ -16,6 +16,7 @@ from typing import Final
 from urllib.parse import quote
 
 from quorate.access.directory import AuthenticationError, directory_of
+from quorate.access.domains import BUILTIN
 from quorate.access.keys import KeyFileError
 from quorate.api.dispatch import calls
 from quorate.api.dispatch.caller import Caller
@@ -251,6 +252,9 @@ class App:
         """
         client = client_group(request.client_ip)
         user = decision.user if secret.owner is None else _named_owner(request, secret)
+        _, mark, realm = user.rpartition("@")
+        if mark and realm not in BUILTIN:  # logins that wait for a directory, or fail with it, count apart
+            client += " directory"
         seconds = self._throttle.wait(client, user, time.monotonic())
         if seconds > 0:
             _log.warning("too many failed logins; rhost=%s user=%s", request.client_ip, one_line(user))

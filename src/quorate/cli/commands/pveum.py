@@ -14,6 +14,7 @@ from typing import Any, Final, NoReturn, cast
 from urllib.parse import unquote
 
 from quorate.api.operations.access.index import OPERATIONS
+from quorate.api.operations.access.realm_sync import SYNC
 from quorate.api.operations.access.tfa import remove_factor
 from quorate.base.errors import raising
 from quorate.base.settings import Settings
@@ -82,6 +83,7 @@ COMMANDS: Final[Mapping[str, Entry]] = {
     "realm modify": Entry("PUT /access/domains/{realm}", ("realm",)),
     "realm delete": Entry("DELETE /access/domains/{realm}", ("realm",)),
     "realm list": Entry("GET /access/domains"),
+    "realm sync": Entry("POST /access/domains/{realm}/sync", ("realm",)),
     "pool add": Entry("POST /pools", ("poolid",)),
     "pool modify": Entry("PUT /pools", ("poolid",)),
     "pool delete": Entry("DELETE /pools", ("poolid",)),
@@ -89,7 +91,7 @@ COMMANDS: Final[Mapping[str, Entry]] = {
 }
 GROUPS: Final = ("user", "group", "role", "acl", "realm", "pool")
 
-_BY_NAME: Final = by_name(OPERATIONS)
+_BY_NAME: Final = by_name([*OPERATIONS, SYNC])
 
 
 def main(argv: Sequence[str], settings: Settings | None = None) -> int:

@@ -18,6 +18,7 @@ from quorate.doctor.checks.lvm import check_lvm
 from quorate.doctor.checks.notifications import check_notifications
 from quorate.doctor.checks.orphans import check_orphans
 from quorate.doctor.checks.passthrough import check_passthrough
+from quorate.doctor.checks.realms import check_realms
 from quorate.doctor.checks.replication import check_lost_writes, check_replication
 from quorate.doctor.checks.repositories import LIST_TIMEOUT, check_repositories, check_repository_records
 from quorate.doctor.checks.templates import check_template_indexes
@@ -70,6 +71,7 @@ CHECKS: Final = (
     Check("replication", check_replication, interval=QUICK),
     Check("unused volumes", check_orphans, interval=RARE),
     Check("lost writes", check_lost_writes),
+    Check("the realms", check_realms, interval=REGULAR),
     Check("planned work", check_planned_work, interval=QUICK),
     Check("pending restarts", check_restarts, interval=REGULAR),
     Check("security updates", check_security_updates, timeout=APT_SECONDS + 5, interval=RARE),

@@ -460,7 +460,7 @@ def test_options_of_realms_are_one_line_for_every_reader(world: AccessWorld, sep
 
 def test_realms_of_missing_features_warn_and_take_no_secrets(world: AccessWorld, capsys) -> None:
     with pytest.raises(ApiError) as refused:
-        world.call("POST /access/domains", realm="corp", type="ldap", password="secret")
-    assert refused.value.errors == {"password": "not supported: LDAP and Active Directory"}
-    world.call("POST /access/domains", realm="corp", type="ldap", **{"check-connection": "0"})
-    assert "logging in to realms of type 'ldap' is not supported" in capsys.readouterr().err
+        world.call("POST /access/domains", realm="corp", type="openid", client_key="secret")
+    assert refused.value.errors == {"client-key": "not supported: OpenID Connect"}
+    world.call("POST /access/domains", realm="corp", type="openid", **{"check-connection": "0"})
+    assert "logging in to realms of type 'openid' is not supported" in capsys.readouterr().err

@@ -27,7 +27,6 @@ def test_absent_features_have_empty_lists(api):
         "/cluster/sdn/zones",
         "/cluster/sdn/vnets",
         "/cluster/metrics/server",
-        "/cluster/jobs/realm-sync",
     ):
         assert api("GET", path) == []
     assert api("GET", "/nodes/n1/sdn/zones") == [{"zone": "localnetwork", "status": "available"}]

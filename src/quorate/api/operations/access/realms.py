@@ -1,5 +1,4 @@
-"""``/access/domains``: realms (pvecm 7.5). Users can log in to ``pam`` and ``pve``; others are only
-stored."""
+"""``/access/domains``: realms (pvecm 7.5). Those of the type ``openid`` are only stored."""
 
 from __future__ import annotations
 
@@ -10,9 +9,12 @@ from typing import Final
 from quorate.access.changes import ChangeError
 from quorate.access.directory import directory_of
 from quorate.access.domains import BUILTIN, TFA, Realm
+from quorate.access.ldap.bind_password import read_bind_password, write_bind_password
+from quorate.access.ldap.options import TYPES as LDAP_TYPES, LdapError, LdapRealm
 from quorate.access.store import DOMAINS, change_domains
 from quorate.api.operations.access.rules import failing
 from quorate.api.operations.access.users import COMMENT
+from quorate.base.errors import raising
 from quorate.cfs.client import Cfs
 from quorate.cfs.log import record
 from quorate.config.lines import encode
@@ -113,7 +115,15 @@ def _realm(ctx: Context, realm: str) -> dict[str, object]:
     return {"type": found.type, **found.options, "digest": digest_of(text)}
 
 
-def _create(ctx: Context, realm: str, type: str, **options: object) -> None:  # noqa: A002
+def _create(
+    ctx: Context,
+    realm: str,
+    type: str,  # noqa: A002
+    password: str | None = None,
+    check_connection: bool = False,
+    **options: object,
+) -> None:
+    _check_directory(ctx, realm, Realm(type), options, password or "", is_wanted=check_connection)
     with failing("add auth server"), change_domains(ctx.settings) as (realms, _):
         if realm in realms:
             raise ChangeError(f"authentication domain '{realm}' already exists")
@@ -121,20 +131,33 @@ def _create(ctx: Context, realm: str, type: str, **options: object) -> None:  # 
             raise ChangeError(f"realms of type '{type}' exist already and cannot be created")
         realms[realm] = Realm(type)
         _set(realms, realm, options)
+        write_bind_password(ctx.settings, realm, password or None)  # also drops that of an earlier realm
     record(ctx.settings, f"created realm '{realm}'", user=ctx.user)
-    warn(f"realm '{realm}' is only stored: logging in to realms of type '{type}' is not supported")
+    if type not in LDAP_TYPES:
+        warn(f"realm '{realm}' is only stored: logging in to realms of type '{type}' is not supported")
 
 
 def _update(
-    ctx: Context, realm: str, delete: list[str] | None = None, digest: str | None = None, **options: object
+    ctx: Context,
+    realm: str,
+    delete: list[str] | None = None,
+    digest: str | None = None,
+    password: str | None = None,
+    check_connection: bool = False,
+    **options: object,
 ) -> None:
+    deleted = [key if key in FOREIGN_OPTIONS else key.replace("_", "-") for key in delete or ()]
+    if password is None and "password" in deleted:
+        password = ""
+    if (stored := directory_of(ctx.settings).realms.get(realm)) is not None:
+        kept = Realm(stored.type, {key: text for key, text in stored.options.items() if key not in deleted})
+        _check_directory(ctx, realm, kept, options, password, is_wanted=check_connection)
     with failing("update auth server"), change_domains(ctx.settings) as (realms, text):
         if realm not in realms:
             raise ChangeError(f"domain '{realm}' does not exist")
         if digest is not None and digest != digest_of(encode(text)):
             raise ChangeError("detected modified configuration - file changed by other user? Try again.")
-        for key in delete or []:
-            name = key.replace("_", "-") if key not in FOREIGN_OPTIONS else key
+        for key, name in zip(delete or (), deleted, strict=True):
             if name not in _CHANGEABLE:
                 raise ApiError(400, VERIFICATION_FAILED, {"delete": f"unknown option '{key}'"})
             realms[realm].options.pop(name, None)
@@ -145,6 +168,8 @@ def _update(
                 {foreign[0]: f"not an option of realms of type '{realms[realm].type}'"},
             )
         _set(realms, realm, options)
+        if password is not None:
+            write_bind_password(ctx.settings, realm, password or None)
     record(ctx.settings, f"changed realm '{realm}'", user=ctx.user)
 
 
@@ -155,7 +180,33 @@ def _delete(ctx: Context, realm: str) -> None:
         if realm in BUILTIN:
             raise ChangeError(f"realm '{realm}' is built in and cannot be deleted")
         del realms[realm]
+    with failing("delete auth server"):
+        write_bind_password(ctx.settings, realm, None)
     record(ctx.settings, f"deleted realm '{realm}'", user=ctx.user)
+
+
+def _check_directory(
+    ctx: Context,
+    name: str,
+    realm: Realm,
+    options: Mapping[str, object],
+    password: str | None,
+    *,
+    is_wanted: bool,
+) -> None:
+    """Try the new settings before they are saved, and without a lock. ``password`` None: the stored one."""
+    if realm.type not in LDAP_TYPES:
+        if password or is_wanted:
+            key = "password" if password else "check-connection"
+            raise ApiError(400, VERIFICATION_FAILED, {key: f"not an option of realms of type '{realm.type}'"})
+    elif is_wanted:
+        from quorate.access.ldap.directory import check_connection
+
+        with failing("check the connection"):
+            _set({name: realm}, name, options)
+        with raising(lambda text: ApiError(500, f"nothing was saved: {text}"), LdapError):
+            known = read_bind_password(ctx.settings, name) if password is None else password
+            check_connection(LdapRealm(name, realm), known)
 
 
 def _set(realms: dict[str, Realm], name: str, options: Mapping[str, object]) -> None:
@@ -198,7 +249,10 @@ def _openid(name: str, description: str, parameters: Mapping[str, Parameter]) ->
 _CHANGEABLE: Final = {
     **OPTIONS,
     **FOREIGN_OPTIONS,
-    **unsupported("LDAP and Active Directory", "password", **{"check-connection": False}),
+    "password": _text("LDAP: the password of 'bind_dn'. It is stored in /etc/pve/priv.", 4096),
+    "check-connection": Boolean(
+        description="LDAP: connect and bind before saving.", optional=True, default=False
+    ),
     **unsupported("OpenID Connect", "client-key", "groups-claim"),
     **unsupported(
         "OpenID Connect", **{"groups-autocreate": False, "groups-overwrite": False, "query-userinfo": True}
@@ -230,7 +284,7 @@ OPERATIONS: Final = [
         method="POST",
         path="/access/domains",
         name="create_domain",
-        description="Add a realm. Users can only log in to realms of the types pam and pve.",
+        description="Add a realm. Nobody can log in to one of the type openid yet.",
         handler=_create,
         parameters={"realm": REALM, "type": String(description="Type.", enum=TYPES), **_CHANGEABLE},
         permission=_ALLOCATE,

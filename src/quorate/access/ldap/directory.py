@@ -1,0 +1,99 @@
+"""What quorate asks of a directory: checking a password, and listing users and groups. Raises LdapError."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from typing import Final
+
+from quorate.access.ldap.bind_password import read_bind_password
+from quorate.access.ldap.client import LOGIN_SECONDS, SYNC_SECONDS, Client, connected, equality_filter
+from quorate.access.ldap.entries import Entry
+from quorate.access.ldap.merge import ACCOUNT_CONTROL, Listing
+from quorate.access.ldap.options import LdapError, LdapRealm
+from quorate.base.lock import LockTimeoutError, file_lock
+from quorate.base.settings import Settings
+from quorate.base.waiting import wait_until
+
+MAX_LOGINS: Final = 6
+"""At a time, per realm and node. A server that hangs must not occupy all of pvedaemon's processes."""
+SLOT_SECONDS: Final = 1.0
+SLOTS: Final = "/run/pve-realm-logins"
+
+
+def check_password(settings: Settings, realm: LdapRealm, name: str, password: str) -> None:
+    """Raise unless the directory accepts the user's password."""
+    if not password:
+        raise LdapError("the password is empty")
+    with _login_slot(settings, realm), connected(realm, LOGIN_SECONDS) as client:
+        if realm.is_ad:
+            client.bind(name if "@" in name else f"{name}@{realm.required('domain')}", password)
+            return
+        _bind_service(client, realm, read_bind_password(settings, realm.name))
+        found = client.search(realm.required("base_dn"), equality_filter(realm.user_attribute, name), [])
+        if len(found) != 1:
+            raise LdapError(f"the directory has {len(found) or 'no'} entries with this name")
+        client.bind(found[0].dn, password)
+
+
+def check_connection(realm: LdapRealm, bind_password: str) -> None:
+    with connected(realm, LOGIN_SECONDS) as client:
+        _bind_service(client, realm, bind_password)
+        client.search(_base(client, realm), "(objectClass=*)", [], below=False)
+
+
+def read_listing(settings: Settings, realm: LdapRealm, *, with_groups: bool) -> Listing:
+    """Return all users, and perhaps all groups with their members. Never returns a part."""
+    attributes = {realm.user_attribute, *realm.user_attributes.values(), *[ACCOUNT_CONTROL] * realm.is_ad}
+    with connected(realm, SYNC_SECONDS) as client:
+        _bind_service(client, realm, read_bind_password(settings, realm.name))
+        base = _base(client, realm)
+        users = client.search(base, realm.user_filter, sorted(attributes))
+        if not with_groups:
+            return Listing(users, [])
+        wanted = ["member", "uniqueMember", *filter(None, [realm.get("group_name_attr")])]
+        groups = client.search(realm.get("group_dn") or base, realm.group_filter, wanted)
+        return Listing(users, [(group, _members(client, group)) for group in groups])
+
+
+def _members(client: Client, group: Entry) -> list[bytes]:
+    return client.all_values(group, "member") or client.all_values(group, "uniqueMember")
+
+
+def _bind_service(client: Client, realm: LdapRealm, password: str) -> None:
+    """Without ``bind_dn``, the connection stays anonymous."""
+    if name := realm.get("bind_dn"):
+        if not password:
+            raise LdapError(f"realm '{realm.name}' has 'bind_dn', but no password: set it with --password -")
+        client.bind(name, password)
+
+
+def _base(client: Client, realm: LdapRealm) -> str:
+    if realm.is_ad and not realm.get("base_dn"):
+        for root in client.search("", "(objectClass=*)", ["defaultNamingContext"], below=False):
+            with suppress(ValueError):
+                if base := root.first("defaultNamingContext"):
+                    return base
+    return realm.required("base_dn")
+
+
+@contextmanager
+def _login_slot(settings: Settings, realm: LdapRealm) -> Iterator[None]:
+    with ExitStack() as stack:
+
+        def take() -> bool:
+            for number in range(MAX_LOGINS):
+                with suppress(LockTimeoutError):
+                    stack.enter_context(
+                        file_lock(settings.at(SLOTS) / f"{realm.name}.{number}", 0, mode=0o600)
+                    )
+                    return True
+            return False
+
+        try:
+            is_taken = wait_until(take, SLOT_SECONDS, 0.05)
+        except OSError as err:
+            raise LdapError(f"unable to lock a file in {SLOTS}: {err.strerror}") from err
+        if not is_taken:
+            raise LdapError(f"{MAX_LOGINS} other logins are waiting for the servers of realm '{realm.name}'")
+        yield

@@ -1,0 +1,112 @@
+"""The ``realm-sync`` sections of ``jobs.cfg``, and which node has last run each. Raises CfsError."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from typing import Final
+from urllib.parse import unquote
+
+from quorate.access.users import escape
+from quorate.cfs.client import Cfs, file_lock_id
+from quorate.config.backup.jobs import FILE
+from quorate.config.sections import SectionFile
+from quorate.schema import parse_boolean
+from quorate.schema.calendar import CalendarError, parse_schedule
+from quorate.tasks import Upid, UpidError
+
+TYPE: Final = "realm-sync"
+LOCK: Final = "domain-realm-sync"
+SYNC_KEYS: Final = ("scope", "remove-vanished", "enable-new")
+_STATES: Final = "priv/jobs"
+
+
+@dataclass(frozen=True, slots=True)
+class SyncJob:
+    id: str
+    values: Mapping[str, str]
+
+    @property
+    def is_enabled(self) -> bool:
+        return parse_boolean(self.values.get("enabled", "1")) is not False
+
+    @property
+    def options(self) -> dict[str, str]:
+        return {key: self.values[key] for key in SYNC_KEYS if key in self.values}
+
+    def next_run(self, after: float) -> int | None:
+        """Return None without a valid schedule, or if that has no further event."""
+        with suppress(CalendarError):
+            return parse_schedule(self.values.get("schedule", "")).next_after(after)
+        return None
+
+
+@dataclass(frozen=True, slots=True)
+class LastRun:
+    time: int
+    upid: Upid | None = None
+
+
+def read_jobs(cfs: Cfs) -> dict[str, SyncJob]:
+    return jobs_in(SectionFile(_text(cfs)))
+
+
+def jobs_in(file: SectionFile) -> dict[str, SyncJob]:
+    return {
+        section.name: SyncJob(
+            section.name, {key: _decoded(key, text) for key, text in section.values.items()}
+        )
+        for section in file
+        if section.type == TYPE
+    }
+
+
+@contextmanager
+def editing(cfs: Cfs) -> Iterator[SectionFile]:
+    """Yield the file under its lock, and write it. All other lines stay as they are."""
+    with cfs.lock(file_lock_id(FILE)) as held:
+        file = SectionFile(_text(cfs))
+        yield file
+        held.remaining()
+        cfs.write(FILE, file.to_text().encode("utf-8", "surrogateescape"))
+
+
+def encoded(key: str, value: object) -> str:
+    text = str(int(value)) if isinstance(value, bool) else str(value)
+    return escape(text) if key == "comment" else text
+
+
+def read_last_run(cfs: Cfs, job: str) -> LastRun | None:
+    with suppress(FileNotFoundError, ValueError, TypeError, LookupError, OverflowError, UpidError):
+        state = json.loads(cfs.read(_state_file(job)))
+        if "upid" in state:
+            upid = Upid.parse(str(state["upid"]))
+            return LastRun(upid.starttime, upid)
+        return LastRun(int(state["time"]))
+    return None
+
+
+def write_last_run(cfs: Cfs, job: str, node: str, run: LastRun | None) -> None:
+    """The caller holds `LOCK`, unless the job is being deleted."""
+    if run is None:
+        cfs.remove(_state_file(job))
+        return
+    state = {"node": node, **({"upid": str(run.upid)} if run.upid else {"time": run.time})}
+    cfs.make_directory(_STATES, mode=0o700)
+    cfs.write(_state_file(job), json.dumps(state).encode(), mode=0o600)
+
+
+def _state_file(job: str) -> str:
+    return f"{_STATES}/{TYPE}-{job.replace('/', '_')}.json"
+
+
+def _decoded(key: str, text: str) -> str:
+    return unquote(text) if key == "comment" else text or "1"
+
+
+def _text(cfs: Cfs) -> str:
+    with suppress(FileNotFoundError):
+        return cfs.read(FILE).decode("utf-8", "surrogateescape")
+    return ""

@@ -1,0 +1,218 @@
+"""Merges a directory's users and groups into ``user.cfg``. Pure, and linear in their number."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any, Final
+
+from quorate.access.changes import ChangeError, check_new_userid
+from quorate.access.ldap.entries import Entry, comparable, first_value
+from quorate.access.ldap.options import LdapError, LdapRealm, SyncOptions
+from quorate.access.users import Group, User, UserConfig, split_token
+from quorate.schema import parse_boolean
+from quorate.schema.formats import FormatError, check_format, parse_user_id
+
+ACCOUNT_CONTROL: Final = "userAccountControl"
+_DISABLED: Final = 2
+"""Its bit in Active Directory."""
+_GROUP_ID: Final = re.compile(r"[A-Za-z0-9._-]+")
+_MAX_TEXT: Final = 1024
+
+
+@dataclass(frozen=True, slots=True)
+class Listing:
+    users: Sequence[Entry]
+    groups: Sequence[tuple[Entry, Sequence[bytes]]]
+    """Each with the names of its members."""
+
+
+@dataclass(slots=True)
+class Outcome:
+    changes: list[str] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
+    removed_users: list[str] = field(default_factory=list)
+    removed_tokens: list[str] = field(default_factory=list)
+
+
+def merge(
+    config: UserConfig, realm: LdapRealm, listing: Listing, options: SyncOptions, realms: Collection[str]
+) -> Outcome:
+    """Change ``config`` in place. ``realms``: the names of all. Raises LdapError; then discard ``config``."""
+    run = _Merge(config, realm, options)
+    users = run.name_users(listing.users)
+    if options.scope != "groups":
+        run.merge_users(users)
+    if options.scope != "users":
+        longer = tuple(f"-{name}" for name in realms if name.endswith(f"-{realm.name}"))
+        run.merge_groups(listing.groups, users, longer)
+    return run.outcome
+
+
+class _Merge:
+    def __init__(self, config: UserConfig, realm: LdapRealm, options: SyncOptions) -> None:
+        self._config, self._realm, self._options = config, realm, options
+        self._attributes, self._suffix = realm.user_attributes, f"@{realm.name}"
+        self._own = {userid for userid in config.users if userid.endswith(self._suffix)}
+        self._ambiguous: set[str] = set()
+        self.outcome = Outcome()
+
+    def name_users(self, entries: Sequence[Entry]) -> dict[str, Entry]:
+        """Return the entries by user ID, in the spelling that ``user.cfg`` has if the realm ignores case."""
+        fold = str if self._realm.realm.case_sensitive else str.lower
+        spellings, attribute = (
+            {fold(userid): userid for userid in sorted(self._own)},
+            self._realm.user_attribute,
+        )
+        named = []
+        for entry in entries:
+            try:
+                if (name := entry.first(attribute)) is None:
+                    raise ValueError(f"it has no '{attribute}'")
+                userid = parse_user_id(name + self._suffix)[0]
+                if userid not in self._own:
+                    check_new_userid(userid)
+                    userid = spellings.setdefault(fold(userid), userid)
+                named.append((userid, entry))
+            except (ValueError, FormatError, ChangeError) as err:
+                self._warn(f"skipped '{entry.dn}': {err}")
+        self._ambiguous = {
+            userid for userid, count in Counter(userid for userid, _ in named).items() if count > 1
+        }
+        for userid in sorted(self._ambiguous):
+            self._warn(f"skipped '{userid}': several entries have this name")
+        return {userid: entry for userid, entry in named if userid not in self._ambiguous}
+
+    def merge_users(self, users: dict[str, Entry]) -> None:
+        config, vanished = self._config, self._own - users.keys() - self._ambiguous
+        self._check_not_all_vanished("users", vanished, len(users))
+        # A user who was removed by hand may still know the secret of a token
+        self._remove_tokens(users.keys() - self._own)
+        for userid, entry in users.items():
+            old = config.users.get(userid)
+            new = replace(self._starting_point(old), **self._properties(userid, entry))
+            if old is not None and old.keys.startswith("x"):  # it marks the factors in tfa.cfg
+                new.keys = old.keys
+            if new != old:
+                config.users[userid] = new
+                verb = (
+                    "adding" if old is None else "disabling" if old.enable and not new.enable else "updating"
+                )
+                self.outcome.changes.append(f"{verb} user '{userid}'")
+        if "acl" in self._options.removals:
+            self._remove_rules("users", vanished)
+        if "entry" in self._options.removals:
+            self._remove_tokens(vanished)
+            for group in config.groups.values():
+                group.users -= vanished & group.users
+            for userid in sorted(vanished):
+                del config.users[userid]
+                self.outcome.removed_users.append(userid)
+                self.outcome.changes.append(f"removing user '{userid}'")
+
+    def merge_groups(
+        self,
+        groups: Sequence[tuple[Entry, Sequence[bytes]]],
+        users: dict[str, Entry],
+        foreign: tuple[str, ...],
+    ) -> None:
+        """``foreign``: the suffixes of other realms that end in this one's."""
+        config, suffix = self._config, f"-{self._realm.name}"
+        userids = {comparable(entry.dn.encode()): userid for userid, entry in users.items()}
+        found: dict[str, set[str] | None] = {}
+        for entry, members in groups:
+            name = self._group_name(entry) + suffix
+            if name == suffix or not _GROUP_ID.fullmatch(name) or name.endswith(foreign):
+                self._warn(f"skipped '{entry.dn}': '{name}' is no valid name for a group of this realm")
+            elif name in found:  # merging them would let one group's members have the other's privileges
+                self._warn(f"skipped '{name}': several groups have this name")
+                found[name] = None
+            else:
+                known = (userids.get(comparable(member), "") for member in members)
+                found[name] = {userid for userid in known if userid in config.users}
+        vanished = {
+            name for name in config.groups if name.endswith(suffix) and not name.endswith(foreign)
+        } - found.keys()
+        self._check_not_all_vanished("groups", vanished, len(found))
+        for name, listed in found.items():
+            if listed is not None:
+                self._set_group(name, listed)
+        if "acl" in self._options.removals:
+            self._remove_rules("groups", vanished)
+        for name in sorted(vanished) if "entry" in self._options.removals else ():
+            del config.groups[name]
+            self.outcome.changes.append(f"removing group '{name}'")
+
+    def _set_group(self, name: str, members: set[str]) -> None:
+        old = self._config.groups.get(name)
+        kept = old if old is not None and "properties" not in self._options.removals else Group()
+        others = {userid for userid in kept.users if not userid.endswith(self._suffix)}
+        if (new := Group(members | others, kept.comment)) != old:
+            self._config.groups[name] = new
+            self.outcome.changes.append(f"{'adding' if old is None else 'updating'} group '{name}'")
+
+    def _group_name(self, entry: Entry) -> str:
+        attribute = self._realm.get("group_name_attr")
+        values = entry.attributes.get(attribute.lower(), ()) if attribute else ()
+        return values[0].decode(errors="replace") if values else first_value(entry.dn)
+
+    def _starting_point(self, old: User | None) -> User:
+        if old is None:
+            return User(enable=self._options.enable_new)
+        return User(enable=old.enable, keys=old.keys) if "properties" in self._options.removals else old
+
+    def _properties(self, userid: str, entry: Entry) -> dict[str, Any]:
+        values: dict[str, Any] = {}
+        for name, attribute in self._attributes.items():
+            try:
+                if (text := entry.first(attribute)) is not None:
+                    values[name] = _converted(name, text.strip())
+            except (ValueError, FormatError):
+                self._warn(f"user '{userid}': skipped the invalid value of '{attribute}'")
+        control = entry.attributes.get(ACCOUNT_CONTROL.lower(), ())
+        if any(value.isdigit() and int(value[:20]) & _DISABLED for value in control):
+            values["enable"] = False  # the directory refuses the login, but knows nothing of API tokens
+        return values
+
+    def _check_not_all_vanished(self, what: str, vanished: Collection[str], found: int) -> None:
+        if vanished and not found and self._options.removals & {"acl", "entry"}:
+            raise LdapError(
+                f"the directory lists no {what} at all, so nothing is removed: check the realm's base DN and"
+                " filter, and what its bind user may read"
+            )
+
+    def _remove_tokens(self, userids: Collection[str]) -> None:
+        tokens = {token for token in self._config.tokens if split_token(token)[0] in userids}
+        self._remove_rules("tokens", tokens)
+        for token in sorted(tokens):
+            del self._config.tokens[token]
+            self.outcome.removed_tokens.append(token)
+
+    def _remove_rules(self, kind: str, names: set[str]) -> None:
+        for path, entry in self._config.acl.items():
+            table = getattr(entry, kind)
+            for name in [name for name in table if name in names]:
+                del table[name]
+                self.outcome.changes.append(f"removing the permissions of '{name}' on {path}")
+
+    def _warn(self, text: str) -> None:
+        self.outcome.warnings.append("".join(filter(str.isprintable, text))[:_MAX_TEXT])
+
+
+def _converted(name: str, text: str) -> object:
+    """Raises ValueError or FormatError."""
+    if len(text) > _MAX_TEXT or not text.isprintable():
+        raise ValueError
+    if name == "enable":
+        if (is_on := parse_boolean(text)) is None:
+            raise ValueError
+        return is_on
+    if name == "expire":
+        if not (text.isascii() and text.isdecimal()):
+            raise ValueError
+        return int(text)
+    if name == "email" and text:
+        check_format("email", text)
+    return text

@@ -1,0 +1,59 @@
+"""Runs a realm's sync as a task."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from quorate.access import factor_store
+from quorate.access.directory import directory_of
+from quorate.access.ldap.directory import read_listing
+from quorate.access.ldap.merge import merge
+from quorate.access.ldap.options import TYPES, LdapError, LdapRealm, SyncOptions
+from quorate.access.store import change_users, set_token_secrets
+from quorate.base.settings import Settings
+from quorate.tasks import Upid, start_worker, warn
+
+
+def load_realm(settings: Settings, name: str) -> LdapRealm:
+    """Raises LdapError unless it is an LDAP or Active Directory realm."""
+    realm = directory_of(settings).realms.get(name)
+    if realm is None:
+        raise LdapError(f"realm '{name}' does not exist")
+    if realm.type not in TYPES:
+        raise LdapError(f"cannot sync realm '{name}': only the types ldap and ad have a directory")
+    return LdapRealm(name, realm)
+
+
+def start_sync(settings: Settings, user: str, name: str, given: Mapping[str, str], *, dry_run: bool) -> Upid:
+    """``given``: the options by their names in the API. Raises TaskError."""
+    kind = "auth-realm-sync-test" if dry_run else "auth-realm-sync"
+    return start_worker(kind, name, user, lambda _: sync(settings, name, given, dry_run=dry_run), settings)
+
+
+def sync(settings: Settings, name: str, given: Mapping[str, str], *, dry_run: bool = False) -> None:
+    """Read the whole directory first, without any lock; then change ``user.cfg`` in one write."""
+    realm = load_realm(settings, name)
+    options = SyncOptions.of(realm, given)
+    print(f"reading the directory of realm '{name}' ...", flush=True)
+    listing = read_listing(settings, realm, with_groups=options.scope != "users")
+    print(
+        f"it lists {len(listing.users)} users"
+        + f" and {len(listing.groups)} groups" * (options.scope != "users")
+    )
+    realms = directory_of(settings).realms
+    if dry_run:
+        with change_users(settings, write=False) as (config, _):
+            outcome = merge(config, realm, listing, options, realms)
+    else:
+        with factor_store.change_factors(settings) as (factors, _):
+            with change_users(settings) as (config, _):
+                outcome = merge(config, realm, listing, options, realms)
+            for userid in {*outcome.removed_users}.intersection(factors.users()):
+                factors.remove(userid)
+                factor_store.forget_attempts(settings, userid)
+            set_token_secrets(settings, dict.fromkeys(outcome.removed_tokens))
+    for text in outcome.warnings:
+        warn(text)
+    print("\n".join(outcome.changes) or "nothing has changed")
+    if dry_run:
+        print("This was a dry run: nothing was saved.")

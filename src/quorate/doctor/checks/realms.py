@@ -1,0 +1,47 @@
+"""Checks the LDAP and Active Directory realms, and the last runs of their sync jobs. Contacts no server."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+
+from quorate.access.domains import parse_domains
+from quorate.access.ldap.jobs import read_jobs, read_last_run
+from quorate.access.ldap.options import TYPES, LdapError, LdapRealm
+from quorate.access.store import DOMAINS
+from quorate.config.lines import decode
+from quorate.doctor.problems import CLUSTER, Kind, Trouble
+from quorate.node.host import Host
+from quorate.tasks import TaskStore, status_kind, task_status
+
+
+def check_realms(host: Host) -> list[Trouble]:
+    """Raises CfsError."""
+    realms = parse_domains(decode(host.cfs.read_fresh(DOMAINS) or b""))
+    directories = [LdapRealm(name, realm) for name, realm in realms.items() if realm.type in TYPES]
+    return [*(trouble for realm in directories for trouble in _exposure(realm)), *_failed_jobs(host)]
+
+
+def _exposure(realm: LdapRealm) -> Iterator[Trouble]:
+    with suppress(LdapError):  # then no login gets as far as sending a password
+        if realm.mode == "ldap" or not realm.verifies:
+            how = "without encryption" if realm.mode == "ldap" else "without verifying the server"
+            mode = " --mode ldaps" * (realm.mode == "ldap")
+            command = (
+                f"pveum realm modify {realm.name}{mode} --verify 1 --check-connection 1  # or add --capath"
+            )
+            yield Trouble(Kind.REALM_INSECURE, f"realm '{realm.name}' connects {how}", (command,), CLUSTER)
+
+
+def _failed_jobs(host: Host) -> Iterator[Trouble]:
+    """Only the node that ran a job has its log."""
+    for job in (job for job in read_jobs(host.cfs).values() if job.is_enabled):
+        last, problem = read_last_run(host.cfs, job.id), None
+        if job.next_run(0) is None:
+            problem = "its schedule is invalid"
+        elif last and last.upid and last.upid.node == host.node and not last.upid.is_running():
+            status = task_status(TaskStore(host.settings).log_path(last.upid))
+            problem = status if status_kind(status) in ("error", "unknown") else None
+        if problem is not None:
+            commands = ("pvenode task list --typefilter auth-realm-sync",)
+            yield Trouble(Kind.REALM_SYNC_FAILED, f"job '{job.id}': {problem}", commands, CLUSTER)

@@ -1,0 +1,183 @@
+"""Logins and syncs against OpenLDAP's slapd."""
+
+import pytest
+
+from quorate.access.directory import AuthenticationError
+from quorate.access.ldap import directory
+from quorate.access.ldap.options import LdapError
+from quorate.access.ldap.sync import sync
+from quorate.schema import ApiError
+from tests.real.access.support_realms import add_realm, change_realm, log_in, synced
+from tests.support.directories import BASE, HOST, LIMITED, READER_PASSWORD, group, member, person, slapd
+from tests.support.notification_servers import Trickle, serving, tls_context
+from tests.unit.api.access_world import AccessWorld
+
+pytestmark = pytest.mark.real
+
+ODD = "no\u00a0break ä"
+PEOPLE = [
+    person("ann", "ann's", mail="ann@example.test", givenName="Änn: <b>"),
+    person("ben", ODD, mail="no address"),
+    person("twin"),
+    person("twin", unit="guests"),
+    person("a:b"),
+    group("ops", member("ann"), f"UID=Ben, OU=People, {BASE}", member("gone")),
+    group("no good", member("ann")),
+]
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    with slapd(tmp_path_factory.mktemp("ldap") / "slapd", "".join(PEOPLE)) as running:
+        yield running
+
+
+@pytest.fixture
+def world(tmp_path, server):
+    made = AccessWorld(tmp_path)
+    add_realm(made, **server.options, **{"check-connection": True})
+    for name in ("ann", "ben", "twin", "a*", "local"):
+        made.call("POST /access/users", userid=f"{name}@corp")
+    return made
+
+
+def test_only_the_users_own_password_is_accepted(world):
+    assert log_in(world, "ann", "ann's") == "ann@corp"
+    assert log_in(world, "ben", ODD) == "ben@corp"
+    for name, password, cause in [
+        ("ann", "wrong", "invalidCredentials"),
+        ("ann", ODD, "invalidCredentials"),
+        ("ann", READER_PASSWORD, "invalidCredentials"),
+        ("ann", "", "password"),  # this server would accept it
+        ("a*", "ann's", "no entries"),
+        ("local", "secret", "no entries"),
+        ("twin", "secret", "2 entries"),
+    ]:
+        with pytest.raises(AuthenticationError, match=cause):
+            log_in(world, name, password)
+
+
+def test_user_must_be_known_enabled_and_not_expired(world):
+    for change in ({"expire": 1}, {"expire": 0, "enable": False}):
+        world.call("PUT /access/users/{userid}", userid="ann@corp", **change)
+        with pytest.raises(AuthenticationError, match=r"expired|disabled"):
+            log_in(world, "ann", "ann's")
+    world.call("DELETE /access/users/{userid}", userid="ann@corp")
+    with pytest.raises(AuthenticationError, match="no such user"):
+        log_in(world, "ann", "ann's")
+
+
+def test_password_does_not_open_the_same_name_in_another_realm(world):
+    world.call("POST /access/users", userid="ann@pve", password="another one")
+    with pytest.raises(AuthenticationError):
+        log_in(world, "ann", "another one")
+    with pytest.raises(ApiError):
+        world.call("POST /access/ticket", username="ann@pve", password="ann's")
+
+
+def test_case_matters_unless_the_realm_says_otherwise(world):
+    with pytest.raises(AuthenticationError):
+        log_in(world, "ANN", "ann's")
+    change_realm(world, **{"case-sensitive": False})
+    assert log_in(world, "ANN", "ann's") == "ann@corp"
+
+
+@pytest.mark.parametrize("mode", ["ldaps", "ldap+starttls"])
+def test_certificate_is_verified_on_request(world, server, tmp_path, mode):
+    change_realm(world, mode=mode, port=server.tls_port if mode == "ldaps" else server.port)
+    assert log_in(world, "ann", "ann's")
+    tls_context(tmp_path / "other.pem")
+    for wrong in ({}, {"capath": str(tmp_path / "other.pem")}):
+        change_realm(world, verify=True, **wrong)
+        with pytest.raises(AuthenticationError, match="certificate verify failed"):
+            log_in(world, "ann", "ann's")
+    change_realm(world, capath=str(server.certificate))
+    assert log_in(world, "ann", "ann's")
+    change_realm(world, server1="localhost")
+    with pytest.raises(AuthenticationError, match="mismatch"):
+        log_in(world, "ann", "ann's")
+
+
+def test_second_server_takes_over(world):
+    change_realm(world, server1="127.0.0.2")
+    with pytest.raises(AuthenticationError, match=r"unable to connect to '127\.0\.0\.2'"):
+        log_in(world, "ann", "ann's")
+    change_realm(world, server2=HOST)
+    assert log_in(world, "ann", "ann's")
+
+
+def test_response_that_never_ends_is_given_up(world, monkeypatch):
+    class Endless(Trickle):
+        def handle(self):
+            self.request.sendall(b"\x30\x83\x10\x00\x00")  # announces 1 MiB
+            super().handle()
+
+    monkeypatch.setattr(directory, "LOGIN_SECONDS", 1)
+    with serving(Endless) as endless:
+        change_realm(world, port=endless.port)
+        with pytest.raises(AuthenticationError, match="no complete response within 1 s"):
+            log_in(world, "ann", "ann's")
+
+
+def test_bind_password_is_private_and_goes_with_the_realm(world):
+    assert world.mode("priv/realm/corp.pw") == 0o600
+    assert READER_PASSWORD not in world.text("domains.cfg") + str(
+        world.call("GET /access/domains/{realm}", realm="corp")
+    )
+    with pytest.raises(ApiError, match=r"nothing was saved: .*invalidCredentials"):
+        change_realm(world, password="wrong", comment="new", **{"check-connection": True})
+    assert "new" not in world.text("domains.cfg")
+    (world.mount / "priv/realm/corp.pw").unlink()
+    (world.mount / "priv/ldap").mkdir()
+    (world.mount / "priv/ldap/corp.pw").write_text(f"\ufeff{READER_PASSWORD}\r\n")
+    assert log_in(world, "ann", "ann's")
+    world.call("DELETE /access/domains/{realm}", realm="corp")
+    assert list(world.mount.rglob("*.pw")) == []
+
+
+def test_sync_takes_over_users_and_groups(world, capsys):
+    change_realm(world, sync_attributes="email=mail,firstname=givenName")
+    before = world.text("user.cfg")
+    sync(world.settings, "corp", {"scope": "both", "remove-vanished": "entry"}, dry_run=True)
+    assert "removing user 'local@corp'" in capsys.readouterr().out
+    assert world.text("user.cfg") == before
+    users, groups = synced(world, remove="entry")
+    assert users.keys() == {"ann", "ben", "twin"}
+    assert (users["ann"].email, users["ann"].firstname) == ("ann@example.test", "Änn: <b>")
+    assert groups == {"ops-corp": {"ann@corp", "ben@corp"}}
+    said = "".join(capsys.readouterr())
+    for skipped in ("uid=a:b", "'twin@corp': several", "cn=no good", "invalid value of 'mail'"):
+        assert skipped in said
+    change_realm(world, filter="uid=ann")
+    assert synced(world, "users", "entry")[0].keys() == {"ann"}
+
+
+@pytest.mark.parametrize(
+    ("change", "cause"),
+    [
+        ({"filter": "(uid=nobody)"}, "lists no users at all"),
+        ({"filter": "(uid=ann"}, "unable to search"),
+        ({"base_dn": f"ou=gone,{BASE}"}, "noSuchObject"),
+        ({"group_dn": f"ou=gone,{BASE}"}, "noSuchObject"),
+        ({"delete": "bind_dn"}, "noSuchObject|insufficientAccess"),
+        ({"server1": "127.0.0.2"}, "unable to connect"),
+    ],
+)
+def test_failed_sync_changes_nothing(world, change, cause):
+    before = world.text("user.cfg")
+    change_realm(world, **change)
+    with pytest.raises(LdapError, match=cause):
+        synced(world, remove="entry;acl")
+    assert world.text("user.cfg") == before
+
+
+def test_truncated_listing_deletes_nobody(tmp_path):
+    world = AccessWorld(tmp_path)
+    with slapd(tmp_path / "slapd", "".join(person(f"u{number}") for number in range(1201))) as server:
+        add_realm(world, **server.options)
+        assert len(synced(world)[0]) == 1201
+        before = world.text("user.cfg")
+        change_realm(world, bind_dn=LIMITED)
+        with pytest.raises(LdapError, match="sizeLimitExceeded"):
+            synced(world, remove="entry")
+        assert world.text("user.cfg") == before

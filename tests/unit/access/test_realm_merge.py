@@ -1,0 +1,134 @@
+"""Merging a directory's listing into user.cfg."""
+
+import pytest
+from hypothesis import given, strategies as st
+
+from quorate.access.domains import Realm
+from quorate.access.ldap.client import Client
+from quorate.access.ldap.entries import Entry, comparable, first_value
+from quorate.access.ldap.merge import Listing, merge
+from quorate.access.ldap.options import LdapError, LdapRealm, SyncOptions
+from quorate.access.user_file import change_text
+from quorate.access.users import parse_user_config
+
+USERS = """\
+user:ann@corp:0:0:Ann:::by hand:x:
+user:old@corp:1:0::::::
+user:bob@pve:1:0::::::
+token:old@corp!tk:0:0::
+group:ops-corp:ann@corp,bob@pve,old@corp:by hand:
+group:gone-corp:old@corp::
+group:ops-eu-corp:bob@pve::
+group:local:old@corp::
+acl:1:/:old@corp,old@corp!tk,@gone-corp,@ops-corp:PVEAuditor:
+"""
+
+
+def person(name, **attributes):
+    values = {key.lower(): [text.encode()] for key, text in {"uid": name, **attributes}.items()}
+    return Entry(f"uid={name},dc=x", values)
+
+
+def team(name, *members, unit="a"):
+    return Entry(f"cn={name},ou={unit},dc=x", {}), [f"uid={each},dc=x".encode() for each in members]
+
+
+LISTING = Listing([person("ann", lastname="Arden"), person("new")], [team("ops", "ann", "new")])
+
+
+def merged(remove="none", listing=LISTING, given=(), text=USERS, **options):
+    config, realm = (
+        parse_user_config(text)[0],
+        LdapRealm("corp", Realm("ldap", {"user_attr": "uid", **options})),
+    )
+    chosen = SyncOptions.of(realm, {"scope": "both", "remove-vanished": remove, **dict(given)})
+    return config, merge(config, realm, listing, chosen, ["pve", "corp", "eu-corp"])
+
+
+def test_by_default_nothing_is_removed_and_edits_stay():
+    config, _ = merged()
+    ann = config.users["ann@corp"]
+    assert (ann.enable, ann.firstname, ann.lastname, ann.comment) == (False, "Ann", "Arden", "by hand")
+    assert config.users["new@corp"].enable
+    assert "old@corp" in config.users
+    assert config.groups["ops-corp"].users == {"ann@corp", "new@corp", "bob@pve"}
+    assert "gone-corp" in config.groups
+
+
+def test_removing_properties_keeps_the_switch_and_the_second_factor():
+    config, _ = merged("properties", Listing([person("ann", keys="ABCD")], [team("ops", "ann")]))
+    ann = config.users["ann@corp"]
+    assert (ann.enable, ann.keys, ann.firstname, ann.comment) == (False, "x", "", "")
+    assert config.groups["ops-corp"].users == {"ann@corp"}
+
+
+def test_removing_entries_takes_their_tokens_but_nothing_of_other_realms():
+    config, outcome = merged("entry;acl")
+    assert config.users.keys() == {"root@pam", "ann@corp", "new@corp", "bob@pve"}
+    assert config.groups.keys() == {"ops-corp", "ops-eu-corp", "local"}
+    assert config.groups["local"].users == set()
+    assert (outcome.removed_users, outcome.removed_tokens) == (["old@corp"], ["old@corp!tk"])
+    assert "old@" not in change_text(USERS, config)
+    assert "gone-" not in change_text(USERS, config)
+
+
+def test_scope_and_enable_new():
+    config, _ = merged("entry", given={"scope": "users", "enable-new": "0"})
+    assert not config.users["new@corp"].enable
+    assert "gone-corp" in config.groups
+    config, _ = merged("entry", given={"scope": "groups"})
+    assert "new@corp" not in config.users
+    assert "old@corp" in config.users
+
+
+def test_defaults_and_older_spellings():
+    realm = LdapRealm("corp", Realm("ldap", {"sync-defaults-options": "scope=users,full=1,enable-new=0"}))
+    assert SyncOptions.of(realm, {}) == SyncOptions(
+        scope="users", enable_new=False, removals=frozenset({"entry", "properties"})
+    )
+    assert SyncOptions.of(realm, {"remove-vanished": "none"}).removals == set()
+    with pytest.raises(LdapError, match="needs a scope"):
+        SyncOptions.of(LdapRealm("corp", Realm("ldap")), {})
+
+
+def test_realm_that_ignores_case_keeps_the_stored_spelling():
+    config, outcome = merged(
+        "entry", Listing([person("ANN")], [team("ops", "Ann")]), **{"case-sensitive": "0"}
+    )
+    assert "ANN@corp" not in config.users
+    assert outcome.removed_users == ["old@corp"]
+    assert "ann@corp" in config.groups["ops-corp"].users
+
+
+def test_directory_cannot_take_over_a_group_by_its_name():
+    groups = [team("ops", "ann"), team("ops", "new", unit="b"), team("ops-eu", "new")]
+    config, outcome = merged("entry", Listing(LISTING.users, groups))
+    assert "new@corp" not in config.groups["ops-corp"].users | config.groups["ops-eu-corp"].users
+    assert len(outcome.warnings) == 2
+
+
+@given(st.text(max_size=12), st.text(max_size=12), st.text(max_size=12))
+def test_any_text_stays_in_its_field(name, value, group):
+    listing = Listing([person(name, comment=value, keys=value, email=value)], [team(group, name)])
+    config, _ = merged(listing=listing)
+    again, warnings = parse_user_config(change_text(USERS, config))
+    assert (again, warnings) == (config, [])
+
+
+def test_spellings_of_a_name_are_equal():
+    assert comparable(rb"CN=Doe\, J  + uid=j, DC=x#'01'B") == comparable(rb"uid=J+cn=doe\2c j,dc=X")
+    assert comparable(rb"cn=a\,dc=x") != comparable(rb"cn=a,dc=x")
+    assert first_value(r"cn=a\,b,dc=x") == "a,b"
+
+
+@pytest.mark.parametrize("is_cut", [False, True])
+def test_ranges_of_members_are_read_to_their_end(monkeypatch, is_cut):
+    """Samba sends ranges only on request, unlike Windows."""
+    client, first = Client(LdapRealm("corp", Realm("ad")), "dc", 1), {"member;range=0-1": [b"a", b"b"]}
+    rest = {"member;range=2-*": [] if is_cut else [Entry("g", {"member;range=2-*": [b"c"]})]}
+    monkeypatch.setattr(client, "search", lambda _base, _query, wanted, **_: rest[wanted[0]])
+    if is_cut:
+        with pytest.raises(LdapError, match="only a part"):
+            client.all_values(Entry("g", first), "member")
+    else:
+        assert client.all_values(Entry("g", first), "member") == [b"a", b"b", b"c"]
