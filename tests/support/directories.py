@@ -1,4 +1,4 @@
-"""Real directory servers on the loopback interface: OpenLDAP and Samba's Active Directory."""
+"""Real servers for logins, on the loopback interface: OpenLDAP, Samba's AD and an OpenID provider."""
 
 import socket
 import subprocess
@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from lab import wait_for
+from lab.setup import ROOT
 from tests.support.notification_servers import tls_context
 
 HOST = "127.0.0.1"
@@ -123,6 +124,14 @@ def active_directory(place, commands):
         _samba_tool(*command, "-s", place / "etc/smb.conf")
     with _running(["/usr/sbin/samba", "-i", "-M", "single", "-s", place / "etc/smb.conf"], 636):
         yield
+
+
+@contextmanager
+def openid_provider(redirect):
+    """Yield the parameters of a realm."""
+    port, script = free_port(), Path(__file__).with_name("web") / "openid_provider.mjs"
+    with _running(["node", script, ROOT / "web", str(port), redirect], port):
+        yield {"issuer-url": f"http://{HOST}:{port}", "client-id": "cluster", "client-key": "s3cret: +&%"}
 
 
 def _samba_tool(*words):

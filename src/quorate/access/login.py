@@ -62,7 +62,7 @@ def authenticate(
         with raising(AuthenticationError, LdapError):
             ldap.check_password(settings, LdapRealm(userid.rpartition("@")[2], realm), name, password)
     else:
-        raise AuthenticationError(f"logging in to realms of type '{realm.type}' is not supported")
+        raise AuthenticationError(f"realms of type '{realm.type}' take no passwords")
     return userid
 
 
@@ -108,12 +108,13 @@ def _known_user(directory: Directory, username: str) -> tuple[str, Realm]:
     realm = directory.realms.get(realm_name)
     if realm is None:
         raise AuthenticationError(f"realm '{realm_name}' does not exist")
-    userid = _find_user(directory, userid, realm)
+    userid = find_user(directory, userid, realm)
     directory.check_account(userid)
     return userid, realm
 
 
-def _find_user(directory: Directory, userid: str, realm: Realm) -> str:
+def find_user(directory: Directory, userid: str, realm: Realm) -> str:
+    """Return the spelling that ``user.cfg`` has, if the realm ignores case. Raises `AuthenticationError`."""
     if realm.case_sensitive or userid in directory.users.users:
         return userid
     found = [known for known in directory.users.users if known.lower() == userid.lower()]

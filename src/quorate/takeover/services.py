@@ -100,7 +100,7 @@ def _network(subject: Subject) -> Iterator[Finding]:
 
 def _logins(subject: Subject) -> Iterator[Finding]:
     for name, realm in parse_domains(subject.read("domains.cfg")).items():
-        if realm.type not in (*BUILTIN, *LDAP_TYPES):
+        if realm.type not in (*BUILTIN, *LDAP_TYPES, "openid"):
             yield blocker(f"realm {name}", f"users of type '{realm.type}' could not log in on this node")
         elif realm.second_factor == "yubico":
             yield blocker(f"realm {name}", "it requires Yubico OTP, which is not supported")

@@ -8,7 +8,7 @@ from urllib.parse import quote
 import pytest
 
 from lab import wait_for
-from quorate.access.ldap.directory import MAX_LOGINS
+from quorate.access.login_slots import MAX_LOGINS
 from tests.real.api.api_host import PASSWORDS
 from tests.support.directories import HOST, group, member, person, slapd
 from tests.support.notification_servers import serving

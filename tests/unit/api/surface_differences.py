@@ -118,11 +118,6 @@ _because(
     "POST /access/domains: sync-defaults-options: sub-keys",
     "PUT /access/domains/{realm}: sync-defaults-options: sub-keys",
 )
-_because(
-    "OpenID Connect is refused, so there is no result",
-    "POST /access/openid/auth-url: result: type",
-    "POST /access/openid/login: result: type",
-)
 _because("the original declares an integer but sends text (pvecm 6.6)", "GET /cluster/nextid: result: type")
 _because(
     "as released: values from corosync.conf and the interfaces file are returned as text",

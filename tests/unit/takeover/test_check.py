@@ -148,7 +148,7 @@ def test_host_that_would_work_has_no_findings(check, files):
             "'net0' is on the Open vSwitch bridge 'vmbr0'",
         ),
         ({"sdn/vnets.cfg": "vnet: dmz\n\tzone z\n"}, "SDN VNet dmz"),
-        ({"domains.cfg": "openid: corp\n\tclient-id a\n"}, "realm corp"),
+        ({"domains.cfg": "later: corp\n\tserver a\n"}, "realm corp"),
         (factors("webauthn"), "user root@pam\n    webauthn"),
         ({"priv/tfa.cfg": "{"}, "not JSON"),
         ({"status.cfg": "influxdb: flux\n\tserver a\n"}, "metric server flux"),

@@ -8,6 +8,7 @@ import { difference } from "../logic/firewall";
 import { Failure } from "../shared/Failure";
 import { CheckField, ChoiceField, TextField } from "../shared/fields";
 import { FormDialog } from "../shared/FormDialog";
+import { ProviderForm } from "./ProviderDialog";
 
 type Values = Record<string, string>;
 type Field = readonly [key: string, label: string, hint?: string];
@@ -28,6 +29,7 @@ export function DirectoryDialog({ realm, onClose }: { realm: string | undefined;
   if (realm === undefined) return <Form stored={undefined} onClose={onClose} />;
   if (data === undefined) return <Failure failure={failure} title="The realm could not be read" />;
   const stored = Object.fromEntries(Object.entries<string | number>(data).map(([key, value]) => [key, String(value)]));
+  if (stored["type"] === "openid") return <ProviderForm stored={{ ...stored, realm }} onClose={onClose} />;
   return <Form stored={{ mode: stored["secure"] === "1" ? "ldaps" : "ldap", ...stored, realm }} onClose={onClose} />;
 }
 

@@ -17,6 +17,7 @@ import { FormDialog } from "../shared/FormDialog";
 import type { RowAction } from "../shared/RowMenu";
 import { Section } from "../shared/Section";
 import { DIRECTORIES, DirectoryDialog } from "./DirectoryDialog";
+import { ProviderForm } from "./ProviderDialog";
 import { SyncDialog, SyncJobs, useMaySync } from "./RealmSync";
 
 const BUILT_IN = new Map([["pam", "Accounts of the host"], ["pve", "Accounts of the cluster"]]);
@@ -26,7 +27,7 @@ export default function Realms(): ReactElement {
   const realms = usePolled("/access/domains", {}, 15, ["access"]);
   const mayChange = useRights().on("/access/realm", "Realm.Allocate");
   const maySync = useMaySync();
-  const [dialog, setDialog] = useState<{ kind: "edit" | "remove" | "sync"; row: Realm } | { kind: "directory"; row?: Realm }>();
+  const [dialog, setDialog] = useState<{ kind: "edit" | "remove" | "sync"; row: Realm } | { kind: "directory" | "provider"; row?: Realm }>();
   const close = (): void => {
     setDialog(undefined);
     realms.reload();
@@ -34,12 +35,19 @@ export default function Realms(): ReactElement {
   const actions = (row: Realm): RowAction[] => [
     ...(mayChange ? [{ title: "Edit", onClick: () => setDialog({ kind: "edit", row }) }] : []),
     ...(DIRECTORIES.has(row.type) && mayChange ? [{ title: "Directory", onClick: () => setDialog({ kind: "directory", row }) }] : []),
+    ...(row.type === "openid" && mayChange ? [{ title: "Provider", onClick: () => setDialog({ kind: "directory", row }) }] : []),
     ...(DIRECTORIES.has(row.type) && maySync(row.realm) ? [{ title: "Sync", onClick: () => setDialog({ kind: "sync", row }) }] : []),
     ...(BUILT_IN.has(row.realm) || !mayChange ? [] : [{ title: "Remove", onClick: () => setDialog({ kind: "remove", row }) }]),
   ];
+  const buttons = (
+    <>
+      <Button onClick={() => setDialog({ kind: "directory" })}>Add realm</Button>
+      <Button variant="secondary" onClick={() => setDialog({ kind: "provider" })}>Add OpenID realm</Button>
+    </>
+  );
   return (
     <>
-      <Section title="Realms" buttons={mayChange && <Button onClick={() => setDialog({ kind: "directory" })}>Add realm</Button>}>
+      <Section title="Realms" buttons={mayChange && buttons}>
         <Failure failure={realms.failure} title="The realms could not be read" />
         <DataTable
           label="Realms"
@@ -49,8 +57,8 @@ export default function Realms(): ReactElement {
           empty="There are no realms."
           columns={[
             { label: "Realm", show: (row) => `${row.realm}${row.default ? " (default)" : ""}`, by: (row) => row.realm },
-            { label: "Type", show: (row) => BUILT_IN.get(row.type) ?? DIRECTORIES.get(row.type) ?? `${row.type}: logins are not supported`, onPhone: "bare" },
-            { label: "Second factor", show: (row) => (row.tfa ? "required" : "optional") },
+            { label: "Type", show: (row) => BUILT_IN.get(row.type) ?? DIRECTORIES.get(row.type) ?? (row.type === "openid" ? "OpenID Connect" : `${row.type}: logins are not supported`), onPhone: "bare" },
+            { label: "Second factor", show: (row) => (row.type === "openid" ? "at the provider" : row.tfa ? "required" : "optional") },
             { label: "Comment", show: (row) => row.comment || "–", isLong: true },
           ]}
           actions={actions}
@@ -58,6 +66,7 @@ export default function Realms(): ReactElement {
       </Section>
       <SyncJobs realms={(realms.data ?? []).filter((row) => DIRECTORIES.has(row.type)).map((row) => row.realm)} />
       {dialog?.kind === "directory" && <DirectoryDialog realm={dialog.row?.realm} onClose={close} />}
+      {dialog?.kind === "provider" && <ProviderForm stored={undefined} onClose={close} />}
       {dialog?.kind === "sync" && <SyncDialog realm={dialog.row.realm} onClose={close} />}
       {dialog?.kind === "edit" && <RealmDialog stored={dialog.row} onClose={close} />}
       {dialog?.kind === "remove" && (

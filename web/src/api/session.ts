@@ -3,6 +3,7 @@
 import { ApiFailure, asFailure } from "./failure";
 import type { Capabilities, LoginData } from "./model";
 import type { ParametersOf } from "./operations";
+import { takeResponse } from "./openid";
 import { send } from "./transport";
 
 const COOKIE = "PVEAuthCookie";
@@ -78,6 +79,9 @@ export function may(area: string, privilege: string): boolean {
 /** Take up the session that the cookie holds, e.g. after a reload. While the node cannot tell whether it is still
  * good it is asked again. */
 export async function resume(): Promise<void> {
+  const response = takeResponse();
+  if (typeof response === "object") return finishOpenId(response);
+  if (response !== undefined && readCookie() === undefined) return set({ kind: "out", notice: response });
   let trouble = "";
   for (let tries = 0; tries < MAX_RESUMES; tries++) {
     const ticket = readCookie();
@@ -94,6 +98,16 @@ export async function resume(): Promise<void> {
     await new Promise((resolve) => setTimeout(resolve, RESUME_MS));
   }
   set({ kind: "out", notice: `Whether you are still logged in could not be found out: ${trouble}` });
+}
+
+async function finishOpenId(response: { state: string; code: string }): Promise<void> {
+  try {
+    const { data } = await send("POST", "/access/openid/login", { ...response, "redirect-url": location.origin }, {});
+    if (!isLogin(data)) throw new ApiFailure(401, "authentication failure");
+    accept(data);
+  } catch (error) {
+    set({ kind: "out", notice: `The login through the provider failed: ${asFailure(error).message}` });
+  }
 }
 
 /** Log in. A challenge is returned when a second factor is needed. Throws ApiFailure. */

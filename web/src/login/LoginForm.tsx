@@ -6,6 +6,7 @@ import { useEffect, useState, type ReactElement } from "react";
 
 import type { ApiFailure } from "../api/failure";
 import type { Realm } from "../api/model";
+import { visitProvider } from "../api/openid";
 import { answerChallenge, logIn, type Challenge } from "../api/session";
 import { send } from "../api/transport";
 import { FIRST_REALM, realmAmong } from "../logic/realm";
@@ -39,7 +40,13 @@ export function LoginForm({ username, onOther }: { username?: string; onOther?: 
     return () => abort.abort();
   }, []);
 
+  const chosen = username?.split("@").at(-1) ?? realm;
+  const isOpenId = realms.some((entry) => entry.realm === chosen && entry.type === "openid");
   const enter = async (): Promise<void> => {
+    if (isOpenId) {
+      localStorage.setItem(REALM_KEY, chosen);
+      return visitProvider(chosen);
+    }
     const found = await logIn(name.trim(), password, realm);
     if (found) setChallenge(found);
     else localStorage.setItem(REALM_KEY, realm);
@@ -56,35 +63,39 @@ export function LoginForm({ username, onOther }: { username?: string; onOther?: 
       }}
     >
       <Failure failure={submit.failure} title={loginTitle(submit.failure)} />
-      <TextField
-        label="User name"
-        value={name}
-        onChange={setName}
-        autoComplete="username"
-        isRequired
-        isReadOnly={username !== undefined}
-        autoFocus={username === undefined}
-      />
-      <TextField
-        label="Password"
-        type="password"
-        value={password}
-        onChange={setPassword}
-        autoComplete="current-password"
-        isRequired
-        autoFocus={username !== undefined}
-      />
+      {!isOpenId && (
+        <>
+          <TextField
+            label="User name"
+            value={name}
+            onChange={setName}
+            autoComplete="username"
+            isRequired
+            isReadOnly={username !== undefined}
+            autoFocus={username === undefined}
+          />
+          <TextField
+            label="Password"
+            type="password"
+            value={password}
+            onChange={setPassword}
+            autoComplete="current-password"
+            isRequired
+            autoFocus={username !== undefined}
+          />
+        </>
+      )}
       {username === undefined && (
         <ChoiceField
           label="Realm"
           value={realm}
           onChange={setRealm}
-          choices={realms.map((entry) => [entry.realm, entry.comment] as const)}
+          choices={realms.map((entry) => [entry.realm, entry.comment || entry.realm] as const)}
         />
       )}
       <ActionGroup>
-        <Button type="submit" isBlock isDisabled={submit.busy || name === "" || password === ""} isLoading={submit.busy}>
-          Log in
+        <Button type="submit" isBlock isDisabled={submit.busy || (!isOpenId && (name === "" || password === ""))} isLoading={submit.busy}>
+          {isOpenId ? "Log in at the provider" : "Log in"}
         </Button>
         {onOther && (
           <Button variant="link" isBlock onClick={onOther}>

@@ -2,30 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
-from typing import Final
+from contextlib import suppress
 
 from quorate.access.ldap.bind_password import read_bind_password
 from quorate.access.ldap.client import LOGIN_SECONDS, SYNC_SECONDS, Client, connected, equality_filter
 from quorate.access.ldap.entries import Entry
 from quorate.access.ldap.merge import ACCOUNT_CONTROL, Listing
 from quorate.access.ldap.options import LdapError, LdapRealm
-from quorate.base.lock import LockTimeoutError, file_lock
+from quorate.access.login_slots import login_slot
 from quorate.base.settings import Settings
-from quorate.base.waiting import wait_until
-
-MAX_LOGINS: Final = 6
-"""At a time, per realm and node. A server that hangs must not occupy all of pvedaemon's processes."""
-SLOT_SECONDS: Final = 1.0
-SLOTS: Final = "/run/pve-realm-logins"
 
 
 def check_password(settings: Settings, realm: LdapRealm, name: str, password: str) -> None:
     """Raise unless the directory accepts the user's password."""
     if not password:
         raise LdapError("the password is empty")
-    with _login_slot(settings, realm), connected(realm, LOGIN_SECONDS) as client:
+    with login_slot(settings, realm.name, LdapError), connected(realm, LOGIN_SECONDS) as client:
         if realm.is_ad:
             client.bind(name if "@" in name else f"{name}@{realm.required('domain')}", password)
             return
@@ -75,25 +67,3 @@ def _base(client: Client, realm: LdapRealm) -> str:
                 if base := root.first("defaultNamingContext"):
                     return base
     return realm.required("base_dn")
-
-
-@contextmanager
-def _login_slot(settings: Settings, realm: LdapRealm) -> Iterator[None]:
-    with ExitStack() as stack:
-
-        def take() -> bool:
-            for number in range(MAX_LOGINS):
-                with suppress(LockTimeoutError):
-                    stack.enter_context(
-                        file_lock(settings.at(SLOTS) / f"{realm.name}.{number}", 0, mode=0o600)
-                    )
-                    return True
-            return False
-
-        try:
-            is_taken = wait_until(take, SLOT_SECONDS, 0.05)
-        except OSError as err:
-            raise LdapError(f"unable to lock a file in {SLOTS}: {err.strerror}") from err
-        if not is_taken:
-            raise LdapError(f"{MAX_LOGINS} other logins are waiting for the servers of realm '{realm.name}'")
-        yield

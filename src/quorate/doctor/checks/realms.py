@@ -1,4 +1,4 @@
-"""Checks the LDAP and Active Directory realms, and the last runs of their sync jobs. Contacts no server."""
+"""Checks the external realms, and the last runs of their sync jobs. Contacts no server."""
 
 from __future__ import annotations
 
@@ -19,7 +19,14 @@ def check_realms(host: Host) -> list[Trouble]:
     """Raises CfsError."""
     realms = parse_domains(decode(host.cfs.read_fresh(DOMAINS) or b""))
     directories = [LdapRealm(name, realm) for name, realm in realms.items() if realm.type in TYPES]
-    return [*(trouble for realm in directories for trouble in _exposure(realm)), *_failed_jobs(host)]
+    exposed = [trouble for realm in directories for trouble in _exposure(realm)]
+    for name, realm in realms.items():
+        if realm.type == "openid" and realm.options.get("issuer-url", "").lower().startswith("http://"):
+            commands = (f"pveum realm modify {name} --issuer-url https://...",)
+            exposed.append(
+                Trouble(Kind.REALM_INSECURE, f"realm '{name}' connects without encryption", commands, CLUSTER)
+            )
+    return [*exposed, *_failed_jobs(host)]
 
 
 def _exposure(realm: LdapRealm) -> Iterator[Trouble]:

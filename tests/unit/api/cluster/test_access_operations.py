@@ -309,14 +309,14 @@ def test_files_in_an_old_encoding(world: AccessWorld) -> None:
     assert "BEGIN CERTIFICATE" in str(world.call("GET /cluster/config/ca"))
 
 
-def test_providers_of_logins_are_refused_by_name(world: AccessWorld) -> None:
+def test_login_without_a_provider_is_refused(world: AccessWorld) -> None:
     url = {"redirect-url": "https://n1:8006"}
     with pytest.raises(ApiError) as refused:
         world.call("POST /access/openid/auth-url", realm="corp", **url)
     assert (refused.value.status, "OpenID" in refused.value.message) == (500, True)
     with pytest.raises(ApiError) as again:
         world.call("POST /access/openid/login", state="s", code="c", **url)
-    assert (again.value.status, again.value.message) == (500, refused.value.message)
+    assert (again.value.status, again.value.message) == (401, "authentication failure")
     assert _refused(world, "POST /access/openid/auth-url")[2].keys() == {"realm"}
 
 
@@ -456,11 +456,3 @@ def test_options_of_realms_are_one_line_for_every_reader(world: AccessWorld, sep
             world.call("POST /access/domains", realm="corp", type="ldap", **{name: evil})
     assert "other" not in world.directory.realms
     assert "corp" not in world.directory.realms
-
-
-def test_realms_of_missing_features_warn_and_take_no_secrets(world: AccessWorld, capsys) -> None:
-    with pytest.raises(ApiError) as refused:
-        world.call("POST /access/domains", realm="corp", type="openid", client_key="secret")
-    assert refused.value.errors == {"client-key": "not supported: OpenID Connect"}
-    world.call("POST /access/domains", realm="corp", type="openid", **{"check-connection": "0"})
-    assert "logging in to realms of type 'openid' is not supported" in capsys.readouterr().err

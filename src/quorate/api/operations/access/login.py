@@ -88,20 +88,26 @@ def _create_ticket(
     except AuthenticationError as err:
         log_refusal(ctx, full, err)
         raise ApiError(401, "authentication failure") from err
+    if challenge is None:
+        return session_of(ctx, user, is_renewal=renewal)
     _rotate_key(ctx)
-    csrf = directory.keys.csrf_token(user)
-    if challenge is not None:
-        ticket = directory.keys.challenge_ticket(user, challenge)
-        return {"username": user, "ticket": ticket, "CSRFPreventionToken": csrf, "NeedTFA": 1}
+    ticket, csrf = directory.keys.challenge_ticket(user, challenge), directory.keys.csrf_token(user)
+    return {"username": user, "ticket": ticket, "CSRFPreventionToken": csrf, "NeedTFA": 1}
+
+
+def session_of(ctx: Context, user: str, *, is_renewal: bool) -> dict[str, object]:
+    """Return the response to a complete login."""
+    _rotate_key(ctx)
+    directory = directory_of(ctx.settings)
     result: dict[str, object] = {
         "username": user,
         "ticket": directory.keys.login_ticket(user),
-        "CSRFPreventionToken": csrf,
+        "CSRFPreventionToken": directory.keys.csrf_token(user),
         "cap": permissions.capabilities(directory.users, user),
     }
     if Caller(directory, user).may("/", "Sys.Audit") and (name := _cluster_name(ctx)) is not None:
         result["clustername"] = name
-    if not renewal:  # open web UI sessions renew their tickets all day
+    if not is_renewal:  # open web UI sessions renew their tickets all day
         record(ctx.settings, f"successful auth for user '{user}'", user=user)
     return result
 
@@ -164,7 +170,7 @@ _CAP: Final = Object(
     description="All privileges of the user by area, for hiding unavailable functions in a user interface.",
     additional=Object(additional=Boolean()),
 )
-_TICKET: Final = Object(
+TICKET: Final = Object(
     properties={
         "username": String(description="Full user ID."),
         "ticket": String(optional=True, description="The ticket, or with NeedTFA the challenge."),
@@ -227,7 +233,7 @@ OPERATIONS: Final = [
                 max_length=MAX_PASSWORD,
             ),
         },
-        returns=_TICKET,
+        returns=TICKET,
         permission=WORLD,
         protected=True,
         allow_token=False,

@@ -1,4 +1,4 @@
-"""``/access/domains``: realms (pvecm 7.5). Those of the type ``openid`` are only stored."""
+"""``/access/domains``: realms (pvecm 7.5)."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from quorate.access.domains import BUILTIN, TFA, Realm
 from quorate.access.ldap.bind_password import read_bind_password, write_bind_password
 from quorate.access.ldap.options import TYPES as LDAP_TYPES, LdapError, LdapRealm
 from quorate.access.store import DOMAINS, change_domains
+from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.access.rules import failing
 from quorate.api.operations.access.users import COMMENT
 from quorate.base.errors import raising
@@ -32,9 +33,7 @@ from quorate.schema import (
     Operation,
     Parameter,
     String,
-    unsupported,
 )
-from quorate.tasks import warn
 
 REALM: Final = String(description="Name of the realm.", format="pve-realm", max_length=32)
 TYPES: Final = ("ad", "ldap", "openid", "pam", "pve")
@@ -59,12 +58,14 @@ OPTIONS: Final[Mapping[str, Parameter]] = {
 }
 FOREIGN_OPTIONS: Final[Mapping[str, Parameter]] = {
     "acr-values": _text("OpenID: authentication context."),
+    "audiences": _text("OpenID: further audiences that an ID token may have.", 2048),
     "autocreate": _flag("Create users at their first login."),
     "base_dn": _text("LDAP: base DN of the users."),
     "bind_dn": _text("LDAP: bind DN."),
     "capath": _text("Path of the CA certificates."),
     "cert": _text("Client certificate."),
     "certkey": _text("Key of the client certificate."),
+    "client-key": _text("OpenID: the client's secret. Without it, the client is public."),
     "client-id": _text("OpenID: client ID."),
     "domain": _text("AD: domain."),
     "filter": _text("LDAP: filter of users.", 2048),
@@ -72,10 +73,18 @@ FOREIGN_OPTIONS: Final[Mapping[str, Parameter]] = {
     "group_dn": _text("LDAP: base DN of the groups."),
     "group_filter": _text("LDAP: filter of groups.", 2048),
     "group_name_attr": _text("LDAP: attribute with the group's name."),
+    "groups-autocreate": Boolean(description="OpenID: create unknown groups.", optional=True, default=False),
+    "groups-claim": replace(_text("OpenID: claim with the user's groups."), pattern=r"(?:[A-Za-z0-9\.\-_]+)"),
+    "groups-overwrite": Boolean(
+        description="OpenID: remove the user from all other groups at each login.",
+        optional=True,
+        default=False,
+    ),
     "issuer-url": _text("OpenID: issuer."),
     "mode": String(description="LDAP: protocol.", optional=True, enum=("ldap", "ldaps", "ldap+starttls")),
     "port": Integer(description="Port of the server.", optional=True, minimum=1, maximum=65535),
     "prompt": _text("OpenID: prompt."),
+    "query-userinfo": Boolean(description="OpenID: also ask for the userinfo.", optional=True, default=True),
     "scopes": _text("OpenID: scopes."),
     "secure": _flag("LDAP: use LDAPS."),
     "server1": _text("Server."),
@@ -112,7 +121,9 @@ def _realm(ctx: Context, realm: str) -> dict[str, object]:
         text = Cfs(ctx.settings).read(DOMAINS)
     except FileNotFoundError:
         text = b""
-    return {"type": found.type, **found.options, "digest": digest_of(text)}
+    may_change = Caller.of(ctx).may("/access/realm", "Realm.Allocate")
+    options = {key: value for key, value in found.options.items() if may_change or key != "client-key"}
+    return {"type": found.type, **options, "digest": digest_of(text)}
 
 
 def _create(
@@ -133,8 +144,6 @@ def _create(
         _set(realms, realm, options)
         write_bind_password(ctx.settings, realm, password or None)  # also drops that of an earlier realm
     record(ctx.settings, f"created realm '{realm}'", user=ctx.user)
-    if type not in LDAP_TYPES:
-        warn(f"realm '{realm}' is only stored: logging in to realms of type '{type}' is not supported")
 
 
 def _update(
@@ -230,32 +239,12 @@ def _named(options: Mapping[str, object]) -> dict[str, object]:
     return {names[key]: value for key, value in options.items()}
 
 
-def _no_openid(ctx: Context, **_parameters: object) -> None:
-    raise ApiError(500, "logging in with OpenID is not supported: use the realms 'pam' and 'pve'")
-
-
-def _openid(name: str, description: str, parameters: Mapping[str, Parameter]) -> Operation:
-    return Operation(
-        method="POST",
-        path=f"/access/openid/{name}",
-        name=name.replace("-", "_"),
-        description=f"{description} Not supported: always refused.",
-        handler=_no_openid,
-        parameters=parameters,
-        permission=WORLD,
-    )
-
-
 _CHANGEABLE: Final = {
     **OPTIONS,
     **FOREIGN_OPTIONS,
     "password": _text("LDAP: the password of 'bind_dn'. It is stored in /etc/pve/priv.", 4096),
     "check-connection": Boolean(
         description="LDAP: connect and bind before saving.", optional=True, default=False
-    ),
-    **unsupported("OpenID Connect", "client-key", "groups-claim"),
-    **unsupported(
-        "OpenID Connect", **{"groups-autocreate": False, "groups-overwrite": False, "query-userinfo": True}
     ),
 }
 
@@ -284,7 +273,7 @@ OPERATIONS: Final = [
         method="POST",
         path="/access/domains",
         name="create_domain",
-        description="Add a realm. Nobody can log in to one of the type openid yet.",
+        description="Add a realm.",
         handler=_create,
         parameters={"realm": REALM, "type": String(description="Type.", enum=TYPES), **_CHANGEABLE},
         permission=_ALLOCATE,
@@ -331,19 +320,5 @@ OPERATIONS: Final = [
         parameters={"realm": REALM},
         permission=_ALLOCATE,
         protected=True,
-    ),
-    _openid(
-        "auth-url",
-        "Get the login URL of an OpenID provider.",
-        {"realm": REALM, "redirect-url": _text("URL to return to.")},
-    ),
-    _openid(
-        "login",
-        "Log in with an OpenID provider's response.",
-        {
-            "state": _text("State.", 1024),
-            "code": _text("Code.", 4096),
-            "redirect-url": _text("URL to return to."),
-        },
     ),
 ]

@@ -1,0 +1,1 @@
+"""Logins with OpenID Connect: the authorization code flow with PKCE."""

@@ -1,0 +1,39 @@
+"""An OpenID realm is added in the browser, and somebody logs in through its provider."""
+
+import os
+import re
+
+import pytest
+from playwright.sync_api import expect
+
+from tests.real.web.web_forms import fill, open_dialog, submit, table_row
+from tests.support.directories import openid_provider
+
+pytestmark = [pytest.mark.real, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
+
+
+def test_login_returns_to_its_page_and_a_foreign_response_is_ignored(host, visitor):
+    page = visitor.page
+    (host.settings.mountpoint / "priv/lock").mkdir(exist_ok=True)
+    page.route(re.compile(r"^https?://(?!127\.0\.0\.1)"), lambda route: route.abort())  # the provider's fonts
+    with openid_provider(visitor.origin) as options:
+        visitor.open("datacenter/realms")
+        dialog = open_dialog(page, "Add OpenID realm")
+        fill(dialog, {"Name": "sso", "Issuer URL": options["issuer-url"], "Client ID": options["client-id"]})
+        fill(dialog, {"Create users at their first login": True})
+        dialog.get_by_label("Client key").fill(options["client-key"])
+        submit(dialog, "Save")
+        expect(table_row(page, "Realms", "sso")).to_contain_text("OpenID Connect")
+        page.context.clear_cookies()
+        page.goto(f"{visitor.origin}/?state=theirs&code=theirs#/datacenter/search")
+        expect(page.get_by_text("That login was not begun in this tab")).to_be_visible()
+        visitor.go("datacenter/guests")
+        page.get_by_label("Realm").select_option("sso")
+        expect(page.get_by_label("Password")).to_have_count(0)
+        page.get_by_role("button", name="Log in at the provider").click()
+        page.locator("[name=login]").fill("ann")
+        page.locator("[name=password]").fill("any")
+        page.get_by_role("button", name="Sign-in").click()
+        page.get_by_role("button", name="Continue").click()
+        expect(page.get_by_role("button", name="ann@sso")).to_be_visible()
+        assert page.url == f"{visitor.origin}/#/datacenter/guests"
