@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from contextlib import redirect_stdout
 from pathlib import Path
 
-from quorate.access.ldap.sync import sync
+from quorate.realmsync.task import sync
 from tests.support.directories import group, member, person, slapd
 from tests.unit.api.access_world import AccessWorld
 

@@ -32,7 +32,7 @@ pmxcfs.ipc pmxcfs.store
 pmxcfs.daemon
 access
 tasks
-node
+node realmsync
 notify
 firewall hostsetup
 storage

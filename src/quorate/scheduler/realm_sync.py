@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from functools import partial
 
-from quorate.access.ldap.jobs import LOCK, LastRun, SyncJob, read_jobs, read_last_run, write_last_run
 from quorate.node.host import Host
+from quorate.realmsync.jobs import LOCK, LastRun, SyncJob, read_jobs, read_last_run, write_last_run
 from quorate.scheduler.backups import CLOCK_TOLERANCE
 from quorate.scheduler.planner import Spawner
 from quorate.schema.permissions import ROOT
@@ -37,7 +37,7 @@ class RealmSyncPlanner:
         return job.next_run(last.time if last is not None and is_known else self._first_seen[job.id])
 
     def _run(self, job: SyncJob) -> None:
-        from quorate.access.ldap.sync import start_sync  # the daemon itself does not need the client
+        from quorate.realmsync.task import start_sync  # the daemon itself does not need the client
 
         host, now = self._host, self._host.clock.now()
         with host.cfs.lock(LOCK, waiting=lambda _: None):

@@ -1,7 +1,7 @@
 """Logs in to and syncs the realm ``corp`` of an `AccessWorld`."""
 
 from quorate.access import login
-from quorate.access.ldap.sync import sync
+from quorate.realmsync.task import sync
 
 
 def add_realm(world, kind="ldap", **options):

@@ -5,7 +5,7 @@ import pytest
 from quorate.access.directory import AuthenticationError
 from quorate.access.ldap import directory
 from quorate.access.ldap.options import LdapError
-from quorate.access.ldap.sync import sync
+from quorate.realmsync.task import sync
 from quorate.schema import ApiError
 from tests.real.access.support_realms import add_realm, change_realm, log_in, synced
 from tests.support.directories import BASE, HOST, LIMITED, READER_PASSWORD, group, member, person, slapd

@@ -22,12 +22,11 @@ def _realm(host, root, tmp_path_factory):
     ldif = person("ann", "ann's") + group("ops", member("ann"))
     with slapd(tmp_path_factory.mktemp("ldap") / "slapd", ldif) as server:
         form = {key: str(value) for key, value in server.options.items()}
-        call(host, root, "POST /access/domains", realm="corp", type="ldap", **form)
+        call("POST", "/access/domains", host, root, realm="corp", type="ldap", **form)
         yield
 
 
-def call(host, session, name, status=200, **form):
-    method, path = name.split()
+def call(method, path, host, session, status=200, **form):
     reply = host.api(method, path, session, form=form if method in ("POST", "PUT") else None)
     assert reply.status == status, (reply.reason, reply.body)
     return reply.data
@@ -37,36 +36,39 @@ def test_synced_user_has_the_groups_permissions_and_needs_a_required_second_fact
     assert (
         host.api("POST", "/access/ticket", form={"username": "ann@corp", "password": "ann's"}).status == 401
     )
-    upid = call(host, root, "POST /access/domains/corp/sync", scope="both")
-    task = f"GET /nodes/{host.node}/tasks/{quote(upid)}/status"
-    assert wait_for(lambda: call(host, root, task).get("exitstatus"), timeout=60, what="the sync") == "OK"
-    call(host, root, "PUT /access/acl", path="/vms", roles="PVEVMUser", groups="ops-corp")
+    upid = call("POST", "/access/domains/corp/sync", host, root, scope="both")
+    task = f"/nodes/{host.node}/tasks/{quote(upid)}/status"
+    assert (
+        wait_for(lambda: call("GET", task, host, root).get("exitstatus"), timeout=60, what="the sync") == "OK"
+    )
+    call("PUT", "/access/acl", host, root, path="/vms", roles="PVEVMUser", groups="ops-corp")
     ann = host.login("ann@corp", "ann's")
-    assert "VM.Console" in call(host, ann, "GET /access/permissions")["/vms"]
-    call(host, ann, "POST /access/domains/corp/sync", 403, scope="both")
+    assert "VM.Console" in call("GET", "/access/permissions", host, ann)["/vms"]
+    call("POST", "/access/domains/corp/sync", host, ann, 403, scope="both")
     change = {"userid": "ann@corp", "password": "a new password", "confirmation-password": "ann's"}
     assert "password" in host.api("PUT", "/access/password", ann, form=change).reason
-    call(host, root, "PUT /access/domains/corp", tfa="type=oath")
+    call("PUT", "/access/domains/corp", host, root, tfa="type=oath")
     assert (
         host.api("POST", "/access/ticket", form={"username": "ann@corp", "password": "ann's"}).status == 401
     )
-    call(host, root, "PUT /access/domains/corp", delete="tfa")
+    call("PUT", "/access/domains/corp", host, root, delete="tfa")
     assert "ann's" not in host.log("pvedaemon") + host.log("pveproxy")
 
 
 def test_job_needs_the_privileges_of_its_sync(host, root):
-    path, job = "/cluster/jobs/realm-sync/nightly", {"realm": "corp", "schedule": "daily"}
-    call(host, root, "PUT /access/acl", path="/access/groups", roles="PVEUserAdmin", users="bob@pve")
+    path = "/cluster/jobs/realm-sync/nightly"
+    job = {"realm": "corp", "schedule": "daily"}
+    call("PUT", "/access/acl", host, root, path="/access/groups", roles="PVEUserAdmin", users="bob@pve")
     bob = host.login("bob@pve", PASSWORDS["bob"])
-    call(host, bob, f"POST {path}", 403, **job, scope="both")
-    call(host, root, f"POST {path}", 400, **job)
-    call(host, root, f"POST {path}", **job, scope="both", comment="two\nlines: ä")
-    call(host, bob, f"PUT {path}", 403, **{"remove-vanished": "entry"})
-    call(host, root, f"PUT {path}", enabled="0")
-    shown = call(host, root, f"GET {path}")
+    call("POST", path, host, bob, 403, **job, scope="both")
+    call("POST", path, host, root, 400, **job)
+    call("POST", path, host, root, **job, scope="both", comment="two\nlines: ä")
+    call("PUT", path, host, bob, 403, **{"remove-vanished": "entry"})
+    call("PUT", path, host, root, enabled="0")
+    shown = call("GET", path, host, root)
     assert (shown["enabled"], shown["comment"], "next-run" in shown) == (0, "two\nlines: ä", False)
-    call(host, root, f"DELETE {path}")
-    assert call(host, root, "GET /cluster/jobs/realm-sync") == []
+    call("DELETE", path, host, root)
+    assert call("GET", "/cluster/jobs/realm-sync", host, root) == []
 
 
 class Silent(socketserver.BaseRequestHandler):
@@ -79,8 +81,8 @@ def test_server_that_hangs_does_not_hold_up_other_realms(host, root):
     form = {"username": "ann@slow", "password": "any"}
     with ThreadPoolExecutor(3 * MAX_LOGINS) as pool, serving(Silent) as silent:
         options = {"server1": HOST, "port": str(silent.port), "domain": "example.test"}
-        call(host, root, "POST /access/domains", realm="slow", type="ad", **options)
-        call(host, root, "POST /access/users", userid="ann@slow")
+        call("POST", "/access/domains", host, root, realm="slow", type="ad", **options)
+        call("POST", "/access/users", host, root, userid="ann@slow")
         logins = [pool.submit(host.api, "POST", "/access/ticket", form=form) for _ in range(3 * MAX_LOGINS)]
         wait_for(lambda: len(silent.received) >= MAX_LOGINS, timeout=60, what="the hanging logins")
         host.login("alice@pve", PASSWORDS["alice"])

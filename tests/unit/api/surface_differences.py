@@ -118,6 +118,10 @@ _because(
     "POST /access/domains: sync-defaults-options: sub-keys",
     "PUT /access/domains/{realm}: sync-defaults-options: sub-keys",
 )
+_because(
+    "the handler checks Realm.AllocateUser, since the job's realm is not in the path",
+    *(f"{method} /cluster/jobs/realm-sync/{{id}}: permission: wider" for method in ("POST", "PUT")),
+)
 _because("the original declares an integer but sends text (pvecm 6.6)", "GET /cluster/nextid: result: type")
 _because(
     "as released: values from corosync.conf and the interfaces file are returned as text",

@@ -21,7 +21,7 @@ def test_ca_without_key_usage_is_accepted_once_trusted(tmp_path, monkeypatch):
     subprocess.run(["sh", "-ec", CERTIFICATES], cwd=tmp_path, check=True, capture_output=True)
     strict = ssl.create_default_context()
     strict.verify_flags |= ssl.VERIFY_X509_STRICT  # the default since Python 3.13
-    monkeypatch.setattr(ssl, "create_default_context", lambda: strict)
+    monkeypatch.setattr(ssl, "create_default_context", lambda **_: strict)
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(tmp_path / "server.pem", tmp_path / "server.key")
     context = client_context()

@@ -107,8 +107,8 @@ def test_streams(pvesm, tmp_path):
     assert file.stat().st_size == MIB + 8
     pvesm("export", "data:106/gone.raw", "raw+size", f"{file}-new", status=255)
     assert list(tmp_path.glob("stream*")) == [file]
-    refused = pvesm("import", volid, "raw+size", "tcp://10.0.0.0/24", status=255)
-    assert refused.startswith("unable to import from 'tcp://10.0.0.0/24'")
+    refused = pvesm("import", volid, "raw+size", "ftp://host", status=255)
+    assert refused.startswith("unable to import from 'ftp://host'")
 
 
 def test_import_from_a_socket(pvesm, tmp_path):

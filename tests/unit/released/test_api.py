@@ -23,6 +23,8 @@ CORRECTED = {
         "clients decode it as text, and reject the whole answer otherwise"
     ),
     "GET /nodes/{node}/journal: data[]: object became string": "clients expect the journal's lines",
+    "POST /access/openid/auth-url: data: null became string": "it was always refused",
+    "POST /access/openid/login: data: null became object": "it was always refused",
 }
 """What was wrong with results of the released version, and why it is none of the promises."""
 

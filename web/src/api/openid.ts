@@ -19,7 +19,7 @@ export function takeResponse(): { state: string; code: string } | string | undef
   if (state === null) return undefined;
   const [expected, place] = JSON.parse(sessionStorage.getItem(KEY) ?? "[]") as (string | undefined)[];
   sessionStorage.removeItem(KEY);
-  location.replace(location.href.split("#")[0] + (place || "#/"));
+  location.replace(location.pathname + location.search + (place || "#/"));
   history.replaceState(null, "", location.pathname + location.hash);
   if (state !== expected) return "That login was not begun in this tab. Please try again.";
   return code === null ? "The provider has not confirmed the login." : { state, code };

@@ -6,18 +6,21 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from quorate.access.domains import parse_domains
-from quorate.access.ldap.jobs import read_jobs, read_last_run
 from quorate.access.ldap.options import TYPES, LdapError, LdapRealm
 from quorate.access.store import DOMAINS
 from quorate.config.lines import decode
 from quorate.doctor.problems import CLUSTER, Kind, Trouble
 from quorate.node.host import Host
+from quorate.realmsync.jobs import read_jobs, read_last_run
 from quorate.tasks import TaskStore, status_kind, task_status
 
 
 def check_realms(host: Host) -> list[Trouble]:
     """Raises CfsError."""
-    realms = parse_domains(decode(host.cfs.read_fresh(DOMAINS) or b""))
+    try:
+        realms = parse_domains(decode(host.cfs.read(DOMAINS)))
+    except FileNotFoundError:
+        realms = {}
     directories = [LdapRealm(name, realm) for name, realm in realms.items() if realm.type in TYPES]
     exposed = [trouble for realm in directories for trouble in _exposure(realm)]
     for name, realm in realms.items():

@@ -7,13 +7,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
-from quorate.access.ldap import jobs
 from quorate.access.ldap.options import SCOPES, LdapError, SyncOptions
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.access.realms import REALM
 from quorate.base.errors import raising
 from quorate.cfs.client import Cfs
 from quorate.cfs.log import record
+from quorate.realmsync import jobs
 from quorate.schema import (
     VERIFICATION_FAILED,
     And,
@@ -32,7 +32,7 @@ from quorate.schema import (
 
 
 def _sync(ctx: Context, realm: str, dry_run: bool = False, **options: object) -> str:
-    from quorate.access.ldap.sync import start_sync
+    from quorate.realmsync.task import start_sync
 
     given = _stored(options)
     _check_options(ctx, realm, given)
@@ -40,7 +40,7 @@ def _sync(ctx: Context, realm: str, dry_run: bool = False, **options: object) ->
 
 
 def _check_options(ctx: Context, realm: str, given: Mapping[str, str]) -> None:
-    from quorate.access.ldap.sync import load_realm
+    from quorate.realmsync.task import load_realm
 
     with raising(lambda text: ApiError(400, VERIFICATION_FAILED, {"realm": text}), LdapError):
         loaded = load_realm(ctx.settings, realm)

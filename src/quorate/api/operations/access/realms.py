@@ -65,7 +65,9 @@ FOREIGN_OPTIONS: Final[Mapping[str, Parameter]] = {
     "capath": _text("Path of the CA certificates."),
     "cert": _text("Client certificate."),
     "certkey": _text("Key of the client certificate."),
-    "client-key": _text("OpenID: the client's secret. Without it, the client is public."),
+    "client-key": String(
+        description="OpenID: the client's secret. Without it, the client is public.", optional=True
+    ),
     "client-id": _text("OpenID: client ID."),
     "domain": _text("AD: domain."),
     "filter": _text("LDAP: filter of users.", 2048),
@@ -74,7 +76,7 @@ FOREIGN_OPTIONS: Final[Mapping[str, Parameter]] = {
     "group_filter": _text("LDAP: filter of groups.", 2048),
     "group_name_attr": _text("LDAP: attribute with the group's name."),
     "groups-autocreate": Boolean(description="OpenID: create unknown groups.", optional=True, default=False),
-    "groups-claim": replace(_text("OpenID: claim with the user's groups."), pattern=r"(?:[A-Za-z0-9\.\-_]+)"),
+    "groups-claim": String(description="OpenID: claim with the user's groups.", optional=True),
     "groups-overwrite": Boolean(
         description="OpenID: remove the user from all other groups at each login.",
         optional=True,
@@ -204,6 +206,8 @@ def _check_directory(
     is_wanted: bool,
 ) -> None:
     """Try the new settings before they are saved, and without a lock. ``password`` None: the stored one."""
+    if password and {"\r", "\n"} & {*password}:
+        raise ApiError(400, VERIFICATION_FAILED, {"password": "must be one line"})
     if realm.type not in LDAP_TYPES:
         if password or is_wanted:
             key = "password" if password else "check-connection"
@@ -242,7 +246,9 @@ def _named(options: Mapping[str, object]) -> dict[str, object]:
 _CHANGEABLE: Final = {
     **OPTIONS,
     **FOREIGN_OPTIONS,
-    "password": _text("LDAP: the password of 'bind_dn'. It is stored in /etc/pve/priv.", 4096),
+    "password": String(
+        description="LDAP: the password of 'bind_dn'. It is stored in /etc/pve/priv.", optional=True
+    ),
     "check-connection": Boolean(
         description="LDAP: connect and bind before saving.", optional=True, default=False
     ),

@@ -2,34 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Final
 
-from quorate.config.guest import GuestFile
+from quorate.config.guest import LOST_SNAPSHOT, GuestFile
 from quorate.guests.core.bandwidth import Limit, copy_speed
 from quorate.guests.core.guest import MigrationOptions
 from quorate.guests.core.replicas.jobs import jobs_of
 from quorate.guests.migration import disks
-from quorate.guests.migration.cold.peer import misread
-from quorate.guests.migration.container.plan import plan_migration
+from quorate.guests.migration.cold.guest import ColdGuest, LocalVolume
 from quorate.guests.migration.protocol import MigrationError
 from quorate.guests.migration.routes import Route, find_route, stored_snapshots, warn_of_lost_snapshots
-from quorate.guests.migration.vm.preconditions import Situation
-from quorate.guests.qemu.config.drives import Drive
 from quorate.node.host import Host
 from quorate.storage.driver import Transfer
 from quorate.storage.names import StorageError, parse_any_name, parse_volume_id
 from quorate.storage.storages import Storages
 
 _TAR: Final = "tar+size"
-
-
-@dataclass(frozen=True, slots=True)
-class _Local:
-    volid: str
-    has_snapshots: bool
-    keeps_name: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -43,20 +32,21 @@ class Copy:
 
 
 def plan_copies(
-    host: Host, file: GuestFile, kind: str, options: MigrationOptions, *, to_proxmox: bool
+    host: Host, guest: ColdGuest, file: GuestFile, options: MigrationOptions, *, to_proxmox: bool
 ) -> list[Copy]:
     """Return the volumes to send. Raises MigrationError with all blockers; GuestError, CfsError."""
     assert file.vmid is not None
-    refused = [
+    volumes, refused = guest.volumes(file, options)
+    refused += [
         f"it has the replication job {job.id}: run 'pvesr delete {job.id}', and wait until it is gone"
         for job in jobs_of(host.cfs, file.vmid)
     ]
-    refused += misread(file, kind) if to_proxmox else ()
-    volumes = (
-        _of_vm(host, file.vmid, options, refused) if kind == "qemu" else _of_ct(host, file, options, refused)
-    )
+    if to_proxmox:
+        lost = (name for name in file if file[name].values.get("snapstate") == LOST_SNAPSHOT)
+        refused += [f"snapshot '{name}' was lost in a failover: delete it with --force 1" for name in lost]
+        refused += guest.misread(file)
     copies = []
-    for volume in list(volumes):
+    for volume in volumes:
         try:
             copies.append(_copy(host, volume, options, to_proxmox=to_proxmox))
         except (MigrationError, StorageError) as err:
@@ -66,25 +56,7 @@ def plan_copies(
     return copies
 
 
-def _of_vm(host: Host, vmid: int, options: MigrationOptions, refused: list[str]) -> Iterator[_Local]:
-    situation = replace(Situation.of(host, vmid), running=False)
-    if not options.force:
-        refused += [f"it uses a device of this node: {key}" for key in situation.resources]
-        refused += situation.mapping_blockers(options.target)
-    plan = situation.plan(with_local_disks=True)
-    refused += plan.refused
-    refused += disks.missing(situation.disks, situation.storages, host.node, options.target, options.mapping)
-    for disk in plan.copied:
-        yield _Local(disk.file, disk.has_snapshots, disk.saved_memory or Drive(disk.file).is_cloud_init)
-
-
-def _of_ct(host: Host, file: GuestFile, options: MigrationOptions, refused: list[str]) -> Iterator[_Local]:
-    plan = plan_migration(host, file, options.target, running=False, mapping=options.mapping)
-    refused += plan.blockers
-    return (_Local(move.volume.volid, move.volume.has_snapshots) for move in plan.moves)
-
-
-def _copy(host: Host, volume: _Local, options: MigrationOptions, *, to_proxmox: bool) -> Copy:
+def _copy(host: Host, volume: LocalVolume, options: MigrationOptions, *, to_proxmox: bool) -> Copy:
     storages, volid, node = Storages(host), volume.volid, options.target
     storage = disks.target_of(volid.partition(":")[0], options.mapping)
     storages.info(volid)

@@ -8,31 +8,16 @@ from contextlib import suppress
 from quorate.config.guest import GuestFile
 from quorate.guests.core.errors import GuestError
 from quorate.guests.core.managed import find_managed
-from quorate.guests.core.volumes.deletion import delete_volume
-from quorate.guests.lxc.config.options import mount_points
-from quorate.guests.lxc.disks import mounts
-from quorate.guests.lxc.disks.volumes import free_volume
-from quorate.guests.lxc.run import control as containers, output_log, runtime as container_runtime
-from quorate.guests.migration import disks
+from quorate.guests.migration.cold.guest import ColdGuest
 from quorate.guests.migration.cold.plan import Copy
 from quorate.guests.migration.cold.target import SNAPSHOT, ColdTarget
-from quorate.guests.migration.container import plan as container_plan
 from quorate.guests.migration.outgoing import OutgoingMigration, SourceNode
 from quorate.guests.migration.protocol import MigrationError, Place
 from quorate.guests.migration.routes import stored_snapshots
-from quorate.guests.migration.sockets import failing, release_volumes
-from quorate.guests.qemu.run import control as vms
-from quorate.guests.qemu.run.runtime import running_pid
-from quorate.node.host import Host
+from quorate.guests.migration.sockets import failing
 from quorate.storage.names import StorageError
 from quorate.storage.storages import Storages
 from quorate.storage.transfer.streams import NATIVE_FORMATS
-
-
-def is_running(host: Host, vmid: int, kind: str) -> bool:
-    if kind == "qemu":
-        return running_pid(host.settings, vmid) is not None
-    return container_runtime.is_running(host.settings, vmid)
 
 
 class ColdSource(SourceNode):
@@ -41,6 +26,7 @@ class ColdSource(SourceNode):
     def __init__(
         self,
         journey: OutgoingMigration,
+        guest: ColdGuest,
         target: ColdTarget,
         copies: Sequence[Copy] = (),
         timeout: int | None = None,
@@ -48,7 +34,7 @@ class ColdSource(SourceNode):
         """``timeout``: seconds for the shutdown; None if this process only recovers the migration."""
         super().__init__(journey)
         self._record, self._target, self._copies, self._timeout = journey.record, target, copies, timeout
-        self._is_vm, self._name = journey.record.kind == "qemu", f"{self._config.label} {self._vmid}"
+        self._guest, self._name = guest, f"{self._config.label} {self._vmid}"
         self._has_stayed = False
 
     def lock(self) -> None:
@@ -57,7 +43,7 @@ class ColdSource(SourceNode):
         with failing():
             file = self._config.read()
         del file.current.values["lock"]
-        if file.to_text().split() != planned.split() or self._is_running() != self._record.running:
+        if file.to_text().split() != planned.split() or self._guest.is_running() != self._record.running:
             raise MigrationError(f"{self._name} was changed, started or stopped meanwhile: try again")
 
     def copy_disks(self) -> None:
@@ -73,7 +59,7 @@ class ColdSource(SourceNode):
         self._record.shutdown_timeout = self._timeout
         self._record.save(self._host.settings)
         with failing():
-            self._shut_down()
+            self._guest.shut_down(self._record.shutdown_timeout)
         self._copy()
 
     def cancel(self) -> None:
@@ -81,11 +67,11 @@ class ColdSource(SourceNode):
 
     def proceed(self) -> None:
         """A guest that still runs after an interrupted shutdown would stop a moment later, for good."""
-        if self._timeout is None and self._record.shutdown_timeout is not None and self._is_running():
+        if self._timeout is None and self._record.shutdown_timeout is not None and self._guest.is_running():
             try:
                 if self._config.read().current.values.get("lock") == "migrate":
                     self._journey.say(f"waiting for the shutdown of {self._name}, to start it again")
-                    self._shut_down()
+                    self._guest.shut_down(self._record.shutdown_timeout)
             except GuestError as err:
                 self._host.out.warning(f"{self._name} may still shut down: {err}")
 
@@ -108,16 +94,12 @@ class ColdSource(SourceNode):
         self._has_stayed = True
 
     def leave(self, place: Place) -> None:
-        if self._is_vm:
-            release_volumes(self._host, self._vmid)
-        else:
-            with suppress(OSError):  # the daily cleanup tries again
-                output_log.discard(self._host.settings, self._vmid)
+        self._guest.leave()
         for volid in self._record.local:
             try:
                 if place is not Place.TARGET:
                     raise StorageError(f"{self._name} was moved or removed otherwise meanwhile")
-                (delete_volume if self._is_vm else free_volume)(self._host, volid)
+                self._guest.free(volid)
             except (GuestError, StorageError) as err:
                 self._host.out.warning(
                     f"'{volid}' is kept on this node: {err}. Once unneeded: pvesm free {volid}"
@@ -131,56 +113,35 @@ class ColdSource(SourceNode):
     def _copy(self) -> None:
         record, renamed = self._record, {}
         with failing():
-            self._release()
+            self._guest.require_released()
             for number, copy in enumerate(self._copies):
                 if copy.route.streams[0] in NATIVE_FORMATS:
                     self._delete_snapshot(copy.volid)
                     Storages(self._host).snapshot(copy.volid, "create", SNAPSHOT)
                 renamed[copy.volid] = self._target.send(number, copy)
                 self._journey.say(f"volume '{copy.volid}' is '{renamed[copy.volid]}' on the target")
-            self._release()
+            self._guest.require_released()
         with failing(), self._config.lock():
             file = self._config.read()
-            if self._is_running() or file.current.values.get("lock") != "migrate":
+            if self._guest.is_running() or file.current.values.get("lock") != "migrate":
                 raise MigrationError(f"{self._name} was started or unlocked during its migration")
             record.renamed, record.original_text = renamed, file.to_text()
             record.save(self._host.settings)
-            if self._is_vm:
-                disks.rename_volumes(file, renamed)
-            else:
-                container_plan.rename_volumes(file, renamed, {})
+            self._guest.rename_volumes(file, renamed)
             self._config.write(file)
-
-    def _release(self) -> None:
-        """A file system that is mounted on two nodes is destroyed, so this must be certain."""
-        if not self._is_vm:
-            mounts.unmount_all(self._host, self._vmid, strict=True)
-            points = mount_points(self._config.read().current.values)
-            mounts.require_unmounted(self._host, [point.volid for point in points if point.volid])
 
     def _delete_snapshot(self, volid: str) -> None:
         storages = Storages(self._host)
         if SNAPSHOT in stored_snapshots(storages, volid):
             storages.snapshot(volid, "delete", SNAPSHOT)
 
-    def _shut_down(self) -> None:
-        """A container is killed after the timeout, as in each restart migration. A VM never is."""
-        host, seconds = self._host, self._record.shutdown_timeout
-        if self._is_vm:
-            vms.shut_down(host, self._vmid, seconds=seconds, skiplock=True)
-        else:
-            containers.shutdown(host, self._vmid, timeout=seconds, force=True, skiplock=True)
-
     def _start_again(self) -> None:
         host = self._host
-        if self._is_running():
+        if self._guest.is_running():
             host.out.warning(f"{self._name} was asked to shut down, and may still do so")
         elif self._timeout is not None or find_managed(host, self._record.kind, self._vmid) is None:
             self._journey.say(f"starting {self._name} on this node again")
             try:
-                (vms.start if self._is_vm else containers.start)(host, self._vmid)
+                self._guest.start()
             except GuestError as err:
                 host.out.warning(f"{self._name} stays stopped on this node: {err}")
-
-    def _is_running(self) -> bool:
-        return is_running(self._host, self._vmid, self._record.kind)

@@ -10,9 +10,12 @@ from typing import Final
 from quorate.guests.core.config.store import ConfigStore
 from quorate.guests.core.guest import MigrationOptions
 from quorate.guests.migration.addresses import Usual, target_address
+from quorate.guests.migration.cold.container import ColdContainer
+from quorate.guests.migration.cold.guest import ColdGuest
 from quorate.guests.migration.cold.plan import plan_copies
-from quorate.guests.migration.cold.source import ColdSource, is_running
+from quorate.guests.migration.cold.source import ColdSource
 from quorate.guests.migration.cold.target import ColdTarget
+from quorate.guests.migration.cold.vm import ColdVm
 from quorate.guests.migration.outgoing import OutgoingMigration, Say
 from quorate.guests.migration.protocol import MigrationError, Phase, Place, migrate, settle
 from quorate.guests.migration.records import Outgoing
@@ -20,6 +23,7 @@ from quorate.guests.migration.sockets import failing
 from quorate.node.host import Host
 
 SHUTDOWN_TIMEOUT: Final = 180
+_TYPES: Final[dict[str, Callable[[Host, int], ColdGuest]]] = {"qemu": ColdVm, "lxc": ColdContainer}
 
 
 def run(
@@ -34,19 +38,14 @@ def run(
 ) -> None:
     """Move a stopped guest, or a running one by a restart. The caller holds the migration lock."""
     vmid, kind, node, usual = config.vmid, config.kind, options.target, Usual.of(host)
-    running = is_running(host, vmid, kind)
-    if running and kind == "qemu" and not options.restart:
-        raise MigrationError(
-            f"node '{node}' runs Proxmox VE, whose QEMU cannot take over a running VM: use"
-            f" 'qm migrate {vmid} {node} --restart'"
-        )
-    if running and kind == "lxc" and not options.online:
-        raise MigrationError("running container can only be migrated in restart mode")
+    guest = _TYPES[kind](host, vmid)
+    if running := guest.is_running():
+        guest.check_restart(options)
     with failing():
         host.cfs.require_quorate()
         file = config.read()
         config.check_lock(file)
-        copies = plan_copies(host, file, kind, options, to_proxmox=to_proxmox)
+        copies = plan_copies(host, guest, file, options, to_proxmox=to_proxmox)
     address = target_address(host, node, options.network or usual.network)
     say(f"starting migration of {config.label} {vmid} to node '{node}' ({address})")
     if to_proxmox:
@@ -66,7 +65,7 @@ def run(
     journey = OutgoingMigration(host, record, say)
     target, timeout = ColdTarget(journey), SHUTDOWN_TIMEOUT if options.timeout is None else options.timeout
     with supervise(journey):
-        migrate(ColdSource(journey, target, copies, timeout), target, running=running, begin=begin)
+        migrate(ColdSource(journey, guest, target, copies, timeout), target, running=running, begin=begin)
     if target.start_failure is not None:
         raise MigrationError(
             f"it has moved to node '{node}', but does not start there: {target.start_failure}"
@@ -75,5 +74,5 @@ def run(
 
 def recover(journey: OutgoingMigration) -> Place:
     """Finish or roll back an interrupted cold migration."""
-    target = ColdTarget(journey)
-    return settle(ColdSource(journey, target), target)
+    guest, target = _TYPES[journey.record.kind](journey.host, journey.record.vmid), ColdTarget(journey)
+    return settle(ColdSource(journey, guest, target), target)

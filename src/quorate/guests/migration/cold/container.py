@@ -1,0 +1,67 @@
+"""A container in a cold migration."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+
+from quorate.config.guest import GuestFile
+from quorate.guests.core.config.store import ConfigStore
+from quorate.guests.core.guest import MigrationOptions
+from quorate.guests.lxc.config.options import mount_points
+from quorate.guests.lxc.disks import mounts
+from quorate.guests.lxc.disks.volumes import free_volume
+from quorate.guests.lxc.run import control, output_log, runtime
+from quorate.guests.migration.cold.guest import LocalVolume
+from quorate.guests.migration.container.plan import plan_migration, rename_volumes
+from quorate.guests.migration.protocol import MigrationError
+from quorate.node.host import Host
+
+
+@dataclass(frozen=True, slots=True)
+class ColdContainer:
+    """Implements `ColdGuest`."""
+
+    host: Host
+    vmid: int
+
+    def is_running(self) -> bool:
+        return runtime.is_running(self.host.settings, self.vmid)
+
+    def check_restart(self, options: MigrationOptions) -> None:
+        if not options.online:
+            raise MigrationError("running container can only be migrated in restart mode")
+
+    def volumes(self, file: GuestFile, options: MigrationOptions) -> tuple[list[LocalVolume], list[str]]:
+        plan = plan_migration(self.host, file, options.target, running=False, mapping=options.mapping)
+        return [
+            LocalVolume(move.volume.volid, move.volume.has_snapshots) for move in plan.moves
+        ], plan.blockers
+
+    def misread(self, file: GuestFile) -> Iterator[str]:
+        """Proxmox VE has all options of containers."""
+        return iter(())
+
+    def shut_down(self, seconds: int | None) -> None:
+        """It is killed after the timeout, as in each restart migration."""
+        control.shutdown(self.host, self.vmid, timeout=seconds, force=True, skiplock=True)
+
+    def start(self) -> None:
+        control.start(self.host, self.vmid)
+
+    def require_released(self) -> None:
+        """A file system that is mounted on two nodes is destroyed, so this must be certain."""
+        mounts.unmount_all(self.host, self.vmid, strict=True)
+        points = mount_points(ConfigStore(self.host, self.vmid, "lxc").read().current.values)
+        mounts.require_unmounted(self.host, [point.volid for point in points if point.volid])
+
+    def rename_volumes(self, file: GuestFile, renamed: Mapping[str, str]) -> None:
+        rename_volumes(file, renamed, {})
+
+    def leave(self) -> None:
+        with suppress(OSError):  # the daily cleanup tries again
+            output_log.discard(self.host.settings, self.vmid)
+
+    def free(self, volid: str) -> None:
+        free_volume(self.host, volid)
