@@ -26,7 +26,7 @@ def _realm(host, root, tmp_path_factory):
         yield
 
 
-def call(method, path, host, session, status=200, **form):
+def call(method, path, host, session, status=200, /, **form):
     reply = host.api(method, path, session, form=form if method in ("POST", "PUT") else None)
     assert reply.status == status, (reply.reason, reply.body)
     return reply.data
