@@ -80,6 +80,7 @@ SELDOM_VALID: Final = {
     "POST /nodes/{node}/lxc/{vmid}/clone": {"newid": "987"},
     "POST /nodes/{node}/aplinfo": {"storage": "local", "template": "none.tar.zst"},
     "POST /nodes/{node}/vzdump": {"vmid": "100", "storage": "local"},
+    "POST /nodes/{node}/lost-writes": {"volume": "local:100/vm-100-lost-7-disk-0.raw"},
 }
 """Valid bodies for operations whose generated ones rarely get as far as the permission check."""
 
