@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import gc
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 
 from quorate.access import factor_store
 from quorate.access.directory import directory_of
@@ -30,6 +32,17 @@ def start_sync(settings: Settings, user: str, name: str, given: Mapping[str, str
     return start_worker(kind, name, user, lambda _: sync(settings, name, given, dry_run=dry_run), settings)
 
 
+@contextmanager
+def _without_collection() -> Iterator[None]:
+    """The entries live until the end, so the garbage collector would only scan them again and again."""
+    gc.disable()
+    try:
+        yield
+    finally:
+        gc.enable()
+
+
+@_without_collection()
 def sync(settings: Settings, name: str, given: Mapping[str, str], *, dry_run: bool = False) -> None:
     """Read the whole directory first, without any lock; then change ``user.cfg`` in one write."""
     realm = load_realm(settings, name)
