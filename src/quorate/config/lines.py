@@ -135,6 +135,9 @@ class Entries(MutableMapping[str, str]):
     def __getitem__(self, key: str) -> str:
         return self._grammar.meaning(self.line(key))
 
+    def __contains__(self, key: object) -> bool:
+        return key is not None and any(line.key == key for line in self.lines)
+
     def __iter__(self) -> Iterator[str]:
         return iter(dict.fromkeys(line.key for line in self.lines if line.key is not None))
 

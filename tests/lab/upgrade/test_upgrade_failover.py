@@ -15,7 +15,7 @@ HOLD = "while [ -e /run/hold ]; do sleep 1; done"
 
 
 def test_drained_node_recovers_the_guest_and_the_update_goes_on(laboratories, allow_warnings, tmp_path):
-    allow_warnings(PROVOKED)
+    allow_warnings(f"{PROVOKED}|no recovery node found")  # until the update has paused
     with laboratories.cluster(nodes=3, token=None) as lab:
         n1, n2, n3 = lab.nodes
         updates = UpdateRepository(tmp_path / "updates", lab.nodes)

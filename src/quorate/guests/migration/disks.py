@@ -122,9 +122,7 @@ def _disks_of(file: GuestFile, storages: Mapping[str, Storage]) -> list[Disk]:
     found: dict[str, Disk] = {}
     sections = [("", file.current), *((name, file[name]) for name in file)]
     for name, section in sections:
-        for key in VOLUMES:
-            if key not in section.values:
-                continue
+        for key in filter({*section.values}.__contains__, VOLUMES):
             drive = drive_of(key, section.values[key])
             if drive.file == EMPTY:
                 continue

@@ -27,7 +27,8 @@ def mapped_resource(key: str, value: str) -> MappedResource | None:
 
 def mapped_resources(conf: Mapping[str, str]) -> dict[str, MappedResource]:
     """Return the mappings that the VM uses, by option key."""
-    return {key: used for key, value in sorted(conf.items()) if (used := mapped_resource(key, value))}
+    devices = sorted(key for key in conf if kind_of(key) is not None)
+    return {key: used for key in devices if (used := mapped_resource(key, conf[key]))}
 
 
 def unavailable_resources(conf: Mapping[str, str], mappings: Mappings, node: str) -> list[str]:
