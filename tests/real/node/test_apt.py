@@ -40,7 +40,8 @@ def api(tmp_path, monkeypatch):
 
 
 def test_refresh_finds_upgrades_and_new_dependencies_but_no_held_packages(api):
-    assert api("GET", APT) == [{"id": name} for name in ("changelog", "repositories", "update", "versions")]
+    children = ("changelog", "repositories", "update", "upgrade", "versions")
+    assert api("GET", APT) == [{"id": name} for name in children]
     assert api("GET", f"{APT}/update") == []
     api("POST", f"{APT}/update")
     added, upgraded = api("GET", f"{APT}/update")
