@@ -27,6 +27,8 @@ NO_TESTS = 5
 """pytest's exit status when it has selected no test."""
 POLL_SECONDS = 0.2
 REMINDER_SECONDS = 120
+OVERRUN_SECONDS = 600
+"""How long a file may run past both the deadline and its recorded time."""
 CLEANUP_SECONDS = 60
 """How long an interrupted pytest may take to stop its labs."""
 
@@ -58,7 +60,10 @@ class Outcome:
 
 
 def run_jobs(root: Path, jobs: Sequence[Job], workers: int, seconds: float = math.inf) -> Iterator[Outcome]:
-    """Start the jobs in their order, and yield each outcome. Leave out those that will not end in time."""
+    """Start the jobs in their order, and yield each outcome.
+
+    Leave out those that will not end in time. One that runs far too long is interrupted, and fails.
+    """
     waiting, running = list(jobs), list[_Running]()
     shown = time.monotonic()
     deadline = shown + seconds
@@ -70,6 +75,10 @@ def run_jobs(root: Path, jobs: Sequence[Job], workers: int, seconds: float = mat
                     if job.required or time.monotonic() + job.expected < deadline:
                         running.append(_Running(root, job, disks))
                 time.sleep(POLL_SECONDS)
+                overdue = [each for each in running if each.is_overdue(deadline)]
+                for each in overdue:
+                    print(f"INTERRUPTED, far past the time limit: {each.job.file}", flush=True)
+                _interrupt([each.process for each in overdue])
                 for ended in [each for each in running if each.process.poll() is not None]:
                     running.remove(ended)
                     shown = time.monotonic()
@@ -103,6 +112,9 @@ class _Running:
             self.process = subprocess.Popen(
                 argv, cwd=root, env=env, stdin=subprocess.DEVNULL, stdout=log, stderr=log, process_group=0
             )
+
+    def is_overdue(self, deadline: float) -> bool:
+        return time.monotonic() > max(deadline, self._started + self.job.expected) + OVERRUN_SECONDS
 
     def outcome(self) -> Outcome:
         seconds, code = time.monotonic() - self._started, self.process.returncode

@@ -7,7 +7,7 @@ import pytest
 
 from lab.errors import LabError
 from lab.roots.releases import own_suite
-from lab.testrun import shards, times
+from lab.testrun import pool, shards, times
 from lab.testrun.plan import ROOT, read_plan
 from lab.testrun.pool import SEED
 
@@ -179,6 +179,14 @@ def test_regular_tier_without_time_runs_the_required_files_and_names_the_rest(re
     assert shards.run_regular(read_plan(repo.root), 0, workers=2) == 0
     assert repo.ran() == {"test_regular": "0"}
     assert "NOT RUN, for lack of time: tests/lab/test_b.py" in capsys.readouterr().out
+
+
+def test_regular_tier_interrupts_a_file_that_hangs_and_fails(repo, monkeypatch, capsys):
+    repo.commit({"tests/lab/test_a.py": HEADER + A + "import time\ndef test_hangs(): time.sleep(100)\n"})
+    monkeypatch.setattr(times, "UNRECORDED_SECONDS", 0)
+    monkeypatch.setattr(pool, "OVERRUN_SECONDS", 2)
+    assert shards.run_regular(read_plan(repo.root), 0, workers=2) == 1
+    assert "INTERRUPTED, far past the time limit: tests/lab/test_a.py" in capsys.readouterr().out
 
 
 def test_file_in_no_shard_or_in_two_is_refused(repo):
