@@ -13,12 +13,14 @@ from lab.errors import LabError
 from lab.nodes.hardware import Hardware
 from lab.nodes.machine import MachineBackend
 from lab.nodes.machine_boot import CACHED, INIT, LIVE
+from lab.nodes.preload import ensure_library
 from lab.progress import run_step
 from lab.record import node_number
 from lab.roots.archive import Archive, building
 from lab.roots.base import CACHE
 from lab.roots.releases import own_suite
 
+SHIM = Path(__file__).with_name("uml_shim.c")
 BUILD_MIB = 200
 BUILD = """set -eu
 mkdir lib
@@ -41,6 +43,10 @@ class UmlBackend(MachineBackend):
         super().check(hardware)
         if hardware.zfs:
             raise LabError("User-Mode Linux has no ZFS. Use --kernel qemu.")
+
+    def install(self) -> None:
+        (self.dir / "shim.so").symlink_to(ensure_library(SHIM, "the shim for User-Mode Linux"))
+        super().install()
 
     def ensure_kernel(self) -> Path:
         target = CACHE / f"uml-{own_suite()}-{hashlib.sha256(BUILD.encode()).hexdigest()[:12]}"
@@ -65,7 +71,7 @@ class UmlBackend(MachineBackend):
         cpu = cpus[(zlib.crc32(self.record.dir.name.encode()) + node_number(self.node)) % len(cpus)]
         return (
             f"mount -t tmpfs -o size={2 * self.memory}m tmpfs /dev/shm\n"  # backs the node's memory
-            "export TMPDIR=/dev/shm\n"
+            "export TMPDIR=/dev/shm LD_PRELOAD=$PWD/shim.so\n"
             # To reboot, UML executes its argv[0] again. That must fail: the lab counts and prepares boots.
             f"exec taskset -c {cpu} bash -c 'exec -a /dev/null/linux \"$@\"' bash {shlex.join(argv)}"
         )

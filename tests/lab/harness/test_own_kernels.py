@@ -82,11 +82,14 @@ def check_thin_snapshot(node):
     assert output == "oldnew"
 
 
-def test_uml_node_boots_and_has_device_mapper(new_lab):
+def test_uml_node_boots_has_device_mapper_and_goes_off_after_a_panic(new_lab):
     (node,) = new_lab(nodes=1, kernel="uml", daemons=False).nodes
     assert node.failed_units() == []
     assert reaches(node, "10.77.0.254")
     check_thin_snapshot(node)
+    node.run(["systemd-run", "--on-active=1", "sh", "-c", "echo c > /proc/sysrq-trigger"])
+    wait_for(lambda: not node.is_on, timeout=120, what="the kernel's process to exit")
+    assert "Kernel panic" in node.console(1000)
 
 
 # The interface
