@@ -101,6 +101,8 @@ class Job:
     recorded: int | None = None
     """The time in the replica's record."""
     recorded_volumes: tuple[str, ...] = ()
+    left: tuple[str, ...] = ()
+    """The volumes that a failover has left on the target."""
 
 
 class World:
@@ -175,6 +177,7 @@ class World:
             parent=self.parent,
             guest_snapshots=self.guest_snapshots,
             recorded=job.recorded_volumes,
+            left=job.left,
             is_held=0 < job.last_sync <= self.rolled_back,
             has_unsynced_sibling=any(
                 other is not job and not other.last_sync for other in self.jobs.values()
@@ -183,7 +186,7 @@ class World:
         self.source.record({disk: self.source.place(disk) for disk in self.disks})
         sender.replicate(request, self.source, _Link(self, job, request), self.log.append)
         self.step()
-        job.recorded, job.recorded_volumes = request.started, request.volumes
+        job.recorded, job.recorded_volumes, job.left = request.started, request.volumes, ()
 
     def remove_job(self, job_id="100-0"):
         job = self.jobs[job_id]
@@ -195,7 +198,7 @@ class World:
         return set(self.disks) <= set(self.jobs[job_id].recorded_volumes)
 
     def fail_over(self, job_id="100-0"):
-        self.owner, self.jobs[job_id] = self.jobs[job_id].target, Job(self.owner)
+        self.owner, self.jobs[job_id] = self.jobs[job_id].target, Job(self.owner, left=tuple(self.disks))
         self.jobs = {name: replace(job, last_sync=0) for name, job in self.jobs.items()}
 
     def recover(self):
@@ -218,6 +221,7 @@ class _Link:
             list(self.target.volumes),
             last_sync=request.last_sync,
             now=self.world.tick(),
+            left=self.job.left,
         )
         self.world.step()
         return result

@@ -239,6 +239,28 @@ def test_writes_that_only_another_job_has_sent_are_kept(linear):
 
 
 @both_storages
+@pytest.mark.parametrize("has_replicated", [True, False])
+def test_disks_left_by_a_failover_are_kept_and_replaced_if_no_common_base_remains(linear, has_replicated):
+    world = World(linear=linear)
+    world.run()
+    if not has_replicated:  # the guest had come with a full copy, and got a snapshot
+        world.source.places = None
+        for volume in world.source.volumes.values():
+            volume.snapshots.clear()
+        for disk in world.disks:
+            world.source.create_snapshot(disk, "before-update")
+    world.write()
+    (lost,) = world.moments("a")
+    world.fail_over()
+    for volume in world.source.volumes.values():  # a live migration by way of a third node
+        volume.snapshots.clear()
+    world.write()
+    world.run()
+    assert world.nodes["a"].kept == [lost, lost]
+    assert world.moments("a") == world.moments("b")
+
+
+@both_storages
 def test_volume_that_is_not_the_jobs_replica_is_never_changed(linear):
     world = World(linear=linear)
     world.nodes["b"].volumes = {"v2": Volume(7), "other": Volume(8)}

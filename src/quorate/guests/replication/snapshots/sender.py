@@ -31,6 +31,8 @@ class Request:
     guest_snapshots: Collection[str] = ()
     recorded: Collection[str] = ()
     """The volumes that the record of this job's replica lists."""
+    left: Collection[str] = ()
+    """The volumes that a failover has left on the target."""
     has_unsynced_sibling: bool = False
     """Another job of the guest has not succeeded on this node yet, as after a failover."""
     is_held: bool = False
@@ -112,7 +114,10 @@ class _Run:
                 self._previous in there
                 or (volume in request.recorded and any(name.startswith(REPLICATION_PREFIX) for name in there))
             )
-            (replaced if is_replaced else unrelated).append(volume)
+            # The target has copied what was never replicated, unless it is a version that uses a snapshot
+            is_left = volume in request.left and not request.last_sync
+            is_left &= not any(name.startswith(LOST_PREFIX) for name in there)
+            (replaced if is_replaced or is_left else unrelated).append(volume)
         if unrelated:
             raise ReplicationError(
                 f"No common base snapshot on volume(s) {','.join(unrelated)}\n"

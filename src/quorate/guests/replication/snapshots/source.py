@@ -15,6 +15,7 @@ from quorate.guests.core.errors import GuestError
 from quorate.guests.core.guest import Guest
 from quorate.guests.core.replicas.errors import BusyError, ReplicationError
 from quorate.guests.core.replicas.jobs import find_job, jobs_of
+from quorate.guests.core.replicas.left_disks import read_left_disks
 from quorate.guests.core.replicas.marks import Mark, read_marks
 from quorate.guests.core.replicas.method import Peer, Run
 from quorate.guests.core.replicas.records import forget_replica, replicas_of
@@ -65,6 +66,7 @@ class SnapshotMethod:
             parent=file.current.values.get("parent"),
             guest_snapshots=[name for name in file if name not in PENDING.values()],
             recorded=next((each.volumes for each in replicas if each.job == run.job), ()),
+            left=read_left_disks(host.cfs, run.vmid, run.peer.node),
             is_held=0 < run.last_sync <= read_marks(host.cfs, run.vmid).get(Mark.ROLLBACK, 0),
             has_unsynced_sibling=any(
                 job.id != run.job and not states.of(job).last_sync for job in jobs_of(host.cfs, run.vmid)

@@ -143,6 +143,8 @@ class Receiver:
                 self._delete_snapshots(volume, stale_snapshots(job, snapshots[volume], last_sync), "stale")
             if last_sync == KEEP_ALL and snapshots[volume] and not before.is_torn:
                 self._keep_unreplicated(job, volume, snapshots[volume], now)
+                if keeps_copies and volume in left:  # the source may now replace it
+                    self._record(volume)
             # After a live migration from here. A run that keeps failing must not make a copy each time.
             base = snapshot_name(job, last_sync)
             if base in [*snapshots[volume]][:-1] and not before.is_torn and self._is_blocked(volume, base):
@@ -155,7 +157,7 @@ class Receiver:
         """Allow a volume to be changed, and discard what it has beyond ``base``."""
         marker = self._expecting(volume)
         if base is not None or volume in marker.incomplete:  # it has the source's snapshot, or is new
-            self._ledger.record({**(self._ledger.recorded() or {}), volume: self._ledger.place(volume)})
+            self._record(volume)
         if not marker.is_torn:
             self._markers.write(replace(marker, is_torn=True))
         if base is not None and self._volumes.is_linear(volume):
@@ -201,6 +203,9 @@ class Receiver:
                 if name in names:
                     self._revert_or_keep(marker.job, volume, name, now)
         self._markers.write(None)
+
+    def _record(self, volume: str) -> None:
+        self._ledger.record({**(self._ledger.recorded() or {}), volume: self._ledger.place(volume)})
 
     def _revert_or_keep(self, job: str, volume: str, name: str, now: int) -> None:
         """The guest is waiting to start, so another tool's snapshot must not hold it up."""
