@@ -73,6 +73,21 @@ def test_unmovable_guest_blocks_the_drain_or_is_shut_down_and_started_again(lab)
     sh(n1, "qm stop 104; qm destroy 104")
 
 
+def test_guest_that_stopped_during_an_unfinished_drain_is_named(lab):
+    n1 = lab.nodes[0]
+    sh(n1, f"qm create 104 {VM} --scsi0 local:0.01; qm start 104")
+    sh(n1, "pvecm node drain n1 --unmovable shutdown", fails=True)
+    # As after a power cut before its migration
+    sh(
+        lab.node(owners(n1)[101]),
+        "qm stop 101; mv /etc/pve/qemu-server/101.conf /etc/pve/nodes/n1/qemu-server",
+    )
+    output = sh(n1, "qm stop 104; pvecm node drain n1")
+    assert "guest 101 stopped during the drain, and is not started again" in output
+    sh(n1, "pvecm node undrain n1; qm start 101; qm stop 104; qm destroy 104")
+    assert owners(n1) == HOME
+
+
 def test_failed_migration_is_retried_on_another_node_and_stopped_guests_can_move(lab):
     n1 = lab.nodes[0]
     target = lab.node(sh(n1, "pvecm node drain n1 --dry-run").partition("vm:101: migrates live to ")[2][:2])

@@ -1,7 +1,10 @@
 """The choice of targets for a drain."""
 
+from types import SimpleNamespace
+
 from quorate.config.availability.ha_model import NodeRule
 from quorate.drain.planner import Resident, Targets, plan_moves
+from quorate.drain.workflow import DrainOptions, DrainPlan
 from quorate.ha.engine.placement.rules import Constraints
 
 FREE = {"n2": 10, "n3": 8, "n4": 6}
@@ -51,3 +54,11 @@ def test_unmovable_guest_names_the_cause_for_each_node():
     )
     assert move.reason == "n2: uses local devices; n3, n4: not allowed by strict rule 'r'; n5: offline"
     assert move.is_interrupting
+
+
+def test_advice_for_an_unmovable_guest_can_be_followed_in_a_drain_and_in_an_update():
+    facts = SimpleNamespace(drains={}, ha_blocker=lambda _: None, exposed=lambda *_: [])
+    moves = plan([vm(100)], lambda *_: "it has a local device")
+    for run, remedy in ((0, "or pass"), (7, "or abort the update and start it with")):
+        (blocker,) = DrainPlan.of(facts, "n1", moves, DrainOptions(user="", run=run)).blockers
+        assert blocker.endswith(f"{remedy} --unmovable shutdown")
