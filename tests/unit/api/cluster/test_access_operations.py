@@ -11,6 +11,7 @@ import pytest
 from quorate.access.users import format_user_config, parse_user_config
 from quorate.base.process.commands import Result
 from quorate.schema import ApiError
+from quorate.tasks.caller_warnings import collecting
 from tests.unit.api.access_world import PASSWORD, USERS, AccessWorld
 
 LOCKS_HELD = "priv/lock"
@@ -318,6 +319,15 @@ def test_login_without_a_provider_is_refused(world: AccessWorld) -> None:
         world.call("POST /access/openid/login", state="s", code="c", **url)
     assert (again.value.status, again.value.message) == (401, "authentication failure")
     assert _refused(world, "POST /access/openid/auth-url")[2].keys() == {"realm"}
+
+
+def test_second_factor_of_an_openid_realm_is_said_to_have_no_effect(world: AccessWorld) -> None:
+    with collecting() as warnings:
+        world.call("POST /access/domains", realm="sso", type="openid", issuer_url="https://a", client_id="c")
+        world.call("PUT /access/domains/{realm}", realm="pve", tfa="type=oath")
+        assert warnings == []
+        world.call("PUT /access/domains/{realm}", realm="sso", tfa="type=oath")
+    assert ["has no effect" in text for text in warnings] == [True]
 
 
 def test_what_lies_below_access(world: AccessWorld) -> None:

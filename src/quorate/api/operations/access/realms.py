@@ -34,6 +34,7 @@ from quorate.schema import (
     Parameter,
     String,
 )
+from quorate.tasks.caller_warnings import warn_caller
 
 REALM: Final = String(description="Name of the realm.", format="pve-realm", max_length=32)
 TYPES: Final = ("ad", "ldap", "openid", "pam", "pve")
@@ -235,6 +236,8 @@ def _set(realms: dict[str, Realm], name: str, options: Mapping[str, object]) -> 
         if text.splitlines() != [text]:
             raise ChangeError(f"option '{key}' must be one line that is not empty")
         realms[name].options[key] = text
+    if "tfa" in given and realms[name].type == "openid":
+        warn_caller("'tfa' has no effect on an OpenID realm: require a second factor at its provider")
 
 
 def _named(options: Mapping[str, object]) -> dict[str, object]:
