@@ -17,6 +17,9 @@ PROGRAM_DIR = PACKAGE_DIR.parents[1]
 """In a source checkout, the parent of src/ and web/. An installed package contains the built web UI."""
 
 API_PORT = 8006
+MEMBER_SERVER_NAME = "cluster-member.invalid"
+"""A TLS client that asks pveproxy for this name gets the certificate from the cluster's CA, never a custom
+one. So the renewal of a custom certificate affects neither other nodes nor join tokens."""
 CONSOLE_PORTS = range(5900, 6000)
 """Where consoles listen, on 127.0.0.1 alone."""
 API_VERSION = "9.2.0"

@@ -18,7 +18,7 @@ from quorate.api.http.internal import CLIENT_IP, PROOF
 from quorate.api.http.protocol import COOKIE, Answer, Request, credentials, one_line
 from quorate.api.pveproxy.pinned import PinnedCertificates
 from quorate.api.pveproxy.stream_forward import pass_stream
-from quorate.base.settings import API_PORT, Settings
+from quorate.base.settings import API_PORT, MEMBER_SERVER_NAME, Settings
 from quorate.cfs.client import Cfs, CfsError
 from quorate.node.fingerprints import certificate_digests
 from quorate.schema import ApiError, Proof
@@ -122,6 +122,7 @@ class RequestForwarder:
             "url": URL(base + request.target, encoded=True),
             "headers": headers,
             "ssl": pin if pin is not None else True,
+            "server_hostname": None if pin is None else MEMBER_SERVER_NAME,
             "allow_redirects": False,
             "skip_auto_headers": ("Content-Type",),  # no body, no type: the other side would refuse a guess
         }

@@ -9,7 +9,7 @@ from typing import Final
 
 from quorate.api.pveproxy.proxyconfig import ProxyConfig, parse_proxy_config
 from quorate.base.errors import QuorateError
-from quorate.base.settings import Settings
+from quorate.base.settings import MEMBER_SERVER_NAME, Settings
 from quorate.config.lines import decode
 
 _log = logging.getLogger(__name__)
@@ -90,7 +90,26 @@ def tls_context(settings: Settings, config: ProxyConfig, *, spare: bool = False)
             raise
         _log.error("%s; using the node's own certificate", err)
         _load(context, *own)
+    else:
+        _offer_to_members(context, *own)
     return context
+
+
+def _offer_to_members(context: ssl.SSLContext, certificate: Path, key: Path) -> None:
+    """A connection that switches its context keeps the protocol versions and options of the first."""
+    own = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    own.set_ciphers(":".join(cipher["name"] for cipher in context.get_ciphers()))
+    try:
+        _load(own, certificate, key)
+    except TlsError as err:
+        _log.warning("%s; other nodes get the custom certificate", err)
+        return
+
+    def choose(connection: ssl.SSLSocket | ssl.SSLObject, name: str | None, _: object) -> None:
+        if name == MEMBER_SERVER_NAME:
+            connection.context = own
+
+    context.sni_callback = choose
 
 
 def _load(context: ssl.SSLContext, certificate: Path, key: Path) -> None:

@@ -52,7 +52,7 @@ def find_member(host: Host, token: JoinToken, address: str | None = None, make: 
         )
     refusals = []
     for member in members:
-        peer = make(member.address, pin=member.pin, ca=None if member.pin else token.ca)
+        peer = make(member.address, pin=member.pin, ca=token.ca)
         try:
             peer.identify(IDENTIFY_SECONDS)
         except PeerError as err:

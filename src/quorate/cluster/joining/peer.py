@@ -17,7 +17,7 @@ from typing import Any, Final
 from urllib.parse import quote, unquote, urlencode
 
 from quorate.base.errors import ClusterError
-from quorate.base.settings import API_PORT
+from quorate.base.settings import API_PORT, MEMBER_SERVER_NAME
 from quorate.base.tls_client import client_context
 from quorate.schema.formats import is_ip
 
@@ -58,8 +58,8 @@ class Peer:
     """Client for one node's API.
 
     ``pin`` accepts only that certificate, without further checks. ``ca`` accepts only certificates signed by
-    the CA with this fingerprint, for any host name. Otherwise the system trust store decides, then ``ask``; a
-    certificate accepted by ``ask`` is pinned.
+    the CA with this fingerprint, for any host name; with both, either will do. Otherwise the system trust
+    store decides, then ``ask``; a certificate accepted by ``ask`` is pinned.
     """
 
     def __init__(
@@ -174,6 +174,9 @@ class Peer:
         if shown == self._pin:
             return connection
         connection.close()
+        if self._ca is not None:  # its custom certificate has been renewed or removed
+            self._pin = None
+            return self._connect_to_member(self._ca)
         if self._pin is not None:
             raise ClusterError(f"fingerprint '{shown}' not verified, abort!")
         if self._ask is None or not self._ask(self.host, shown):
@@ -194,13 +197,13 @@ class Peer:
             found = self._exchange(self._wrap(_unverified()), "GET", target, None, headers)
             self._signed_by_ca = _context_of(self.host, str(found), ca)
         try:
-            return self._wrap(self._signed_by_ca)
+            return self._wrap(self._signed_by_ca, MEMBER_SERVER_NAME)
         except ssl.SSLCertVerificationError as e:
             raise ClusterError(
                 f"the certificate of '{self.host}' was not signed by the expected cluster's CA, abort!"
             ) from e
 
-    def _wrap(self, context: ssl.SSLContext) -> ssl.SSLSocket:
+    def _wrap(self, context: ssl.SSLContext, server_name: str = "") -> ssl.SSLSocket:
         try:
             raw = socket.create_connection((self.host, self.port), timeout=self._timeout)
         except ValueError as e:  # an empty or overlong label, a NUL
@@ -208,7 +211,7 @@ class Peer:
         except OSError as e:
             raise self._unreachable(e) from e
         try:
-            return context.wrap_socket(raw, server_hostname=self.host)
+            return context.wrap_socket(raw, server_hostname=server_name or self.host)
         except ssl.SSLCertVerificationError:
             raw.close()
             raise
