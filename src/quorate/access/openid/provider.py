@@ -1,25 +1,18 @@
-"""The requests to a provider. Everything raises OpenIdError.
-
-Redirects are not followed: they would take the code and the client's key to another server.
-"""
+"""The requests to a provider. Everything raises OpenIdError."""
 
 from __future__ import annotations
 
-import asyncio
 import base64
 import json
 from collections.abc import Mapping
 from typing import Any, Final
 from urllib.parse import quote_plus
 
-import aiohttp
-
 from quorate.access.openid.options import OpenIdError, OpenIdRealm
-from quorate.base.tls_client import client_context
+from quorate.base.errors import raising
+from quorate.base.http_client import FetchError, fetch
 
 REQUEST_SECONDS: Final = 10
-"""For each request, however slowly its response trickles in."""
-MAX_RESPONSE: Final = 1 << 20
 
 
 class Provider:
@@ -76,45 +69,16 @@ class Provider:
         form: Mapping[str, str] | None = None,
     ) -> dict[str, Any]:
         failed = f"the {what} request of realm '{self._realm.name}' failed"
+        method, sent = "GET" if form is None else "POST", {"Accept": "application/json", **(headers or {})}
+        with raising(lambda text: OpenIdError(f"{failed}: {text}"), FetchError):
+            reply = fetch(method, url, sent, form, proxy=self._proxy, seconds=REQUEST_SECONDS)
+        status = reply.status
         try:
-            status, body = asyncio.run(self._fetch(url, headers or {}, form))
-        except TimeoutError:
-            raise OpenIdError(f"{failed}: no complete response within {REQUEST_SECONDS} s") from None
-        except aiohttp.ClientConnectorError as err:
-            raise OpenIdError(f"{failed}: {err}") from None
-        except (
-            aiohttp.ClientError,
-            OSError,
-            ValueError,
-        ) as err:  # their texts may quote the proxy's password
-            raise OpenIdError(f"{failed}: {type(err).__name__}") from None
-        try:
-            values = json.loads(body)
+            values = json.loads(reply.body)
         except (ValueError, RecursionError):
             values = None
         if not isinstance(values, dict):
-            raise OpenIdError(f"{failed}: HTTP status {status}, and no JSON object of at most 1 MiB")
+            raise OpenIdError(f"{failed}: HTTP status {status}, and no JSON object")
         if status != 200:
             raise OpenIdError(f"{failed}: HTTP status {status}, {str(values.get('error'))[:100]!r}")
         return values
-
-    async def _fetch(
-        self, url: str, headers: Mapping[str, str], form: Mapping[str, str] | None
-    ) -> tuple[int, bytes]:
-        async with (
-            aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=REQUEST_SECONDS)) as session,
-            session.request(
-                "GET" if form is None else "POST",
-                url,
-                data=form,
-                headers={"Accept": "application/json", **headers},
-                proxy=self._proxy or None,
-                ssl=client_context(),
-                allow_redirects=False,
-            ) as response,
-        ):
-            body = b""
-            while piece := await response.content.read(MAX_RESPONSE):
-                if len(body := body + piece) > MAX_RESPONSE:
-                    return response.status, b""
-            return response.status, body
