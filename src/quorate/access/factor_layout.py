@@ -17,6 +17,7 @@ from quorate.base.errors import QuorateError
 
 TOTP: Final = "totp"
 RECOVERY: Final = "recovery"
+WEBAUTHN: Final = "webauthn"
 KINDS: Final = ("totp", "recovery", "u2f", "webauthn", "yubico")
 TOTP_LOCKED: Final = "totp-locked"
 LOCKED_UNTIL: Final = "tfa-locked-until"

@@ -15,11 +15,14 @@ from typing import Final
 from quorate.access import second_factor
 from quorate.access.factors import FactorError, Factors
 from quorate.access.second_factor import Attempts, SecondFactorError, Verdict
+from quorate.access.webauthn.challenges import KeyChallenge
+from quorate.access.webauthn.party import RelyingParty
 from quorate.base.durable import write_file
 from quorate.base.errors import raising
 from quorate.base.lock import LockTimeoutError, file_lock
 from quorate.base.settings import Settings
 from quorate.cfs.client import Cfs, CfsError, HeldLock, file_lock_id
+from quorate.config import datacenter
 from quorate.config.lines import decode, encode
 
 FACTORS: Final = "priv/tfa.cfg"
@@ -33,6 +36,11 @@ MAX_LOCAL: Final = 1 << 20
 def read_factors(settings: Settings) -> Factors:
     """Raises `FactorError` for a broken file, `CfsError` when it cannot be read."""
     return Factors(_text(Cfs(settings), FACTORS))
+
+
+def read_party(settings: Settings, request_host: str = "") -> RelyingParty:
+    """Raises `WebAuthnError` without a usable setting, `CfsError` when it cannot be read."""
+    return RelyingParty.of(_text(Cfs(settings), datacenter.FILE), request_host)
 
 
 def read_attempts(settings: Settings, now: float | None = None) -> dict[str, Attempts]:
@@ -82,25 +90,31 @@ def forgetting(settings: Settings, user: str) -> Iterator[None]:
         forget_attempts(settings, user)
 
 
-def check(settings: Settings, user: str, answer: str, clock: Callable[[], float] = time.time) -> None:
+def check(
+    settings: Settings,
+    user: str,
+    answer: str,
+    clock: Callable[[], float] = time.time,
+    asked: KeyChallenge | None = None,
+) -> None:
     """Verify ``TYPE:VALUE`` and record the attempt; then raise `SecondFactorError` if it was invalid.
 
-    Without quorum, a TOTP code is checked against the cluster-wide and local state. A recovery key needs
-    quorum, because it must be invalidated on all nodes.
+    Without quorum, a TOTP code or security key is checked against the cluster-wide and local state. A
+    recovery key needs quorum, because it must be invalidated on all nodes.
     """
     cfs = Cfs(settings)
     try:
         if cfs.quorate():
             with cfs.lock(LOCK) as held:
                 factors, now = read_factors(settings), clock()
-                verdict = _judge(settings, factors, user, answer, now)
+                verdict = _judge(settings, factors, user, answer, now, asked)
                 held.remaining()
                 rest = second_factor.recorded(factors, verdict.attempts, user)
                 _store_factors(cfs, factors, now)
                 _store_attempts(cfs, user, rest)
         else:
             with _local_lock(settings):
-                verdict = _judge(settings, read_factors(settings), user, answer, clock())
+                verdict = _judge(settings, read_factors(settings), user, answer, clock(), asked)
                 if verdict.spent:
                     raise SecondFactorError("recovery keys cannot be used without quorum")
                 _store_local(settings, user, verdict.attempts)
@@ -153,9 +167,11 @@ def forget_attempts(settings: Settings, user: str) -> None:
         cfs.write(ATTEMPTS, second_factor.format_attempts(known).encode(), mode=PRIVATE)
 
 
-def _judge(settings: Settings, factors: Factors, user: str, answer: str, now: float) -> Verdict:
+def _judge(
+    settings: Settings, factors: Factors, user: str, answer: str, now: float, asked: KeyChallenge | None
+) -> Verdict:
     attempts = read_attempts(settings, now).get(user, Attempts())
-    return second_factor.judge(factors, attempts, user, answer, now)
+    return second_factor.judge(factors, attempts, user, answer, now, asked)
 
 
 def _store_factors(cfs: Cfs, factors: Factors, now: float) -> None:

@@ -1,7 +1,7 @@
 """``priv/tfa.cfg``: reading and changing the second factors of users. Pure.
 
-`factor_layout` defines the format, and `second_factor` decides on logins. Unsupported entries (hardware keys,
-settings of newer nodes) are preserved.
+`factor_layout` defines the format, and `second_factor` decides on logins. Unsupported entries (U2F, Yubico
+OTP, settings of newer nodes) are preserved.
 """
 
 from __future__ import annotations
@@ -9,17 +9,26 @@ from __future__ import annotations
 import hashlib
 import hmac
 import secrets
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
 from quorate.access import factor_layout
-from quorate.access.factor_layout import KINDS, LOCKED_UNTIL, RECOVERY, TOTP, TOTP_LOCKED, FactorError
+from quorate.access.factor_layout import (
+    KINDS,
+    LOCKED_UNTIL,
+    RECOVERY,
+    TOTP,
+    TOTP_LOCKED,
+    WEBAUTHN,
+    FactorError,
+)
 from quorate.access.totp import TotpError, TotpKey, parse_uri
+from quorate.access.webauthn.credentials import Credential, parse_credential
 
-__all__ = ["KINDS", "RECOVERY", "TOTP", "Factor", "FactorError", "Factors"]
+__all__ = ["KINDS", "RECOVERY", "TOTP", "WEBAUTHN", "Factor", "FactorError", "Factors"]
 
-SUPPORTED: Final = (TOTP, RECOVERY)
+SUPPORTED: Final = (TOTP, WEBAUTHN, RECOVERY)
 RECOVERY_KEYS: Final = 10
 MAX_ENTRIES: Final = 16
 """Limit per user: more than enough devices, and each entry adds valid codes for an attacker to guess."""
@@ -83,6 +92,22 @@ class Factors:
                     continue
         return keys
 
+    def credentials(self, user: str, *, with_disabled: bool = False) -> dict[str, Credential]:
+        """Return the user's security keys by the ID of their entry. Unusable ones are left out."""
+        found = {}
+        for kind, entry in self._entries(user):
+            factor = _describe(kind, entry)
+            wanted = kind == WEBAUTHN and (factor.enable or with_disabled)
+            if wanted and (credential := parse_credential(entry.get("entry"))):
+                found[factor.id] = credential
+        return found
+
+    def record_key_use(self, user: str, entry_id: str, values: Mapping[str, object]) -> None:
+        """Update a security key's counter and flags. Adds no key, which an older reader might refuse."""
+        for kind, entry in self._entries(user):
+            if kind == WEBAUTHN and _describe(kind, entry).id == entry_id:
+                entry["entry"] |= {key: value for key, value in values.items() if key in entry["entry"]}
+
     def last_steps(self, user: str) -> dict[str, int]:
         """The time step of the code that was used last, by the id of the TOTP entry."""
         steps = {}
@@ -125,11 +150,21 @@ class Factors:
 
     def add_totp(self, user: str, key_uri: str, description: str, now: int) -> str:
         """Add a TOTP entry and return its ID. The caller must have validated the URI."""
+        return self._add(user, TOTP, key_uri, description, now)
+
+    def add_key(self, user: str, stored: dict[str, Any], description: str, now: int) -> str:
+        """Add a verified security key and return the ID of its entry."""
+        new = parse_credential(stored)
+        if new is None or new.id in [key.id for key in self.credentials(user, with_disabled=True).values()]:
+            raise FactorError(f"user '{user}' has this key already")
+        return self._add(user, WEBAUTHN, stored, description, now)
+
+    def _add(self, user: str, kind: str, secret: object, description: str, now: int) -> str:
         if len(self.of(user)) >= MAX_ENTRIES:
             raise FactorError(f"user '{user}' has {MAX_ENTRIES} TFA entries already: delete one first")
         entry_id = secrets.token_hex(16)
-        entry = {"id": entry_id, "description": description, "created": now, "entry": key_uri}
-        self._users.setdefault(user, {}).setdefault(TOTP, []).append(entry)
+        entry = {"id": entry_id, "description": description, "created": now, "entry": secret}
+        self._users.setdefault(user, {}).setdefault(kind, []).append(entry)
         return entry_id
 
     def add_recovery(self, user: str, now: int) -> list[str]:

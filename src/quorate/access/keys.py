@@ -98,8 +98,8 @@ class TicketKeys:
         data = HALF_LOGIN + json.dumps(challenge, separators=(",", ":"))
         return tickets.assemble(tickets.LOGIN_PREFIX, data, int(self._clock()), key, secret=user)
 
-    def verify_challenge_ticket(self, ticket: str, user: str) -> None:
-        """Raise `TicketError` unless the ticket proves that ``user`` recently passed the password check."""
+    def verify_challenge_ticket(self, ticket: str, user: str) -> str:
+        """Return its challenge, as JSON. Raises `TicketError` unless ``user`` recently gave the password."""
         now = self._clock()
         key, mtime = _usable(self._public)
         window = self._current_window(mtime, now)
@@ -110,6 +110,7 @@ class TicketKeys:
             data = self._verify_with_old_key(ticket, now, secret=user, longest=CHALLENGE_SECONDS)
         if not data.startswith(HALF_LOGIN):
             raise TicketError("not a ticket for a second factor")
+        return data.removeprefix(HALF_LOGIN)
 
     def console_ticket(self, user: str, path: str, port: int | None = None, prefix: str = "PVEVNC") -> str:
         """A ticket for one console; ``path`` normalised, ``port`` for VNC. Raises `KeyFileError`."""

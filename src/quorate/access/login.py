@@ -5,23 +5,30 @@ Needs root for PAM and the password hashes. May block for seconds. No message co
 
 from __future__ import annotations
 
+import json
+import logging
+import time
 from collections.abc import Callable
 
 from quorate.access import factor_store, pam, second_factor
 from quorate.access.crypt import CryptError, check_password
 from quorate.access.directory import AuthenticationError, Directory
 from quorate.access.domains import Realm
-from quorate.access.factors import FactorError
+from quorate.access.factors import WEBAUTHN, FactorError, Factors
 from quorate.access.ldap.options import TYPES as LDAP_TYPES, LdapError, LdapRealm
 from quorate.access.second_factor import SecondFactorError
 from quorate.access.secrets import parse_shadow
 from quorate.access.tickets import LOGIN_PREFIX, TicketError
 from quorate.access.users import ROOT
+from quorate.access.webauthn.challenges import KeyChallenge
+from quorate.access.webauthn.party import WebAuthnError
 from quorate.base.errors import raising
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError
 from quorate.config.lines import decode
 from quorate.schema.formats import FormatError, parse_user_id
+
+_log = logging.getLogger(__name__)
 
 _DUMMY_HASH = "$5$quorate.$WXZNt/.UH0rzDkfJlMfD5q1GVm1MQB8PX3CBQqCWed7"
 """Checked for users without a password, so that timing does not reveal which users exist."""
@@ -78,24 +85,47 @@ def challenge_of(settings: Settings, directory: Directory, user: str) -> dict[st
     demanded = realm.second_factor if realm is not None else ""
     with raising(AuthenticationError, FactorError, SecondFactorError, CfsError):
         factors = factor_store.read_factors(settings)
-        return second_factor.required(factors, user, entry.keys if entry else "", demanded)
+        keys = entry.keys if entry else ""
+        return second_factor.required(factors, user, keys, demanded, _key_options(settings, factors, user))
 
 
-def check_answer(settings: Settings, user: str, answer: str) -> None:
+def _key_options(settings: Settings, factors: Factors, user: str) -> object:
+    if not (credentials := factors.credentials(user)):
+        return None
+    from quorate.access.webauthn.ceremonies import login_options  # slow to import
+
+    try:
+        party = factor_store.read_party(settings)
+    except WebAuthnError as err:  # the user's other factors still work
+        _log.warning("the security keys of '%s' cannot be used: %s", user, err)
+        return None
+    return login_options(KeyChallenge.issue(party, time.time()), credentials.values())
+
+
+def check_answer(settings: Settings, user: str, answer: str, asked: KeyChallenge | None = None) -> None:
     """Check ``TYPE:VALUE`` as the second factor. Raises `AuthenticationError`."""
     with raising(AuthenticationError, SecondFactorError):
-        factor_store.check(settings, user, answer)
+        factor_store.check(settings, user, answer, asked=asked)
 
 
 def answer_challenge(
-    settings: Settings, directory: Directory, username: str, ticket: str, answer: str
+    settings: Settings, directory: Directory, username: str, ticket: str, answer: str, request_host: str = ""
 ) -> str:
     """Verify the challenge ticket and second factor; return the user ID. Raises `AuthenticationError`."""
     userid, _ = _known_user(directory, username)
-    with raising(AuthenticationError, TicketError):
-        directory.keys.verify_challenge_ticket(ticket, userid)
-    check_answer(settings, userid, answer)
+    with raising(AuthenticationError, TicketError, WebAuthnError, CfsError):
+        challenge, asked = directory.keys.verify_challenge_ticket(ticket, userid), None
+        if answer.startswith(f"{WEBAUTHN}:"):
+            asked = KeyChallenge(factor_store.read_party(settings, request_host), _key_challenge(challenge))
+    check_answer(settings, userid, answer, asked)
     return userid
+
+
+def _key_challenge(challenge: str) -> str:
+    try:
+        return str(json.loads(challenge)[WEBAUTHN]["publicKey"]["challenge"])
+    except (ValueError, LookupError, TypeError) as err:
+        raise AuthenticationError("no security key was asked for") from err
 
 
 def _known_user(directory: Directory, username: str) -> tuple[str, Realm]:

@@ -9,12 +9,14 @@ import json
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
-from quorate.access.factors import RECOVERY, TOTP, Factors
+from quorate.access.factors import RECOVERY, TOTP, WEBAUTHN, Factors
+from quorate.access.webauthn.challenges import LIFETIME, KeyChallenge
+from quorate.access.webauthn.party import WebAuthnError
 from quorate.base.clock import EARLIEST
 from quorate.base.errors import QuorateError
 
 MAX_TOTP_FAILURES: Final = 8
-"""Consecutive wrong codes that lock TOTP until a recovery key or an administrator unlocks it. An attacker who
+"""Consecutive wrong codes that lock TOTP until another factor or an administrator unlocks it. An attacker who
 knows the password has a chance of about 1 in 40,000.
 """
 MAX_FAILURES: Final = 24
@@ -22,6 +24,8 @@ MAX_FAILURES: Final = 24
 LOCK_SECONDS: Final = 3600
 CLOCK_TOLERANCE: Final = 300
 """Seconds by which the nodes' clocks may differ."""
+USED_CHALLENGE: Final = f"{WEBAUTHN}:"
+"""Prefix of a key in `Attempts.steps`."""
 MARKER: Final = "x"
 """In the field ``keys`` of user.cfg: the user's factors are in priv/tfa.cfg. Old versions add their kind."""
 
@@ -39,7 +43,8 @@ class SecondFactorError(QuorateError):
 class Attempts:
     """A user's replay protection and lockout state.
 
-    ``steps``: the last used TOTP step, by entry ID. ``changed``: the last update, in epoch seconds.
+    ``steps``: the last used TOTP step, by entry ID; and when each recently used challenge was issued.
+    ``changed``: the last update, in epoch seconds.
     ``wrong_clock``: state recorded under a wrong clock was discarded.
     """
 
@@ -119,16 +124,19 @@ class Verdict:
     spent: bool = False
 
 
-def required(factors: Factors, user: str, keys: str, realm_tfa: str = "") -> dict[str, object] | None:
+def required(
+    factors: Factors, user: str, keys: str, realm_tfa: str = "", key_options: object = None
+) -> dict[str, object] | None:
     """Return the user's challenge, or None if the password is sufficient.
 
-    ``keys``: the field in user.cfg. ``realm_tfa``: the factor type that the realm requires. Raises
-    `SecondFactorError` if a second factor is required but none is usable.
+    ``keys``: the field in user.cfg. ``realm_tfa``: the factor type that the realm requires.
+    ``key_options``: what the browser needs to use the user's security keys, if that is possible.
+    Raises `SecondFactorError` if a second factor is required but none is usable.
     """
     enabled = [factor for factor in factors.of(user) if factor.enable]
     totp = bool(factors.totp_keys(user))
     left = factors.recovery_left(user)
-    if totp or left:
+    if totp or left or key_options:
         if realm_tfa and not totp and realm_tfa != "oath":
             raise SecondFactorError(f"the realm demands '{realm_tfa}', which is not supported")
         challenge: dict[str, object] = {}
@@ -136,6 +144,8 @@ def required(factors: Factors, user: str, keys: str, realm_tfa: str = "") -> dic
             challenge[TOTP] = True
         if left:
             challenge[RECOVERY] = left
+        if key_options:
+            challenge[WEBAUTHN] = key_options
         return challenge
     if enabled:
         kinds = ", ".join(sorted({factor.kind for factor in enabled}))
@@ -151,14 +161,23 @@ def required(factors: Factors, user: str, keys: str, realm_tfa: str = "") -> dic
     return None
 
 
-def judge(factors: Factors, attempts: Attempts, user: str, answer: str, now: float) -> Verdict:
-    """Verify ``TYPE:VALUE``. A valid recovery key is marked as used in ``factors``."""
+def judge(
+    factors: Factors,
+    attempts: Attempts,
+    user: str,
+    answer: str,
+    now: float,
+    asked: KeyChallenge | None = None,
+) -> Verdict:
+    """Verify ``TYPE:VALUE``. The use of a recovery key or a security key is recorded in ``factors``."""
     attempts = recalled(factors, attempts, user, now)
     if now < attempts.locked_until:
         return Verdict(False, "the second factor is locked for a while after too many failures", attempts)
     kind, colon, value = answer.partition(":")
+    if kind == WEBAUTHN and asked is not None:
+        return _judge_key(factors, attempts, user, value, now, asked)
     if not colon or kind not in (TOTP, RECOVERY):
-        return _failed(attempts, "no answer of a kind that can be checked (totp, recovery)", now)
+        return _failed(attempts, "no answer of a kind that was asked for", now)
     if kind == RECOVERY:
         if factors.use_recovery(user, value):
             return Verdict(True, "", Attempts(attempts.steps, changed=int(now)), spent=True)
@@ -171,6 +190,26 @@ def judge(factors: Factors, attempts: Attempts, user: str, answer: str, now: flo
             return Verdict(True, "", Attempts({**attempts.steps, entry_id: step}, changed=int(now)))
     wrong = replace(attempts, totp_failures=attempts.totp_failures + 1)
     return _failed(wrong, "wrong TOTP code, or one that was used already", now)
+
+
+def _judge_key(
+    factors: Factors, attempts: Attempts, user: str, response: str, now: float, asked: KeyChallenge
+) -> Verdict:
+    from quorate.access.webauthn.ceremonies import verify_login  # slow to import
+
+    name = USED_CHALLENGE + asked.text
+    if name in attempts.steps or not -CLOCK_TOLERANCE <= now - asked.issued <= LIFETIME:
+        return _failed(attempts, "the key's challenge has expired, or was used already", now)
+    try:
+        entry_id, values = verify_login(asked, factors.credentials(user), response)
+    except WebAuthnError as err:
+        return _failed(attempts, str(err), now)
+    factors.record_key_use(user, entry_id, values)
+    expired = now - LIFETIME - CLOCK_TOLERANCE
+    steps = {
+        key: at for key, at in attempts.steps.items() if at > expired or not key.startswith(USED_CHALLENGE)
+    }
+    return Verdict(True, "", Attempts({**steps, name: asked.issued}, changed=int(now)))
 
 
 def unlocked(attempts: Attempts, now: float) -> Attempts:

@@ -23,8 +23,8 @@ CONSOLE_PREFIXES: Final = ("PVEVNC", "PVETUNNEL")
 LIFETIME: Final = 7200
 GRACE: Final = 300
 KEY_LIFETIME: Final = 86400
-MAX_TICKET: Final = 4096
-"""Maximum accepted length; real tickets have about 400 characters."""
+MAX_TICKET: Final = 32 * 1024
+"""Maximum accepted length. A ticket has about 400 characters; a challenge adds the IDs of up to 16 keys."""
 
 _SIGNED = re.compile(r"(\S+)::([^:\s]+)")
 _CSRF = re.compile(r"([A-Z0-9]{8}):(\S+)")

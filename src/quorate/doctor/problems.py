@@ -190,6 +190,11 @@ class Kind(Enum):
         "a certificate has expired or expires soon",
         "Browsers and other nodes refuse it then.",
     )
+    CERTIFICATE_NOT_RENEWED = (
+        _WARNING,
+        "an ACME certificate is not being renewed",
+        "Browsers and clients will refuse it once it has expired. The node tries again every day.",
+    )
     VM_VOLUME_REVIEW = (
         _WARNING,
         "a VM has a volume or host path that needs review",
@@ -654,6 +659,11 @@ class Kind(Enum):
         _WARNING,
         "the sync of a realm has failed",
         "Users who have left the directory or a group keep their permissions and API tokens.",
+    )
+    SECOND_FACTORS_UNUSABLE = (
+        _WARNING,
+        "second factors cannot be checked",
+        "Users who depend on them cannot log in.",
     )
     NOTIFY_FAILED = (
         _WARNING,

@@ -28,6 +28,8 @@ class Context:
     """What is being sent to an operation with `Operation.file`: read it to its end. It cannot seek."""
     file_length: int = 0
     """The file is no longer than this."""
+    request_host: str = ""
+    """The request's Host header, for a privileged operation."""
 
 
 Permission = Rule

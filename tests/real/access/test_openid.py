@@ -126,7 +126,7 @@ def test_response_works_once_in_time_and_only_for_its_own_login(world, provider,
 
 
 def test_strangers_evict_only_the_oldest_states(world, caplog, monkeypatch):
-    monkeypatch.setattr(states, "MAX_STATES", 2)
+    monkeypatch.setattr("quorate.access.pending.MAX_ENTRIES", 2)
     oldest, *others = (response(world) for _ in range(3))
     assert "the state is unknown" in refusal(world, caplog, oldest)
     assert [log_in(world, each) for each in others] == ["ann@corp"] * 2

@@ -13,20 +13,20 @@ import { DataTable } from "../shared/DataTable";
 import { Failure } from "../shared/Failure";
 import { TextField } from "../shared/fields";
 import { FormDialog } from "../shared/FormDialog";
+import { AddRecoveryKeys, AddSecurityKey, useOwnPassword, type FactorProps as Props } from "./NewFactors";
 
-interface Props {
-  userid: string;
-  onClose: () => void;
-}
+const KINDS: Readonly<Record<string, string>> = { totp: "Authenticator app", webauthn: "Security key", recovery: "Recovery keys" };
 
 export default function SecondFactorDialog({ userid, onClose }: Props): ReactElement {
   const factors = usePolled("/access/tfa/{userid}", { userid });
-  const [dialog, setDialog] = useState<{ kind: "add" } | { kind: "remove"; id: string }>();
+  const [dialog, setDialog] = useState<{ kind: "totp" | "webauthn" | "recovery" } | { kind: "remove"; id: string }>();
   const close = (): void => {
     setDialog(undefined);
     factors.reload();
   };
-  if (dialog?.kind === "add") return <AddTotp userid={userid} onClose={close} />;
+  if (dialog?.kind === "totp") return <AddTotp userid={userid} onClose={close} />;
+  if (dialog?.kind === "webauthn") return <AddSecurityKey userid={userid} onClose={close} />;
+  if (dialog?.kind === "recovery") return <AddRecoveryKeys userid={userid} onClose={close} />;
   if (dialog?.kind === "remove") return <RemoveFactor userid={userid} id={dialog.id} onClose={close} />;
   return (
     <Modal isOpen variant="medium" onClose={onClose} aria-labelledby="factors">
@@ -38,10 +38,10 @@ export default function SecondFactorDialog({ userid, onClose }: Props): ReactEle
           rows={factors.data}
           hasFailed={factors.failure !== undefined}
           rowKey={(row) => row.id}
-          rowName={(row) => row.description}
+          rowName={(row) => row.description || row.type}
           empty="None is set up: the password alone lets this user in."
           columns={[
-            { label: "Kind", show: (row) => (row.type === "totp" ? "Authenticator app" : row.type) },
+            { label: "Kind", show: (row) => KINDS[row.type] ?? row.type },
             { label: "Description", show: (row) => row.description },
             { label: "Created", show: (row) => time(row.created) },
           ]}
@@ -49,7 +49,11 @@ export default function SecondFactorDialog({ userid, onClose }: Props): ReactEle
         />
       </ModalBody>
       <ModalFooter>
-        <Button onClick={() => setDialog({ kind: "add" })}>Add authenticator app</Button>
+        <Button onClick={() => setDialog({ kind: "totp" })}>Add authenticator app</Button>
+        <Button variant="secondary" onClick={() => setDialog({ kind: "webauthn" })}>Add security key</Button>
+        {factors.data?.length !== 0 && !factors.data?.some((row) => row.type === "recovery") && (
+          <Button variant="secondary" onClick={() => setDialog({ kind: "recovery" })}>Add recovery keys</Button>
+        )}
         <Button variant="link" onClick={onClose}>
           Close
         </Button>
@@ -62,16 +66,15 @@ function AddTotp({ userid, onClose }: Props): ReactElement {
   const [secret] = useState(() => base32(crypto.getRandomValues(new Uint8Array(SECRET_BYTES))));
   const [description, setDescription] = useState("");
   const [code, setCode] = useState("");
-  const [password, setPassword] = useState("");
+  const password = useOwnPassword();
   const session = current();
   const address = otpauthAddress(userid, session?.clustername ?? location.hostname, secret);
-  const needsPassword = session?.username !== "root@pam";
   return (
     <FormDialog
       title={`Authenticator app for ${userid}`}
       description="Scan the picture with the app, or type the secret into it; then type the code that it shows."
       submitLabel="Add"
-      canSubmit={/^\d{6}$/.test(code.trim()) && description.trim() !== "" && (!needsPassword || password !== "")}
+      canSubmit={/^\d{6}$/.test(code.trim()) && description.trim() !== "" && password.value !== ""}
       onSubmit={async () => {
         await change("POST", "/access/tfa/{userid}", {
           userid,
@@ -79,7 +82,7 @@ function AddTotp({ userid, onClose }: Props): ReactElement {
           description: description.trim(),
           totp: address,
           value: code.trim(),
-          password: needsPassword ? password : undefined,
+          password: password.value,
         });
         return undefined;
       }}
@@ -99,17 +102,7 @@ function AddTotp({ userid, onClose }: Props): ReactElement {
           />
           <QrCode text={address} />
           <TextField label="Secret" value={secret} onChange={() => undefined} isReadOnly />
-          {needsPassword && (
-            <TextField
-              label="Your password"
-              type="password"
-              value={password}
-              onChange={setPassword}
-              autoComplete="current-password"
-              isRequired
-              fault={errors["password"]}
-            />
-          )}
+          {password.field(errors)}
           <TextField
             label="Code of the app"
             value={code}
@@ -126,36 +119,21 @@ function AddTotp({ userid, onClose }: Props): ReactElement {
 }
 
 function RemoveFactor({ userid, id, onClose }: Props & { id: string }): ReactElement {
-  const [password, setPassword] = useState("");
-  const needsPassword = current()?.username !== "root@pam";
+  const password = useOwnPassword();
   return (
     <FormDialog
       title="Remove this second factor?"
       isDanger
       submitLabel="Remove"
-      canSubmit={!needsPassword || password !== ""}
+      canSubmit={password.value !== ""}
       onSubmit={async () => {
-        await change("DELETE", "/access/tfa/{userid}/{id}", { userid, id, password: needsPassword ? password : undefined });
+        await change("DELETE", "/access/tfa/{userid}/{id}", { userid, id, password: password.value });
         return undefined;
       }}
       onClose={onClose}
       fields={["password"]}
     >
-      {(errors) =>
-        needsPassword ? (
-          <TextField
-            label="Your password"
-            type="password"
-            value={password}
-            onChange={setPassword}
-            autoComplete="current-password"
-            isRequired
-            fault={errors["password"]}
-          />
-        ) : (
-          <p>{userid} can log in without it then.</p>
-        )
-      }
+      {(errors) => password.field(errors) ?? <p>{userid} can log in without it then.</p>}
     </FormDialog>
   );
 }

@@ -231,7 +231,7 @@ export const OPTION_ROWS: readonly OptionRow[] = [
     fields: [
       { key: "rp", label: "Name", kind: "text" },
       { key: "origin", label: "Origin", kind: "text" },
-      { key: "id", label: "ID", kind: "text" },
+      { key: "id", label: "ID (a domain; changing it makes all keys useless)", kind: "text" },
       { key: "allow-subdomains", label: "Allow sub-domains", kind: "choice", choices: FLAG },
     ],
   },

@@ -7,12 +7,13 @@ import { useEffect, useState, type ReactElement } from "react";
 import type { ApiFailure } from "../api/failure";
 import type { Realm } from "../api/model";
 import { visitProvider } from "../api/openid";
-import { answerChallenge, logIn, type Challenge } from "../api/session";
+import { logIn, type Challenge } from "../api/session";
 import { send } from "../api/transport";
 import { FIRST_REALM, realmAmong } from "../logic/realm";
 import { Failure } from "../shared/Failure";
 import { ChoiceField, TextField } from "../shared/fields";
 import { useSubmit } from "../shared/useSubmit";
+import { SecondFactor } from "./SecondFactor";
 
 const PRESET: Realm[] = [
   { realm: "pam", type: "pam", comment: "Linux PAM standard authentication" },
@@ -102,49 +103,6 @@ export function LoginForm({ username, onOther }: { username?: string; onOther?: 
             Log out instead
           </Button>
         )}
-      </ActionGroup>
-    </Form>
-  );
-}
-
-function SecondFactor({ challenge, onBack }: { challenge: Challenge; onBack: () => void }): ReactElement {
-  const [kind, setKind] = useState("totp");
-  const [code, setCode] = useState("");
-  const submit = useSubmit();
-  return (
-    <Form
-      onSubmit={(event) => {
-        event.preventDefault();
-        if (!submit.busy) void submit.run(() => answerChallenge(challenge, `${kind}:${code.trim()}`));
-      }}
-    >
-      <Failure failure={submit.failure} title="The second factor was refused" />
-      <p>The password is right. {challenge.username} has a second factor.</p>
-      <ChoiceField
-        label="Second factor"
-        value={kind}
-        onChange={setKind}
-        choices={[
-          ["totp", "Code of the authenticator app"],
-          ["recovery", "Recovery key"],
-        ]}
-      />
-      <TextField
-        label={kind === "totp" ? "Code" : "Recovery key"}
-        value={code}
-        onChange={setCode}
-        autoComplete="one-time-code"
-        inputMode={kind === "totp" ? "numeric" : "text"}
-        isRequired
-        autoFocus
-      />
-      <ActionGroup>
-        <Button type="submit" isBlock isDisabled={submit.busy || code.trim() === ""} isLoading={submit.busy}>
-          Confirm
-        </Button>
-        <Button variant="link" isBlock onClick={onBack} isDisabled={submit.busy}>
-          Back
-        </Button>
       </ActionGroup>
     </Form>
   );

@@ -37,6 +37,7 @@ def make_work(settings: Settings, router: Router, node: str) -> Work:
     def work(job: Job) -> Job:
         operation = router.find(job["method"], job["path"])
         context = Context(settings=settings, user=job["user"], node=node, client_ip=job["client_ip"])
+        context = replace(context, request_host=job.get("host", ""))
         parameters = job["parameters"]
         try:
             if BODY in job:
@@ -98,6 +99,7 @@ class Privileged:
             "parameters": dict(run.parameters),
             "user": run.user,
             "client_ip": request.client_ip,
+            "host": request.headers.get("host", ""),
             **form_head(request),
         }
         try:

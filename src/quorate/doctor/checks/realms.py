@@ -1,13 +1,16 @@
-"""Checks the external realms, and the last runs of their sync jobs. Contacts no server."""
+"""Checks logins: external realms, their sync jobs, and security keys. Contacts no server."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
 
+from quorate.access import factor_store
 from quorate.access.domains import parse_domains
+from quorate.access.factors import FactorError
 from quorate.access.ldap.options import TYPES, LdapError, LdapRealm
 from quorate.access.store import DOMAINS
+from quorate.access.webauthn.party import SETUP, WebAuthnError
 from quorate.config.lines import decode
 from quorate.doctor.problems import CLUSTER, Kind, Trouble
 from quorate.node.host import Host
@@ -29,7 +32,7 @@ def check_realms(host: Host) -> list[Trouble]:
             exposed.append(
                 Trouble(Kind.REALM_INSECURE, f"realm '{name}' connects without encryption", commands, CLUSTER)
             )
-    return [*exposed, *_failed_jobs(host)]
+    return [*exposed, *_failed_jobs(host), *_unusable_keys(host)]
 
 
 def _exposure(realm: LdapRealm) -> Iterator[Trouble]:
@@ -55,3 +58,14 @@ def _failed_jobs(host: Host) -> Iterator[Trouble]:
         if problem is not None:
             commands = ("pvenode task list --typefilter auth-realm-sync",)
             yield Trouble(Kind.REALM_SYNC_FAILED, f"job '{job.id}': {problem}", commands, CLUSTER)
+
+
+def _unusable_keys(host: Host) -> Iterator[Trouble]:
+    try:
+        factors = factor_store.read_factors(host.settings)
+        if any(factors.credentials(user) for user in factors.users()):
+            factor_store.read_party(host.settings)
+    except WebAuthnError as err:
+        yield Trouble(Kind.SECOND_FACTORS_UNUSABLE, str(err), (SETUP,), CLUSTER)
+    except FactorError as err:
+        yield Trouble(Kind.SECOND_FACTORS_UNUSABLE, str(err), ("editor /etc/pve/priv/tfa.cfg",), CLUSTER)

@@ -12,6 +12,7 @@ from quorate.access.directory import AuthenticationError, Directory, directory_o
 from quorate.access.login import answer_challenge, authenticate, challenge_of, check_answer, is_ticket
 from quorate.access.rotation import rotate_if_due
 from quorate.access.store import change_users, set_password
+from quorate.access.tickets import MAX_TICKET
 from quorate.api.dispatch.caller import Caller
 from quorate.api.http.protocol import one_line, one_word
 from quorate.api.operations.access.rules import (
@@ -73,7 +74,7 @@ def _create_ticket(
     challenge, renewal = None, False
     try:
         if tfa_challenge is not None:
-            user = answer_challenge(ctx.settings, directory, full, tfa_challenge, password)
+            user = answer_challenge(ctx.settings, directory, full, tfa_challenge, password, ctx.request_host)
         else:
             user = authenticate(ctx.settings, directory, full, password, ctx.client_ip)
             if is_ticket(password):
@@ -211,7 +212,7 @@ OPERATIONS: Final = [
             "password": String(
                 description=(
                     "The password, or a valid ticket of the same user. With 'tfa-challenge', the second "
-                    "factor: 'totp:CODE' or 'recovery:KEY'."
+                    "factor: 'totp:CODE', 'recovery:KEY', or 'webauthn:' and the key's response as JSON."
                 ),
                 max_length=MAX_PASSWORD,
             ),
@@ -230,7 +231,7 @@ OPERATIONS: Final = [
             "tfa-challenge": String(
                 description="Ticket returned by the first step of the login.",
                 optional=True,
-                max_length=MAX_PASSWORD,
+                max_length=MAX_TICKET,
             ),
         },
         returns=TICKET,

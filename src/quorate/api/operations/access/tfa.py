@@ -1,17 +1,19 @@
-"""``/access/tfa``: second factors of users: TOTP and recovery keys."""
+"""``/access/tfa``: second factors of users: TOTP, security keys and recovery keys."""
 
 from __future__ import annotations
 
 import time
 from collections.abc import Mapping
+from contextlib import AbstractContextManager
 from typing import Final
 
 from quorate.access import changes, factor_store
 from quorate.access.directory import directory_of
-from quorate.access.factors import KINDS, RECOVERY, SUPPORTED, TOTP, Factors
+from quorate.access.factors import KINDS, RECOVERY, SUPPORTED, TOTP, WEBAUTHN, Factors
 from quorate.access.second_factor import MARKER, Attempts, is_marked, recalled
 from quorate.access.store import change_users
 from quorate.access.totp import MAX_URI, TotpError, parse_uri
+from quorate.access.webauthn.party import WebAuthnError
 from quorate.api.dispatch.caller import Caller
 from quorate.api.operations.access.rules import (
     READ_USER,
@@ -23,6 +25,7 @@ from quorate.api.operations.access.rules import (
     holds_on_user,
     looking_up,
 )
+from quorate.base.errors import raising
 from quorate.base.settings import Settings
 from quorate.cfs.client import CfsError, HeldLock
 from quorate.cfs.log import record
@@ -38,7 +41,6 @@ from quorate.schema import (
     Operation,
     Secret,
     String,
-    unsupported,
 )
 
 ENTRY: Final = String(
@@ -115,11 +117,16 @@ def _add(
     totp: str | None = None,
     value: str | None = None,
     password: str | None = None,
+    challenge: str | None = None,
 ) -> dict[str, object]:
     if type not in SUPPORTED:
         text = f"second factors of type '{type}' are not supported, possible are {', '.join(SUPPORTED)}"
         raise ApiError(400, VERIFICATION_FAILED, {"type": text})
     confirm_password(ctx, password, "password")
+    if type == WEBAUTHN and challenge is None:
+        return {"id": "", "challenge": _begin_registration(ctx, userid, description)}
+    if type == WEBAUTHN:
+        key, description = _checked_key(ctx, userid, challenge or "", value or "")
     uri = _checked_uri(totp, value) if type == TOTP else ""
     with (
         failing("adding a second factor"),
@@ -128,11 +135,36 @@ def _add(
         changes.require_user(directory_of(ctx.settings).users, userid)
         if type == TOTP:
             result: dict[str, object] = {"id": factors.add_totp(userid, uri, description, int(time.time()))}
+        elif type == WEBAUTHN:
+            result = {"id": factors.add_key(userid, key, description, int(time.time()))}
         else:
             result = {"id": RECOVERY, "recovery": factors.add_recovery(userid, int(time.time()))}
         _store_marked(ctx.settings, factors, held, userid, str(result["id"]))
     record(ctx.settings, f"added a second factor ({type}) of user '{userid}'", user=ctx.user)
     return result
+
+
+def _begin_registration(ctx: Context, userid: str, description: str) -> str:
+    from quorate.access.webauthn import registration  # slow to import
+
+    with failing("adding a second factor"), _refusing("type"):
+        changes.require_user(directory_of(ctx.settings).users, userid)
+        party = factor_store.read_party(ctx.settings, ctx.request_host)
+        return registration.begin(
+            ctx.settings, party, factor_store.read_factors(ctx.settings), userid, description
+        )
+
+
+def _checked_key(ctx: Context, userid: str, challenge: str, response: str) -> tuple[dict[str, object], str]:
+    from quorate.access.webauthn import registration
+
+    with failing("adding a second factor"), _refusing("value"):
+        party = factor_store.read_party(ctx.settings, ctx.request_host)
+        return registration.finish(ctx.settings, party, userid, challenge, response)
+
+
+def _refusing(parameter: str) -> AbstractContextManager[None]:
+    return raising(lambda text: ApiError(400, VERIFICATION_FAILED, {parameter: text}), WebAuthnError)
 
 
 def _checked_uri(uri: str | None, code: str | None) -> str:
@@ -267,7 +299,9 @@ OPERATIONS: Final = [
         method="POST",
         path="/access/tfa/{userid}",
         name="add_tfa_entry",
-        description="Add a second factor. Recovery keys are returned once and cannot be retrieved later.",
+        description="Add a second factor. Recovery keys are returned once and cannot be retrieved later. A"
+        " security key (webauthn) takes two calls on one node: the first returns the browser's options, the"
+        " second has 'challenge' and 'value'.",
         handler=_add,
         parameters={
             "userid": USERID,
@@ -279,14 +313,17 @@ OPERATIONS: Final = [
                 max_length=MAX_URI,
             ),
             "value": String(
-                description="The current code, to verify the secret.", optional=True, max_length=64
+                description="The current TOTP code, or the security key's response as JSON.",
+                optional=True,
+                max_length=32 * 1024,
             ),
             "password": PASSWORD,
-            **unsupported("WebAuthn and U2F", "challenge"),
+            "challenge": String(description="The challenge in the first call's options.", optional=True),
         },
         returns=Object(
             properties={
-                "id": String(),
+                "id": String(description="The new entry's ID; empty in the first call for a security key."),
+                "challenge": String(optional=True, description="The browser's options, as JSON."),
                 "recovery": Array(items=String(), optional=True, description="The recovery keys."),
             }
         ),
