@@ -38,7 +38,7 @@ firewall hostsetup
 storage
 ceph
 cluster
-guests
+acme guests
 guests.core
 guests.lxc guests.qemu
 guests.replication

@@ -60,6 +60,7 @@ TYPES: Final = frozenset(
         *("btrfs", "cephfs", "cifs", "dir", "esxi", "glusterfs", "iscsi", "iscsidirect", "lvm", "lvmthin"),
         *("nfs", "pbs", "rbd", "restic", "zfs", "zfspool"),
         *("ad", "ldap", "openid", "pam", "pve"),
+        *("dns", "standalone"),
         *("gotify", "matcher", "sendmail", "smtp", "webhook"),
         *("cpu-model", "ct", "local", "node-affinity", "realm-sync", "resource-affinity", "vm", "vzdump"),
     )

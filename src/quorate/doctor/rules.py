@@ -368,13 +368,14 @@ def _versions(facts: Facts) -> Iterator[Trouble]:
 def _certificates(facts: Facts) -> Iterator[Trouble]:
     for certificate in facts.certificates:
         days = (certificate.end - facts.now) / DAY
+        lifetime = (certificate.end - certificate.begin) / DAY  # ACME renews when a third of it remains
         until = datetime.datetime.fromtimestamp(certificate.end, datetime.UTC).date()
         if certificate.begin > facts.now:
             since = datetime.datetime.fromtimestamp(certificate.begin, datetime.UTC).date()
             evidence = f"{certificate.path} is not valid before {since}"
         elif days < 0:
             evidence = f"{certificate.path} expired on {until}"
-        elif days < (OWN_CERTIFICATE_DAYS if certificate.ours else CERTIFICATE_DAYS):
+        elif days < (OWN_CERTIFICATE_DAYS if certificate.ours else min(CERTIFICATE_DAYS, lifetime / 6)):
             evidence = f"{certificate.path} expires on {until}"
         else:
             continue

@@ -7,8 +7,11 @@ from itertools import islice
 from typing import Final
 
 from quorate.access.domains import BUILTIN, parse_domains
-from quorate.access.factors import SUPPORTED, FactorError, Factors
+from quorate.access.factors import RECOVERY, SUPPORTED, WEBAUTHN, FactorError, Factors
 from quorate.access.ldap.options import TYPES as LDAP_TYPES
+from quorate.acme.domains import domains_of
+from quorate.acme.files import AcmeError
+from quorate.acme.plugins import DNS, plugins_in
 from quorate.backup.options import merge
 from quorate.config import node as node_config, storage
 from quorate.config.backup import cron as backup_cron, jobs as backup_jobs
@@ -111,11 +114,12 @@ def _logins(subject: Subject) -> Iterator[Finding]:
         return
     for user in factors.users():
         kinds = {factor.kind for factor in factors.of(user) if factor.enable}
-        if unusable := ", ".join(sorted(kinds.difference(SUPPORTED))):
-            if "totp" in kinds:
-                yield warning(f"user {user}", f"{unusable} is not supported as a second factor; TOTP is")
+        usable = {*SUPPORTED} - (set() if factors.credentials(user) else {WEBAUTHN})
+        if unusable := ", ".join(sorted(kinds - usable)):
+            if others := " and ".join(sorted(kinds & usable - {RECOVERY})):
+                yield warning(f"user {user}", f"{unusable} cannot be used as a second factor; {others} can")
             else:
-                yield blocker(f"user {user}", f"{unusable} is not supported as a second factor: add TOTP")
+                yield blocker(f"user {user}", f"{unusable} cannot be used as a second factor: add TOTP")
 
 
 def _integrations(subject: Subject) -> Iterator[Finding]:
@@ -123,8 +127,15 @@ def _integrations(subject: Subject) -> Iterator[Finding]:
         if _is_enabled(section):
             yield blocker(f"metric server {section.name}", "this node would send nothing to it")
     config = node_config.parse(subject.read(node_config.path_of(subject.node)))[0]
-    if any(key.startswith("acme") for key in (*config.values, *config.other)):
-        yield blocker("ACME certificate", "it would not be renewed")
+    try:
+        used = {domain.plugin for domain in domains_of(config).values()}
+    except AcmeError as err:
+        yield blocker("ACME certificate", f"it would not be renewed: {err}")
+        return
+    for plugin in plugins_in(SectionFile(subject.read("priv/acme/plugins.cfg"))).values():
+        if plugin.id in used and plugin.type == DNS:
+            hook = plugin.values.get("api", "")
+            yield warning("ACME certificate", f"renewing it needs the hook '{hook}' of the package 'acme.sh'")
 
 
 def _is_enabled(section: Section) -> bool:

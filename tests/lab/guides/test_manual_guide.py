@@ -31,6 +31,7 @@ LONG = {"cold-start.md", "doctor.md", "lost-quorum.md"}
 """CI covers their subjects in test_cold_start.py, test_doctor.py and test_missed_changes.py."""
 RUN_ELSEWHERE = {
     "ceph.md",
+    "certificates.md",
     "directories.md",
     "firewall.md",
     "from-proxmox-ve.md",

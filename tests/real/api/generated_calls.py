@@ -26,6 +26,8 @@ PROBES: Final = tuple(
     )
 )
 """These would query this machine, or servers with generated names: never called with privileges."""
+OUTSIDE: Final = ("GET /cluster/acme/meta", "GET /cluster/acme/tos")
+"""These ask a public server by default, even without privileges: never called."""
 RELAYS: Final = frozenset(
     {
         "GET /nodes/{node}/vncwebsocket",
@@ -73,6 +75,9 @@ _MUTE: Final = {**_FINDING, "reason": "no daemon runs here", "until": "1d"}
 
 SELDOM_VALID: Final = {
     "POST /cluster/health/mutes": _MUTE,
+    "POST /cluster/jobs/realm-sync/{id}": {"schedule": "daily", "realm": "corp"},
+    "POST /cluster/acme/account": {"contact": "a@example.org", "directory": "http://127.0.0.1:1/"},
+    "POST /cluster/acme/plugins": {"id": "new", "type": "standalone"},
     "POST /cluster/ha/protect": {"vmids": "100"},
     "POST /cluster/ha/unprotect": {"vmids": "100"},
     "POST /nodes/{node}/qemu/{vmid}/move_disk": {"disk": "scsi0", "storage": "local"},
@@ -272,6 +277,12 @@ _REFUSED: Final = "always refused: not supported"
 _MEMBERS: Final = "needs several members; tests with a stand-in for Corosync do it"
 _VM: Final = "needs QEMU; test_vm_operations.py and the lab's tests of VMs do it"
 _AGENT: Final = "needs a VM that runs; test_guest_agent_commands.py has a real agent"
+_ACME: Final = (
+    *(f"POST /cluster/acme/{kind}" for kind in ("account", "plugins")),
+    *(f"{method} /cluster/acme/account/{{name}}" for method in ("GET", "PUT", "DELETE")),
+    *(f"{method} /cluster/acme/plugins/{{id}}" for method in ("GET", "PUT", "DELETE")),
+    *(f"{method} /nodes/{{node}}/certificates/acme/certificate" for method in ("POST", "PUT", "DELETE")),
+)
 WITHOUT_SUCCESS: Final = {
     **{
         f"{method} {level}/firewall/trial": "needs an enabled firewall; test_firewall_operations has one"
@@ -279,6 +290,7 @@ WITHOUT_SUCCESS: Final = {
         for method in ("POST", "DELETE")
     },
     **{f"GET /nodes/{{node}}/{kind}/{{vmid}}/firewall/simulate": "the guest has no NIC" for kind in VMIDS},
+    **dict.fromkeys((*OUTSIDE, *_ACME), "needs a certificate authority; test_certificate_guide.py has one"),
     **dict.fromkeys(PROBES, "needs disks, packages or servers; other tests have them"),
     **{
         call.replace(" ", " /nodes/{node}/disks/"): _MACHINE

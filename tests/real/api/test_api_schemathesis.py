@@ -29,6 +29,7 @@ from quorate.schema import Operation
 from tests.real.api.api_host import PASSWORDS, Reply, Session
 from tests.real.api.api_world import ADMIN_PASSWORD, WorldHost, an_api_on_pmxcfs
 from tests.real.api.generated_calls import (
+    OUTSIDE,
     PLACES,
     PROBES,
     QUERIES,
@@ -84,6 +85,8 @@ class Run:
         """What is there, for the placeholders of a path."""
         kind = next((kind for kind in VMIDS if f"/{kind}/" in template), "qemu")
         found = {**self.places, "vmid": VMIDS[kind]}
+        if template.startswith(("/cluster/acme/", "/cluster/jobs/")):
+            found["id"] = "none"  # a replication job's ID is invalid there
         return {key: value for key, value in found.items() if f"{{{key}}}" in template}
 
     def note(self, name: str, status: int, text: str) -> None:
@@ -135,7 +138,7 @@ def _everything(host: WorldHost, begun: float, chosen: set[str]) -> None:
         run.right(name, places, parameters)
     called = {name for name, _, _ in changes}
     for name in _names(all_operations()):
-        if name.startswith("GET ") and name not in called and name not in PROBES:
+        if name.startswith("GET ") and name not in called and name not in (*PROBES, *OUTSIDE):
             run.right(name, {}, QUERIES.get(name, {}))
     for name, form in SELDOM_VALID.items():
         method, template = name.split()
@@ -221,7 +224,7 @@ def _generated(run: Run, chosen: set[str]) -> tuple[list[str], list[str]]:
         operation = found.ok()
         method = operation.method.upper()
         name = f"{method} {operation.path}"
-        if name not in chosen or (method != "GET" and SLOW.fullmatch(operation.path)):
+        if name not in chosen or name in OUTSIDE or (method != "GET" and SLOW.fullmatch(operation.path)):
             left_out.append(name)
             continue
         who = run.sessions["admin"]

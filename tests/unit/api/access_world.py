@@ -60,7 +60,7 @@ class AccessWorld:
     def directory(self) -> Directory:
         return directory_of(self.settings)
 
-    def call(self, name: str, user: str = "root@pam", **parameters: object) -> object:
+    def call(self, name: str, /, user: str = "root@pam", **parameters: object) -> object:
         """The result of ``METHOD /path`` with parameters checked; permissions are the gate's, not asked."""
         method, _, path = name.partition(" ")
         operation = self._router.find(method, path)

@@ -172,6 +172,8 @@ SAMPLES: Final[dict[str, str]] = {
 
 SAMPLES_OF: Final[dict[str, dict[str, str]]] = {
     "POST /access/domains": {"type": "ldap"},
+    "POST /cluster/acme/account": {"contact": "a@example.org"},
+    "POST /cluster/acme/plugins": {"type": "dns", "id": "dns"},
     "POST /cluster/jobs/realm-sync/{id}": {"schedule": "daily"},
     **{f"POST /cluster/mapping/{kind}": {"map": "node=n1"} for kind in _MAPPINGS},
     **{
@@ -660,6 +662,24 @@ EXPECTED: Final[dict[str, Expected]] = {
     "GET /nodes/{node}/vncwebsocket": NODE_CONSOLE,  # the handler: the console's own ticket
     "GET /nodes/{node}/certificates": LOGGED_IN,
     "GET /nodes/{node}/certificates/info": LOGGED_IN,
+    "GET /nodes/{node}/certificates/acme": LOGGED_IN,
+    **{
+        f"{method} /nodes/{{node}}/certificates/acme/certificate": NODE_MODIFY
+        for method in ("POST", "PUT", "DELETE")
+    },
+    **{
+        f"GET /cluster/acme{path}": LOGGED_IN
+        for path in ("", "/account", "/challenge-schema", "/directories")
+    },
+    "GET /cluster/acme/tos": LOGGED_IN,  # the handler: other directories
+    "GET /cluster/acme/meta": needs("/nodes", "Sys.Audit"),
+    "POST /cluster/acme/account": ROOT,
+    **{f"{method} /cluster/acme/account/{{name}}": ROOT for method in ("GET", "PUT", "DELETE")},
+    **{f"{method} /cluster/acme/plugins": needs("/", "Sys.Modify") for method in ("GET", "POST")},
+    **{
+        f"{method} /cluster/acme/plugins/{{id}}": needs("/", "Sys.Modify")
+        for method in ("GET", "PUT", "DELETE")
+    },
     "POST /nodes/{node}/certificates/custom": NODE_MODIFY,
     "DELETE /nodes/{node}/certificates/custom": NODE_MODIFY,
     "GET /nodes/{node}/config": AUDIT,

@@ -122,6 +122,15 @@ _because(
     "the handler checks Realm.AllocateUser, since the job's realm is not in the path",
     *(f"{method} /cluster/jobs/realm-sync/{{id}}: permission: wider" for method in ("POST", "PUT")),
 )
+_because(
+    "the original checks /nodes/{node}, but the operation has no node",
+    *(f"GET /cluster/acme/meta: permission: {how}" for how in ("narrower", "wider")),
+)
+_because(
+    "the handler accepts the hooks that are installed",
+    "POST /cluster/acme/plugins: api: unchecked",
+    "PUT /cluster/acme/plugins/{id}: api: unchecked",
+)
 _because("the original declares an integer but sends text (pvecm 6.6)", "GET /cluster/nextid: result: type")
 _because(
     "as released: values from corosync.conf and the interfaces file are returned as text",

@@ -89,6 +89,7 @@ def factors(*kinds):
     "files",
     [
         {},
+        {"nodes/n1/config": "acmedomain0: n1.example.org\n"},
         {VM: "\ufeff" + USUAL_VM.replace("\n", "\r\n")},
         {VM: b"#caf\xe9\n" + USUAL_VM.encode()},
         {"nodes/n2/lxc/101.conf": "hostname: db\n", "nodes/n2/qemu-server/102.conf": "arch: aarch64\n"},
@@ -152,7 +153,7 @@ def test_host_that_would_work_has_no_findings(check, files):
         (factors("webauthn"), "user root@pam\n    webauthn"),
         ({"priv/tfa.cfg": "{"}, "not JSON"),
         ({"status.cfg": "influxdb: flux\n\tserver a\n"}, "metric server flux"),
-        ({"nodes/n1/config": "acmedomain0: n1.example.org\n"}, "ACME certificate"),
+        ({"nodes/n1/config": "acmedomain0: a.org\nacmedomain1: a.org\n"}, "ACME certificate"),
     ],
 )
 def test_blocker_is_listed_once_and_fails_the_check(check, files, expected):
@@ -170,6 +171,13 @@ def test_blocker_is_listed_once_and_fails_the_check(check, files, expected):
         (vm("scsi1: local-lvm:vm-100-disk-1,iothread=1"), "iothread of scsi1"),
         (vm("\n[old]\nvmstate: local-lvm:vm-100-state-old\nrunningmachine: pc-q35-9.0+pve0"), "cannot load"),
         (factors("webauthn", "totp"), "user root@pam"),
+        (
+            {
+                "nodes/n1/config": "acmedomain0: a.org,plugin=my\n",
+                "priv/acme/plugins.cfg": "dns: my\n\tapi cf\n",
+            },
+            "the hook 'cf' of the package 'acme.sh'",
+        ),
         ({"storage.cfg": f"{STORAGES}lvm: san\n\tvgname a\n\tsnapshot-as-volume-chain 1\n"}, "volume chain"),
     ],
 )

@@ -27,6 +27,7 @@ const Groups = lazy(() => import("../access/Groups"));
 const Roles = lazy(() => import("../access/Roles"));
 const Permissions = lazy(() => import("../access/Permissions"));
 const Realms = lazy(() => import("../access/Realms"));
+const Acme = lazy(() => import("../acme/Acme"));
 const TaskList = lazy(() => import("../tasks/TaskList"));
 const ClusterLog = lazy(() => import("../tasks/ClusterLog"));
 
@@ -62,6 +63,7 @@ export function DatacenterPage({ tab, live }: { tab: string; live: Live }): Reac
           audit && { group: "Settings", key: "options", label: "Options", show: () => <Options /> },
           seesMappings && { group: "Settings", key: "notifications", label: "Notifications", show: () => <Notifications /> },
           seesMappings && { group: "Settings", key: "mappings", label: "Mappings", show: () => <Mappings live={live} /> },
+          rights.on("/", "Sys.Modify") && { group: "Settings", key: "acme", label: "ACME", show: () => <Acme /> },
           { group: "Logs", key: "tasks", label: "Tasks", show: () => <TaskList live={live} /> },
           { group: "Logs", key: "log", label: "Cluster log", show: () => <ClusterLog /> },
         ]}

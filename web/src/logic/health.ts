@@ -35,6 +35,7 @@ const NODE_PAGES: Pages = [
 const DATACENTER_PAGES: Pages = [
   [/^(UPGRADE_PAUSED|SECURITY_UPDATES|REBOOT_NEEDED)$/, "updates", "updates"],
   [/^REALM_/, "realms", "realms"],
+  [/^SECOND_FACTORS_/, "options", "options"],
   [/^NOTIFY_/, "notifications", "notifications"],
   [/^BACKUP_/, "backup", "backup jobs"],
   [/^REPLICA/, "replication", "replication"],

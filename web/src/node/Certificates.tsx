@@ -3,16 +3,18 @@
 import { Card, CardBody, CardTitle, DescriptionList, DescriptionListDescription, DescriptionListGroup, DescriptionListTerm } from "@patternfly/react-core";
 import type { ReactElement } from "react";
 
+import { NodeAcme } from "../acme/NodeAcme";
 import { usePolled } from "../api/hooks";
 import type { Certificate } from "../api/model";
 import { time } from "../logic/format";
 import { Failure } from "../shared/Failure";
 
 export default function Certificates({ node }: { node: string }): ReactElement {
-  const certificates = usePolled("/nodes/{node}/certificates/info", { node }, 60);
+  const certificates = usePolled("/nodes/{node}/certificates/info", { node }, 60, ["tasks"]);
   return (
     <>
       <Failure failure={certificates.failure} title="The certificates could not be read" />
+      <NodeAcme node={node} hasCustom={certificates.data?.some((each) => each.filename === "pveproxy-ssl.pem") ?? false} />
       {certificates.data?.map((certificate) => (
         <Card key={certificate.filename} isCompact>
           <CardTitle component="h2">{certificate.filename}</CardTitle>

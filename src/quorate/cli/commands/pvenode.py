@@ -20,6 +20,7 @@ from quorate.api.operations.nodes.qemu.migration import OPERATIONS as MIGRATION
 from quorate.api.operations.nodes.tasks import OPERATIONS as TASKS
 from quorate.api.operations.nodes.wakeonlan import OPERATIONS as WAKE
 from quorate.base.settings import Settings
+from quorate.cli.commands.pvenode_acme import acme_commands
 from quorate.cli.framework.commandtree import Command, CommandFailed, CommandTree
 from quorate.cli.framework.operation_commands import Entry, by_name, call, operation_command
 from quorate.cli.framework.program import run_command_line
@@ -50,6 +51,7 @@ COMMANDS: Final[Mapping[str, Entry]] = {
 GROUPS: Final = (
     "config",
     "cert",
+    "acme",
     "network",
     "task",
     "wakeonlan",
@@ -93,6 +95,7 @@ def build_tree(settings: Settings) -> CommandTree:
         PROGRAM,
         [
             *(_command(settings, name) for name in COMMANDS),
+            *acme_commands(settings, GROUPS.index("acme")),
             Command(
                 name="task log",
                 group=GROUPS.index("task"),

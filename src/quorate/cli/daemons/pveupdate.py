@@ -24,6 +24,7 @@ def update(host: Host) -> int:
     """Run all jobs, even if one fails. Returns the exit status."""
     jobs: tuple[tuple[str, Callable[[Host], object]], ...] = (
         ("renew the certificate", _renew),
+        ("renew the ACME certificate", _renew_acme),
         ("remove old task logs", _clean),
         ("remove files of killed programs", _remove_temporary),
         ("remove graphs of what is gone", _remove_graphs),
@@ -45,6 +46,12 @@ def _renew(host: Host) -> None:
     from quorate.cluster.keys.renewal import renew_if_due
 
     renew_if_due(host)
+
+
+def _renew_acme(host: Host) -> None:
+    from quorate.acme.renewal import start_if_due
+
+    start_if_due(host)
 
 
 def _clean(host: Host) -> None:

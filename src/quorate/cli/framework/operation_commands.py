@@ -92,7 +92,7 @@ def operation_command(
                 params[key] = new_password()
         for key in entry.files:
             if key in params:
-                params[key] = _content(params[key])
+                params[key] = file_text(params[key])
         result = call(settings, operation, {**_as_given(params, operation), **fixed})
         if (task := task_of(operation, result)) is not None:
             from quorate.cli.framework.taskoutput import follow
@@ -199,7 +199,8 @@ def _offered(operation: Operation, fixed: Set[str]) -> dict[str, Parameter]:
     return parameters
 
 
-def _content(name: str) -> str:
+def file_text(name: str) -> str:
+    """Return the text of a file that the user named. Raises CommandFailed."""
     try:
         data = Path(name).read_bytes()
         # PowerShell's '>' writes UTF-16.

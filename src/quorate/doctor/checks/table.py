@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from quorate.doctor.checks.acme import check_acme
 from quorate.doctor.checks.archives import check_archives
 from quorate.doctor.checks.backup import check_backups
 from quorate.doctor.checks.ceph import CEPH_SECONDS, diagnose
@@ -72,6 +73,7 @@ CHECKS: Final = (
     Check("unused volumes", check_orphans, interval=RARE),
     Check("lost writes", check_lost_writes),
     Check("the realms", check_realms, interval=REGULAR),
+    Check("the ACME certificate", check_acme, interval=REGULAR),
     Check("planned work", check_planned_work, interval=QUICK),
     Check("pending restarts", check_restarts, interval=REGULAR),
     Check("security updates", check_security_updates, timeout=APT_SECONDS + 5, interval=RARE),

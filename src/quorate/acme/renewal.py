@@ -1,0 +1,70 @@
+"""When a node's certificate is renewed, and why the last attempt failed. Contacts no server."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from quorate.acme.domains import read_config
+from quorate.base.durable import write_file
+from quorate.base.process.commands import own_command
+from quorate.base.process.units import in_unit
+from quorate.node.certificate_upload import CERTIFICATE
+from quorate.node.certificates import CertificateError, certificate_info
+from quorate.node.host import Host
+
+UNIT: Final = "pve-acme-renewal"
+_FAILURE: Final = "/var/lib/pve-manager/acme-renewal-error"
+
+
+def is_managed(host: Host) -> bool:
+    """Return whether the node has ACME domains and a certificate to renew. Raises CfsError."""
+    config = read_config(host)
+    general = config.values.get("acme")
+    has_domains = isinstance(general, dict) and bool(general.get("domains"))
+    has_domains |= "acme" in config.other or any(
+        "acmedomain" in key for key in (*config.values, *config.other)
+    )
+    return has_domains and host.cfs.exists(CERTIFICATE.format(host.node))
+
+
+def renewal_time(host: Host) -> int:
+    """Return when a third of the certificate's lifetime remains. An unreadable one is due."""
+    try:
+        info = certificate_info(host.cfs.root / CERTIFICATE.format(host.node))
+    except (FileNotFoundError, CertificateError):
+        return 0
+    begin, end = (int(str(info[key])) for key in ("notbefore", "notafter"))
+    return end - (end - begin) // 3
+
+
+def is_due(host: Host) -> bool:
+    return renewal_time(host) <= host.clock.now()
+
+
+def start_if_due(host: Host) -> None:
+    """Renew in a unit of its own: a DNS plugin may wait longer than the daily job. Raises CommandError."""
+    if is_managed(host) and is_due(host):
+        host.out.line("renewing the ACME certificate")
+        command = [*own_command("commands.pvenode"), "acme", "cert", "renew"]
+        host.run(in_unit(command, f"--unit={UNIT}", "--description=Renew the node's ACME certificate"))
+
+
+def last_failure(host: Host) -> str:
+    with suppress(FileNotFoundError):
+        return _failure_file(host).read_text(errors="replace")
+    return ""
+
+
+def record_failure(host: Host, text: str) -> None:
+    """An empty text clears it. Raises OSError."""
+    if text:
+        _failure_file(host).parent.mkdir(parents=True, exist_ok=True)
+        write_file(_failure_file(host), text.encode(errors="replace"), mode=0o600)
+    else:
+        _failure_file(host).unlink(missing_ok=True)
+
+
+def _failure_file(host: Host) -> Path:
+    return host.settings.at(_FAILURE)
