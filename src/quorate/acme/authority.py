@@ -128,16 +128,15 @@ class Authority:
                 email=",".join(emails), external_account_binding=external, terms_of_service_agreed=agrees
             )
             created = self._client.new_account(request)
-            return created.uri, created.body.to_json()
+            return created.uri, _details(created)
 
     def update(self, emails: Sequence[str] | None) -> Any:
         """Return the account's details, after replacing its contacts if any are given."""
         with self._asking("update the account"):
-            account = self._client.query_registration(self._account)
-            if emails:
-                contact = tuple(f"mailto:{address}" for address in emails)
-                account = self._client.update_registration(account, messages.Registration(contact=contact))
-            return account.body.to_json()
+            if not emails:
+                return _details(self._client.query_registration(self._account))
+            contacts = messages.Registration(contact=tuple(f"mailto:{address}" for address in emails))
+            return _details(self._client.update_registration(self._account, contacts))
 
     def deactivate(self) -> None:
         with self._asking("deactivate the account"):
@@ -206,6 +205,11 @@ class Authority:
             yield
         except (FetchError, errors.Error, requests.RequestException, *_MALFORMED) as err:
             raise AcmeError(f"unable to {what} at {self._url}: {_cause(err)[:500]}") from None
+
+
+def _details(account: messages.RegistrationResource) -> Any:
+    """The library cannot serialize an external account binding that it has parsed."""
+    return account.body.update(external_account_binding=None).to_json()
 
 
 def _cause(err: Exception) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
@@ -40,7 +41,7 @@ def fetch(
     except TimeoutError:
         raise FetchError(f"no complete response within {seconds:g} s") from None
     except aiohttp.ClientConnectorError as err:
-        raise FetchError(str(err)) from None
+        raise FetchError(re.sub(r" ssl:(<.*?>|\w+)", "", str(err))) from None
     except (aiohttp.ClientError, OSError, ValueError) as err:  # their texts may quote the proxy's password
         raise FetchError(type(err).__name__) from None
 

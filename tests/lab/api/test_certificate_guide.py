@@ -137,8 +137,10 @@ def test_daily_job_reports_a_failure_and_renews_without_affecting_members_or_tok
     )
     # As between the installation and the reload: the file is not what the web server shows
     sh(n2, "cp /etc/pve/nodes/n1/pveproxy-ssl.* /etc/pve/local")
-    secret = json.loads(sh(n1, "pveum user token add root@pam t --privsep 0 --output-format json"))["value"]
-    call = f"curl -skf -H 'Authorization: PVEAPIToken=root@pam!t={secret}'"
+    secret = json.loads(sh(n1, "pveum user token add root@pam test --privsep 0 --output-format json"))[
+        "value"
+    ]
+    call = f"curl -skf -H 'Authorization: PVEAPIToken=root@pam!test={secret}'"
     assert "uptime" in sh(n1, f"{call} https://127.0.0.1:8006/api2/json/nodes/n2/status")
     sh(n2, "pvenode acme cert renew --force")
     n3.run(["pvecm", "add", "--token", "-"], input=f"{token}\n", timeout=300)
@@ -153,6 +155,7 @@ def test_accounts_by_prompts_and_with_an_external_account(lab, allow_warnings):
     answers = f"printf '2\\n{BOUND_DIRECTORY}\\ny\\n{kid}\\n%s\\n'"
     assert "unable to register" in sh(n1, f"{answers} {key[:-4]}AAAA | {register}", fails=True)
     sh(n1, f"{answers} {key} | {register}; pvenode acme account update bound --contact b@example.org")
+    sh(n1, "pvenode acme account update bound")
     assert "mailto:b@example.org" in sh(n1, "pvenode acme account info bound --output-format json")
     sh(n1, "pvenode acme account deactivate bound")
     assert json.loads(sh(n1, "pvenode acme account list --output-format json")) == [{"name": "default"}]
