@@ -30,7 +30,8 @@ def test_lvm_and_btrfs(laboratories):
             check_storage(node, storage)
 
 
-def test_rbd(laboratories):
+def test_rbd(laboratories, allow_warnings):
+    allow_warnings("space of storage 'rbd'")  # there is no manager
     with restic_node(laboratories, ceph=True) as node:
         add_rbd(node)
         check_storage(node, "rbd")
