@@ -1,8 +1,10 @@
 """Incremental backups of a running VM on each type of block storage, and restores to it."""
 
+import re
+
 import pytest
 
-from tests.lab.restic.support_restic import Vm, restic_node
+from tests.lab.restic.support_restic import Vm, restic_node, volid_in
 from tests.lab.storage.support_vm_life import add_local_storages, add_rbd, add_zfs
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
@@ -14,9 +16,12 @@ def check_storage(node, storage):
     vm.write_noise(0, 10)
     vm.request("write -P 1 20M 4M")
     vm.back_up("full")
-    vm.request("write -P 3 5M 512", "write -z -u 20M 4M")
-    volid = vm.back_up("incremental, reading 8.0 MiB")
-    vm.sh(f"qm stop $id; qmrestore {volid} 998 --storage {storage}; qm start 998")
+    vm.request("write -P 3 5M 512", "write -z -u 20M 4M", "write -P 4 41M 4k")
+    log = vm.sh("vzdump $id --storage repo")
+    assert re.search(r"virtio0: incremental, reading (8|12)\.0 MiB", log), (
+        log
+    )  # not all storages report zeros
+    vm.sh(f"qm stop $id; qmrestore {volid_in(log)} 998 --storage {storage}; qm start 998")
     disk = "$(pvesm path $(qm config 998 | grep -oP 'virtio0: \\K[^,]*'))"
     assert "identical" in vm.sh(
         f'qemu-img compare -U -f raw -F raw "{disk}" $model; qm stop 998; qm destroy 998'
