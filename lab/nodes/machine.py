@@ -30,7 +30,14 @@ from lab.nodes.processes import kill_cgroup, make_cgroup
 from lab.packages import ensure_packages
 from lab.record import node_number
 from lab.roots.base import ensure_base
-from lab.roots.images import BOOT_PACKAGES, STORAGE_PACKAGES, ZFS_PACKAGES, ensure_ceph_root, ensure_image
+from lab.roots.images import (
+    BOOT_PACKAGES,
+    STORAGE_PACKAGES,
+    ZFS_PACKAGES,
+    ensure_ceph_root,
+    ensure_image,
+    is_extended,
+)
 from lab.roots.layer import ROOT, binds
 from lab.roots.releases import suite_of
 from lab.waiting import wait_for
@@ -93,7 +100,10 @@ class MachineBackend(Backend):
     def install(self) -> None:
         ensure_packages(["e2fsprogs", "kmod"])
         base = ensure_base(suite_of(self.root))
-        packages = [*BOOT_PACKAGES, *(STORAGE_PACKAGES if self.root == base else [])]
+        packages = [
+            *BOOT_PACKAGES,
+            *(STORAGE_PACKAGES if self.root == base or is_extended(self.root) else []),
+        ]
         packages += ZFS_PACKAGES if self.hardware.zfs else []
         root = ensure_ceph_root(self.root) if self.hardware.ceph else self.root
         (self.dir / "kernel").symlink_to(self.ensure_kernel())

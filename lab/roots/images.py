@@ -23,6 +23,7 @@ ZFS_PACKAGES = words("zfsutils-linux")
 ROOT_DISK_GIB = 16
 """Sparse; enough for a few real guests."""
 BUILD_MIB = 1500
+_EXTENDED = "extended"
 
 UNMASKED = words(
     "systemd-udevd.service systemd-udev-trigger.service systemd-modules-load.service systemd-sysctl.service",
@@ -83,7 +84,12 @@ def ensure_ceph_root(root: Path) -> Path:
 
 def ensure_root_with(root: Path, packages: Sequence[str]) -> Path:
     """Return a copy of the cached Debian root ``root`` with these packages. Raises LabError."""
-    return _ensure_built("extended", "the nodes' root with more packages", BUILD_ROOT, root, packages, "root")
+    return _ensure_built(_EXTENDED, "the nodes' root with more packages", BUILD_ROOT, root, packages, "root")
+
+
+def is_extended(root: Path) -> bool:
+    """Return whether `ensure_root_with` has built it."""
+    return root.parent.name.startswith(f"{_EXTENDED}-")
 
 
 def _ensure_built(kind: str, what: str, script: str, root: Path, packages: Sequence[str], name: str) -> Path:
