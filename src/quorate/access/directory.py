@@ -8,6 +8,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from functools import lru_cache
 
 from quorate.access import permissions
@@ -15,7 +16,7 @@ from quorate.access.domains import Realm, parse_domains
 from quorate.access.keys import CachedFile, TicketKeys
 from quorate.access.permissions import AccountError
 from quorate.access.secrets import parse_token_secrets, token_matches
-from quorate.access.tickets import TicketError
+from quorate.access.tickets import DELETIONS, TicketError, issue_time, parse_deletions
 from quorate.access.users import UserConfig, parse_user_config, split_token
 from quorate.base.errors import QuorateError, raising
 from quorate.base.settings import Settings
@@ -37,6 +38,8 @@ class Directory:
         self.keys = TicketKeys(settings, clock)
         self._no_users = parse_user_config("")[0]
         self._users = CachedFile(settings.mountpoint / "user.cfg", self._parse_users)
+        self._deletions_file = settings.mountpoint / DELETIONS
+        self._deletions: dict[str, int] = {}
         self._domains = CachedFile(settings.mountpoint / "domains.cfg", _parse_domains)
         self._tokens = CachedFile(settings.mountpoint / "priv/token.cfg", _parse_tokens)
         self.logs_warnings = False
@@ -73,6 +76,8 @@ class Directory:
         with raising(AuthenticationError, TicketError):
             user = self.keys.verify_login_ticket(ticket)
         self.check_account(user)
+        if issue_time(ticket) < self._deletions.get(user, 0):
+            raise AuthenticationError(f"the ticket is that of an earlier user '{user}', who was deleted")
         return user
 
     def user_of_token(self, credential: str) -> str:
@@ -95,6 +100,8 @@ class Directory:
 
     def _parse_users(self, data: bytes) -> UserConfig:
         config, warnings = parse_user_config(decode(data))
+        with suppress(FileNotFoundError):
+            self._deletions = parse_deletions(self._deletions_file.read_bytes(), self._clock())
         if self.logs_warnings:
             for text in warnings:
                 if text not in self._logged:

@@ -6,7 +6,9 @@ the other files.
 
 from __future__ import annotations
 
+import json
 import re
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
@@ -14,6 +16,7 @@ from typing import Final
 from quorate.access.crypt import hash_password
 from quorate.access.domains import Realm, change_domains_text, parse_domains
 from quorate.access.secrets import change_shadow, change_token_secrets
+from quorate.access.tickets import DELETIONS, parse_deletions
 from quorate.access.user_file import change_text
 from quorate.access.users import UserConfig, parse_user_config
 from quorate.base.errors import QuorateError
@@ -45,9 +48,14 @@ def change_users(settings: Settings, *, write: bool = True) -> Iterator[tuple[Us
     with cfs.lock(file_lock_id(USERS)) as held:
         text = _text(cfs, USERS)
         config = parse_user_config(text)[0]
+        before = {*config.users}
         yield config, held
         held.remaining()
         if write:
+            if deleted := before - config.users.keys():  # first: readers load it when user.cfg changes
+                now = int(time.time())
+                earlier = parse_deletions(encode(_text(cfs, DELETIONS)), now)
+                cfs.write(DELETIONS, json.dumps(earlier | dict.fromkeys(sorted(deleted), now)).encode())
             cfs.write(USERS, encode(change_text(text, config)))
 
 

@@ -9,6 +9,7 @@ import base64
 import binascii
 import hashlib
 import hmac
+import json
 import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 from urllib.parse import unquote
@@ -23,6 +24,8 @@ CONSOLE_PREFIXES: Final = ("PVEVNC", "PVETUNNEL")
 LIFETIME: Final = 7200
 GRACE: Final = 300
 KEY_LIFETIME: Final = 86400
+DELETIONS: Final = "deleted-users.json"
+"""When users were deleted, so that their tickets do not pass to a new user of the same name."""
 MAX_TICKET: Final = 32 * 1024
 """Maximum accepted length. A ticket has about 400 characters; a challenge adds the IDs of up to 16 keys."""
 
@@ -84,6 +87,20 @@ def verify(
     if not window.minimum < age < window.maximum:
         raise TicketError(f"age {age} s outside of {window.minimum} to {window.maximum} s")
     return unquote(parts[1] or "")
+
+
+def issue_time(ticket: str) -> int:
+    """Return the time in a ticket that has been verified."""
+    return int(ticket.rpartition("::")[0][-8:], 16)
+
+
+def parse_deletions(data: bytes, now: float) -> dict[str, int]:
+    """Parse `DELETIONS`, without entries that no valid ticket can precede. Damage counts as empty."""
+    try:
+        found = {user: int(time) for user, time in json.loads(data).items()}
+    except (ValueError, TypeError, AttributeError, OverflowError):
+        return {}
+    return {user: time for user, time in found.items() if -GRACE < now - time < LIFETIME + GRACE}
 
 
 def current_key_window(key_age: int, *, quorate: bool) -> AgeWindow:
