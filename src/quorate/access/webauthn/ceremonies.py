@@ -70,6 +70,9 @@ def verify_login(
     """Return the key of the credential that has signed, and its entry's new values. Raises WebAuthnError."""
     with _refusing():
         parsed = AuthenticationResponse.from_dict(_parsed(response))
+        if not challenge.party.accepts(origin := parsed.response.client_data.origin):
+            party = challenge.party
+            raise WebAuthnError(f"the page is at {origin[:200]!r}, not at {party.origin!r} within {party.id}")
         signer = _server(challenge.party).authenticate_complete(
             _state(challenge.text), _attested(credentials.values()), parsed
         )

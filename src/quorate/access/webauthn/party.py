@@ -36,7 +36,12 @@ class RelyingParty:
         domain = str(setting["id"]).strip().lower()
         if is_ip(domain) or {*domain} & {*":/ "}:
             raise WebAuthnError(f"the id '{domain}' of the option 'webauthn' must be a domain name alone")
-        origin = str(setting.get("origin") or (request_host and f"https://{request_host}")).strip()
+        origin = str(setting.get("origin", "")).strip()
+        if origin and not (_split(origin)[0] == "https" and _is_within(_split(origin)[1], domain)):
+            raise WebAuthnError(
+                f"the origin '{origin}' of the option 'webauthn' must be like https://NAME.{domain}:8006"
+            )
+        origin = origin or (request_host and f"https://{request_host}")
         return cls(str(setting.get("rp") or domain), domain, origin, bool(setting.get("allow-subdomains", 1)))
 
     def require_usable_origin(self) -> None:

@@ -8,6 +8,7 @@ from urllib.parse import unquote
 import pytest
 
 from quorate.access import factor_store
+from quorate.access.keys import TicketKeys
 from quorate.access.second_factor import SecondFactorError
 from quorate.access.webauthn import ceremonies
 from quorate.access.webauthn.challenges import KeyChallenge
@@ -17,6 +18,7 @@ from quorate.cfs.client import Cfs
 from quorate.doctor.checks.realms import check_realms
 from quorate.node.host import Host
 from quorate.schema import ApiError
+from quorate.tasks.caller_warnings import collecting
 from tests.support.security_key import BACKED_UP, PRESENT, SecurityKey, b64
 from tests.unit.api.access_world import PASSWORD, AccessWorld
 
@@ -185,6 +187,35 @@ def test_without_the_setting_the_password_is_not_enough_and_health_says_so(world
     with pytest.raises(ApiError, match="authentication failure"):
         world.call(LOGIN, username=BOB, password=PASSWORD)
     assert [trouble.kind.name for trouble in check_realms(host)] == ["SECOND_FACTORS_UNUSABLE"]
+
+
+@pytest.mark.parametrize(
+    ("setting", "causes"),
+    [
+        ("rp=Other,id=example.org", []),
+        ("rp=C,id=exmaple.org", ["no longer work"]),
+        ("rp=C,id=example.org,origin=n1.example.org", ["must be like https://", "no longer work"]),
+        ("rp=C,id=example.org,origin=https://example.com", ["must be like https://", "no longer work"]),
+    ],
+)
+def test_setting_that_breaks_the_keys_is_warned_about(world, setting, causes):
+    register(world)
+    with collecting() as warnings:
+        world.call("PUT /cluster/options", webauthn=setting)
+    assert all(cause in text for cause, text in zip(causes, warnings, strict=True))
+    assert len(check_realms(Host(settings=world.settings, node="n1"))) == (len(causes) == 2)
+
+
+def test_deleted_users_ticket_does_not_pass_to_a_new_user_with_a_key(world):
+    old = TicketKeys(world.settings, lambda: time.time() - 2).login_ticket(BOB)
+    assert world.call(LOGIN, username=BOB, password=old)["ticket"]
+    world.call("DELETE /access/users/{userid}", userid=BOB)
+    world.call("POST /access/users", userid=BOB, password=PASSWORD)
+    world.call("DELETE /access/users/{userid}", userid="alice@pve")
+    key = register(world)
+    with pytest.raises(ApiError, match="authentication failure"):
+        world.call(LOGIN, username=BOB, password=old)
+    assert logs_in(world, key)
 
 
 def test_party_follows_the_requests_host_only_within_its_domain():

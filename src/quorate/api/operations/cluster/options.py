@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Mapping
+from contextlib import suppress
 from functools import lru_cache
 from typing import Any, Final
 
@@ -30,6 +31,7 @@ from quorate.schema import (
     String,
 )
 from quorate.schema.formats import split_list
+from quorate.tasks.caller_warnings import warn_caller
 
 _log = logging.getLogger(__name__)
 
@@ -135,6 +137,25 @@ def _set(ctx: Context, delete: list[str] | None = None, **params: object) -> Non
         content = encode(change(text, given, delete or ()))
         lock.remaining()
         cfs.write(FILE, content)
+    if "webauthn" in (*given, *(delete or ())):
+        _warn_about_keys(ctx, text, decode(content, errors="surrogateescape"), is_set="webauthn" in given)
+
+
+def _warn_about_keys(ctx: Context, before: str, after: str, *, is_set: bool) -> None:
+    from quorate.access.factor_store import read_factors
+    from quorate.access.factors import FactorError
+    from quorate.access.webauthn.party import RelyingParty, WebAuthnError
+
+    domain = ""
+    try:
+        domain = RelyingParty.of(after).id
+    except WebAuthnError as err:
+        if is_set:
+            warn_caller(f"no security key can be used: {err}")
+    with suppress(WebAuthnError, FactorError):
+        factors, earlier = read_factors(ctx.settings), RelyingParty.of(before).id
+        if earlier != domain and any(factors.credentials(user) for user in factors.users()):
+            warn_caller(f"the security keys that were registered for the id '{earlier}' no longer work")
 
 
 def _result_of(key: str, declared: Parameter) -> Parameter:
