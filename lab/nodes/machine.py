@@ -100,10 +100,8 @@ class MachineBackend(Backend):
     def install(self) -> None:
         ensure_packages(["e2fsprogs", "kmod"])
         base = ensure_base(suite_of(self.root))
-        packages = [
-            *BOOT_PACKAGES,
-            *(STORAGE_PACKAGES if self.root == base or is_extended(self.root) else []),
-        ]
+        packages = [*BOOT_PACKAGES]
+        packages += STORAGE_PACKAGES if self.root == base or is_extended(self.root) else []
         packages += ZFS_PACKAGES if self.hardware.zfs else []
         root = ensure_ceph_root(self.root) if self.hardware.ceph else self.root
         (self.dir / "kernel").symlink_to(self.ensure_kernel())

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from quorate.acme.accounts import Account, add_account, retire_account, store_details
 from quorate.acme.authority import Authority, new_key
-from quorate.acme.domains import account_name, read_config
+from quorate.acme.domains import account_name, plugins_named, read_configs
 from quorate.acme.files import AcmeError, read_proxy
 from quorate.node.host import Host
 from quorate.tasks import warn
@@ -52,7 +52,6 @@ def deactivate(host: Host, account: Account, *, force: bool) -> None:
             raise AcmeError(f"{err}; 'force' removes the account from this cluster anyway") from err
         warn(str(err))
     print(f"removed ACME account '{account.name}'; its key is in '{retire_account(host.cfs, account)}'")
-    for node in sorted(path.name for path in host.cfs.root.glob("nodes/*")):
-        config = read_config(host, node)
-        if account_name(config) == account.name and any(key.startswith("acme") for key in config.values):
+    for node, config in read_configs(host).items():
+        if account_name(config) == account.name and plugins_named(config):
             warn(f"node '{node}' cannot renew its certificate until it has another account")

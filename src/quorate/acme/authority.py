@@ -28,6 +28,7 @@ REQUEST_SECONDS: Final = 20
 VALIDATION_SECONDS: Final = 180
 ISSUANCE_SECONDS: Final = 600
 KEY_BITS: Final = 3072
+_REGISTER_AGAIN: Final = ": run 'pvenode acme account deactivate NAME --force', and register it again"
 _NONCE_ATTEMPTS: Final = 5
 _MALFORMED: Final = (JoseError, ValueError, LookupError, TypeError, AttributeError)
 
@@ -219,7 +220,8 @@ def _cause(err: Exception) -> str:
     if isinstance(err, errors.IssuanceError):
         return _cause(err.error)
     if isinstance(err, messages.Error):
-        return " ".join(f"{err.detail or err.description} ({err.code or err.typ})".split())
+        advice = _REGISTER_AGAIN * (err.code == "accountDoesNotExist")
+        return " ".join(f"{err.detail or err.description} ({err.code or err.typ}){advice}".split())
     if isinstance(err, errors.TimeoutError):
         return "it is still undecided; try again later"
     return str(err) if isinstance(err, FetchError) else "its response is not that of an ACME server"

@@ -44,7 +44,7 @@ def installed_hooks(settings: Settings) -> dict[str, Path]:
 def require_hook(settings: Settings, api: str) -> None:
     hooks = installed_hooks(settings)
     if not hooks:
-        raise AcmeError("DNS plugins need the package 'acme.sh' on this node")
+        raise AcmeError("DNS plugins need the hooks of acme.sh on this node: run 'apt install acme.sh'")
     if api not in hooks:
         raise AcmeError(
             f"acme.sh has no DNS hook '{api}': 'pvesh get /cluster/acme/challenge-schema' lists them"
@@ -64,7 +64,9 @@ def publishing(settings: Settings, plugin: Plugin, name: str, value: str, proxy:
     """Keep the record during the block. It is also removed after a failed attempt to add it."""
     api, variables, nobody = plugin.values.get("api", ""), plugin.variables(), pwd.getpwnam("nobody")
     require_hook(settings, api)
-    secrets = [text for text in (*variables.values(), proxy) if len(text) >= MIN_SECRET]
+    secrets = [
+        text for text in (*variables.values(), proxy) if len(text) >= MIN_SECRET and not _is_file(text)
+    ]
     with tempfile.TemporaryDirectory(prefix="pve-acme-") as home:  # hooks keep a record's ID there
         os.chown(home, nobody.pw_uid, nobody.pw_gid)
         environment = {"http_proxy": proxy, "https_proxy": proxy} if proxy else {}
@@ -73,7 +75,8 @@ def publishing(settings: Settings, plugin: Plugin, name: str, value: str, proxy:
         def call(action: str) -> None:
             arguments = [str(settings.at(HOME)), api, action, name, value]
             if problem := _run(arguments, environment, nobody, secrets):
-                raise AcmeError(f"the DNS hook '{api}' of plugin '{plugin.id}' {problem} ({action} {name})")
+                hook = f"the DNS hook '{api}' of plugin '{plugin.id}'"
+                raise AcmeError(f"{hook} {problem} ({action} {name}, as the user nobody)")
 
         try:
             call("add")
@@ -83,6 +86,11 @@ def publishing(settings: Settings, plugin: Plugin, name: str, value: str, proxy:
                 call("rm")
             except AcmeError as err:
                 warn(f"{err}: remove the TXT record if it exists")
+
+
+def _is_file(text: str) -> bool:
+    """The path of a key file is no secret, and the hook's complaints need it."""
+    return text.startswith("/") and os.path.isfile(text)  # noqa: PTH113 - Path raises for a long name
 
 
 def _run(

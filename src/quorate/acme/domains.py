@@ -56,6 +56,18 @@ def account_name(config: NodeConfig) -> str:
     return _setting(config, "acme").get("account", DEFAULT_ACCOUNT)
 
 
+def plugins_named(config: NodeConfig) -> set[str]:
+    """Unlike `domains_of`, this accepts faulty settings."""
+    keys = (key for key in config.values if key.startswith("acmedomain"))
+    named = {_setting(config, key).get("plugin", STANDALONE) for key in keys}
+    return named | {STANDALONE} if _setting(config, "acme").get("domains") else named
+
+
+def read_configs(host: Host) -> dict[str, NodeConfig]:
+    """Return those of all nodes, by name."""
+    return {path.name: read_config(host, path.name) for path in sorted(host.cfs.root.glob("nodes/*"))}
+
+
 def read_config(host: Host, node: str = "") -> NodeConfig:
     return node_config.parse(read_text(host.cfs, node_config.path_of(node or host.node)))[0]
 
@@ -74,7 +86,7 @@ def read_request(host: Host) -> Request:
 def _check_plugin(host: Host, domain: Domain, plugin: Plugin | None) -> None:
     subject = f"ACME plugin '{domain.plugin}' of the domain '{domain.name}'"
     if plugin is None or plugin.type not in (DNS, STANDALONE):
-        raise AcmeError(f"{subject} does not exist")
+        raise AcmeError(f"{subject} does not exist: add it with 'pvenode acme plugin add'")
     if plugin.is_disabled or not plugin.is_for(host.node):
         raise AcmeError(f"{subject} is disabled, or restricted to other nodes")
     if plugin.type == DNS:

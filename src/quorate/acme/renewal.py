@@ -6,7 +6,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from quorate.acme.domains import read_config
+from quorate.acme.domains import plugins_named, read_config
 from quorate.base.durable import write_file
 from quorate.base.process.commands import own_command
 from quorate.base.process.units import in_unit
@@ -21,11 +21,7 @@ _FAILURE: Final = "/var/lib/pve-manager/acme-renewal-error"
 def is_managed(host: Host) -> bool:
     """Return whether the node has ACME domains and a certificate to renew. Raises CfsError."""
     config = read_config(host)
-    general = config.values.get("acme")
-    has_domains = isinstance(general, dict) and bool(general.get("domains"))
-    has_domains |= "acme" in config.other or any(
-        "acmedomain" in key for key in (*config.values, *config.other)
-    )
+    has_domains = bool(plugins_named(config)) or any(key.startswith("acme") for key in config.other)
     return has_domains and host.cfs.exists(CERTIFICATE.format(host.node))
 
 
@@ -46,9 +42,10 @@ def is_due(host: Host) -> bool:
 def start_if_due(host: Host) -> None:
     """Renew in a unit of its own: a DNS plugin may wait longer than the daily job. Raises CommandError."""
     if is_managed(host) and is_due(host):
-        host.out.line("renewing the ACME certificate")
+        host.out.line(f"renewing the ACME certificate: see 'journalctl -u {UNIT}'")
         command = [*own_command("commands.pvenode"), "acme", "cert", "renew"]
-        host.run(in_unit(command, f"--unit={UNIT}", "--description=Renew the node's ACME certificate"))
+        if host.run(["systemctl", "is-active", "--quiet", UNIT], check=False).status:
+            host.run(in_unit(command, f"--unit={UNIT}", "--description=Renew the node's ACME certificate"))
 
 
 def last_failure(host: Host) -> str:

@@ -40,6 +40,10 @@ def fetch(
         return asyncio.run(_fetch(method, url, headers, body, proxy, seconds))
     except TimeoutError:
         raise FetchError(f"no complete response within {seconds:g} s") from None
+    except aiohttp.ClientConnectorCertificateError as err:
+        cause = getattr(err.certificate_error, "verify_message", "").rstrip(".")
+        advice = "a private CA belongs in /usr/local/share/ca-certificates; then run update-ca-certificates"
+        raise FetchError(f"certificate verify failed for {err.host} ({cause}): {advice}") from None
     except aiohttp.ClientConnectorError as err:
         raise FetchError(re.sub(r" ssl:(<.*?>|\w+)", "", str(err))) from None
     except (aiohttp.ClientError, OSError, ValueError) as err:  # their texts may quote the proxy's password

@@ -188,7 +188,7 @@ class Kind(Enum):
     CERTIFICATE_ENDS = (
         _WARNING,
         "a certificate has expired or expires soon",
-        "Browsers and other nodes refuse it then.",
+        "Browsers and API clients refuse it then.",
     )
     CERTIFICATE_NOT_RENEWED = (
         _WARNING,

@@ -16,7 +16,13 @@ def check_acme(host: Host) -> list[Trouble]:
     try:
         read_request(host)
     except AcmeError as err:
-        return [Trouble(Kind.CERTIFICATE_NOT_RENEWED, str(err), ("pvenode config get",))]
+        return [
+            Trouble(
+                Kind.CERTIFICATE_NOT_RENEWED,
+                str(err),
+                ("pvenode config get", "pvenode acme cert renew --force  # once corrected"),
+            )
+        ]
     if renewal.is_due(host) and (failure := renewal.last_failure(host)):
         return [Trouble(Kind.CERTIFICATE_NOT_RENEWED, failure, ("pvenode acme cert renew",))]
     return []

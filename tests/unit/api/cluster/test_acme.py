@@ -15,10 +15,12 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from quorate.acme import renewal
 from quorate.acme.files import AcmeError
 from quorate.acme.plugins import parse_variables
+from quorate.base.process.commands import Result
 from quorate.doctor.checks.acme import check_acme
 from quorate.node.files import CHANGED
 from quorate.node.host import Host
 from quorate.schema import ApiError
+from quorate.tasks.caller_warnings import collecting
 from tests.unit.api.access_world import AccessWorld
 
 PLUGINS = "standalone: standalone\n\ndns: cf\n\tapi cf\n\tdata Q0ZfVG9rZW49Pz8_Pg\n\tnewer 1\n\n"
@@ -112,6 +114,18 @@ def test_unusable_plugin_is_refused(world, values, cause):
     assert world.text("priv/acme/plugins.cfg") == PLUGINS
 
 
+def test_plugin_that_a_node_needs_and_lacks_is_warned_about(world):
+    with collecting() as warnings:
+        world.call("PUT /nodes/{node}/config", node="n1", acmedomain0="a.example.org,plugin=cf")
+        world.call("PUT /cluster/acme/plugins/{id}", id="cf", nodes="n1")
+        assert warnings == []
+        world.call("PUT /cluster/acme/plugins/{id}", id="cf", nodes="n2")
+        world.call("DELETE /cluster/acme/plugins/{id}", id="cf")
+        world.call("PUT /nodes/{node}/config", node="n1", acmedomain0="a.example.org,plugin=fc")
+    assert ["node 'n1' needs" in text for text in warnings] == [True, True, False]
+    assert "'fc' does not exist" in warnings[2]
+
+
 def test_variables_are_read_as_people_type_them():
     text = "# comment\r\nexport A=\"x y\" # note\r\n\r\n B = '$(id)' \nC=a=b#c  # note\nD="
     assert parse_variables(text) == {"A": "x y", "B": "$(id)", "C": "a=b#c", "D": ""}
@@ -143,12 +157,19 @@ def test_certificate_that_cannot_be_renewed_is_reported_at_once(world, config, c
 )
 def test_daily_job_renews_in_the_last_third_and_only_with_domains(world, days, left, is_due):
     started = []
-    host = Host(settings=world.settings, node="n1", run=started.append)
+
+    def run(argv, **_):
+        if argv[0] == "systemd-run":
+            started.append(argv)
+        return Result(0 if started else 3)
+
+    host = Host(settings=world.settings, node="n1", run=run)
     install(world, left, days)
     renewal.start_if_due(host)
     assert started == []
     (world.mount / "nodes/n1/config").write_text("acmedomain0: a.example.org\n")
-    renewal.start_if_due(host)
+    for _ in range(2):  # the second finds the unit active
+        renewal.start_if_due(host)
     assert [command[-3:] for command in started] == [["acme", "cert", "renew"]] * is_due
     renewal.record_failure(host, "rate limit")
     assert [each.evidence for each in check_acme(host)] == ["rate limit"] * is_due

@@ -7,11 +7,13 @@ from contextlib import AbstractContextManager, suppress
 from typing import Any, Final
 
 from quorate.acme import dns_hooks, plugins
+from quorate.acme.domains import plugins_named, read_configs
 from quorate.acme.files import AcmeError
 from quorate.acme.plugins import DELAY, DNS, STANDALONE, Plugin
 from quorate.base.errors import raising
 from quorate.cfs.client import Cfs
 from quorate.cfs.log import record
+from quorate.node.host import Host
 from quorate.schema import (
     ALL,
     VERIFICATION_FAILED,
@@ -27,6 +29,7 @@ from quorate.schema import (
     Parameters,
     String,
 )
+from quorate.tasks.caller_warnings import warn_caller
 
 
 def _describe(plugin: Plugin, digest: str) -> dict[str, Any]:
@@ -107,6 +110,7 @@ def _update(
             else:
                 values.pop(key, None)
     record(ctx.settings, f"changed ACME plugin '{id}'", user=ctx.user)
+    _warn_about_nodes(ctx, id)
 
 
 def _delete(ctx: Context, id: str) -> None:  # noqa: A002
@@ -116,6 +120,15 @@ def _delete(ctx: Context, id: str) -> None:  # noqa: A002
         _find(plugins.plugins_in(file), id)
         file.remove(id)
     record(ctx.settings, f"deleted ACME plugin '{id}'", user=ctx.user)
+    _warn_about_nodes(ctx, id)
+
+
+def _warn_about_nodes(ctx: Context, name: str) -> None:
+    host = Host(settings=ctx.settings, node=ctx.node)
+    plugin = plugins.read_plugins(host.cfs)[0].get(name)
+    for node, config in read_configs(host).items():
+        if name in plugins_named(config) and (not plugin or plugin.is_disabled or not plugin.is_for(node)):
+            warn_caller(f"node '{node}' needs the plugin '{name}', and cannot renew its certificate now")
 
 
 def _hooks(ctx: Context) -> list[dict[str, Any]]:

@@ -22,6 +22,7 @@ from quorate.schema import (
     PropertyString,
     String,
 )
+from quorate.tasks.caller_warnings import warn_caller
 
 _log = logging.getLogger(__name__)
 
@@ -52,6 +53,12 @@ def _set(
         lock.remaining()
         cfs.write(path, encode(changed))
     record(ctx.settings, f"changed the settings of node '{ctx.node}'", user=ctx.user)
+    if any(key.startswith("acmedomain") for key in given):
+        from quorate.acme.domains import plugins_named
+        from quorate.acme.plugins import read_plugins
+
+        for name in sorted(plugins_named(parse(changed)[0]) - read_plugins(cfs)[0].keys()):
+            warn_caller(f"ACME plugin '{name}' does not exist: add it with 'pvenode acme plugin add'")
 
 
 def _read(ctx: Context) -> bytes:
