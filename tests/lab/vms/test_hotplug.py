@@ -49,7 +49,8 @@ def nodes(laboratories, tmp_path_factory):
         yield lab.nodes
 
 
-def test_plugged_vm_migrates_and_its_config_follows_late_and_killed_changes(nodes):
+def test_plugged_vm_migrates_and_its_config_follows_late_and_killed_changes(nodes, allow_warnings):
+    allow_warnings("'qm reconcile 100' failed: trying again")  # it can meet the migration's lock
     n1, n2 = nodes
     machine = "--kvm 0 --vga none --numa 1 --memory 1024 --cores 2 --vcpus 1 --scsihw virtio-scsi-single"
     machine += " --args='-boot reboot-timeout=-1'"  # a reset after a failed boot would release the disk
