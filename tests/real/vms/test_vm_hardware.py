@@ -194,6 +194,7 @@ def test_disk_on_a_storage_without_images_is_refused(host, monkeypatch):
 
 
 @pytest.mark.parametrize("count", [6, pytest.param(150, marks=pytest.mark.long)])
+@pytest.mark.timeout(900)
 def test_qemu_accepts_random_configs_and_their_saved_states(host, bridge, count):
     rng = random.Random(seed_of_run(count))
     for number in range(count):
