@@ -85,6 +85,9 @@ SELDOM_VALID: Final = {
     "POST /nodes/{node}/lxc/{vmid}/clone": {"newid": "987"},
     "POST /nodes/{node}/aplinfo": {"storage": "local", "template": "none.tar.zst"},
     "POST /nodes/{node}/vzdump": {"vmid": "100", "storage": "local"},
+    "POST /nodes/{node}/vzdump/restore-test": {
+        "volume": "local:backup/vzdump-qemu-100-2020_01_01-00_00_00.vma"
+    },
     "POST /nodes/{node}/lost-writes": {"volume": "local:100/vm-100-lost-7-disk-0.raw"},
 }
 """Valid bodies for operations whose generated ones rarely get as far as the permission check."""

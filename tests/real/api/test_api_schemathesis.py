@@ -134,7 +134,8 @@ def _everything(host: WorldHost, begun: float, chosen: set[str]) -> None:
     run = Run(host)
     ticket = TicketKeys(host.settings).console_ticket("admin@pve", f"/nodes/{NODE}")
     changes = right_calls(ADMIN_PASSWORD, ticket, host.running)
-    for name, places, parameters in changes:
+    # That ticket lasts 40 seconds, which the other calls can take on a busy machine
+    for name, places, parameters in sorted(changes, key=lambda call: call[0] != "POST /access/vncticket"):
         run.right(name, places, parameters)
     called = {name for name, _, _ in changes}
     for name in _names(all_operations()):

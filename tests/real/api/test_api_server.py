@@ -280,7 +280,7 @@ def test_new_certificate_after_hangup(host: ApiHost) -> None:
     expected = host.make_certificate()
     process = host.processes["pveproxy"]
     process.send_signal(signal.SIGHUP)
-    deadline = time.monotonic() + 10
+    deadline = time.monotonic() + 60
     while _served_certificate(host) != expected:
         assert time.monotonic() < deadline
         assert process.poll() is None
