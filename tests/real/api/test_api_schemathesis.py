@@ -127,7 +127,7 @@ def test_every_operation_with_generated_values(host: WorldHost, limit: int | Non
     begun = time.monotonic()
     # Sorted by checksum: a sample from all areas, which a new operation changes by one at most
     chosen = sorted(_names(all_operations()), key=lambda name: crc32(name.encode()))[:limit]
-    host.within(lambda: _everything(host, begun, set(chosen)))
+    host.within(lambda: _everything(host, begun, set(chosen) - set(OUTSIDE)))
 
 
 def _everything(host: WorldHost, begun: float, chosen: set[str]) -> None:
@@ -225,7 +225,7 @@ def _generated(run: Run, chosen: set[str]) -> tuple[list[str], list[str]]:
         operation = found.ok()
         method = operation.method.upper()
         name = f"{method} {operation.path}"
-        if name not in chosen or name in OUTSIDE or (method != "GET" and SLOW.fullmatch(operation.path)):
+        if name not in chosen or (method != "GET" and SLOW.fullmatch(operation.path)):
             left_out.append(name)
             continue
         who = run.sessions["admin"]
