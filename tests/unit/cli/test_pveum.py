@@ -12,6 +12,7 @@ import pytest
 
 from quorate.api.operations.access.index import OPERATIONS
 from quorate.base.settings import Settings
+from quorate.cli.commands.pvesh import main as pvesh
 from quorate.cli.commands.pveum import ALIASES, COMMANDS, build_tree, main
 from tests.lab.guide import matches
 from tests.unit.api.access_world import PASSWORD, AccessWorld
@@ -173,8 +174,7 @@ def test_the_guide(
             shown = "".join(f"{found}\n" for found in text.splitlines() if words[1] in found)
             assert expected or not shown, f"access.md:{number}"
         else:
-            assert words[0] == "pveum", line
-            status = main(words[1:], world.settings)
+            status = {"pveum": main, "pvesh": pvesh.main}[words[0]](words[1:], world.settings)
             output = capsys.readouterr()
             assert status == 0, f"access.md:{number}: {output.err}"
             # A terminal shows the questions, and tables have a frame.

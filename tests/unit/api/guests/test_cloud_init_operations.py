@@ -197,7 +197,7 @@ def test_stored_private_key_is_reported_at_start_and_by_the_doctor(api, keys, ca
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_key_file_saved_on_windows_is_read(tmp_path, encoding):
     (tmp_path / "key.pub").write_bytes(f"{PUBLIC_KEY} jürgen\r\n".encode(encoding))
-    assert operation_commands._content(str(tmp_path / "key.pub")) == f"{PUBLIC_KEY} jürgen\n"
+    assert operation_commands.file_text(str(tmp_path / "key.pub")) == f"{PUBLIC_KEY} jürgen\n"
 
 
 def test_unsupported_format_is_refused_when_set(api):

@@ -72,7 +72,7 @@ def test_index_lists_every_part(api: Api) -> None:
     names = [entry["name"] for entry in api("GET", "/nodes/n1")]
     assert names == sorted(names)
     assert {"network", "services", "status", "syslog", "tasks", "time", "rrddata", "corosync"} <= set(names)
-    assert api("GET", "/nodes/n1/certificates") == [{"name": "custom"}, {"name": "info"}]
+    assert api("GET", "/nodes/n1/certificates") == [{"name": "acme"}, {"name": "custom"}, {"name": "info"}]
     assert api("GET", "/nodes/n1/corosync") == [{"name": "links"}, {"name": "qdevice"}]
     assert api("GET", "/nodes/n1/tasks/UPID") == [{"name": "log"}, {"name": "status"}]
     assert {"name": "resources"} in api("GET", "/cluster")
