@@ -178,7 +178,8 @@ def _listens(node: Node) -> bool:
     return node.run(["test", "-S", "/run/pvedaemon/api.sock"], check=False).returncode == 0
 
 
-def test_two_nodes_renew_the_key_of_the_tickets_at_the_same_time(lab: Lab) -> None:
+def test_two_nodes_renew_the_key_of_the_tickets_at_the_same_time(lab: Lab, allow_warnings) -> None:
+    allow_warnings("unable to connect to pvedaemon")  # the health check calls while it is stopped
     n1, n2, n3 = lab.nodes
     tickets: list[str] = []
 
