@@ -16,7 +16,8 @@ def sh(laboratories):
         yield lambda script: node.run(["sh", "-ec", script], timeout=120).stdout.strip()
 
 
-def test_command_runs_in_the_callers_unit_and_survives_the_server(sh):
+def test_command_runs_in_the_callers_unit_and_survives_the_server(sh, allow_warnings):
+    allow_warnings("unable to connect to pvedaemon")  # the health check calls while it is stopped
     server = wait_for(lambda: sh("pgrep -x pve-commands || true"), timeout=120, what="the fork server")
     assert sh("stat -c '%U %a' /run/pvedaemon/commands.sock") == "root 600"
     sh(f"qm create 100 --kvm 0 --freeze 1 --memory 32; qm start 100; {WAITER}")
