@@ -91,7 +91,7 @@ function RealmDialog({ stored, onClose }: { stored: Realm; onClose: () => void }
           <TextField label="Comment" hint="The login form shows it." value={values.comment} onChange={(comment) => setValues({ ...values, comment })} autoFocus fault={errors["comment"]} />
           <CheckField label="Default realm" value={values.default !== ""} onChange={(isOn) => setValues({ ...values, default: isOn ? "1" : "" })} />
           {stored.type !== "openid" && <CheckField label="Require a second factor" value={values.tfa !== ""} onChange={(isOn) => setValues({ ...values, tfa: isOn ? TOTP : "" })} />}
-          {changes["tfa"] && <Warnings texts={[`Users of ${realm} who have not set up TOTP can no longer log in${realm === "pam" ? ", including root" : ""}.`]} />}
+          {changes["tfa"] && <Warnings texts={[`Users of ${realm} who have no second factor can no longer log in${realm === "pam" ? ", including root" : ""}.`]} />}
         </>
       )}
     </FormDialog>
