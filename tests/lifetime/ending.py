@@ -10,6 +10,7 @@ from tests.lifetime.steps import Step
 
 REPAIR_ROUNDS = 6
 REPLICATION_SECONDS = 240
+"""After the job is due."""
 
 
 def finish(player, play):
@@ -60,17 +61,19 @@ def _replicates(player, play, seen):
             raise ViolationError(4, f"replication fails: {error}")
     elif seen.job:
         now = player.world.view.reports[seen.node]["now"]
+        minutes = re.fullmatch(r"\*/(\d+)", seen.job.get("schedule", "*/15"))
         _await(
             player,
             lambda: any(each["time"] >= now for each in player.look().guests[seen.vmid].replicas.values()),
             "replication does not resume",
+            delay=60 * int(minutes[1]) if minutes else 0,
         )
 
 
-def _await(player, condition, complaint):
+def _await(player, condition, complaint, delay=0):
     try:
         slowness = player.lab.nodes[0].slowness
-        wait_for(condition, timeout=REPLICATION_SECONDS, period=5, slowness=slowness, what=complaint)
+        wait_for(condition, timeout=delay + REPLICATION_SECONDS, period=5, slowness=slowness, what=complaint)
     except WaitTimeoutError:
         raise ViolationError(4, complaint) from None
 
