@@ -45,6 +45,10 @@ class Verdict:
     def is_quorate(self) -> bool:
         return self.state.members.quorate or not self.state.members.nodes
 
+    def refreshed(self, request: str) -> set[str]:
+        """Return the nodes that have run all checks since a refresh request."""
+        return {node for node, report in self.reports.items() if request in report.refreshed}
+
     def findings(self) -> list[Finding]:
         """Return all findings, the most urgent first."""
         reported = (finding for report in self.current.values() for finding in report.findings)

@@ -15,7 +15,7 @@ from quorate.node.apt.job import AptJob
 from quorate.node.boot import reboot_reason
 from quorate.node.host import Host
 from quorate.upgrade import control, readiness, store
-from quorate.upgrade.gate import known_problems
+from quorate.upgrade.gate import take_baseline
 from quorate.upgrade.planner import Plan, make_plan
 from quorate.upgrade.report import describe_run
 from quorate.upgrade.units import start_agents
@@ -51,7 +51,7 @@ def start(host: Host, user: str, nodes: Sequence[str], options: Options, files: 
         id=int(host.clock.now()),
         user=user,
         options=options,
-        baseline=sorted(known_problems(host)),
+        baseline=take_baseline(host, [each.node for each in result.affected]),
         nodes=[Progress(node=each.node, unmovable=result.shutdowns(each)) for each in result.affected],
     )
     control.pause(run, "it is being started")  # until every agent would survive a reboot

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import asdict
 from typing import Any, Final
 
@@ -13,6 +13,7 @@ from quorate.guests.core.replicas.jobs import read_jobs
 from quorate.guests.core.replicas.plan import is_active
 from quorate.guests.replication.status import read_status
 from quorate.health.mutes import read_mutes
+from quorate.health.refresh import refresh
 from quorate.health.reports import request_refresh
 from quorate.health.verdict import read_verdict
 from quorate.node.host import Host
@@ -20,7 +21,24 @@ from quorate.protection.node_facts import read_node_facts
 
 REFRESH_SECONDS: Final = 60.0
 """Some checks run rarely, so they are repeated on request while their errors hold the run up."""
+BASELINE_SECONDS: Final = 180.0
+"""For all checks of a busy node, some of which may run into their timeout."""
 _STATUS: Final = ("pvesh", "get", "/nodes/localhost/replication", "--output-format", "json")
+
+
+def take_baseline(host: Host, nodes: Sequence[str]) -> list[str]:
+    """Return the keys of the problems that exist before the update of ``nodes``. Raises CfsError.
+
+    A result can be 30 minutes old. The gate would blame the update for an error that has appeared since, and
+    overlook the return of one that has cleared.
+    """
+    host.out.line("Running all health checks ...")
+    if silent := refresh(host.settings, lambda verdict: [*nodes, *verdict.current], BASELINE_SECONDS):
+        host.out.warning(
+            f"no new health report from {', '.join(silent)} within {BASELINE_SECONDS:g} s, so the update may"
+            " pause in the step 'gate': see 'systemctl status pve-health' there"
+        )
+    return sorted(known_problems(host))
 
 
 def known_problems(host: Host) -> dict[str, str]:
@@ -50,7 +68,7 @@ class Gate:
             self._request, self._due = request_refresh(host.cfs), host.clock.monotonic() + REFRESH_SECONDS
         if not self._is_fresh:
             verdict = read_verdict(host.settings)
-            reporting = {node for node in verdict.current if self._request in verdict.current[node].refreshed}
+            reporting = verdict.refreshed(self._request) & verdict.current.keys()
             if silent := sorted({host.node, *verdict.current} - reporting):
                 return {"reports": f"the health checks of {', '.join(silent)}"}
             self._is_fresh = True

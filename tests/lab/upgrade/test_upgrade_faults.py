@@ -129,6 +129,18 @@ def test_power_cut_during_the_installation_is_survived(lab):
     assert versions([n1]) == [version]
 
 
+def test_error_that_health_had_not_found_before_the_start_does_not_pause_the_run(lab):
+    n1, _, n3 = lab.nodes
+    lab.updates.release()
+    sh(n3, "pvecm health --refresh || true; systemctl stop pveproxy")
+    try:
+        sh(n1, "pvecm upgrade start --nodes n1 --timeout 3")
+        wait_run([n3])
+        wait_findings(n3, "SERVICE_DOWN node/n3")
+    finally:
+        sh(n3, "systemctl start pveproxy")
+
+
 def test_node_that_does_not_come_back_pauses_the_run_and_can_be_given_up(lab):
     n1, n2, n3 = lab.nodes
     lab.updates.release(ASKS_FOR_REBOOT)

@@ -10,13 +10,11 @@ from typing import Any, Final
 
 from quorate.api.operations.cluster.availability.health import HEALTH
 from quorate.base.settings import Settings
-from quorate.base.waiting import wait_until
-from quorate.cfs.client import Cfs, CfsError
+from quorate.cfs.client import CfsError
 from quorate.cli.commands.pvecm.doctor import STATUS, wrapped
 from quorate.cli.framework.commandtree import CommandFailed
 from quorate.cli.framework.operation_commands import call, show
-from quorate.health.reports import request_refresh
-from quorate.health.verdict import read_verdict
+from quorate.health.refresh import refresh
 
 REFRESH_SECONDS: Final = 60.0
 
@@ -65,17 +63,10 @@ def to_text(result: Mapping[str, Any]) -> str:
 
 
 def _refresh(settings: Settings) -> None:
-    request = request_refresh(Cfs(settings))
-
-    def pending() -> list[str]:
-        verdict = read_verdict(settings)
-        done = {node for node, report in verdict.reports.items() if request in report.refreshed}
-        return [node for node in verdict.online if node not in done]
-
     if sys.stderr.isatty():
         print("running all checks ...", file=sys.stderr)
-    if not wait_until(lambda: not pending(), REFRESH_SECONDS, 0.5):
-        print(f"no new report from {', '.join(pending())} within {REFRESH_SECONDS:g} s", file=sys.stderr)
+    if pending := refresh(settings, lambda verdict: verdict.online, REFRESH_SECONDS):
+        print(f"no new report from {', '.join(pending)} within {REFRESH_SECONDS:g} s", file=sys.stderr)
 
 
 def _minute(epoch: int) -> str:
