@@ -8,6 +8,7 @@ import time
 from bench import lines
 from bench.measure import Figures, Report
 from bench.pct import cpu_seconds
+from bench.web import NO_HISTORY
 from lab import Lab, Node, wait_for
 from lab.cluster import form_cluster
 from lab.errors import LabError
@@ -26,6 +27,8 @@ pveum user token add monitor@pve bench --privsep 0 --output-format json"""
 
 def health(figures: Figures, rounds: int, report: Report) -> None:
     with Lab(nodes=3) as lab:
+        for node in lab.nodes:  # or their one disk would be busy with 40 GB of new RRD files
+            node.run(["sh", "-c", NO_HISTORY])
         form_cluster(lab, token=None)
         first = lab.nodes[0]
         _wait_assessed(first, 0)
