@@ -195,6 +195,11 @@ class Kind(Enum):
         "an ACME certificate is not being renewed",
         "Browsers and clients will refuse it once it has expired. The node tries again every day.",
     )
+    CERTIFICATE_NOT_SERVED = (
+        _WARNING,
+        "the web server does not use the installed certificate",
+        "It was not reloaded, or cannot load the certificate or its key. Clients may refuse the one it uses.",
+    )
     VM_VOLUME_REVIEW = (
         _WARNING,
         "a VM has a volume or host path that needs review",

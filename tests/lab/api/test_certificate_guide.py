@@ -142,7 +142,9 @@ def test_daily_job_reports_a_failure_and_renews_without_affecting_members_or_tok
     ]
     call = f"curl -skf -H 'Authorization: PVEAPIToken=root@pam!test={secret}'"
     assert "uptime" in sh(n1, f"{call} https://127.0.0.1:8006/api2/json/nodes/n2/status")
+    assert "CERTIFICATE_NOT_SERVED node/n2" in sh(n1, "pvecm health --refresh", fails=True)
     sh(n2, "pvenode acme cert renew --force")
+    assert "CERTIFICATE_NOT_SERVED" not in sh(n1, "pvecm health --refresh || true")
     n3.run(["pvecm", "add", "--token", "-"], input=f"{token}\n", timeout=300)
     assert "n3" in sh(n1, "pvecm nodes")
 

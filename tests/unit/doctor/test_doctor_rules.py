@@ -523,6 +523,7 @@ def test_the_table_has_every_trouble() -> None:
         and k not in (Kind.UPGRADE_PAUSED, Kind.NODE_DRAINED)  # tests/lab/upgrade
         and not k.name.startswith("REALM_")  # tests/lab/api/test_directory_guide.py
         and k not in (Kind.CERTIFICATE_NOT_RENEWED, Kind.SECOND_FACTORS_UNUSABLE)  # tests/unit/api/cluster
+        and k is not Kind.CERTIFICATE_NOT_SERVED  # tests/lab/api/test_certificate_guide.py
         and "LAYOUT" not in k.name
         and k is not Kind.VM_LEFTOVER_FILTERS  # tests/real/backup/test_disk_view.py
         and k is not Kind.VOLUME_UNUSED  # tests/unit/replication/test_unused_volumes.py

@@ -22,6 +22,7 @@ from quorate.doctor.checks.passthrough import check_passthrough
 from quorate.doctor.checks.realms import check_realms
 from quorate.doctor.checks.replication import check_lost_writes, check_replication
 from quorate.doctor.checks.repositories import LIST_TIMEOUT, check_repositories, check_repository_records
+from quorate.doctor.checks.served_certificate import check_served_certificate
 from quorate.doctor.checks.templates import check_template_indexes
 from quorate.doctor.checks.updates import (
     APT_SECONDS,
@@ -74,6 +75,7 @@ CHECKS: Final = (
     Check("lost writes", check_lost_writes),
     Check("the realms", check_realms, interval=REGULAR),
     Check("the ACME certificate", check_acme, interval=REGULAR),
+    Check("the served certificate", check_served_certificate, interval=REGULAR),
     Check("planned work", check_planned_work, interval=QUICK),
     Check("pending restarts", check_restarts, interval=REGULAR),
     Check("security updates", check_security_updates, timeout=APT_SECONDS + 5, interval=RARE),
