@@ -120,14 +120,15 @@ def test_backup_waits_for_a_live_lock_but_a_restore_does_not(node):
     volid = vm.back_up()
     sh(
         node,
-        f"systemd-run --unit checker -p KillSignal=INT -p 'SuccessExitStatus=1 130'"
+        f"systemd-run --unit checker -p KillSignal=KILL -p SuccessExitStatus=KILL"
         f" {restic()} check --read-data --limit-download 30",
     )
     wait_for(lambda: sh(node, "ls /srv/repo/locks"), timeout=60, what="the lock")
     assert "still locked by PID" in vm.sh("vzdump $id --storage repo --lockwait 0", fails=True)
     assert vm.restores(volid)
     start_in_background(node, f"vzdump {vm.vmid} --storage repo", "locked by PID .*: waiting")
-    sh(node, "systemctl is-active checker; systemctl stop checker")
+    # After SIGINT, restic 0.14 can take minutes to remove its lock while its downloads are throttled
+    sh(node, f"systemctl is-active checker; systemctl stop checker; {restic()} unlock")
     assert "EXIT 0" in finish(node)
 
 
