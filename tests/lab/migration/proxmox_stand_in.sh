@@ -23,6 +23,9 @@ import() {
 }
 
 case "$1 $2 $#" in
+"pvesm import 13")
+    test "$4 ${10} ${11} ${12} ${13}" = "btrfs -allow-rename 1 -delete-snapshot __migration__" || refuse "400 unknown option"
+    shift; exec /usr/bin/pvesm "$@" ;;
 "pvesm import "*) shift 2; import "$@" ;;
 "pvesm free 3") step free; exec /usr/bin/pvesm free "$3" ;;
 "qm unlock 3" | "pct unlock 3" | "qm start 3" | "pct start 3") step "$2"; "/usr/bin/$1" "$2" "$3" || exit 255 ;;

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from lab import wait_for
+from lab.storage.btrfs import mount_btrfs
 from tests.lab.containers.support_running_containers import Ct, prepare_node
 from tests.lab.guide import PAGES, perform, read_guide
 from tests.lab.ha.support_ha import NODE_FAILURE
@@ -93,6 +94,33 @@ def test_snapshots_move_and_volumes_of_the_same_name_stay(lab):
     )
     assert " old " in sh(n2, "qemu-img snapshot -l /var/lib/vz/images/100/vm-100-disk-10.qcow2")
     assert sh(n2, "cat /var/lib/vz/images/100/vm-100-disk-0.qcow2") == "theirs\n"
+
+
+def test_btrfs_volume_moves_with_its_snapshot(lab):
+    n1, n2 = lab.nodes
+    for node in lab.nodes:
+        mount_btrfs(node, "/mnt/btrfs")
+    disk, listing = (
+        "/mnt/btrfs/images/100/vm-100-disk-0",
+        "find /mnt/btrfs -name '*.raw' | sort | xargs -r md5sum",
+    )
+    sh(n1, "pvesm add btrfs btrfs --path /mnt/btrfs --content images; qm create 100 --scsi0 btrfs:0.01")
+    sh(n1, f"qemu-io -f raw -c 'write -P 7 1M 3M' {disk}/disk.raw; qm snapshot 100 old")
+    sh(n1, f"qemu-io -f raw -c 'write -P 8 2M 3M' {disk}/disk.raw")
+    sums = sh(n1, listing)
+    assert f"{disk}@old" in sums
+    assert "as btrfs" in sh(n1, "qm migrate 100 n2")
+    assert (sh(n1, listing), sh(n2, listing)) == ("", sums)
+
+
+def test_migrateall_moves_a_stopped_vm_and_restarts_a_container(lab):
+    n1, n2 = lab.nodes
+    create_vm(n1)
+    sums = sh(n1, SUMS)
+    create_ct(n1)
+    sh(n1, "pvenode migrateall n2 --maxworkers 1")
+    assert (sh(n1, IMAGES), sh(n2, SUMS)) == ("", sums)
+    assert Ct(n2, 200).sh("cat /file /data/file") == "root\ndata"
 
 
 def test_refusals_come_before_anything_is_stopped(lab):
@@ -195,3 +223,31 @@ def test_insecure_import_arrives(lab, place):
             read address; read port; /usr/bin/pvesm export {volume} - > /dev/tcp/$address/$port; cat; }}"""
     assert "successfully imported 'local:100/vm-100-disk-0.raw'" in sh(n2, script)
     assert sh(n1, "md5sum /var/lib/vz/images/100/*") == sh(n2, "md5sum /var/lib/vz/images/100/*")
+
+
+def test_ha_relocates_a_vm_and_a_container(lab):
+    """The last test, since HA stays active."""
+    n1, n2 = lab.nodes
+    create_vm(n1, "--startup down=1")
+    sums = sh(n1, SUMS)
+    create_ct(n1)
+    sh(n1, "qm start 100; ha-manager add vm:100; ha-manager add ct:200")
+    sh(n2, ": > /run/stand-in.log")
+
+    def wait_started(node):
+        wait_for(
+            lambda: sh(n1, "ha-manager status").count(f"({node.name}, started)") == 2,
+            timeout=300,
+            period=2,
+            what=f"both guests on {node.name}",
+            seen=lambda: sh(n1, "ha-manager status"),
+        )
+
+    wait_started(n1)
+    sh(n1, "ha-manager relocate vm:100 n2 --wait; ha-manager relocate ct:200 n2 --wait")
+    wait_started(n2)
+    assert n2.read_file("/run/stand-in.log").count("pvesm import") == 4
+    assert (sh(n1, IMAGES), sh(n2, f"{SUMS}; /usr/bin/qm status 100")) == ("", f"{sums}status: running\n")
+    assert Ct(n2, 200).sh("cat /file /data/file") == "root\ndata"
+    sh(n1, "ha-manager remove vm:100; ha-manager remove ct:200")
+    wait_for(lambda: "service" not in sh(n1, "ha-manager status"), timeout=120, what="HA to release them")
