@@ -170,7 +170,10 @@ def _describe_backup(facts: BackupFacts, time: int) -> str:
 def _test_failure(facts: BackupFacts) -> str | None:
     """Unless a job asks for tests, a failure counts only until the next backup."""
     test = facts.test
-    if test is None or test.has_passed or not (facts.asks_for_tests or test.archive == facts.status.archive):
+    if test is None or test.has_passed:
+        return None
+    is_superseded = test.archive != facts.status.archive and test.time < (facts.status.time or 0)
+    if is_superseded and not facts.asks_for_tests:
         return None
     return f"the restore test at {_minute(test.time)} failed: {test.error}"
 

@@ -27,6 +27,7 @@ GOOD = BackupStatus(time=1_800_000_000, archive="nas:backup/x", node="n1")
         ({"unavailable": "n1 is offline"}, Kind.BACKUP_UNAVAILABLE),
         ({"test": RestoreResult(archive=GOOD.archive, error="no boot")}, Kind.RESTORE_TEST_FAILED),
         ({"test": RestoreResult(error="no boot"), "asks_for_tests": True}, Kind.RESTORE_TEST_FAILED),
+        ({"test": RestoreResult(time=GOOD.time + 1, error="no boot")}, Kind.RESTORE_TEST_FAILED),
         ({"is_test_overdue": True}, Kind.RESTORE_TEST_OVERDUE),
         ({"excluded": ["scsi0"], "has_data": False}, Kind.BACKUP_NONE),
     ],
