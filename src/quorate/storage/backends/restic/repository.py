@@ -24,6 +24,7 @@ LOCK_TIMEOUT: Final = 60.0
 LOCK_INTERVAL: Final = 15.0
 RECORD_ENTRIES: Final = 500
 """Keeps the command line short."""
+_EXPIRY: Final = "the lock of a dead host expires after 30 minutes"
 
 
 class Repository:
@@ -56,11 +57,11 @@ class Repository:
             elif host.clock.monotonic() >= deadline:
                 raise StorageError(
                     f"unable to {call.what} on storage '{self.name}': it is still locked by {who}."
-                    " Try again later; the lock of a dead host expires after 30 minutes"
+                    f" Try again later; {_EXPIRY}"
                 )
             else:
                 if holder not in seen:
-                    self.say(f"the repository is locked by {who}: waiting")
+                    self.say(f"the repository is locked by {who}: waiting; {_EXPIRY}")
                 host.clock.sleep(LOCK_INTERVAL)
             seen.add(holder)
 
