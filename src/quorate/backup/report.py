@@ -20,10 +20,18 @@ MAX_LOG_SIZE: Final = 1 << 20
 
 
 def notify(
-    host: Host, options: Options, outcomes: Sequence[Outcome], error: str | None, warnings: Sequence[str] = ()
+    host: Host,
+    options: Options,
+    outcomes: Sequence[Outcome],
+    error: str | None,
+    warnings: Sequence[str] = (),
+    *,
+    has_postponed: bool = False,
 ) -> None:
     """Send the result of a run. ``error``: what failed the job as a whole."""
-    event = backup_event(host.node, socket.getfqdn(), options, outcomes, error, warnings)
+    event = backup_event(
+        host.node, socket.getfqdn(), options, outcomes, error, warnings, has_postponed=has_postponed
+    )
     mailto, has_failed = direct_recipients(options), event.severity is Severity.ERROR
     if mailto is None:
         send_detached(host.settings, event)
@@ -50,9 +58,12 @@ def backup_event(
     outcomes: Sequence[Outcome],
     error: str | None,
     warnings: Sequence[str] = (),
+    *,
+    has_postponed: bool = False,
 ) -> Event:
     has_failed = error is not None or any(outcome.error is not None for outcome in outcomes)
-    title = f"vzdump backup status ({fqdn}): backup {'failed' if has_failed else 'successful'}"
+    result = "failed" if has_failed else "incomplete" if has_postponed else "successful"
+    title = f"vzdump backup status ({fqdn}): backup {result}"
     parts = [error] if error is not None else []
     if warnings:
         parts.append("\n".join(f"WARN: {warning}" for warning in warnings))

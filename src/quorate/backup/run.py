@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from quorate.access.directory import directory_of
-from quorate.backup import cluster_config, journal, report, sources, status
+from quorate.backup import cluster_config, journal, postponed, report, sources, status
 from quorate.backup.guest_backup import INTERRUPTED, NOT_STARTED, GuestBackup, Outcome, RunContext
 from quorate.backup.log import RunLog
 from quorate.backup.options import Options
@@ -52,6 +52,8 @@ class Request:
     """The descriptor for the option ``stdout``."""
     is_storage_admin: bool = True
     warnings: Sequence[str] = ()
+    job: str | None = None
+    """The scheduled job, which catches up on guests that are migrating."""
 
     @property
     def has_work(self) -> bool:
@@ -130,6 +132,7 @@ class Run:
         self._host, self._request, self._options = host, request, request.options
         self._log = RunLog(host.out)
         self._outcomes: list[Outcome] = []
+        self._has_postponed = False
 
     def execute(self, upid: Upid) -> None:
         """Run the backup task. Raises BackupError if anything failed."""
@@ -149,7 +152,14 @@ class Run:
         finally:
             if error is not None:
                 self._record_skipped(error)
-            report.notify(self._host, self._options, self._outcomes, error, self._log.run_warnings)
+            report.notify(
+                self._host,
+                self._options,
+                self._outcomes,
+                error,
+                self._log.run_warnings,
+                has_postponed=self._has_postponed,
+            )
         if any(outcome.error is not None for outcome in self._outcomes):
             self._log.info("Backup job finished with errors")
             raise BackupError("job errors")
@@ -187,21 +197,41 @@ class Run:
     def _back_up_all(self, context: RunContext) -> None:
         self._outcomes += [Outcome(str(vmid)) for vmid in self._request.guests]
         has_quorum = True
-        for vmid, outcome in zip(self._request.guests, self._outcomes, strict=True):
+        for vmid, outcome in zip(self._request.guests, [*self._outcomes], strict=True):
             has_quorum = await_quorum(self._host) if has_quorum else self._host.cfs.quorate()
             guest = self._host.cfs.guests_fresh().get(vmid)
             if guest is None:
                 outcome.error = f"unable to find VM '{vmid}'"
                 self._log.error(f"Backup of VM {vmid} failed - {outcome.error}")
+            elif self._postpone(vmid):
+                self._outcomes.remove(outcome)
             else:
                 (RepositoryBackup if context.target.repository else GuestBackup)(
                     context, guest.kind, vmid, outcome
                 ).run()
+                if outcome.error is not None:  # a migration may have taken the lock first
+                    self._postpone(vmid)
         if journal.entries(self._host.settings) and self._host.cfs.quorate():
             journal.recover_all(self._host, self._log)  # guests that could not be unlocked
         if self._options["cluster-config"]:
             self._outcomes.append(Outcome("config", "/etc/pve"))
             cluster_config.back_up(context, self._outcomes[-1])
+
+    def _postpone(self, vmid: int) -> bool:
+        """Leave a migrating guest to the scheduler of its next node; return whether that was done."""
+        host, job = self._host, self._request.job
+        try:
+            if job is None or not postponed.is_migrating(host, vmid):
+                return False
+            text = f"it was being migrated, so job '{job}' tries again once it has arrived"
+            status.record_failure(host.cfs, vmid, host.clock.now(), text)
+            postponed.postpone(host.cfs, job, vmid)
+        except CfsError as err:
+            self._log.warning(f"unable to postpone the backup of VM {vmid}: {err}")
+            return False
+        self._log.warning(f"VM {vmid} is not backed up yet: {text}")
+        self._has_postponed = True
+        return True
 
     def _context(self, target: Target | None = None) -> RunContext:
         return RunContext(

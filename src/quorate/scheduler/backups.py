@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Final
 
+from quorate.backup import postponed
 from quorate.backup.job_state import (
     JOURNAL,
     JobState,
@@ -23,6 +24,7 @@ from quorate.base.errors import QuorateError
 from quorate.base.failures import Failures
 from quorate.base.settings import Settings
 from quorate.config.backup.jobs import Job
+from quorate.config.backup.options import SELECTORS
 from quorate.node.host import Host
 from quorate.scheduler.planner import Spawner
 from quorate.schema.permissions import ROOT
@@ -65,14 +67,28 @@ class BackupPlanner:
             self._cleaned = now
             if any(self._host.settings.at(JOURNAL).glob("*.json")):
                 children.spawn("cleanup after backups", partial(_clean_up, self._host))
-        return min(filter(None, (self._poll_job(*each, now, children) for each in work)), default=None)
+        due = min(filter(None, (self._poll_job(*each, now, children) for each in work)), default=None)
+        self._poll_postponed(jobs, now, children)
+        return due
+
+    def _poll_postponed(self, jobs: Mapping[str, Job], now: float, children: Spawner) -> None:
+        for name, vmids in postponed.arrived(self._host, now).items():
+            child = f"postponed backups of job '{name}'"
+            if name in jobs and self._runs_here(jobs[name]) and not children.is_running(child):
+                for vmid in vmids:  # first, so that a child that fails is not started over and over
+                    postponed.forget(self._host.cfs, name, vmid)
+                children.spawn(child, partial(_catch_up, self._host, jobs[name], vmids))
+
+    def _runs_here(self, job: Job) -> bool:
+        node = self._host.node
+        return job.enabled and job.values.get("node", node).lower() == node.lower()
 
     def _poll_job(self, job: Job, start: Starter, now: float, children: Spawner) -> float | None:
         child = f"backup job '{job.id}'"
         if children.is_running(child):
             return None
         state = self._current_state(job, int(now))
-        if not job.enabled or job.values.get("node", self._host.node).lower() != self._host.node.lower():
+        if not self._runs_here(job):
             return None
         since = 0 if job.values.get("repeat-missed") else self._started
         due = next_run(job, max(state.last_time(), since, self._fired.get(job.id, 0)))
@@ -137,7 +153,19 @@ def start_job(host: Host, job: Job, state: JobState, start: Starter | None = Non
     write_state(host.settings, job.id, state)
 
 
-def _start_task(host: Host, job: Job) -> Upid | None:
+def _catch_up(host: Host, job: Job, vmids: Sequence[int]) -> None:
+    """Back up those of the postponed guests that the job still selects."""
+    from quorate.backup.run import select_guests
+
+    _wait_for_boot(host)
+    try:
+        if selected := {*vmids} & {*select_guests(host, job.options)[0]} & host.cfs.guests_fresh().keys():
+            _start_task(host, job, sorted(selected))
+    except QuorateError as err:
+        _log.error("unable to start the postponed backups of job '%s': %s", job.id, err)
+
+
+def _start_task(host: Host, job: Job, only: Sequence[int] = ()) -> Upid | None:
     """A job that cannot run becomes a failed task with a notification, so that it does not go unnoticed."""
     # The daemon itself does not need all this
     from quorate.backup import report, run, sources, status
@@ -145,6 +173,9 @@ def _start_task(host: Host, job: Job) -> Upid | None:
     from quorate.backup.source import BackupError
 
     given = {**job.options, "job-id": job.id}
+    if only:
+        given = {key: given[key] for key in given if key not in (*SELECTORS, "cluster-config", "stop")}
+        given["vmid"] = [*map(str, only)]
     try:
         if job.problems:  # a default in place of a bad value could prune too much, or fill another storage
             raise BackupError(f"fix /etc/pve/jobs.cfg: {'; '.join(job.problems)}")
@@ -152,7 +183,9 @@ def _start_task(host: Host, job: Job) -> Upid | None:
             run.stop_backup(host, _log.info)
         guests, external = run.select_guests(host, given)
         options = Options.load(host.settings, given)
-        request = run.Request(options=options, guests=guests, external=external, warnings=job.warnings)
+        request = run.Request(
+            options=options, guests=guests, external=external, warnings=job.warnings, job=job.id
+        )
         return run.start_backup(host, ROOT, request) if request.has_work else None
     except sources.FAILURES as err:
         error = f"backup job '{job.id}' cannot run: {err}"

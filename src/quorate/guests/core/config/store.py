@@ -41,8 +41,8 @@ _INCOMPLETE: Final = "what an interrupted task left of it can only be removed: '
 _INTERRUPTED: Final = "if no task of it is running, one was interrupted: '{tool} unlock' removes the lock"
 _ADVICE: Final = {
     **dict.fromkeys(("create", "clone", "destroyed"), _INCOMPLETE),
-    "migrate": "'{tool} migrate' settles an interrupted migration; if it refuses, '{tool} unlock' removes the"
-    " lock",
+    "migrate": "wait for its migration. If none is running, '{tool} migrate' settles an interrupted one; if"
+    " that refuses, '{tool} unlock' removes the lock",
     "suspended": "its memory is on a disk: start it first",
     "mounted": "'{tool} unmount' removes the lock",
     "restore-test": "it is the temporary copy of a backup, and is removed when its test ends",
